@@ -16,7 +16,7 @@ const SESSIONS: usize = 200;
 const FIRST_SESSIONS: usize = 40;
 /// Sessions at the same time.
 const PARALLEL: usize = 4;
-/// Additional resident memory, in KiB: the latest events and Raft entries take up to 29 MiB after thousands of
+/// Additional resident memory, in KiB: the latest events and Raft entries use to 29 MiB after thousands of
 /// sessions.
 const MEMORY_KIB_MAX: u64 = 32 << 10;
 

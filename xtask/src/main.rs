@@ -30,6 +30,7 @@ Usage: cargo xtask COMMAND
                     --keep         Leave the swarm running and print how to use it
   test            Run all checks and all tests, as CI does
                     NAME...        Only run the tests whose names contain NAME
+                    slow::         Run the tests that download toolchains and clients
                     -p PACKAGE     Only run the tests of this package
   vm              Run the tests of real kernels and hosts on three virtual machines, for Debian 12,
                   11 and 13
@@ -38,6 +39,7 @@ Usage: cargo xtask COMMAND
                     --ci           Only run the tests that CI runs
                     --keep         Leave the machines running and print how to use them
   check           Run rustfmt, clippy, the project's own rules and cargo-deny; change nothing
+  rules           The same without clippy, in seconds
   fix             Format the code, apply clippy's suggestions, generate code from .proto files
   dist            Build the programs for a release and pack them in target/dist
                     aarch64        Build for 64-bit ARM; needs `rustup target add
@@ -65,6 +67,7 @@ fn main() -> ExitCode {
 fn run(args: &[&str]) -> Result<()> {
     match args {
         ["check"] => check::check(),
+        ["rules"] => check::rules(),
         ["fix"] => check::fix(),
         ["test", arguments @ ..] => test::run(arguments),
         ["demo", options @ ..] => demo::run(options),

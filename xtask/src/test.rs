@@ -29,6 +29,9 @@ const RUN_ALONE: &[&str] = &[
     "rolling::draining_nodes_loses_no_request",
 ];
 
+/// Part of the name of tests that download much or take minutes. They only run if a name selects them.
+const SLOW: &str = "slow::";
+
 /// The jobs that take the longest. They start first, so that none of them runs alone at the end.
 const LONGEST: &[&str] = &[
     "xtask",
@@ -41,6 +44,7 @@ const LONGEST: &[&str] = &[
 
 /// Time limit of a job. The longest takes a quarter of it on 2 cores.
 const JOB_TIME_MAX: Duration = Duration::from_secs(600);
+const SLOW_JOB_TIME_MAX: Duration = Duration::from_secs(1800);
 
 /// A test program or one of its tests.
 struct Job<'a> {
@@ -55,7 +59,15 @@ impl Job<'_> {
         names.contains(&name)
     }
 
+    fn is_slow(&self) -> bool {
+        self.test.as_ref().is_some_and(|test| test.contains(SLOW))
+    }
+
     fn run(mut self) -> Result<Results> {
+        let limit = match self.is_slow() {
+            true => SLOW_JOB_TIME_MAX,
+            false => JOB_TIME_MAX,
+        };
         let program = self.program;
         let file_name = program.path.file_name();
         let file_name = file_name.context("a test program has a name")?;
@@ -65,7 +77,7 @@ impl Job<'_> {
             output = format!("{output}-{}", test.replace("::", "-"));
             name = format!("{name} {test}");
         }
-        run_command(&name, &mut self.command, &output)
+        run_command(&name, &mut self.command, &output, limit)
     }
 }
 
@@ -96,10 +108,14 @@ pub(crate) fn run(arguments: &[&str]) -> Result<()> {
     })?;
     let names = selection.map_or(vec![], |selection| selection.names);
     let start = Instant::now();
-    let (alone, jobs): (Vec<Job<'_>>, Vec<Job<'_>>) = jobs(&tests, &names)?
-        .into_iter()
-        .partition(|job| job.is_one_of(RUN_ALONE));
+    let mut jobs = jobs(&tests, &names)?;
     let mut total = Results::default();
+    for job in jobs.extract_if(.., |job| job.is_slow() && names.is_empty()) {
+        let reason = format!("it takes long: run `cargo xtask test {SLOW}`");
+        total.add(Results::skipped(job.test.unwrap_or_default(), reason));
+    }
+    let alone = jobs.extract_if(.., |job| job.is_one_of(RUN_ALONE));
+    let alone = alone.collect();
     let machines = std::thread::scope(|scope| {
         let machines = arguments.is_empty();
         let machines = machines.then(|| scope.spawn(|| prepare_machines(&tests.programs)));
@@ -175,12 +191,8 @@ fn prepare_machines(built: &[Executable]) -> Result<Machines> {
 fn run_machines(machines: Machines) -> Result<Results> {
     let name = "cargo xtask vm";
     match machines {
-        Ok(tests) => run_command(name, tests.command().arg("--ci"), "vm"),
-        Err(reason) => Ok(Results {
-            passed: 1,
-            skipped: vec![(name.to_owned(), reason)],
-            ..Results::default()
-        }),
+        Ok(tests) => run_command(name, tests.command().arg("--ci"), "vm", JOB_TIME_MAX),
+        Err(reason) => Ok(Results::skipped(name.to_owned(), reason)),
     }
 }
 
@@ -225,14 +237,20 @@ fn jobs<'a>(tests: &'a Tests, names: &[&str]) -> Result<Vec<Job<'a>>> {
 
 /// Runs the program of a test command that a user would type. Its output stays in a file next to
 /// xtask.
-fn run_command(name: &str, command: &mut Command, output: &str) -> Result<Results> {
+fn run_command(
+    name: &str,
+    command: &mut Command,
+    output: &str,
+    limit: Duration,
+) -> Result<Results> {
     let start = Instant::now();
     let directory = std::env::current_exe()?.with_file_name("test-output");
     std::fs::create_dir_all(&directory)?;
     let path = directory.join(format!("{output}.txt"));
     let file = File::create(&path).with_context(|| path.display().to_string())?;
     command.stdout(file.try_clone()?).stderr(file);
-    let status = run_limited(command).with_context(|| format!("failed to run {command:?}"))?;
+    let status =
+        run_limited(command, limit).with_context(|| format!("failed to run {command:?}"))?;
     let output = std::fs::read(&path)?;
     let output = String::from_utf8_lossy(&output);
     let mut results = Results::read(&output);
@@ -258,14 +276,14 @@ fn run_command(name: &str, command: &mut Command, output: &str) -> Result<Result
 }
 
 /// Runs a program and kills it if it takes too long.
-fn run_limited(command: &mut Command) -> Result<ExitStatus> {
+fn run_limited(command: &mut Command, limit: Duration) -> Result<ExitStatus> {
     let start = Instant::now();
     let mut child = command.spawn()?;
     loop {
         if let Some(status) = child.try_wait()? {
             return Ok(status);
         }
-        if start.elapsed() > JOB_TIME_MAX {
+        if start.elapsed() > limit {
             child.kill()?;
         }
         std::thread::sleep(Duration::from_millis(50));
@@ -290,6 +308,14 @@ struct Results {
 }
 
 impl Results {
+    fn skipped(test: String, reason: String) -> Self {
+        Self {
+            passed: 1,
+            skipped: vec![(test, reason)],
+            ..Self::default()
+        }
+    }
+
     /// Reads the output of a test program that ran with `--show-output`.
     fn read(output: &str) -> Self {
         let mut results = Self::default();

@@ -2,6 +2,8 @@
 
 pub mod applications;
 pub mod calls;
+pub mod clients;
+pub mod docker;
 pub mod docker_registry;
 pub mod load;
 pub mod pages;

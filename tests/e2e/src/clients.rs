@@ -1,0 +1,152 @@
+//! Real clients of Docker's API. Each is downloaded once, and kept below the target directory.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use harness::{run, skip};
+
+const DEBIAN_UNSTABLE: &str = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] \
+                               http://deb.debian.org/debian sid main\n";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Client {
+    Cli28,
+    Cli29,
+    Compose,
+    Buildx,
+    /// A buildx that knows its version, which `docker compose build` requires.
+    DebianBuildx,
+    DockerPy,
+    Dockerode,
+    Prometheus,
+    Traefik,
+}
+
+/// A registry and the package there.
+enum Source {
+    CondaForge(&'static str),
+    DebianUnstable(&'static str),
+    PyPi(&'static str),
+    Npm(&'static str),
+}
+
+impl Client {
+    /// Its package, and its path in the directory of the package.
+    fn source(self) -> (Source, &'static str) {
+        use Source::{CondaForge, DebianUnstable, Npm, PyPi};
+        match self {
+            Self::Cli28 => (CondaForge("docker-cli=28.3.1"), "bin/docker"),
+            Self::Cli29 => (CondaForge("docker-cli=29.5.2"), "bin/docker"),
+            Self::Compose => (CondaForge("docker-compose=5.5.1"), "bin/docker-compose"),
+            Self::Buildx => (CondaForge("docker-buildx=0.34.1"), "bin/docker-buildx"),
+            Self::DebianBuildx => (
+                DebianUnstable("docker-buildx"),
+                "usr/libexec/docker/cli-plugins/docker-buildx",
+            ),
+            Self::DockerPy => (PyPi("docker==7.2.0"), ""),
+            Self::Dockerode => (Npm("dockerode@5.0.1"), "node_modules"),
+            Self::Prometheus => (CondaForge("prometheus=2.34.0"), "bin/prometheus"),
+            Self::Traefik => (CondaForge("traefik=3.7.1"), "bin/traefik"),
+        }
+    }
+
+    /// The program, or for a library the value of `PYTHONPATH` or `NODE_PATH`. Prints why the test is
+    /// skipped if it cannot be installed.
+    #[must_use]
+    pub fn install(self) -> Option<PathBuf> {
+        let (source, path) = self.source();
+        let installed = source.install().inspect_err(|error| {
+            let reason = format!("{error:#}").replace('\n', " ");
+            skip(&format!("cannot install {}: {reason}", source.package()));
+        });
+        Some(installed.ok()?.join(path))
+    }
+}
+
+/// The directory with all clients. Cargo marks its target directories with this file.
+pub fn directory() -> Result<PathBuf> {
+    let exe = std::env::current_exe()?;
+    let mut dirs = exe.ancestors();
+    let target = dirs.find(|dir| dir.join("CACHEDIR.TAG").exists());
+    let dir = target.unwrap_or(&exe.with_file_name("")).join("clients");
+    fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+    Ok(dir)
+}
+
+impl Source {
+    fn package(&self) -> &'static str {
+        let (Self::CondaForge(package)
+        | Self::DebianUnstable(package)
+        | Self::PyPi(package)
+        | Self::Npm(package)) = self;
+        package
+    }
+
+    fn install(&self) -> Result<PathBuf> {
+        let name = self.package().replace("==", "-").replace(['=', '@'], "-");
+        let all = directory()?;
+        // Other tests wait until this one has the package.
+        let lock = File::create(all.join(format!("{name}.lock")))?;
+        lock.lock()?;
+        let dir = all.join(&name);
+        if !dir.exists() {
+            let scratch = all.join(format!("{name}.partial"));
+            if scratch.exists() {
+                fs::remove_dir_all(&scratch)?;
+            }
+            fs::create_dir(&scratch)?;
+            self.download(&scratch, &scratch.join("files"))?;
+            fs::rename(scratch.join("files"), &dir)?;
+            fs::remove_dir_all(&scratch)?;
+        }
+        Ok(dir)
+    }
+
+    fn download(&self, scratch: &Path, to: &Path) -> Result<()> {
+        let package = self.package();
+        let command = |program: &str, words: &str| {
+            let mut command = Command::new(program);
+            command.current_dir(scratch).args(words.split(' '));
+            command
+        };
+        match self {
+            Self::CondaForge(_) => {
+                // These programs only need the C library.
+                let create = "create -qy --no-deps --override-channels -c conda-forge -r";
+                let mut create = command("micromamba", create);
+                run(create.arg(scratch).arg("-p").arg(to).arg(package))?;
+            }
+            Self::PyPi(_) => {
+                let mut install = command("python3", "-m pip install -q --target");
+                run(install.arg(to).arg(package))?;
+            }
+            Self::Npm(_) => {
+                let install = "install --ignore-scripts --omit=optional --no-audit --prefix";
+                run(command("npm", install).arg(to).arg(package))?;
+            }
+            Self::DebianUnstable(_) => {
+                // With its own package lists, so that those of this host do not change.
+                fs::write(scratch.join("sources.list"), DEBIAN_UNSTABLE)?;
+                fs::create_dir_all(scratch.join("lists/partial"))?;
+                let dir = scratch.display();
+                let options = [
+                    format!("-oDir::Etc::sourcelist={dir}/sources.list"),
+                    format!("-oDir::State::lists={dir}/lists"),
+                    format!("-oDir::Cache={dir}"),
+                ];
+                let common = "-qq -oDir::Etc::sourceparts=- -oAPT::Sandbox::User=root";
+                for action in [&["update"][..], &["download", package]] {
+                    run(command("apt-get", common).args(&options).args(action))?;
+                }
+                let files = fs::read_dir(scratch)?.flatten();
+                let mut files = files.map(|entry| entry.path());
+                let file = files.find(|path| path.extension().is_some_and(|it| it == "deb"));
+                let file = file.context("apt-get downloads the requested package")?;
+                run(command("dpkg-deb", "-x").arg(file).arg(to))?;
+            }
+        }
+        Ok(())
+    }
+}

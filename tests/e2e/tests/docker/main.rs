@@ -1,0 +1,4 @@
+//! End-to-end tests of Docker's API, with real clients.
+
+mod cluster;
+mod slow;

@@ -1,0 +1,1 @@
+//! Tests that download large clients or take minutes.

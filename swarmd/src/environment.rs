@@ -57,9 +57,11 @@ impl Environment {
     pub(crate) fn problems(&self) -> Vec<Finding> {
         let manager = self.monitor.load();
         let raft = manager.as_ref().map(|manager| manager.raft_status());
+        let status = self.view.borrow().clone();
+        let is_connected = *self.connected.borrow();
         health::problems(health::Facts {
-            status: &self.view.borrow().clone(),
-            is_connected: *self.connected.borrow(),
+            status: &status,
+            is_connected,
             has_leader: raft.is_some_and(|raft| raft.leader.is_some()),
             disk: worker::host_check::disk::check(self.state_dir.path()),
             now: Timestamp::now(),

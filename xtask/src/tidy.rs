@@ -96,9 +96,27 @@ fn check_source(name: &str, text: &str, errors: &mut Vec<String>) {
             "{name}: examples in comments are not tested: write a test, or mark them ```text"
         ));
     }
+    if let Some(index) = text.lines().position(is_borrowing_field) {
+        errors.push(format!(
+            "{name}:{}: the borrow lasts until the whole struct is built, and a second one \
+             deadlocks if a writer waits: copy the value with `let` first",
+            index + 1
+        ));
+    }
     if text.contains(concat!("allow(unsafe", "_code)")) {
         errors.push(format!("{name}: allows unsafe code without a reason"));
     }
+}
+
+/// Whether a line is a field of a struct expression that locks a watch channel.
+fn is_borrowing_field(line: &str) -> bool {
+    let field = line.trim().strip_suffix(',');
+    field
+        .and_then(|it| it.split_once(": "))
+        .is_some_and(|(name, value)| {
+            let is_name = name.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');
+            is_name && (value.contains(".borrow()") || value.contains(".borrow_and_update()"))
+        })
 }
 
 /// Checks that the files exist to which a document links or which it names in backticks.
@@ -198,7 +216,9 @@ mod tests {
             "//! Example.\n//!\n//! ```\n//! f();\n//! ```\n",
             &mut errors,
         );
-        assert_eq!(errors.len(), 6, "{errors:#?}");
+        let text = "//! Lock.\nScrape {\n    node: view.borrow().clone(),\n}";
+        check_source("a/lock.rs", text, &mut errors);
+        assert_eq!(errors.len(), 7, "{errors:#?}");
     }
 
     #[test]

@@ -42,10 +42,12 @@ impl Scrape {
         let containers = environment.engine.executor.statistics().await;
         let dir = environment.state_dir.path();
         let monitor = environment.monitor.load_full();
+        let node = environment.view.borrow().clone();
+        let is_connected = *environment.connected.borrow();
         Self {
             now: Timestamp::now(),
-            node: environment.view.borrow().clone(),
-            is_connected: *environment.connected.borrow(),
+            node,
+            is_connected,
             is_ready: environment.problems().is_empty(),
             process: Process::read(),
             disk: statvfs(dir).ok(),

@@ -184,9 +184,10 @@ impl Server {
             sandbox.end.cancel();
             let copy = |fd: std::os::fd::BorrowedFd<'_>| fd.try_clone_to_owned();
             use std::os::fd::AsFd;
+            let view = sandbox.view.borrow().clone();
             Ok(SandboxHandover {
                 id: id.clone(),
-                view: sandbox.view.borrow().clone(),
+                view,
                 descriptors: [
                     copy(sandbox.namespace.as_fd())?,
                     copy(sandbox.udp.as_fd())?,

@@ -230,6 +230,7 @@ impl ProcessState {
             sets: sets.into_iter().map(set).collect(),
             ..Network::default()
         };
+        let peers = Peers::from(&*self.peers.borrow());
         Status {
             sandboxes: self
                 .dns
@@ -238,7 +239,7 @@ impl ProcessState {
                 .map(ToString::to_string)
                 .collect(),
             networks: networks.into_iter().map(network).collect(),
-            peers: Some(Peers::from(&*self.peers.borrow())),
+            peers: Some(peers),
             answered,
             forwarded,
             failed,

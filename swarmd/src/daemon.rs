@@ -57,9 +57,10 @@ impl Daemon {
         let image_service = images.service_for_nodes();
         let registry = wireguard.is_some().then(|| images.registry().clone());
         let records = Files::in_dir(state_dir.task_records());
+        let images = images.for_users(records, &engine);
         let services = (
-            ImagesService::new(images.for_users(records, &engine)),
-            VolumesService::new(volumes),
+            ImagesService::new(images.clone()),
+            VolumesService::new(volumes.clone()),
         );
         let view = watch::Sender::new(LocalNodeStatus::default());
         let control = ControlProxy::new(view.subscribe());
@@ -71,6 +72,8 @@ impl Daemon {
             state_dir,
             files,
             engine,
+            images,
+            volumes,
             events,
             control,
             containers,

@@ -53,6 +53,8 @@ pub(crate) fn serve(
     }
     let parts = Parts {
         daemon: Arc::new(DockerDaemon(membership.clone())),
+        images: environment.images.clone(),
+        volumes: environment.volumes.clone(),
         engine: environment.engine.clone(),
         state_dir: environment.state_dir.path().to_owned(),
     };

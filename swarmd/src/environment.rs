@@ -24,6 +24,8 @@ pub(crate) struct Environment {
     pub(crate) state_dir: StateDir,
     pub(crate) files: NodeFiles,
     pub(crate) engine: Engine,
+    pub(crate) images: worker::NodeImages,
+    pub(crate) volumes: worker::VolumeStore,
     pub(crate) control: ControlProxy,
     /// Containers of all nodes.
     pub(crate) containers: ContainerRouter,

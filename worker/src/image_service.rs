@@ -155,9 +155,9 @@ impl Images for ImagesService {
                     drop(responses.send(Ok(response)).await);
                 }
             };
-            let (digest, ()) = tokio::join!(pushing, reporting);
+            let (pushed, ()) = tokio::join!(pushing, reporting);
             Ok(Some(PushResponse {
-                response: Some(push_response::Response::Digest(digest?)),
+                response: Some(push_response::Response::Digest(pushed?.digest.to_string())),
             }))
         }))
     }
@@ -347,7 +347,7 @@ impl Images for ImagesService {
                 created: image.created.0,
                 size_bytes: image.size_bytes,
                 digests: image.digests.iter().map(ToString::to_string).collect(),
-                in_use: listed.is_used,
+                in_use: listed.containers > 0,
                 labels: listed.labels,
             }
         });

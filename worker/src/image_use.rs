@@ -1,6 +1,6 @@
 //! Images in use by this node's tasks, which must not be removed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use agent::{Files, recorded_tasks};
@@ -10,7 +10,7 @@ use types::container_spec::MountKind;
 
 use crate::node_images::InUse;
 
-/// Returns the images of all running tasks with one of the tasks, from the agent's records, and those of
+/// Returns the images of all running tasks with the tasks, from the agent's records, and those of
 /// local containers.
 pub(crate) fn images_in_use(
     records: Files,
@@ -20,14 +20,19 @@ pub(crate) fn images_in_use(
     Arc::new(move || {
         let names = names_in_use(&records).into_iter();
         let of_tasks = names.filter_map(|(name, task)| Some((images.resolve(&name).ok()?, task)));
-        let of_containers = local.iter().flat_map(LocalContainers::images);
-        of_tasks.chain(of_containers).collect()
+        let containers = local.iter().flat_map(LocalContainers::list);
+        let of_containers = containers.map(|it| (it.image, it.name.clone()));
+        let mut users: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (image, user) in of_tasks.chain(of_containers) {
+            users.entry(image).or_default().push(user);
+        }
+        users
     })
 }
 
-/// Image names as in the task specs, with the name of a task.
-fn names_in_use(records: &Files) -> BTreeMap<String, String> {
-    let mut names = BTreeMap::new();
+/// Image names as in the task specs, with the name of the task.
+fn names_in_use(records: &Files) -> BTreeSet<(String, String)> {
+    let mut names = BTreeSet::new();
     for task in recorded_tasks(records) {
         let container = &task.spec.container;
         if !task.status.state.is_terminal() {
@@ -82,6 +87,7 @@ mod tests {
         }
         std::fs::write(records.join("torn"), b"\xff\xff").unwrap();
         let names = names_in_use(&files);
-        assert_eq!(names.into_keys().collect::<Vec<_>>(), ["web:1", "web:2"]);
+        let names: Vec<_> = names.into_iter().map(|(image, _)| image).collect();
+        assert_eq!(names, ["web:1", "web:2"]);
     }
 }

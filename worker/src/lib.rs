@@ -33,6 +33,7 @@ pub use agent::{
     NodeEvents, NodeNotice,
 };
 pub use build_service::BuildsService;
+pub use builder;
 pub use container::ProgramSource;
 pub use container::user_namespace::IdRange;
 pub use containers::{ContainersService, ExitCode, FoundContainer, TasksOnly};
@@ -41,6 +42,7 @@ pub use error::Error;
 pub use events;
 pub use executor::{ContainerStatistics, Error as ExecutorError, NetworkStatistics};
 pub use host_check;
+pub use image;
 pub use image_service::ImagesService;
 pub use image_transfer::{ImageTransferService, PeerDialer};
 pub use images::Images;
@@ -50,9 +52,9 @@ pub use network_services::{
     KeyTiming, LocalNetwork, LocalNetworkError, Networks, Wireguard, machine_subnets,
 };
 pub use networks_service::NetworksService;
-pub use node_images::{ImageList, ListedImage, NodeImages, PulledImage, PushedLayer};
+pub use node_images::{ImageList, ListedImage, NodeImages, PulledImage, PushedImage, PushedLayer};
 pub use registry;
 pub use tasks::NodeResources;
-pub use volume::{PluginOptions, VolumeStore};
+pub use volume::{self, PluginOptions, VolumeStore};
 pub use volume_service::VolumesService;
 pub use worker::{Parts, Worker};

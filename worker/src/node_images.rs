@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use background::blocking;
+use background::{blocking, on_thread};
 use failure::chain;
 use image::{
     Digest, Error, ImageId, ImageStore, ImageSummary, Progress, Reference, Removed, Upload,
 };
-use image_transfer::ImagePuller;
+use image_transfer::{ImagePuller, PullError};
 use registry::{Client, Credentials, Uploaded};
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -16,9 +16,9 @@ use types::Labels;
 
 use crate::image_service::status;
 
-/// Images used by containers, with the name of one of them. Called before the store is locked, because the
+/// Images used by containers, with the names of these. Called before the store is locked, because the
 /// implementation may need the store.
-pub(crate) type InUse = Arc<dyn Fn() -> BTreeMap<ImageId, String> + Send + Sync>;
+pub(crate) type InUse = Arc<dyn Fn() -> BTreeMap<ImageId, Vec<String>> + Send + Sync>;
 
 /// The images of this machine, with their transfers from and to registries. Clones share all state.
 #[derive(Clone)]
@@ -34,8 +34,8 @@ pub struct NodeImages {
 pub struct ListedImage {
     pub image: ImageSummary,
     pub labels: Labels,
-    /// Whether a container uses it.
-    pub is_used: bool,
+    /// Number of containers that use it.
+    pub containers: usize,
 }
 
 /// All images, with the disk space in bytes that they need, and that of the unused ones.
@@ -52,6 +52,13 @@ pub struct PulledImage {
     pub id: ImageId,
     /// The digest under which registries know it; can be empty.
     pub digest: String,
+}
+
+/// The manifest of an image after its upload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PushedImage {
+    pub digest: Digest,
+    pub size_bytes: usize,
 }
 
 /// A layer after its upload.
@@ -95,6 +102,19 @@ impl NodeImages {
         blocking(move || work(&store).map_err(|error| status(&error))).await
     }
 
+    /// Uses the store on a thread of its own, for work that waits for a client.
+    pub fn with_store_on_thread<T, W>(
+        &self,
+        work: W,
+    ) -> impl Future<Output = Result<T, Status>> + use<T, W>
+    where
+        T: Send + 'static,
+        W: FnOnce(&ImageStore) -> Result<T, Error> + Send + 'static,
+    {
+        let store = self.store.clone();
+        on_thread(move || work(&store).map_err(|error| status(&error)))
+    }
+
     pub async fn list(&self) -> Result<ImageList, Status> {
         let in_use = self.in_use.clone();
         self.with_store(move |store| {
@@ -103,7 +123,7 @@ impl NodeImages {
             let images = store.list().into_iter().map(|image| ListedImage {
                 // The image may have been removed in the meantime.
                 labels: store.config(&image.id).unwrap_or_default().labels,
-                is_used: used.contains_key(&image.id),
+                containers: used.get(&image.id).map_or(0, Vec::len),
                 image,
             });
             Ok(ImageList {
@@ -123,7 +143,13 @@ impl NodeImages {
         on_progress: Arc<dyn Fn(Progress) + Send + Sync>,
     ) -> Result<PulledImage, Status> {
         let pulled = self.puller.pull(name, credentials, on_progress).await;
-        let id = pulled.map_err(|error| Status::unknown(chain(&error)))?;
+        let id = pulled.map_err(|error| match &error {
+            // Many registries also deny access to repositories that do not exist.
+            PullError::Registry(cause) if cause.is_not_found() || cause.is_denied() => {
+                Status::not_found(chain(&error))
+            }
+            _ => Status::unknown(chain(&error)),
+        })?;
         let images = self.store.list();
         let image = images.iter().find(|image| image.id == id);
         let digest = image.and_then(|image| image.digests.first());
@@ -133,22 +159,25 @@ impl NodeImages {
         })
     }
 
-    /// Uploads an image, and returns the digest of its manifest. `layers` receives each layer.
+    /// Uploads an image. `layers` receives each layer.
     pub async fn push(
         &self,
         name: &Reference,
         credentials: Option<&Credentials>,
         layers: mpsc::Sender<PushedLayer>,
-    ) -> Result<String, Status> {
+    ) -> Result<PushedImage, Status> {
         let key = name.canonical();
         let upload = self.with_store(move |store| store.upload(&key)).await?;
         let pushed = self.upload(name, &upload, credentials, &layers).await;
-        let digest = pushed.map_err(|error| match self.store.find(name) {
+        pushed.map_err(|error| match self.store.find(name) {
             Some(_) => Status::unknown(chain(&error)),
             None => Status::aborted(format!("image {name} was removed during the upload")),
         })?;
         self.store.report("push", name, name);
-        Ok(digest)
+        Ok(PushedImage {
+            digest: Digest::of(&upload.manifest),
+            size_bytes: upload.manifest.len(),
+        })
     }
 
     async fn upload(
@@ -157,7 +186,7 @@ impl NodeImages {
         upload: &Upload,
         credentials: Option<&Credentials>,
         layers: &mpsc::Sender<PushedLayer>,
-    ) -> Result<String, registry::Error> {
+    ) -> Result<(), registry::Error> {
         for (descriptor, path) in &upload.blobs {
             // The registry copies the layer from another repository that has it.
             let mut others = self.store.names_with_layer(descriptor.digest);
@@ -181,7 +210,7 @@ impl NodeImages {
         self.registry
             .put_manifest(name, &upload.media_type, &upload.manifest, credentials)
             .await?;
-        Ok(Digest::of(&upload.manifest).to_string())
+        Ok(())
     }
 
     /// Removes a name of an image, and the image with its last name.
@@ -192,7 +221,7 @@ impl NodeImages {
             let removed = store.remove(&key, force, &|id| used.contains_key(id));
             removed.map_err(|error| {
                 let id = store.resolve(&key).ok();
-                match (&error, id.and_then(|id| used.get(&id))) {
+                match (&error, id.and_then(|id| used.get(&id)?.first())) {
                     (Error::InUse { .. }, Some(task)) => Status::failed_precondition(format!(
                         "{error}: {task} runs it; remove it or its service, or wait until it has stopped"
                     )),

@@ -85,21 +85,12 @@ impl Volumes for VolumesService {
         &self,
         request: Request<PruneVolumesRequest>,
     ) -> Result<Response<PruneVolumesResponse>, Status> {
-        let mut response = PruneVolumesResponse::default();
-        for name in request.into_inner().names {
-            let (store, volume) = (self.0.clone(), name.clone());
-            let size = blocking(move || store.get(&volume).map(|it| store.size(&it.volume)));
-            let size = size.await.ok().flatten().unwrap_or_default();
-            match self.0.remove(&name).await {
-                Ok(()) => {
-                    response.removed.push(name);
-                    response.reclaimed_bytes += size;
-                }
-                // A task uses it now, or another user has removed it.
-                Err(Error::InUse { .. } | Error::Busy { .. } | Error::Unknown(_)) => {}
-                Err(error) => return Err(status(&error)),
-            }
-        }
+        let pruned = self.0.prune(request.into_inner().names).await;
+        let (removed, reclaimed_bytes) = pruned.map_err(|error| status(&error))?;
+        let response = PruneVolumesResponse {
+            removed,
+            reclaimed_bytes,
+        };
         Ok(Response::new(response))
     }
 }

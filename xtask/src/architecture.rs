@@ -142,7 +142,9 @@ const INTERNAL: &[(&str, &[&str])] = &[
         &[
             "swarm-background",
             "swarm-control-api",
+            "swarm-dockerfile",
             "swarm-failure",
+            "swarm-oci",
             "swarm-proto",
             "swarm-seal",
             "swarm-store",

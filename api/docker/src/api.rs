@@ -10,6 +10,8 @@ use crate::Daemon;
 /// The parts of the daemon that answer requests.
 pub struct Parts {
     pub daemon: Arc<dyn Daemon>,
+    pub images: worker::NodeImages,
+    pub volumes: worker::VolumeStore,
     pub engine: Engine,
     /// Directory with the state of the daemon.
     pub state_dir: PathBuf,

@@ -22,12 +22,16 @@ pub fn rendered() -> String {
         ));
     }
     line("\n| field | refused, because |\n|---|---|".to_owned());
-    for (call, fields) in [("swarm", SWARM), ("service", SERVICE)] {
+    for (call, fields) in [
+        ("swarm", SWARM),
+        ("service", SERVICE),
+        ("volume", crate::volumes::REFUSED),
+    ] {
         for (path, reason) in fields {
             line(format!("| {call} `{path}` | {reason} |"));
         }
     }
-    text
+    text + &crate::parameters::rendered()
 }
 
 #[cfg(test)]

@@ -66,6 +66,12 @@ impl Filters {
         }
     }
 
+    /// The filters for comparisons, if all keys are `known`.
+    pub(crate) fn checked(&self, known: &[&str]) -> Result<types::filter::Filters<'_>, Error> {
+        let checked = types::filter::Filters::new(&self.0, known);
+        checked.map_err(|error| Error::invalid(error.to_string().replace('"', "'")))
+    }
+
     /// The filters for a method that handles them.
     pub(crate) fn as_slice(&self) -> &[Filter] {
         &self.0

@@ -9,20 +9,26 @@
 //! | spawned task | ends |
 //! |---|---|
 //! | connection of a client | with the client, or soon after `stop` |
+//! | pull, push or build that reports its progress | with its response |
 
 mod api;
 mod compatibility;
 mod configs;
 mod credentials;
 mod daemon;
+mod disk;
 mod error;
 mod filters;
 mod frames;
+mod images;
 mod json;
 mod logs;
 mod networks;
 mod nodes;
+mod parameters;
+mod progress;
 mod refused;
+mod registries;
 mod request;
 mod response;
 mod route;
@@ -34,7 +40,9 @@ mod swarm;
 mod system;
 mod tasks;
 mod time;
+mod upload;
 mod version;
+mod volumes;
 mod wire;
 
 pub use api::Parts;

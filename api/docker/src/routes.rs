@@ -6,6 +6,7 @@ use transport::authorize::Caller;
 use crate::route::{Action, Route};
 use crate::version::Version;
 use crate::{configs, logs, networks, nodes, secrets, services, swarm, system, tasks};
+use crate::{disk, images, registries, volumes};
 
 /// Read access. Answers contain no secrets, and readers do not receive join tokens.
 const LOOK: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader];
@@ -90,6 +91,34 @@ pub(crate) static ROUTES: &[Route] = &[
         LOCAL,
         networks::disconnect
     ),
+    call!(GET, "/images/json", 24, LOOK, images::list),
+    call!(GET, "/images/search", 24, LOCAL, registries::search),
+    call!(GET, "/images/get", 24, LOCAL, images::save),
+    call!(POST, "/images/create", 24, LOCAL, images::create),
+    call!(POST, "/images/load", 24, LOCAL, images::load),
+    call!(POST, "/images/prune", 25, LOCAL, images::prune),
+    call!(GET, "/images/{name..}/json", 24, LOOK, images::inspect),
+    call!(GET, "/images/{name..}/history", 24, LOOK, images::history),
+    call!(GET, "/images/{name..}/get", 24, LOCAL, images::save),
+    call!(POST, "/images/{name..}/push", 24, LOCAL, registries::push),
+    call!(POST, "/images/{name..}/tag", 24, LOCAL, images::tag),
+    call!(DELETE, "/images/{name..}", 24, LOCAL, images::remove),
+    call!(POST, "/auth", 24, CHANGE, registries::login),
+    call!(
+        GET,
+        "/distribution/{name..}/json",
+        30,
+        CHANGE,
+        registries::describe
+    ),
+    call!(GET, "/volumes", 24, LOOK, volumes::list),
+    call!(POST, "/volumes/create", 24, LOCAL, volumes::create),
+    call!(POST, "/volumes/prune", 25, LOCAL, volumes::prune),
+    call!(GET, "/volumes/{name}", 24, LOOK, volumes::inspect),
+    call!(DELETE, "/volumes/{name}", 24, LOCAL, volumes::remove),
+    refuse!(PUT, "/volumes/{name}", 42, volumes::NO_CLUSTER_VOLUMES),
+    call!(GET, "/system/df", 25, LOCAL, disk::usage),
+    call!(POST, "/build/prune", 31, LOCAL, disk::prune_builds),
     refuse!(POST, "/build", 24, NO_BUILDS),
     refuse!(POST, "/session", 31, NO_BUILDS),
     refuse!(POST, "/grpc", 39, NO_BUILDS),

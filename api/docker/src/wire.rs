@@ -4,6 +4,7 @@
 
 pub(crate) mod container_spec;
 pub(crate) mod content;
+pub(crate) mod image;
 pub(crate) mod mount;
 pub(crate) mod network;
 pub(crate) mod node;
@@ -12,6 +13,7 @@ pub(crate) mod swarm;
 pub(crate) mod system;
 pub(crate) mod task;
 pub(crate) mod task_spec;
+pub(crate) mod volume;
 
 use serde::{Serialize, Serializer};
 use types::Timestamp;

@@ -1,6 +1,6 @@
 //! Passes images on: to archives and to registries.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
@@ -159,6 +159,16 @@ impl ImageStore {
             Found::Name(name, _) => vec![name],
             Found::Id(id) => state.database.names_of(id),
         })
+    }
+
+    /// The layers of all images, with the size of their files in bytes.
+    pub fn layer_sizes(&self) -> BTreeMap<ImageId, BTreeMap<Digest, u64>> {
+        let state = self.dir.state();
+        let sized = |layer: &Digest| Some((*layer, state.database.layers.get(layer)?.bytes));
+        let images = state.database.images.iter();
+        let images =
+            images.map(|(id, image)| (*id, image.layers.iter().filter_map(sized).collect()));
+        images.collect()
     }
 
     /// The steps that created an image, oldest first.

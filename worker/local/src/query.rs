@@ -1,10 +1,8 @@
 //! Lists of containers, and waiting for them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use background::blocking;
-use image::ImageId;
 use tokio::sync::watch;
 use types::filter::Filter;
 use types::{Task, TaskId, Timestamp};
@@ -53,14 +51,6 @@ impl LocalContainers {
     pub fn size(&self, id: TaskId) -> u64 {
         let runtime = self.shared.executor.runtime();
         volume::directory_size(&runtime.files_dir(id.as_str()))
-    }
-
-    /// The images of all containers, with the name of one of them.
-    pub fn images(&self) -> BTreeMap<ImageId, String> {
-        let containers = self.list().into_iter();
-        containers
-            .map(|container| (container.image, container.name.clone()))
-            .collect()
     }
 
     /// Waits for an event, and returns the result of the last run.

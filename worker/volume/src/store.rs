@@ -269,6 +269,27 @@ impl VolumeStore {
         Ok(self.shared.summary(&state, &volume))
     }
 
+    /// Removes those of the volumes that are unused. Returns their names, and the number of bytes that
+    /// became free.
+    pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<String>, u64), Error> {
+        let (mut removed, mut reclaimed_bytes) = (vec![], 0);
+        for name in names {
+            let (store, volume) = (self.clone(), name.clone());
+            let size = blocking(move || store.get(&volume).map(|it| store.size(&it.volume)));
+            let size = size.await.ok().flatten().unwrap_or_default();
+            match self.remove(&name).await {
+                Ok(()) => {
+                    removed.push(name);
+                    reclaimed_bytes += size;
+                }
+                // A task uses it now, or another user has removed it.
+                Err(Error::InUse { .. } | Error::Busy { .. } | Error::Unknown(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((removed, reclaimed_bytes))
+    }
+
     /// Removes a volume with its data.
     ///
     /// # Errors

@@ -1,0 +1,126 @@
+//! Names and platforms of images in parameters.
+
+use oci::manifest::PlatformFields;
+use types::Platform;
+use types::image::Reference;
+use worker::image::{ImageDetails, ImageStore};
+
+use crate::Error;
+use crate::request::Query;
+
+/// Parses a name and a separate tag, which can be empty or a digest.
+pub(crate) fn parse(name: &str, tag: &str) -> Result<Reference, Error> {
+    let parsed = name.parse::<Reference>().and_then(|name| match tag {
+        "" => Ok(name),
+        digest if digest.contains(':') => name.with_digest(digest),
+        tag => name.with_tag(tag),
+    });
+    parsed.map_err(|problem| {
+        let given = [name, tag].join(if tag.is_empty() { "" } else { ":" });
+        Error::invalid(format!("invalid reference format: {given:?}: {problem}"))
+    })
+}
+
+/// Whether a name means all tags of a repository.
+pub(crate) fn is_repository(name: &Reference) -> bool {
+    name.tag().is_none() && name.digest().is_none()
+}
+
+/// All names of a repository on this machine.
+pub(crate) fn of_repository(store: &ImageStore, repository: &Reference) -> Vec<Reference> {
+    let names = store.list().into_iter().flat_map(|image| image.names);
+    let mut names: Vec<_> = names
+        .filter(|it| it.is_same_repository(repository))
+        .collect();
+    names.sort();
+    names
+}
+
+/// The platforms that a request selects: `os/architecture/variant` or its beginning, or a JSON object.
+fn platforms(query: &Query) -> Result<Vec<Platform>, Error> {
+    let parse = |text: &str| {
+        if text.starts_with('{') {
+            let fields = serde_json::from_str::<PlatformFields>(text);
+            return Ok(fields.map_err(|it| Error::field("platform", it))?.into());
+        }
+        let (own, text) = (Platform::current(), text.to_ascii_lowercase());
+        let mut parts = text.splitn(3, '/');
+        Ok(match [(); 3].map(|()| parts.next().unwrap_or_default()) {
+            ["linux", "", ""] => own,
+            [architecture, "", ""] => Platform::new(&own.os, architecture),
+            [os, architecture, variant] => Platform {
+                variant: variant.to_owned(),
+                ..Platform::new(os, architecture)
+            },
+        })
+    };
+    let given = query.all("platform").filter(|text| !text.is_empty());
+    given.map(parse).collect()
+}
+
+fn is_same(first: &Platform, second: &Platform) -> bool {
+    first.can_run(second) && second.can_run(first)
+}
+
+/// Rejects a request for images of another platform than that of this machine.
+pub(crate) fn require_own_platform(query: &Query) -> Result<(), Error> {
+    let own = Platform::current();
+    match platforms(query)?.iter().find(|it| !is_same(it, &own)) {
+        Some(other) => Err(Error::field(
+            "platform",
+            format!("{other} is not supported: this node receives images for {own}"),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Rejects a request for another platform than that of the image.
+pub(crate) fn require_platform(query: &Query, image: &ImageDetails) -> Result<(), Error> {
+    let actual = Platform {
+        variant: image.variant.clone(),
+        ..Platform::new(&image.os, &image.architecture)
+    };
+    match platforms(query)?.iter().find(|it| !is_same(it, &actual)) {
+        Some(other) => Err(Error::not_found(format!(
+            "image {} was found but does not match the specified platform: wanted {other}, actual {actual}",
+            image.id
+        ))),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tags_are_separate_or_part_of_the_name() {
+        let digest = format!("sha256:{}", "a".repeat(64));
+        for (name, tag, expected) in [
+            ("web", "", Some("web".to_owned())),
+            ("web:1", "", Some("web:1".to_owned())),
+            ("r:5000/web:1", "2", Some("r:5000/web:2".to_owned())),
+            ("web", &digest, Some(format!("web@{digest}"))),
+            ("Web", "", None),
+            ("", "1", None),
+            ("web", "a b", None),
+        ] {
+            let parsed = parse(name, tag).ok().map(|name| name.to_string());
+            assert_eq!(parsed, expected, "{name} {tag}");
+        }
+    }
+
+    #[test]
+    fn platforms_have_several_forms() {
+        let own = Platform::current().architecture;
+        let json = format!(r#"{{"os":"linux","architecture":"{own}"}}"#);
+        let is_own =
+            |text: &str| require_own_platform(&Query::parse(&format!("platform={text}"))).is_ok();
+        for text in ["", "linux", &own, &format!("Linux/{own}"), &json] {
+            assert!(is_own(text), "{text}");
+        }
+        for text in ["linux/s390x", "windows/amd64", "{", "/", "{}"] {
+            assert!(!is_own(text), "{text}");
+        }
+    }
+}

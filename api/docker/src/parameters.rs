@@ -1,0 +1,101 @@
+//! The treatment of the parameters of calls about images, volumes and builds.
+
+use std::fmt::Write as _;
+
+use crate::Error;
+use crate::request::Request;
+use Treatment::{Different, Refused, Yes};
+
+#[derive(Clone, Copy, Debug)]
+enum Treatment {
+    Yes,
+    Different(&'static str),
+    /// Any other value than an empty one is an error.
+    Refused(&'static str),
+}
+
+/// A call, names of its parameters with spaces between them, and their treatment.
+type Parameters = (&'static str, &'static str, Treatment);
+
+const OWN_PLATFORM: Treatment = Different("only that of the node");
+const NO_MANIFESTS: Treatment =
+    Different("no effect, as in Docker without containerd's image store");
+
+#[rustfmt::skip]
+const PARAMETERS: &[Parameters] = &[
+    ("GET /images/json", "filters filter digests shared-size", Yes),
+    ("GET /images/json", "all", Different("no effect: builds leave no intermediate images")),
+    ("GET /images/json", "manifests", NO_MANIFESTS),
+    ("GET /images/search", "term limit filters", Yes),
+    ("GET /images/get", "names platform", Yes),
+    ("POST /images/create", "fromImage tag repo message changes", Yes),
+    ("POST /images/create", "fromSrc", Different("only `-`: use `curl URL` and a pipe")),
+    ("POST /images/create", "platform", OWN_PLATFORM),
+    ("POST /images/load", "platform", OWN_PLATFORM),
+    ("POST /images/load", "quiet", Different("no effect: only the result is reported")),
+    ("POST /images/prune", "filters", Yes),
+    ("GET /images/{name..}/json", "platform", Yes),
+    ("GET /images/{name..}/json", "manifests", NO_MANIFESTS),
+    ("GET /images/{name..}/history", "platform", Yes),
+    ("GET /images/{name..}/get", "platform", Yes),
+    ("POST /images/{name..}/push", "tag platform", Yes),
+    ("POST /images/{name..}/tag", "repo tag", Yes),
+    ("DELETE /images/{name..}", "force", Different("the image of a stopped container only loses its name")),
+    ("DELETE /images/{name..}", "noprune", Different("no effect: images have no parents")),
+    ("DELETE /images/{name..}", "platforms", Refused("an image has one platform")),
+    ("GET /volumes", "filters", Yes),
+    ("POST /volumes/prune", "filters", Yes),
+    ("DELETE /volumes/{name}", "force", Yes),
+    ("GET /system/df", "type", Yes),
+    ("POST /build/prune", "all", Different("no effect: the whole cache is removed")),
+    ("POST /build/prune", "filters keep-storage reserved-space max-used-space min-free-space", Refused("the cache is only removed as a whole")),
+];
+
+/// Rejects a request that sets a refused parameter.
+pub(crate) fn check(request: &Request) -> Result<(), Error> {
+    for (operation, names, treatment) in PARAMETERS {
+        let is_set = |name: &&str| request.query.all(name).any(|value| !is_empty(value));
+        if let Refused(reason) = treatment
+            && *operation == request.operation
+            && let Some(name) = names.split(' ').find(is_set)
+        {
+            return Err(Error::field(name, format!("not supported: {reason}")));
+        }
+    }
+    Ok(())
+}
+
+/// Clients send these values for parameters that the user has not set.
+fn is_empty(value: &str) -> bool {
+    ["", "0", "false", "False", "null", "[]", "{}"].contains(&value)
+}
+
+/// The table for the compatibility page.
+pub(crate) fn rendered() -> String {
+    let mut text = String::from("\n| call | parameters | answer |\n|---|---|---|\n");
+    for (operation, names, treatment) in PARAMETERS {
+        let answer = match treatment {
+            Yes => "yes".to_owned(),
+            Different(how) => format!("different: {how}"),
+            Refused(reason) => format!("refused: {reason}"),
+        };
+        let names = names.replace(' ', "`, `");
+        writeln!(text, "| `{operation}` | `{names}` | {answer} |")
+            .expect("a string takes everything");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::routes::ROUTES;
+
+    #[test]
+    fn parameters_belong_to_calls() {
+        for (operation, ..) in PARAMETERS {
+            let is_call = ROUTES.iter().any(|route| route.operation == *operation);
+            assert!(is_call, "{operation}");
+        }
+    }
+}

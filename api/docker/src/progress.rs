@@ -1,0 +1,72 @@
+//! Answers that report the progress of long work, as one JSON object per line.
+
+use background::caught;
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use crate::Error;
+use crate::response::{self, Answer};
+
+/// Maximum number of messages that wait for the client.
+const MESSAGES_MAX: usize = 64;
+
+/// Sends messages to the client.
+#[derive(Clone)]
+pub(crate) struct Progress(mpsc::Sender<Result<Value, Error>>);
+
+impl Progress {
+    /// Waits for a slow client.
+    pub(crate) async fn send(&self, message: Value) {
+        // The work ends with the connection.
+        drop(self.0.send(Ok(message)).await);
+    }
+
+    /// Sends a message that a slow client may miss.
+    pub(crate) fn offer(&self, message: Value) {
+        drop(self.0.try_send(Ok(message)));
+    }
+}
+
+/// Answers with the messages of `work`, which ends if the client leaves. As in Docker, an error before the
+/// first message has its status code, and a later one is the last message.
+pub(crate) async fn answer<F>(work: impl FnOnce(Progress) -> F) -> Answer
+where
+    F: Future<Output = Result<(), Error>> + Send + 'static,
+{
+    let (sender, mut messages) = mpsc::channel(MESSAGES_MAX);
+    let working = caught(work(Progress(sender.clone())));
+    // A task of its own, so that a client that does not read cannot stop a download that others wait for.
+    let mut task = JoinSet::new();
+    task.spawn(async move {
+        let panicked = || {
+            Err(Error::internal(
+                "the request panicked: see the daemon's log",
+            ))
+        };
+        if let Err(error) = working.await.unwrap_or_else(panicked) {
+            drop(sender.send(Err(error)).await);
+        }
+    });
+    let first = messages.recv().await.transpose()?;
+    let others = stream::poll_fn(move |context| {
+        let _owned = &task;
+        messages.poll_recv(context)
+    });
+    let lines = stream::iter(first.map(Ok)).chain(others).map(|message| {
+        let message = message.unwrap_or_else(|error| failure(&error.message, None));
+        Ok(Bytes::from(format!("{message}\r\n")))
+    });
+    Ok(response::stream(Some("application/json"), lines))
+}
+
+/// The last message of work that has failed. Clients exit with `code`.
+pub(crate) fn failure(text: &str, code: Option<u8>) -> Value {
+    let mut message = json!({"errorDetail": {"message": text}, "error": text});
+    if let Some(code) = code {
+        message["errorDetail"]["code"] = code.into();
+    }
+    message
+}

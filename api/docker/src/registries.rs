@@ -1,0 +1,279 @@
+//! Calls that use registries: pull, push, login, search, and the description of an image.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use http::StatusCode;
+use oci::manifest::{Descriptor, Document, PlatformFields};
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use types::image::Reference;
+use worker::NodeImages;
+use worker::image::{self, Digest};
+use worker::registry::{self, Client, Credentials};
+
+use crate::Error;
+use crate::credentials::{self, AuthConfig};
+use crate::images::name;
+use crate::progress::{self, Progress};
+use crate::request::Request;
+use crate::response::{Answer, ok};
+
+/// Time limit for the description of an image. Clients wait for it before they create a service.
+const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Default and maximum number of results of a search.
+const RESULTS_DEFAULT: usize = 25;
+const RESULTS_MAX: usize = 100;
+
+pub(crate) async fn pull(request: Request) -> Answer {
+    let name = name::parse(request.query.get("fromImage"), request.query.get("tag"))?;
+    let (images, credentials) = (
+        request.api.images.clone(),
+        credentials::of(&request.headers),
+    );
+    let mut names = vec![name.clone()];
+    if name::is_repository(&name) {
+        let tags = images.registry().tags(&name, credentials.as_ref()).await;
+        let tags = tags.map_err(|it| error(&it))?;
+        // Some registries list digests too.
+        let tagged = tags
+            .iter()
+            .filter_map(|tag| name.clone().with_tag(tag).ok());
+        names = tagged.collect();
+    }
+    let pulling = progress::answer(|progress| async move {
+        let mut is_newer = false;
+        for name in &names {
+            let before = images.store().find(name);
+            is_newer |=
+                Some(pull_one(&images, name, credentials.as_ref(), &progress).await?) != before;
+        }
+        let status = match is_newer {
+            true => format!("Status: Downloaded newer image for {name}"),
+            false => format!("Status: Image is up to date for {name}"),
+        };
+        progress.send(json!({"status": status})).await;
+        Ok(())
+    });
+    pulling.await
+}
+
+async fn pull_one(
+    images: &NodeImages,
+    name: &Reference,
+    credentials: Option<&Credentials>,
+    progress: &Progress,
+) -> Result<image::ImageId, Error> {
+    // It is sent with the first layer: until then, an error has its status code.
+    let title = json!({
+        "status": format!("Pulling from {}", name.path()),
+        "id": name.digest().or(name.tag()),
+    });
+    let begun = Arc::new(Mutex::new(BTreeSet::new()));
+    let (layers, reporter, first) = (Arc::clone(&begun), progress.clone(), title.clone());
+    let on_progress = Arc::new(move |step| {
+        let image::Progress::Unpacking { layer, bytes } = step else {
+            return;
+        };
+        let mut layers = layers.lock().unwrap_or_else(PoisonError::into_inner);
+        if layers.is_empty() {
+            reporter.offer(first.clone());
+        }
+        reporter.offer(match layers.insert(layer) {
+            true => of_layer(layer, "Pulling fs layer", &json!({})),
+            false => of_layer(layer, "Extracting", &json!({"current": bytes})),
+        });
+    });
+    let pulled = images.pull(name, credentials, on_progress).await?;
+    let layers = std::mem::take(&mut *begun.lock().unwrap_or_else(PoisonError::into_inner));
+    if layers.is_empty() {
+        progress.send(title).await;
+    }
+    for layer in layers {
+        let message = of_layer(layer, "Pull complete", &json!({}));
+        progress.send(message).await;
+    }
+    let status = format!("Digest: {}", name.digest().unwrap_or(&pulled.digest));
+    progress.send(json!({"status": status})).await;
+    Ok(pulled.id)
+}
+
+fn of_layer(layer: Digest, status: &str, detail: &Value) -> Value {
+    json!({"status": status, "progressDetail": detail, "id": &layer.hex()[..12]})
+}
+
+pub(crate) async fn push(request: Request) -> Answer {
+    let name = name::parse(request.key(), request.query.get("tag"))?;
+    let (images, credentials) = (
+        request.api.images.clone(),
+        credentials::of(&request.headers),
+    );
+    let mut names = name::of_repository(images.store(), &name);
+    names.retain(|known| name::is_repository(&name) || *known == name);
+    for name in &names {
+        let key = name.canonical();
+        let details = images.with_store(move |store| store.inspect(&key)).await?;
+        name::require_platform(&request.query, &details)?;
+    }
+    let pushing = progress::answer(|progress| async move {
+        let status = format!(
+            "The push refers to repository [{}/{}]",
+            name.domain(),
+            name.path()
+        );
+        progress.send(json!({"status": status})).await;
+        if names.is_empty() {
+            let problem = format!("An image does not exist locally with the tag: {name}");
+            return Err(Error::not_found(problem));
+        }
+        for name in &names {
+            push_one(&images, name, credentials.as_ref(), &progress).await?;
+        }
+        Ok(())
+    });
+    pushing.await
+}
+
+async fn push_one(
+    images: &NodeImages,
+    name: &Reference,
+    credentials: Option<&Credentials>,
+    progress: &Progress,
+) -> Result<(), Error> {
+    let configuration = images.store().find(name).map(|id| id.0);
+    let (sender, mut layers) = mpsc::channel::<worker::PushedLayer>(1);
+    let reporting = async {
+        while let Some(layer) = layers.recv().await {
+            let status = layer.status.replace("Already", "Layer already");
+            if Some(layer.digest) != configuration {
+                let message = of_layer(layer.digest, &status, &json!({}));
+                progress.send(message).await;
+            }
+        }
+    };
+    let (pushed, ()) = tokio::join!(images.push(name, credentials, sender), reporting);
+    let (pushed, tag) = (pushed?, name.tag().unwrap_or_default());
+    let (digest, size) = (pushed.digest, pushed.size_bytes);
+    let status = format!("{tag}: digest: {digest} size: {size}");
+    progress.send(json!({"status": status})).await;
+    let result = json!({"Tag": tag, "Digest": digest, "Size": size});
+    progress
+        .send(json!({"progressDetail": {}, "aux": result}))
+        .await;
+    Ok(())
+}
+
+/// `POST /auth`, which checks credentials. The client stores them.
+pub(crate) async fn login(mut request: Request) -> Answer {
+    let config: AuthConfig = request.json().await?;
+    let server = config.server.clone();
+    let given = config.into_credentials().ok_or_else(|| {
+        let problem = "username and password, or a token are required";
+        Error::new(StatusCode::UNAUTHORIZED, problem)
+    })?;
+    let checked = request.api.images.registry().login(&server, &given).await;
+    let token = match &checked.map_err(|it| error(&it))? {
+        Credentials::IdentityToken { token, .. } => token.clone(),
+        Credentials::Password { .. } | Credentials::RegistryToken(_) => String::new(),
+    };
+    ok(&json!({"IdentityToken": token, "Status": "Login Succeeded"}))
+}
+
+/// `GET /distribution/{name}/json`: the digest and the platforms of an image in its registry.
+pub(crate) async fn describe(request: Request) -> Answer {
+    let name = name::parse(request.key(), "")?;
+    let client = request.api.images.registry().clone().with_single_attempt();
+    let credentials = credentials::of(&request.headers);
+    let describing = description(&client, &name, credentials.as_ref());
+    let described = tokio::time::timeout(DESCRIPTION_TIMEOUT, describing).await;
+    let described = described.map_err(|_| {
+        let registry = name.domain();
+        Error::internal(format!(
+            "registry {registry} did not answer within {DESCRIPTION_TIMEOUT:?}"
+        ))
+    })?;
+    let (descriptor, platforms) = described.map_err(|it| error(&it))?;
+    ok(&json!({"Descriptor": descriptor, "Platforms": platforms}))
+}
+
+async fn description(
+    client: &Client,
+    name: &Reference,
+    credentials: Option<&Credentials>,
+) -> Result<(Descriptor, Vec<PlatformFields>), registry::Error> {
+    let descriptor = client.resolve(name, credentials).await?;
+    let bytes = client.manifest(name, &descriptor, credentials).await?;
+    let platforms = match Document::parse(&bytes, &descriptor.media_type, &name.to_string())? {
+        Document::Index(index) => index
+            .images()
+            .filter_map(|it| it.platform.clone())
+            .collect(),
+        Document::Manifest(manifest) => {
+            let config = client.document(name, &manifest.config, credentials).await?;
+            let platform = serde_json::from_slice::<PlatformFields>(&config).ok();
+            platform
+                .filter(|it| !it.os.is_empty())
+                .into_iter()
+                .collect()
+        }
+    };
+    Ok((descriptor, platforms))
+}
+
+pub(crate) async fn search(request: Request) -> Answer {
+    let mut filters = request.query.filters()?;
+    let is_official = filters.take_flag("is-official")?;
+    // Registries no longer mark automated builds.
+    let is_automated = filters.take_flag("is-automated")? == Some(true);
+    let mut stars_min = 0;
+    for text in filters.take("stars") {
+        let invalid = |_| Error::invalid(format!("invalid filter 'stars={text}'"));
+        stars_min = text.parse::<u64>().map_err(invalid)?.max(stars_min);
+    }
+    filters.allow(&[])?;
+    let limit = match request.query.get("limit") {
+        "" | "0" => RESULTS_DEFAULT,
+        text => { text.parse().ok().filter(|limit| *limit <= RESULTS_MAX) }.ok_or_else(|| {
+            Error::field(
+                "limit",
+                format!("{text:?} is not a number from 1 to {RESULTS_MAX}"),
+            )
+        })?,
+    };
+    let term = request.query.get("term");
+    let (registry, text) = match term.split_once('/') {
+        Some((host, text)) if host.contains(['.', ':']) || host == "localhost" => (host, text),
+        _ if term.is_empty() => return Err(Error::field("term", "it must not be empty")),
+        _ => ("docker.io", term),
+    };
+    let (client, credentials) = (
+        request.api.images.registry(),
+        credentials::of(&request.headers),
+    );
+    let found = client
+        .search(registry, text, limit, credentials.as_ref())
+        .await;
+    let found = found.map_err(|it| error(&it))?.into_iter().filter(|it| {
+        !is_automated
+            && it.star_count >= stars_min
+            && is_official.is_none_or(|is| is == it.is_official)
+    });
+    let found = found.map(|it| {
+        json!({
+            "name": it.name, "description": it.description, "star_count": it.star_count,
+            "is_official": it.is_official, "is_automated": false,
+        })
+    });
+    ok(&found.collect::<Vec<_>>())
+}
+
+fn error(error: &registry::Error) -> Error {
+    let status = match error {
+        registry::Error::InvalidRegistry(_) => StatusCode::BAD_REQUEST,
+        _ if error.is_not_found() => StatusCode::NOT_FOUND,
+        _ if error.is_denied() => StatusCode::UNAUTHORIZED,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    Error::new(status, failure::chain(error))
+}

@@ -1,0 +1,108 @@
+//! Passes an archive that a client sends to code that blocks.
+
+use std::fmt::Display;
+use std::io::{self, Read};
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+/// Maximum number of chunks that wait for the reader.
+const CHUNKS_MAX: usize = 8;
+/// Time limit for the next chunk. The client can itself wait for a download.
+const CHUNK_TIMEOUT: Duration = Duration::from_mins(5);
+/// How long the rest is received after the reader has ended. Clients that cannot send everything report a
+/// broken pipe instead of the answer.
+const REST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An archive that is being received. If it is interrupted, reading fails: it does not just end.
+pub(crate) struct Upload {
+    /// An empty chunk is the end.
+    chunks: mpsc::Receiver<io::Result<Bytes>>,
+    chunk: Bytes,
+    is_complete: bool,
+}
+
+impl Read for Upload {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if self.chunk.is_empty() && !self.is_complete {
+            let interrupted = || Err(io::Error::other("the client has disconnected"));
+            self.chunk = self.chunks.blocking_recv().unwrap_or_else(interrupted)?;
+            self.is_complete = self.chunk.is_empty();
+        }
+        let length = self.chunk.len().min(into.len());
+        into[..length].copy_from_slice(&self.chunk.split_to(length));
+        Ok(length)
+    }
+}
+
+/// Passes `chunks` to the reader that `read` starts on another thread, and returns its result.
+pub(crate) async fn receive<F: Future, E: Display>(
+    chunks: impl Stream<Item = Result<Bytes, E>>,
+    read: impl FnOnce(Upload) -> F,
+) -> F::Output {
+    let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
+    let mut chunks = pin!(
+        chunks
+            .map(|chunk| chunk.map_err(|error| error.to_string()))
+            .fuse()
+    );
+    let feeding = async {
+        loop {
+            let chunk = match timeout(CHUNK_TIMEOUT, chunks.next()).await {
+                Ok(Some(Ok(chunk))) if chunk.is_empty() => continue,
+                Ok(chunk) => chunk.unwrap_or(Ok(Bytes::new())),
+                Err(_) => Err(format!("the client sent nothing for {CHUNK_TIMEOUT:?}")),
+            };
+            let is_last = !chunk.as_ref().is_ok_and(|chunk| !chunk.is_empty());
+            if sender.send(chunk.map_err(io::Error::other)).await.is_err() || is_last {
+                return std::future::pending().await;
+            }
+        }
+    };
+    let reading = read(Upload {
+        chunks: receiver,
+        chunk: Bytes::new(),
+        is_complete: false,
+    });
+    let result = tokio::select! {
+        result = reading => result,
+        never = feeding => never,
+    };
+    let rest = async { while let Some(Ok(_)) = chunks.next().await {} };
+    timeout(REST_TIMEOUT, rest).await.ok();
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use background::on_thread;
+    use futures::stream;
+
+    use super::*;
+
+    fn read_all(mut upload: Upload) -> Result<String, String> {
+        let mut text = String::new();
+        let read = upload.read_to_string(&mut text);
+        read.map(|_| text).map_err(|error| error.to_string())
+    }
+
+    #[tokio::test]
+    async fn only_complete_uploads_end() {
+        let chunks = [Ok("a"), Ok(""), Ok("b"), Err("reset")].map(|it| it.map(Bytes::from));
+        for (count, expected) in [(3, Ok("ab".to_owned())), (4, Err("reset".to_owned()))] {
+            let chunks = stream::iter(chunks.clone()).take(count);
+            let read = receive(chunks, |upload| on_thread(|| read_all(upload)));
+            assert_eq!(read.await, expected);
+        }
+        // The server drops the request of a client that has left.
+        let (done, result) = tokio::sync::oneshot::channel();
+        let silent = stream::pending::<Result<Bytes, &str>>();
+        let read = receive(silent, |upload| on_thread(|| done.send(read_all(upload))));
+        assert!(futures::poll!(Box::pin(read)).is_pending());
+        assert!(result.await.unwrap().unwrap_err().contains("disconnected"));
+    }
+}

@@ -1,0 +1,132 @@
+//! Images.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use types::image::Reference;
+use types::{Labels, Timestamp};
+use worker::ListedImage;
+use worker::image::{HistoryEntry, ImageDetails, Removed};
+
+use super::null_if_empty;
+use crate::version::Version;
+
+/// An image in a list.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Summary {
+    id: String,
+    parent_id: &'static str,
+    repo_tags: Vec<String>,
+    repo_digests: Vec<String>,
+    created: u64,
+    size: u64,
+    virtual_size: u64,
+    /// -1 if it was not requested.
+    shared_size: i64,
+    containers: usize,
+    labels: Option<Labels>,
+}
+
+impl Summary {
+    pub(crate) fn new(listed: ListedImage, shared_bytes: Option<u64>, version: Version) -> Self {
+        let image = listed.image;
+        let mut repo_tags = texts(&image.names);
+        let mut repo_digests = vec![];
+        // Clients show a row for each digest, so only the one that was pulled is listed.
+        for (name, digest) in image.names.iter().zip(image.digests.iter().take(1).cycle()) {
+            repo_digests.push(format!("{}@{digest}", name.familiar_name()));
+        }
+        repo_digests.dedup();
+        if repo_tags.is_empty() && version < Version(43) {
+            repo_tags.push("<none>:<none>".to_owned());
+            repo_digests.push("<none>@<none>".to_owned());
+        }
+        Self {
+            id: image.id.to_string(),
+            parent_id: "",
+            repo_tags,
+            repo_digests,
+            created: seconds(image.created),
+            size: image.size_bytes,
+            virtual_size: image.size_bytes,
+            shared_size: shared_bytes.map_or(-1, u64::cast_signed),
+            containers: listed.containers,
+            labels: Some(listed.labels).filter(|labels| !labels.is_empty()),
+        }
+    }
+}
+
+/// The description of an image, with the empty fields that older scripts read.
+pub(crate) fn details(details: &ImageDetails, comment: &str) -> Value {
+    let mut image = json!(details);
+    let config = json!({
+        "User": "", "WorkingDir": "", "Env": null, "Cmd": null, "Entrypoint": null, "Volumes": null,
+        "OnBuild": null, "Labels": null,
+    });
+    add_missing(&mut image["Config"], config);
+    let others = json!({
+        "Parent": "", "Comment": comment, "DockerVersion": "", "VirtualSize": details.size_bytes,
+        "GraphDriver": {"Name": "overlayfs", "Data": null}, "Metadata": {},
+    });
+    add_missing(&mut image, others);
+    image
+}
+
+fn add_missing(object: &mut Value, defaults: Value) {
+    if let (Value::Object(object), Value::Object(defaults)) = (object, defaults) {
+        for (key, value) in defaults {
+            object.entry(key).or_insert(value);
+        }
+    }
+}
+
+/// A step in the creation of an image.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct HistoryItem {
+    id: String,
+    created: u64,
+    created_by: String,
+    #[serde(serialize_with = "null_if_empty")]
+    tags: Vec<String>,
+    size: u64,
+    comment: String,
+}
+
+/// The steps of an image, starting with the newest. Only that one is an image.
+pub(crate) fn history(image: &ImageDetails, entries: Vec<HistoryEntry>) -> Vec<HistoryItem> {
+    let items = entries.into_iter().rev().map(|entry| HistoryItem {
+        id: "<missing>".to_owned(),
+        created: seconds(entry.created),
+        created_by: entry.created_by,
+        tags: vec![],
+        size: entry.size_bytes,
+        comment: entry.comment,
+    });
+    let mut items: Vec<_> = items.collect();
+    if let Some(newest) = items.first_mut() {
+        (newest.id, newest.tags) = (image.id.to_string(), texts(&image.names));
+    }
+    items
+}
+
+/// An effect of a removal.
+#[derive(Debug, Serialize)]
+pub(crate) enum Removal {
+    Untagged(String),
+    Deleted(String),
+}
+
+pub(crate) fn removals(removed: &Removed) -> Vec<Removal> {
+    let untagged = texts(&removed.untagged).into_iter().map(Removal::Untagged);
+    let deleted = removed.deleted.iter().map(ToString::to_string);
+    untagged.chain(deleted.map(Removal::Deleted)).collect()
+}
+
+fn texts(names: &[Reference]) -> Vec<String> {
+    names.iter().map(Reference::to_string).collect()
+}
+
+fn seconds(at: Timestamp) -> u64 {
+    at.since(Timestamp::default()).as_secs()
+}

@@ -75,11 +75,8 @@ fn attachment(name: &str, item: &Item) -> Attachment {
     attachment.ips = ips.into_iter().flatten().collect();
     attachment.mac_address = fields.text("mac_address");
     attachment.driver_options = fields.labels("driver_opts");
-    let priority = fields.number("gw_priority");
-    attachment.priority = priority
-        .or_else(|| fields.number("priority"))
-        .unwrap_or_default();
-    fields.number::<i64>("priority");
+    let [of_gateway, priority] = ["gw_priority", "priority"].map(|key| fields.number(key));
+    attachment.priority = of_gateway.or(priority).unwrap_or_default();
     fields.finish();
     attachment
 }

@@ -143,7 +143,7 @@ pub(crate) fn gpus(item: &Item) -> Vec<Device> {
     }
     let ids = fields.texts("device_ids");
     let count = fields.text("count");
-    fields.labels("options");
+    fields.unsupported("options", &[], "GPUs have no options: remove it");
     fields.finish();
     let request = match (ids.is_empty(), count.as_str()) {
         (false, _) => format!("device={}", ids.join(",")),
@@ -166,9 +166,10 @@ fn ulimits(fields: &mut Fields) -> Vec<Ulimit> {
             }
             Some(_) => {
                 let mut fields = item.fields()?;
-                let limits = (fields.number("soft")?, fields.number("hard")?);
+                let [soft, hard] =
+                    ["soft", "hard"].map(|key| fields.required(key)?.parse(str::parse::<i64>));
                 fields.finish();
-                limits
+                (soft?, hard?)
             }
         };
         let name = Text::from(name);

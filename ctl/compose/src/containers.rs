@@ -83,10 +83,15 @@ impl Project {
         default.into_iter().chain(used).collect()
     }
 
-    /// Names of the volumes that belong to the project.
-    pub fn local_volumes(&self) -> Vec<String> {
-        let own = self.volumes.iter().filter(|volume| volume.spec.is_some());
-        own.map(|volume| self.name_in(&self.volumes, &volume.key))
+    /// Names of the volumes that services use and that must exist already.
+    pub fn external_volumes(&self) -> Vec<String> {
+        let services = || self.services.iter();
+        let mounts = || services().flat_map(|service| &service.spec.task.container.mounts);
+        let is_used = |key: &str| mounts().any(|mount| mount.source == key);
+        let external = self.volumes.iter();
+        let external = external.filter(|volume| volume.spec.is_none() && is_used(&volume.key));
+        external
+            .map(|volume| self.name_in(&self.volumes, &volume.key))
             .collect()
     }
 

@@ -1,13 +1,15 @@
 //! `deploy`: number of tasks, updates, restarts and placement.
 
 use types::network::EndpointMode;
+use types::platform::same_architecture;
 use types::service::ServiceMode;
 use types::task::{Placement, RestartCondition, RestartPolicy, TaskSpec};
 use types::update::{FailureAction, UpdateConfig, UpdateOrder};
-use types::{Labels, Platform, ServiceSpec, local};
+use types::{Platform, ServiceSpec, local};
 
 use crate::fields::{Fields, Item};
 use crate::limits;
+use crate::source::Dialect;
 
 /// Reads `deploy` and the keys with the same meaning outside of it. Returns the restart policy for a
 /// local container.
@@ -20,7 +22,7 @@ pub(crate) fn deploy(
     let restart = fields.parse("restart", syntax::restart::restart_policy);
     let mut policy = None;
     if let Some(mut deploy) = fields.get("deploy").and_then(|item| item.fields()) {
-        spec.labels = labels(&mut deploy);
+        spec.labels = deploy.labels("labels");
         spec.mode = mode(&mut deploy, scale);
         if deploy.choice("endpoint_mode", &["vip", "dnsrr"]) == Some("dnsrr") {
             spec.endpoint.mode = EndpointMode::Dnsrr;
@@ -53,17 +55,14 @@ pub(crate) fn deploy(
         };
     }
     limits::of_container(fields, &mut task.resources);
-    let platform = fields.parse("platform", platform);
-    task.placement.platforms = platform.into_iter().collect();
+    if let Some(item) = fields.get("platform") {
+        select_platform(&item, &mut task.placement);
+    }
     let local = restart.unwrap_or_else(|| policy.as_ref().map(local_policy).unwrap_or_default());
     task.restart_policy = policy
         .or_else(|| restart.as_ref().map(cluster_policy))
         .unwrap_or_default();
     local
-}
-
-fn labels(deploy: &mut Fields) -> Labels {
-    deploy.labels("labels")
 }
 
 fn mode(deploy: &mut Fields, scale: Option<u64>) -> ServiceMode {
@@ -195,6 +194,29 @@ fn placement_of(item: &Item) -> Option<Placement> {
     };
     fields.finish();
     Some(placement)
+}
+
+/// Selects nodes with constraints, because managers replace the platforms of a placement by those of the
+/// image.
+fn select_platform(item: &Item, placement: &mut Placement) {
+    let Some(Platform {
+        os, architecture, ..
+    }) = item.parse(platform)
+    else {
+        return;
+    };
+    let own = Platform::current();
+    if item.context.input.dialect == Dialect::Stack {
+        placement.constraints.extend([
+            format!("node.platform.os=={os}").into(),
+            format!("node.platform.arch=={architecture}").into(),
+        ]);
+    } else if os != own.os || !same_architecture(&architecture, &own.architecture) {
+        item.unsupported(format_args!(
+            "this machine runs images for {}/{}: remove it",
+            own.os, own.architecture
+        ));
+    }
 }
 
 /// Parses `linux/arm64`. A variant has no effect on the selection of a node.

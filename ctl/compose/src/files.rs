@@ -31,7 +31,7 @@ pub(crate) struct Documents {
     nodes: Vec<Node>,
 }
 
-/// The files of the user: those of the input, or the ones of the directory or its parents.
+/// The files of the user: those of the input, or the ones of the directory.
 pub(crate) fn locate(context: &Context) -> Option<Vec<PathBuf>> {
     let input = context.input;
     if !input.files.is_empty() {
@@ -41,7 +41,12 @@ pub(crate) fn locate(context: &Context) -> Option<Vec<PathBuf>> {
         };
         return Some(input.files.iter().map(path).collect());
     }
-    for directory in input.directory.ancestors() {
+    // A deployment must not change the stack of a parent directory by accident.
+    let (levels, flag) = match input.dialect {
+        Dialect::Stack => (1, "-c"),
+        Dialect::Compose => (usize::MAX, "-f"),
+    };
+    for directory in input.directory.ancestors().take(levels) {
         let mut paths = NAMES.iter().map(|name| directory.join(name));
         let Some(found) = paths.find(|path| context.has_file(path)) else {
             continue;
@@ -59,7 +64,7 @@ pub(crate) fn locate(context: &Context) -> Option<Vec<PathBuf>> {
         return Some([found].into_iter().chain(later).collect());
     }
     let directory = input.directory.display().to_string();
-    let message = format!("it has no {}: use -f FILE", NAMES[0]);
+    let message = format!("it has no {}: use {flag} FILE", NAMES[0]);
     context.file_error(&directory, message);
     None
 }
@@ -205,7 +210,7 @@ fn replace(
             });
             match replaced {
                 Ok(replaced) => *text = replaced,
-                Err(problem) => context.problems.error(position, &path.join("."), problem),
+                Err(problem) => context.problems.unknown(position, &path.join("."), problem),
             }
         }
         Value::Null | Value::Text(_) => {}

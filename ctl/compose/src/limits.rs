@@ -62,12 +62,16 @@ fn pids(text: &str) -> Result<u64, String> {
 /// Applies the keys that single containers have, such as `mem_limit`.
 pub(crate) fn of_container(fields: &mut Fields, resources: &mut ResourceRequirements) {
     let cpus = fields.parse("cpus", nano_cpus);
+    let period = fields.number("cpu_period").filter(|period| *period > 0);
     let quota = fields.number::<u64>("cpu_quota").map(|quota| {
         let nanos = u128::from(quota) * 1_000_000_000;
-        let period = fields.number("cpu_period").filter(|period| *period > 0);
         let period = period.unwrap_or(CPU_PERIOD_DEFAULT);
         u64::try_from(nanos / u128::from(period)).unwrap_or(u64::MAX)
     });
+    if cpus.zip(quota).is_some_and(|(cpus, quota)| cpus != quota) {
+        let message = "\"cpus\" and \"cpu_quota\" set different limits: remove one of them";
+        fields.item.error(message);
+    }
     let memory = fields.bytes("mem_limit");
     let reservation = fields.bytes("mem_reservation");
     let pids = fields.parse("pids_limit", pids);
@@ -110,13 +114,12 @@ pub(crate) fn of_container(fields: &mut Fields, resources: &mut ResourceRequirem
             ("device_write_iops", BlockIoKind::WriteOperations),
         ] {
             for item in block_io.items(key) {
-                let Some(mut rate) = item.fields() else {
+                let Some(mut limit) = item.fields() else {
                     continue;
                 };
-                let path = rate.text("path");
-                let rate_max = rate.bytes("rate").unwrap_or_default();
-                rate.finish();
-                let rate = rate_max;
+                let path = limit.text("path");
+                let rate = limit.bytes("rate").unwrap_or_default();
+                limit.finish();
                 resources
                     .block_io
                     .limits

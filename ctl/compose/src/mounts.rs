@@ -43,9 +43,12 @@ fn short(item: &Item) -> Option<Mount> {
     let Some((source, rest)) = text.split_once(':').filter(|(source, _)| is_path(source)) else {
         return item.parse(syntax::volume::volume);
     };
-    // `/data:ro` has no source.
     if !rest.starts_with('/') {
-        return item.parse(syntax::volume::volume);
+        return match source.starts_with('/') {
+            // `/data:ro` has no source.
+            true => item.parse(syntax::volume::volume),
+            false => item.check(text, Err("the path in the container must be absolute")),
+        };
     }
     let mount = item.check(text, syntax::volume::volume(&format!("/:{rest}")))?;
     Some(Mount {

@@ -6,6 +6,7 @@ use types::volume::DriverConfig;
 use types::{Labels, NetworkSpec, SecretBytes};
 
 use crate::fields::{Fields, Item};
+use crate::source::Dialect;
 
 /// A network, volume, secret or config.
 #[derive(Clone, Debug)]
@@ -58,6 +59,10 @@ pub(crate) fn objects<'a, T>(
         let (is_external, name) = external(&mut fields, name);
         let spec = if is_external {
             conflicts(&item);
+            let is_local = item.context.input.dialect == Dialect::Compose;
+            if is_local && matches!(section, "secrets" | "configs") {
+                item.error("only services of a swarm can use external ones: use \"file\"");
+            }
             None
         } else {
             let spec = spec(&mut fields);
@@ -142,7 +147,7 @@ fn pools(item: &Item) -> Vec<AddressPool> {
         return vec![];
     };
     fields.choice("driver", &["default"]);
-    fields.labels("options");
+    fields.unsupported("options", &[], "the default driver has none: remove it");
     let pools = fields.items("config").into_iter().filter_map(|item| {
         let mut fields = item.fields()?;
         let subnet = |text: &str| {

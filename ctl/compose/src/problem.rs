@@ -91,6 +91,8 @@ pub(crate) struct Problems {
     warnings: RefCell<Vec<Problem>>,
     /// Keys whose errors the user ignores.
     ignored: Vec<String>,
+    /// Values whose variables could not be replaced. Their other errors are only consequences.
+    unknown: RefCell<Vec<(Position, String)>>,
 }
 
 impl Problems {
@@ -102,7 +104,19 @@ impl Problems {
     }
 
     pub(crate) fn error(&self, position: &Position, path: &str, message: impl fmt::Display) {
-        add(&self.errors, position, path, message);
+        let is_here = |it: &(Position, String)| it.0 == *position && it.1 == path;
+        if !self.unknown.borrow().iter().any(is_here) {
+            add(&self.errors, position, path, message);
+        }
+    }
+
+    /// Reports a value whose variables cannot be replaced.
+    pub(crate) fn unknown(&self, position: &Position, path: &str, message: impl fmt::Display) {
+        self.error(position, path, message);
+        let mut unknown = self.unknown.borrow_mut();
+        if unknown.len() < PROBLEMS_MAX {
+            unknown.push((position.clone(), path.to_owned()));
+        }
     }
 
     pub(crate) fn warning(&self, position: &Position, path: &str, message: impl fmt::Display) {

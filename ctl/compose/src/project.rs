@@ -124,13 +124,11 @@ fn services(root: &mut Fields) -> Vec<Service> {
         .map_or_else(Vec::new, |item| item.entries());
     let enabled = entries.into_iter().filter(|(name, item)| {
         let input = item.context.input;
-        let Some(profiles) = item.node.get("profiles") else {
-            return true;
-        };
-        let item = item.child("profiles", profiles);
-        let mut profiles = item.items(true).into_iter().filter_map(|item| item.text());
+        let fields = item.fields();
+        let profiles = fields.map_or_else(Vec::new, |mut fields| fields.texts("profiles"));
         let is_enabled = |profile| input.profiles.iter().any(|it| it == "*" || it == profile);
-        input.services.iter().any(|it| it == name) || profiles.any(is_enabled)
+        let is_named = input.services.iter().any(|it| it == name);
+        profiles.is_empty() || is_named || profiles.iter().any(is_enabled)
     });
     enabled
         .filter_map(|(name, item)| service::service(name, &item))

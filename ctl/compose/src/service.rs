@@ -103,6 +103,10 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     if matches!(local.ipc_mode.as_str(), "private" | "shareable") {
         local.ipc_mode.clear();
     }
+    if is_stack && !matches!(local.network_mode.as_str(), "host" | "bridge" | "none") {
+        // Other modes are errors. If the user ignores them, the service is on its networks.
+        local.network_mode.clear();
+    }
     let mut networks = attachments::networks(&mut fields, &local.network_mode);
     let mac_address = fields.text("mac_address");
     if let Some(first) = networks.first_mut().filter(|_| !mac_address.is_empty()) {

@@ -136,18 +136,14 @@ pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
         let message = "\"develop\" has no effect: changed files need a new image";
         fields.item.warning(message);
     }
-    if !is_stack {
-        return;
-    }
-    let mode = fields.get("network_mode");
-    let mode = mode.filter(|item| {
-        let text = item.node.text().unwrap_or_default();
-        text.starts_with("service:") || text.starts_with("container:")
-    });
-    if let Some(item) = mode {
-        item.unsupported(
-            "tasks do not share a network namespace: connect both services to a network",
-        );
+    if is_stack {
+        let instead = "tasks use host, bridge or none, or their own network namespace: to reach \
+                       another service, connect both services to a network";
+        fields.unsupported("network_mode", &["host", "bridge", "none"], instead);
+        let policy = fields.get("pull_policy");
+        if let Some(item) = policy.filter(|item| item.node.text() == Some("never")) {
+            item.unsupported("nodes download the images that they lack: remove it");
+        }
     }
     let networks = fields
         .get("networks")
@@ -156,9 +152,18 @@ pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
         let Some(mut fields) = network.fields() else {
             continue;
         };
+        if !is_stack {
+            let instead = "only services of a swarm have them: remove it";
+            fields.unsupported("driver_opts", &[], instead);
+            continue;
+        }
         for key in ["ipv4_address", "ipv6_address", "mac_address"] {
             let instead = "tasks get their addresses from the network: use the name of the service";
             fields.unsupported(key, &[], instead);
+        }
+        for key in ["priority", "gw_priority"] {
+            let instead = "the default route of a task leads to its node: remove it";
+            fields.unsupported(key, &["0"], instead);
         }
     }
 }

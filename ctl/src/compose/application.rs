@@ -1,16 +1,15 @@
 //! The containers of an application on this node: which ones exist, and which ones must change.
 
-use std::collections::BTreeMap;
-
 use compose::{
     Container, NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, Project, Pull, SERVICE_LABEL, Service,
 };
 use prost::Message as _;
+use proto::daemon::ListVolumesRequest;
 use proto::local;
 use proto::local::{CreateRequest, ListRequest, RemoveRequest, StopRequest};
 use types::container_spec::MountKind;
 
-use super::contents;
+use super::{contents, network};
 use crate::connect::Connection;
 use crate::container::foreground;
 use crate::container::ls::is_running;
@@ -36,6 +35,24 @@ pub(super) struct UpOptions {
 }
 
 impl Application {
+    /// Checks that external volumes exist, because a container would create an empty one. Then creates the
+    /// networks.
+    pub(super) async fn prepare(&self) -> Result<(), Error> {
+        let external = self.project.external_volumes();
+        if !external.is_empty() {
+            let mut volumes = self.connection.volumes()?;
+            let listed = volumes.list(ListVolumesRequest::default()).await?;
+            let volumes = listed.into_inner().volumes;
+            let is_missing = |name: &&String| volumes.iter().all(|it| it.name != **name);
+            if let Some(name) = external.iter().find(is_missing) {
+                return Err(Error::Failed(format!(
+                    "volume {name:?} does not exist: create it with \"swarmctl volume create {name}\""
+                )));
+            }
+        }
+        network::create(&self.connection, &self.project).await
+    }
+
     /// Makes the containers of a service match the files, and starts them.
     pub(super) async fn up(&self, service: &Service, options: UpOptions) -> Result<(), Error> {
         for dependency in service.dependencies() {
@@ -197,18 +214,7 @@ pub(super) fn service_of(container: &local::Container) -> Option<&str> {
 /// Adds a digest of the settings to the labels, and returns it.
 fn set_hash(container: &mut Container) -> String {
     let spec = local::ContainerSpec::from(&container.spec);
-    // Labels have no fixed order in a message.
-    let labels: BTreeMap<_, _> = container
-        .spec
-        .task
-        .container
-        .labels
-        .clone()
-        .into_iter()
-        .collect();
-    let mut bytes = spec.encode_to_vec();
-    bytes.extend(format!("{labels:?}").into_bytes());
-    let hash = oci::Digest::of(&bytes).hex();
+    let hash = oci::Digest::of(&spec.encode_to_vec()).hex();
     let task = std::sync::Arc::make_mut(&mut container.spec.task);
     task.container
         .labels

@@ -63,7 +63,10 @@ fn store(directory: &Path, file: &ContainerFile) -> std::io::Result<PathBuf> {
 
 /// Removes the contents of a project.
 pub(super) fn remove(project: &str) -> Result<(), Error> {
-    let directory = directory(project)?;
+    // Without a home directory, nothing was stored.
+    let Ok(directory) = directory(project) else {
+        return Ok(());
+    };
     match std::fs::remove_dir_all(&directory) {
         Err(source) if source.kind() != ErrorKind::NotFound => Err(Error::File {
             path: directory,

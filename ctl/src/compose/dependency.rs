@@ -15,8 +15,18 @@ const HEALTH_EVERY: Duration = Duration::from_millis(200);
 
 impl Application {
     /// Waits until a dependency fulfills its condition. Services start after those that they depend on, so
-    /// that its containers exist.
+    /// that its containers exist. The failure of one that is not required is a warning.
     pub(super) async fn wait_for(&self, dependency: &Dependency) -> Result<(), Error> {
+        match self.wait_for_condition(dependency).await {
+            Err(Error::Failed(problem)) if !dependency.required => {
+                output::note(format_args!("warning: {problem}"));
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    async fn wait_for_condition(&self, dependency: &Dependency) -> Result<(), Error> {
         let name = &dependency.service;
         match dependency.condition {
             DependencyCondition::Started => Ok(()),

@@ -1,7 +1,7 @@
 //! `swarmctl compose down`
 
 use clap::Args;
-use compose::PROJECT_LABEL;
+use compose::{PROJECT_LABEL, Project};
 use proto::daemon::{ListVolumesRequest, RemoveVolumeRequest};
 use tokio::task::JoinSet;
 
@@ -28,21 +28,19 @@ pub(super) struct Down {
 
 impl Down {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let name = flags.name()?;
+        let (name, project) = match (flags.load(&[]), flags.given_name()) {
+            (Ok(project), _) => (project.name.clone(), Some(project)),
+            (Err(_), Some(name)) => (name.to_owned(), None),
+            (Err(error), None) => return Err(error),
+        };
         let connection = host.connect().await?;
         let mut remaining = containers(&connection, &name).await?;
         // Dependents stop first. Without files, all stop at once.
-        let levels = flags.load(&[]).map_or_else(
-            |_| vec![],
-            |project| {
-                let levels = project.start_levels().into_iter().rev();
-                let names =
-                    levels.map(|services| services.iter().map(|it| it.name.clone()).collect());
-                names.collect::<Vec<Vec<String>>>()
-            },
-        );
-        for level in levels {
-            let is_in_level = |name: &str| level.iter().any(|it| it == name);
+        let levels = project
+            .as_ref()
+            .map_or_else(Vec::new, Project::start_levels);
+        for level in levels.into_iter().rev() {
+            let is_in_level = |name: &str| level.iter().any(|it| it.name == name);
             let (stopped, others) = { remaining.into_iter() }
                 .partition(|container| service_of(container).is_some_and(is_in_level));
             remaining = others;

@@ -1,6 +1,7 @@
 //! `swarmctl compose exec`
 
 use clap::Args;
+use compose::NUMBER_LABEL;
 
 use super::application::Application;
 use super::project::ProjectFlags;
@@ -37,8 +38,9 @@ impl Exec {
         let name = &self.service;
         let running = application.containers_of(name).await?;
         let mut running = running.into_iter().filter(is_running);
-        let index = usize::try_from(self.index - 1).unwrap_or(usize::MAX);
-        let container = running.nth(index).ok_or_else(|| {
+        let number = self.index.to_string();
+        let container = running.find(|it| it.labels.get(NUMBER_LABEL) == Some(&number));
+        let container = container.ok_or_else(|| {
             Error::Failed(format!(
                 "service {name:?} has no running container {}: run \"swarmctl compose up -d {name}\"",
                 self.index

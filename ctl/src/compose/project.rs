@@ -49,12 +49,9 @@ impl ProjectFlags {
         Ok(project)
     }
 
-    /// The name of the project, which is known without files if the user sets it.
-    pub(super) fn name(&self) -> Result<String, Error> {
-        match &self.project_name {
-            Some(name) => Ok(name.clone()),
-            None => Ok(self.load(&[])?.name),
-        }
+    /// The name of the project if the user sets it. Some commands need no files then.
+    pub(super) fn given_name(&self) -> Option<&str> {
+        self.project_name.as_deref()
     }
 }
 

@@ -1,7 +1,7 @@
 //! `swarmctl compose ps`
 
 use clap::Args;
-use compose::PROJECT_LABEL;
+use compose::{PROJECT_LABEL, SERVICE_LABEL};
 
 use super::project::ProjectFlags;
 use crate::connect::Host;
@@ -14,13 +14,22 @@ use crate::error::Error;
   swarmctl compose ps --all
   swarmctl compose ps --format '{{.Names}}: {{.Status}}'")]
 pub(super) struct Ps {
+    /// Only the containers of this service
+    service: Option<String>,
     #[command(flatten)]
     list: Ls,
 }
 
 impl Ps {
     pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
-        let name = project.name()?;
-        self.list.with_label(PROJECT_LABEL, &name).run(host).await
+        let name = match project.given_name() {
+            Some(name) => name.to_owned(),
+            None => project.load(self.service.as_slice())?.name,
+        };
+        let mut list = self.list.with_label(PROJECT_LABEL, &name);
+        if let Some(service) = &self.service {
+            list = list.with_label(SERVICE_LABEL, service);
+        }
+        list.run(host).await
     }
 }

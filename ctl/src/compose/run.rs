@@ -10,8 +10,8 @@ use types::id::OsRandom;
 use types::local::RestartPolicy;
 
 use super::application::{Application, UpOptions};
+use super::contents;
 use super::project::{ProjectFlags, select};
-use super::{contents, network};
 use crate::connect::Host;
 use crate::container::foreground;
 use crate::error::Error;
@@ -80,7 +80,7 @@ impl Run {
         };
         let (connection, project) = (&application.connection, &application.project);
         let service = select(project, &self.service)?;
-        network::create(connection, project).await?;
+        application.prepare().await?;
         let options = UpOptions::default();
         if !self.no_deps {
             let needed = project.with_dependencies(&services);
@@ -97,7 +97,7 @@ impl Run {
         let detach_keys = self.detach_keys.clone();
         let end = foreground::end(self.rm, false);
         let mut container = project.container(service, 1);
-        self.apply(&mut container, has_terminal)?;
+        self.apply(&project.name, &mut container, has_terminal)?;
         contents::write(&project.name, &mut container)?;
         let mut image = application.image(service, &container, options)?;
         image.pull_always().await?;
@@ -117,10 +117,14 @@ impl Run {
     }
 
     /// Changes a container of the service to one with its own name and command.
-    fn apply(self, container: &mut Container, has_terminal: bool) -> Result<(), Error> {
+    fn apply(
+        self,
+        project: &str,
+        container: &mut Container,
+        has_terminal: bool,
+    ) -> Result<(), Error> {
         let random = TaskId::generate(&mut OsRandom).to_string();
-        let (project_and_service, _) = container.name.rsplit_once('-').unwrap_or_default();
-        let name = format!("{project_and_service}-run-{}", &random[..SUFFIX_LEN]);
+        let name = format!("{project}-{}-run-{}", self.service, &random[..SUFFIX_LEN]);
         container.name = self.name.unwrap_or(name);
         let spec = &mut container.spec;
         spec.restart = RestartPolicy::default();
@@ -129,8 +133,10 @@ impl Run {
             spec.ports.clear();
         }
         for network in &mut spec.networks {
-            // Other containers must not find this one under the name of the service.
+            // Other containers must not find this one under the name or address of the service.
             network.aliases.clear();
+            network.ips.clear();
+            network.mac_address.clear();
         }
         let task = &mut Arc::make_mut(&mut spec.task).container;
         task.labels

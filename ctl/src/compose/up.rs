@@ -4,8 +4,8 @@ use clap::Args;
 use types::Timestamp;
 
 use super::application::{Application, UpOptions};
+use super::follow;
 use super::project::ProjectFlags;
-use super::{follow, network};
 use crate::connect::Host;
 use crate::error::Error;
 
@@ -43,7 +43,7 @@ impl Up {
             connection,
             project,
         };
-        network::create(&application.connection, &application.project).await?;
+        application.prepare().await?;
         application.remove_orphans(self.remove_orphans).await?;
         let options = UpOptions {
             is_forced: self.force_recreate,

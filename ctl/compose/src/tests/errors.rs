@@ -115,6 +115,67 @@ fn keys_without_effect_say_what_to_use_instead() {
 }
 
 #[test]
+fn no_value_is_dropped_silently() {
+    use Dialect::{Compose, Stack};
+    for (dialect, keys, expected) in [
+        (
+            Stack,
+            "ulimits: {nofile: {soft: 5}}",
+            "\"hard\" is required",
+        ),
+        (Stack, "gpus: [{options: {a: b}}]", "gpus.0.options: "),
+        (Stack, "cpus: 1\n    cpu_quota: 50000", "different limits"),
+        (Stack, "pull_policy: never", "a.pull_policy: "),
+        (Stack, "volumes: [./data:data]", "must be absolute"),
+        (Stack, "network_mode: other", "a.network_mode: "),
+        (Stack, "networks: {default: {priority: 5}}", "priority: "),
+        (
+            Stack,
+            "networks: [n]\nnetworks: {n: {ipam: {options: {a: b}}}}",
+            "networks.n.ipam.options: ",
+        ),
+        (Compose, "platform: linux/s390x", "this machine runs images"),
+        (
+            Compose,
+            "networks: {default: {driver_opts: {a: b}}}",
+            "default.driver_opts: ",
+        ),
+        (
+            Compose,
+            "secrets: [s]\nsecrets: {s: {external: true}}",
+            "secrets.s: only services of a swarm",
+        ),
+    ] {
+        let errors = Machine::new(&with(keys)).errors(dialect);
+        assert!(errors.contains(expected), "{keys}: {errors}");
+    }
+    let placement = &service(&with("platform: linux/arm64/v8")).task.placement;
+    assert_eq!(
+        placement.constraints,
+        ["node.platform.os==linux", "node.platform.arch==arm64"]
+    );
+    for keys in ["profiles: []", "profiles:"] {
+        assert_eq!(service(&with(keys)), service(&with("")), "{keys}");
+    }
+}
+
+#[test]
+fn only_local_containers_use_the_file_of_a_parent_directory() {
+    let input = |dialect| Input {
+        directory: "/app/src".into(),
+        dialect,
+        ..Input::default()
+    };
+    let machine = Machine::new(&with(""));
+    assert!(load(&input(Dialect::Compose), &machine).is_ok());
+    let errors = load(&input(Dialect::Stack), &machine).unwrap_err();
+    assert_eq!(
+        errors.to_string(),
+        "/app/src: it has no compose.yaml: use -c FILE"
+    );
+}
+
+#[test]
 fn images_that_must_be_built_name_the_command() {
     let errors = Machine::new("services: {a: {build: ./web}}").errors(Dialect::Compose);
     assert!(
@@ -131,7 +192,7 @@ fn images_that_must_be_built_name_the_command() {
 #[test]
 fn all_errors_are_reported_at_once() {
     let text = "services:\n  a:\n    image: X Y\n    ports: ['99999:80', '80:80/icmp']\n    user: [1]\n  b:\n    \
-        depends_on: [c]\n    image: x\n    stop_grace_period: 10\n";
+        depends_on: [c]\n    image: x\n    stop_grace_period: 10\n    shm_size: ${SIZE:?}\n";
     let errors = Machine::new(text).load(Dialect::Compose).unwrap_err();
     let places: Vec<(u32, &str)> = errors
         .0
@@ -145,6 +206,7 @@ fn all_errors_are_reported_at_once() {
         (5, "services.a.user"),
         (7, "services.b.depends_on.0"),
         (9, "services.b.stop_grace_period"),
+        (10, "services.b.shm_size"),
     ];
     assert_eq!(places, expected, "{errors}");
 }

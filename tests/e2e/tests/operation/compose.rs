@@ -54,6 +54,27 @@ fn run(node: &Node, directory: &Path, words: &str) -> (bool, String) {
     (output.status.success(), String::from_utf8(text).unwrap())
 }
 
+/// Services in a second file, with a fixed name, an optional dependency and an external volume.
+fn check_special_services(node: &Node, directory: &Path) {
+    let text = "services:
+  fails: {image: 'busybox:1', command: /bin/busybox false}
+  named:
+    image: busybox:1
+    container_name: main
+    depends_on: {fails: {condition: service_completed_successfully, required: false}}
+    volumes: [old:/old]
+volumes: {old: {external: true}}
+";
+    std::fs::write(directory.join("more.yaml"), text).unwrap();
+    let words = "-p shop -f more.yaml run --rm named /bin/busybox true";
+    let (is_success, text) = run(node, directory, words);
+    assert!(!is_success && text.contains("volume create old"), "{text}");
+    node.ctl(&["volume", "create", "old"]).unwrap();
+    let (is_success, text) = run(node, directory, words);
+    assert!(is_success && text.contains("did not complete"), "{text}");
+    node.ctl(&["volume", "rm", "old"]).unwrap();
+}
+
 #[test]
 fn applications_run_without_a_swarm() {
     let Some(mut lab) = has_containers()
@@ -105,6 +126,7 @@ fn applications_run_without_a_swarm() {
     assert!(is_success, "{text}");
     let names = succeeds("ps --all --format {{.Names}}");
     assert_eq!(names.lines().count(), 3, "{names}");
+    assert_eq!(succeeds("ps --format {{.Names}} db"), "shop-db-1\n");
 
     // In the foreground, the output has the names of containers, and an interrupt stops them.
     let mut up = command(node, directory, "up")
@@ -119,6 +141,8 @@ fn applications_run_without_a_swarm() {
     assert_eq!(lines.filter(|line| line.contains("error")).count(), 0);
     assert_eq!(up.wait().unwrap().code(), Some(130));
     assert_eq!(succeeds("ps --format {{.Names}}"), "");
+
+    check_special_services(node, directory);
 
     succeeds("down --volumes");
     assert_eq!(node.ctl(&["ps", "--all", "--quiet"]).unwrap(), "");

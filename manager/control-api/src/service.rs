@@ -16,7 +16,7 @@ use types::{SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskState, Times
 use crate::{ControlApi, Error, ImageOptions, JobView, content, key, names, network, validate};
 
 pub use update::UpdateService;
-pub(crate) use update::{rolled_back, with_spec};
+pub(crate) use update::{check_change, rolled_back, with_spec};
 pub use watch::{ServiceProgress, ServiceWatch, TaskProgress};
 
 /// Maximum number of random names to try.

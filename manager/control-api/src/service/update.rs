@@ -139,7 +139,7 @@ impl ControlApi {
 }
 
 /// The name and the mode cannot change, as in Docker Swarm.
-fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Error> {
+pub(crate) fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), Error> {
     if old.name != new.name {
         return Err(Error::Unsupported(format!(
             "renaming services is not supported: service {} cannot become {:?}",

@@ -76,37 +76,24 @@ fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error
     draft.update(changed.into())
 }
 
-/// Plans the services. One that cannot be changed yet is tried again after the others, because it may
-/// publish a port that another one releases.
+/// Plans the services. Objects that are missing because they are invalid themselves are reported once.
 fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
-    let mut pending: Vec<&ServiceInput> = inputs.services.iter().collect();
-    loop {
-        let count = pending.len();
-        let mut failed = vec![];
-        for service in pending {
-            if let Err(error) = deploy_service(draft, inputs, service) {
-                failed.push((service, error));
+    let failed = draft.attempt_all(&inputs.services, |draft, service| {
+        deploy_service(draft, inputs, service)
+    });
+    let names = failed
+        .iter()
+        .map(|(it, _)| (Kind::Service, it.spec.name.clone()));
+    let others = draft.problems.iter().map(|it| (it.kind, it.name.clone()));
+    let invalid: BTreeSet<_> = names.chain(others).collect();
+    for (service, error) in failed {
+        let found = match &error {
+            Error::NotFound { kind, key } if invalid.contains(&(*kind, key.clone())) => {
+                port_problem(&draft.state, &service.spec)
             }
-        }
-        if failed.is_empty() || failed.len() == count {
-            let names = failed
-                .iter()
-                .map(|(it, _)| (Kind::Service, it.spec.name.clone()));
-            let others = draft.problems.iter().map(|it| (it.kind, it.name.clone()));
-            let invalid: BTreeSet<_> = names.chain(others).collect();
-            for (service, error) in failed {
-                let is_consequence = |kind, key: &str| invalid.contains(&(kind, key.to_owned()));
-                let found = match &error {
-                    Error::NotFound { kind, key } if is_consequence(*kind, key) => {
-                        port_problem(&draft.state, &service.spec)
-                    }
-                    error => Some(problem(&draft.state, &service.spec, error)),
-                };
-                draft.problems.extend(found);
-            }
-            return;
-        }
-        pending = failed.into_iter().map(|(service, _)| service).collect();
+            error => Some(problem(&draft.state, &service.spec, error)),
+        };
+        draft.problems.extend(found);
     }
 }
 
@@ -117,11 +104,8 @@ fn deploy_service(
 ) -> Result<(), Error> {
     let mut spec = input.spec.clone();
     let stored = draft.state.service_by_name(&spec.name).cloned();
-    let restarts = |spec: &ServiceSpec| {
-        let mut dependencies = spec.depends_on.iter();
-        dependencies.any(|it| it.restart && draft.replaced.contains(&it.service))
-    };
-    let restarts = restarts(&spec);
+    let mut dependencies = spec.depends_on.iter();
+    let restarts = dependencies.any(|it| it.restart && draft.replaced.contains(&it.service));
     let task = Arc::make_mut(&mut spec.task);
     input.image.apply(task, stored.as_ref().map(|it| &it.spec));
     draft.select_versions(&mut task.container);

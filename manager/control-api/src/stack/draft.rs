@@ -184,6 +184,25 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Plans services, and returns those that are invalid. One that cannot be changed yet is tried again
+    /// after the others, because it may publish a port that another one releases.
+    pub(super) fn attempt_all<'s, S>(
+        &mut self,
+        services: &'s [S],
+        plan: impl Fn(&mut Self, &S) -> Result<(), Error>,
+    ) -> Vec<(&'s S, Error)> {
+        let mut pending: Vec<&S> = services.iter().collect();
+        loop {
+            let attempts = pending.iter().map(|it| (*it, plan(self, it)));
+            let failed = attempts.filter_map(|(it, result)| Some((it, result.err()?)));
+            let failed: Vec<_> = failed.collect();
+            if failed.len() == pending.len() {
+                return failed;
+            }
+            pending = failed.into_iter().map(|(service, _)| service).collect();
+        }
+    }
+
     /// Removes the services of the stack that do not remain.
     pub(super) fn remove_services(&mut self, remaining: &Names) {
         self.remove_members(Kind::Service, remaining);
@@ -255,9 +274,12 @@ impl<'a> Draft<'a> {
         if self.actions.is_empty() && leaving == known && self.keeps_previous {
             return Ok((self.changes, vec![]));
         }
-        let before = self.objects_before();
-        let is_new = before == StackObjects::default();
-        let previous = Some(before).filter(|_| self.keeps_previous && !is_new);
+        let previous = match &stored {
+            _ if !self.keeps_previous => None,
+            // Another attempt with the same files must not replace the way back.
+            Some(stored) if self.only_resumes() => stored.previous.clone(),
+            _ => Some(self.objects_before()).filter(|it| *it != StackObjects::default()),
+        };
         match stored {
             Some(stored) if previous.is_none() && leaving.is_empty() => {
                 let id = ObjectId::Stack(stored.id);
@@ -280,6 +302,18 @@ impl<'a> Draft<'a> {
             None => {}
         }
         Ok((self.changes, self.actions))
+    }
+
+    /// Whether the changes only resume updates or replace credentials.
+    fn only_resumes(&self) -> bool {
+        let has_same_spec = |action: &Action| match action {
+            Action::Update(Object::Service(new)) => {
+                let old = self.before.service(new.id);
+                old.is_some_and(|old| old.spec == new.spec)
+            }
+            _ => false,
+        };
+        !self.actions.is_empty() && self.actions.iter().all(has_same_spec)
     }
 
     /// The objects before the change, for a rollback.

@@ -40,6 +40,9 @@ impl ImageChoice {
             // The service was removed in the meantime.
             (Self::Stored, None) => return,
         };
+        // Only a registry knows the platforms. While it does not respond, the same image is no change.
+        let same = stored.filter(|it| it.task.container.image == from.container.image);
+        let from = same.map_or(from, |stored| &stored.task);
         task.container.image.clone_from(&from.container.image);
         task.placement
             .platforms

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use store::{Kind, Object};
 use types::secret::Content;
+use types::service::JobStatus;
 use types::{Meta, Network, Service, ServiceId, ServiceSpec};
 
 use super::draft::{Draft, numbered};
+use crate::Error;
 use crate::content::ContentKind;
-use crate::service::rolled_back;
-use crate::{Error, key};
+use crate::service::{check_change, rolled_back};
 
 pub(super) fn plan(draft: &mut Draft<'_>) -> Result<(), Error> {
     let stored = draft.stored().cloned();
@@ -49,10 +50,8 @@ pub(super) fn plan(draft: &mut Draft<'_>) -> Result<(), Error> {
     for config in &previous.configs {
         restore_content(draft, config);
     }
-    for spec in &previous.services {
-        draft.attempt(Kind::Service, &spec.name, |draft| {
-            restore_service(draft, spec)
-        });
+    for (spec, error) in draft.attempt_all(&previous.services, restore_service) {
+        draft.attempt(Kind::Service, &spec.name, |_| Err(error));
     }
     draft.remove_others(&names);
     draft.sort(&names);
@@ -99,10 +98,16 @@ fn restore_content<Id: ContentKind>(draft: &mut Draft<'_>, previous: &Content<Id
 }
 
 fn restore_service(draft: &mut Draft<'_>, spec: &ServiceSpec) -> Result<(), Error> {
-    let Ok(stored) = key::service(&draft.state, &spec.name).cloned() else {
+    let Some(stored) = draft.state.service_by_name(&spec.name).cloned() else {
         let id = ServiceId::generate(&mut draft.api.system.random());
-        return draft.create(Object::from(Service::new(id, spec.clone())));
+        let status = || JobStatus::new(spec.schedule.as_ref(), draft.now);
+        return draft.create(Object::from(Service {
+            job_status: spec.mode.is_job().then(status),
+            ..Service::new(id, spec.clone())
+        }));
     };
+    draft.check_member(&stored.spec.labels)?;
+    check_change(&stored.spec, spec)?;
     let old = Object::from(stored.clone());
     if stored.spec == *spec {
         draft.keep(&old);

@@ -1,4 +1,6 @@
-//! Deployments, rollbacks and removals of stacks.
+//! Deployments and removals of stacks.
+
+mod rollback;
 
 use std::sync::Arc;
 
@@ -268,6 +270,10 @@ async fn occupied_port_names_the_port() {
     publish(&mut second.services[1], 80);
     let moved = deploy(&fixture, second).await;
     assert_eq!(moved[3..], ["~shop_web", "~shop_db"]);
+    // And back, in both directions.
+    for _ in 0..2 {
+        fixture.api.roll_back_stack("shop", false).await.unwrap();
+    }
 }
 
 #[tokio::test]
@@ -290,66 +296,6 @@ async fn changed_network_and_foreign_objects_are_refused() {
         problem.contains("does not belong to stack shop"),
         "{problem}"
     );
-}
-
-#[tokio::test]
-async fn rollback_restores_changed_and_removed_objects() {
-    let fixture = Fixture::new(1, 0).await;
-    let error = fixture.api.roll_back_stack("shop", false).await;
-    let error = error.unwrap_err().to_string();
-    assert_eq!(error, "nothing found in stack: shop");
-    deploy(&fixture, shop(&fixture, "a", "1")).await;
-    let error = fixture
-        .api
-        .roll_back_stack("shop", false)
-        .await
-        .unwrap_err();
-    assert!(error.to_string().contains("stack rm"), "{error}");
-    let first = fixture
-        .store
-        .state()
-        .service_by_name("shop_db")
-        .cloned()
-        .unwrap();
-
-    let mut second = shop(&fixture, "b", "1");
-    second.services.remove(0);
-    second.configs.clear();
-    second.services[0].depends_on.clear();
-    second.services.push(spec("shop_new"));
-    assert_eq!(
-        deploy(&fixture, second).await,
-        [
-            "=shop_back",
-            "~shop_key",
-            "~shop_db",
-            "+shop_new",
-            "-shop_web",
-            "-shop_site"
-        ]
-    );
-    let restored = fixture.api.roll_back_stack("shop", false).await.unwrap();
-    let mut restored = shown(restored);
-    restored.sort_unstable();
-    assert_eq!(
-        restored,
-        [
-            "+shop_site",
-            "+shop_web",
-            "-shop_new",
-            "=shop_back",
-            "=shop_key",
-            "~shop_db"
-        ]
-    );
-    let state = fixture.store.state();
-    let db = state.service_by_name("shop_db").unwrap();
-    assert_eq!(db.spec, first.spec);
-    let site = state.config_by_name("shop_site").unwrap();
-    assert_eq!(site.versions[0].data.bytes(), b"1");
-    // The files of the first deployment describe exactly this.
-    let again = deploy(&fixture, shop(&fixture, "a", "1")).await;
-    assert!(again.iter().all(|it| it.starts_with('=')), "{again:?}");
 }
 
 #[tokio::test]
@@ -404,4 +350,15 @@ async fn large_stacks_are_written_in_parts_or_refused() {
     let error = try_deploy(&fixture, spec, false).await.unwrap_err();
     assert!(error.to_string().contains("deploy it in parts"), "{error}");
     assert_eq!(fixture.store.state().configs().count(), 0);
+}
+
+#[test]
+fn image_of_the_nodes_keeps_the_platforms_from_the_registry() {
+    let mut stored = spec("web");
+    let of_nodes = images::ImageChoice::Resolved(stored.task.clone());
+    let platforms = vec![types::Platform::new("linux", "arm64")];
+    Arc::make_mut(&mut stored.task).placement.platforms = platforms;
+    let mut task = types::TaskSpec::clone(&spec("web").task);
+    of_nodes.apply(&mut task, Some(&stored));
+    assert_eq!(task, *stored.task);
 }

@@ -1,0 +1,100 @@
+//! Rollbacks of stacks.
+
+use types::Service;
+use types::update::{UpdateState, UpdateStatus};
+
+use super::*;
+
+#[tokio::test]
+async fn rollback_restores_changed_and_removed_objects() {
+    let fixture = Fixture::new(1, 0).await;
+    let error = fixture.api.roll_back_stack("shop", false).await;
+    let error = error.unwrap_err().to_string();
+    assert_eq!(error, "nothing found in stack: shop");
+    deploy(&fixture, shop(&fixture, "a", "1")).await;
+    let error = fixture
+        .api
+        .roll_back_stack("shop", false)
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("stack rm"), "{error}");
+    let first = fixture
+        .store
+        .state()
+        .service_by_name("shop_db")
+        .cloned()
+        .unwrap();
+
+    let mut second = shop(&fixture, "b", "1");
+    second.services.remove(0);
+    second.configs.clear();
+    second.services[0].depends_on.clear();
+    second.services.push(spec("shop_new"));
+    assert_eq!(
+        deploy(&fixture, second).await,
+        [
+            "=shop_back",
+            "~shop_key",
+            "~shop_db",
+            "+shop_new",
+            "-shop_web",
+            "-shop_site"
+        ]
+    );
+    let restored = fixture.api.roll_back_stack("shop", false).await.unwrap();
+    let mut restored = shown(restored);
+    restored.sort_unstable();
+    assert_eq!(
+        restored,
+        [
+            "+shop_site",
+            "+shop_web",
+            "-shop_new",
+            "=shop_back",
+            "=shop_key",
+            "~shop_db"
+        ]
+    );
+    let state = fixture.store.state();
+    let db = state.service_by_name("shop_db").unwrap();
+    assert_eq!(db.spec, first.spec);
+    let site = state.config_by_name("shop_site").unwrap();
+    assert_eq!(site.versions[0].data.bytes(), b"1");
+    // The files of the first deployment describe exactly this.
+    let again = deploy(&fixture, shop(&fixture, "a", "1")).await;
+    assert!(again.iter().all(|it| it.starts_with('=')), "{again:?}");
+}
+
+#[tokio::test]
+async fn another_attempt_keeps_the_way_back() {
+    let fixture = Fixture::new(1, 0).await;
+    let db = || Service::clone(fixture.store.state().service_by_name("shop_db").unwrap());
+    deploy(&fixture, shop(&fixture, "good", "1")).await;
+    let good = db().spec;
+    deploy(&fixture, shop(&fixture, "bad", "1")).await;
+    let paused = Service {
+        update_status: Some(UpdateStatus {
+            state: UpdateState::Paused,
+            ..UpdateStatus::default()
+        }),
+        ..db()
+    };
+    fixture.act(Action::Update(paused.into())).await;
+    let again = deploy(&fixture, shop(&fixture, "bad", "1")).await;
+    assert_eq!(again[4], "~shop_db");
+    fixture.api.roll_back_stack("shop", false).await.unwrap();
+    assert_eq!(db().spec, good);
+}
+
+#[tokio::test]
+async fn rollback_replaces_no_foreign_service() {
+    let fixture = Fixture::new(1, 0).await;
+    deploy(&fixture, shop(&fixture, "a", "1")).await;
+    let mut without_web = shop(&fixture, "a", "1");
+    without_web.services.remove(0);
+    deploy(&fixture, without_web).await;
+    fixture.service("shop_web").await;
+    let error = fixture.api.roll_back_stack("shop", false).await;
+    let error = error.unwrap_err().to_string();
+    assert!(error.contains("does not belong to stack shop"), "{error}");
+}

@@ -13,10 +13,16 @@ use crate::service::{logs, ps};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Fetch the logs of a job
+    #[command(after_help = "Examples:
+  swarmctl job logs backup
+  swarmctl job logs --since 24h --timestamps backup")]
     Logs(logs::Logs),
     #[command(alias = "list")]
     Ls(ls::Ls),
     /// List the tasks of one or more jobs
+    #[command(after_help = "Examples:
+  swarmctl job ps backup
+  swarmctl job ps --no-trunc backup migrate")]
     Ps(ps::Ps),
     Run(run::Run),
 }

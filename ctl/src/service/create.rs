@@ -154,7 +154,7 @@ impl Create {
                 ModeFlag::Global => ServiceMode::Global {},
                 ModeFlag::ReplicatedJob => ServiceMode::ReplicatedJob {
                     max_concurrent: 1,
-                    total_completions: 1,
+                    total_completions: self.spec.max_concurrent.unwrap_or(1),
                 },
                 ModeFlag::GlobalJob => ServiceMode::GlobalJob {},
             },

@@ -30,7 +30,7 @@ pub(crate) struct SpecFlags {
     replicas_max_per_node: Option<u64>,
     /// Number of job tasks to run concurrently [default: equal to --replicas]
     #[arg(long, value_name = "NUMBER", value_parser = count)]
-    max_concurrent: Option<u64>,
+    pub(super) max_concurrent: Option<u64>,
     /// Overwrite the image's entrypoint
     #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,

@@ -43,6 +43,8 @@ pub(crate) enum Operation {
     Rollback,
     /// A run of a job.
     JobRun,
+    /// No change, but an earlier one may still be in progress.
+    Unchanged,
 }
 
 impl WaitFlags {
@@ -97,11 +99,15 @@ pub(crate) async fn watch(
         .await?
         .into_inner();
     let monitor = match operation {
-        Operation::Update | Operation::JobRun => service.spec.update_config.monitor,
+        Operation::Update | Operation::JobRun | Operation::Unchanged => {
+            service.spec.update_config.monitor
+        }
         Operation::Rollback => service.spec.rollback_config.monitor,
     };
     // The time since when the service is stable, with its state and progress.
     let mut steady: Option<(Instant, Convergence, Progress)> = None;
+    // A service that has been running all along needs no monitoring.
+    let mut is_settled = operation == Operation::Unchanged;
     loop {
         let until = steady.as_ref().map_or(NO_DEADLINE, |(since, _, progress)| {
             progress
@@ -125,6 +131,10 @@ pub(crate) async fn watch(
         }
         display.show(&progress)?;
         let convergence = progress.convergence();
+        is_settled &= convergence == Convergence::Stable && progress.failed.is_empty();
+        if is_settled && progress.desired > 0 {
+            return finish(convergence, &progress, operation, display);
+        }
         match convergence {
             Convergence::Progressing => steady = None,
             Convergence::Stable | Convergence::Ended => match &mut steady {
@@ -184,7 +194,7 @@ fn finish(
         }
         Convergence::Paused => {
             let what = match operation {
-                Operation::Update | Operation::JobRun => "update",
+                Operation::Update | Operation::JobRun | Operation::Unchanged => "update",
                 Operation::Rollback => "rollback",
             };
             Err(Error::Failed(format!(
@@ -193,7 +203,7 @@ fn finish(
             )))
         }
         Convergence::RolledBack => match operation {
-            Operation::Rollback => {
+            Operation::Rollback | Operation::Unchanged => {
                 display.print(&format!(
                     "rollback: Service {name} rolled back to its previous spec"
                 ));

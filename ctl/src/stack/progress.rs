@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
-use futures::future::join_all;
-use proto::control::ServiceView;
+use futures::TryStreamExt as _;
+use futures::stream::FuturesUnordered;
 use types::change_plan::ObjectEffect;
 use types::{ChangePlan, Service};
 
@@ -66,12 +66,11 @@ impl WaitFlags {
             .collect();
         let mut pending = vec![];
         for view in services(connection, stack, vec![]).await? {
-            let is_up = view.running_tasks == view.desired_tasks;
-            let ServiceView { service, .. } = view;
-            let service = Service::try_from(service.unwrap_or_default())?;
+            let service = Service::try_from(view.service.unwrap_or_default())?;
             match effects.get(service.spec.name.as_str()) {
-                // Services without a change are only missing tasks if something is wrong.
-                Some(ObjectEffect::Keep) if is_up => {}
+                // It runs later.
+                _ if service.spec.schedule.is_some() => {}
+                Some(ObjectEffect::Keep) => pending.push((service, Operation::Unchanged)),
                 Some(ObjectEffect::Update) => pending.push((service, operation)),
                 Some(_) => pending.push((service, Operation::Update)),
                 // It belongs to an earlier deployment.
@@ -90,25 +89,26 @@ impl WaitFlags {
                 };
                 async move {
                     let result = watch(connection, service, *operation, &mut line).await;
-                    line.board.borrow_mut().finish(index, result.is_ok());
                     let name = &service.spec.name;
-                    result.map_err(|error| Error::Failed(format!("service {name}: {error}")))
+                    result.map_err(|error| Error::Failed(format!("service {name}: {error}")))?;
+                    line.board.borrow_mut().finish(index);
+                    Ok(())
                 }
             });
-        let results = join_all(watches).await;
-        let mut errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
-        if errors.is_empty() {
+        // The first failure ends it, because services that depend on that one would wait forever.
+        let watches: FuturesUnordered<_> = watches.collect();
+        let Err(error) = watches.try_collect::<()>().await else {
             return Ok(());
-        }
+        };
         let mut objects = plan.objects.iter();
-        errors.push(Error::Failed(match objects.all(|it| it.effect == ObjectEffect::Create) {
-            true => format!("not all services run: remove them with `swarmctl stack rm {stack}`"),
-            false => format!(
-                "not all services run: return to the previous deployment with `swarmctl stack rollback \
-                 {stack}`"
-            ),
-        }));
-        Err(Error::Several(errors))
+        let way_back = match objects.all(|it| it.effect == ObjectEffect::Create) {
+            true => format!("remove them with `swarmctl stack rm {stack}`"),
+            false => {
+                format!("return to the previous deployment with `swarmctl stack rollback {stack}`")
+            }
+        };
+        let way_back = Error::Failed(format!("not all services run: {way_back}"));
+        Err(Error::Several(vec![error, way_back]))
     }
 }
 
@@ -137,11 +137,9 @@ impl Board {
         self.show();
     }
 
-    fn finish(&mut self, index: usize, is_up: bool) {
-        if is_up {
-            self.lines.remove(&index);
-            self.show();
-        }
+    fn finish(&mut self, index: usize) {
+        self.lines.remove(&index);
+        self.show();
     }
 
     fn show(&mut self) {

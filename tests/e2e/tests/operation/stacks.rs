@@ -1,0 +1,100 @@
+//! Deployments of stacks that fail: what they say, what they change, and the way back.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use harness::{HostOptions, Lab};
+
+const INVALID: &str = "\
+services:
+  web:
+    image: busybox:1
+    ports:
+      - 8079:79
+      - 8080:80
+    configs: [site]
+  db:
+    image: busybox:1
+    secrets: [key]
+configs:
+  site: {content: x}
+secrets:
+  key: {external: true}
+";
+
+/// A service that waits for a job, which runs the program in `$STEP`.
+const MIGRATED: &str = "\
+services:
+  migrate:
+    image: busybox:1
+    command: /bin/busybox $STEP
+    deploy: {mode: global-job, restart_policy: {condition: none}}
+  web:
+    image: busybox:1
+    environment: [STEP]
+    stop_grace_period: 0s
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    deploy: {update_config: {monitor: 100ms}, rollback_config: {monitor: 100ms}}
+";
+
+/// Runs `swarmctl stack` with a file. Returns whether it succeeded, and all output.
+fn stack(lab: &Lab, file: &str, step: &str, words: &str) -> (bool, String) {
+    std::fs::write(lab.dir().join("compose.yaml"), file).unwrap();
+    let words: Vec<&str> = words.split(' ').collect();
+    let mut command = lab.node(0).ctl_command(&["stack"]);
+    command.args(words).current_dir(lab.dir()).env("STEP", step);
+    let output = command.output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.success(), text)
+}
+
+fn check_rejection(lab: &Lab) {
+    let node = lab.node(0);
+    let create = "service create -d --name other --replicas 0 --publish 8080:80 busybox:1";
+    node.ctl(&create.split(' ').collect::<Vec<_>>()).unwrap();
+    let kinds = ["service", "network", "secret", "config"];
+    let objects = || kinds.map(|kind| node.ctl(&[kind, "ls", "-q"]).unwrap());
+    let before = objects();
+    let (is_success, text) = stack(lab, INVALID, "", "deploy shop");
+    assert!(!is_success, "{text}");
+    for part in [
+        "compose.yaml:6:9: services.web.ports.1: ",
+        "in use by service other",
+        "compose.yaml:10:15: services.db.secrets.0: ",
+    ] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    assert_eq!(objects(), before);
+}
+
+fn check_way_back(lab: &Lab) {
+    let succeeds = |step, words| {
+        let (is_success, text) = stack(lab, MIGRATED, step, words);
+        assert!(is_success, "{words}: {text}");
+        text
+    };
+    // The second command has nothing to change, but something to wait for.
+    succeeds("true", "deploy shop");
+    succeeds("true", "deploy --wait shop");
+    let running = "ps --filter desired-state=running --format {{.CurrentState}} shop";
+    assert!(succeeds("", running).starts_with("Running"));
+
+    // The service would wait for the job forever. The same files again are no success either.
+    for _ in 0..2 {
+        let (is_success, text) = stack(lab, MIGRATED, "false", "deploy --wait shop");
+        assert!(!is_success, "{text}");
+        for part in ["shop_migrate", "exit (1)", "`swarmctl stack rollback shop`"] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+    }
+    succeeds("", "rollback --wait shop");
+    let again = succeeds("true", "deploy --wait shop");
+    assert!(again.contains("nothing changed"), "{again}");
+}
+
+#[test]
+fn failed_deployments_name_the_cause_and_the_way_back() {
+    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+        return;
+    };
+    check_rejection(&lab);
+    check_way_back(&lab);
+}

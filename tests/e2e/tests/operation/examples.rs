@@ -62,6 +62,15 @@ impl<'l> Examples<'l> {
         run(&mut command).unwrap()
     }
 
+    /// Runs a command for all examples at the same time.
+    fn all_stacks(&self, args: &[&str]) {
+        std::thread::scope(|scope| {
+            for name in STACKS {
+                scope.spawn(move || self.stack(name, &[args, &[name]].concat()));
+            }
+        });
+    }
+
     /// Replaces a text in a file of an example.
     fn edit(&self, file: &str, old: &str, new: &str) {
         let path = self.dir.join(file);
@@ -106,6 +115,38 @@ fn check_applications(examples: &Examples<'_>) {
     examples.wait_page(&[], 9090, "/api/v1/rules", "SwarmNoLeader");
 }
 
+fn check_update_and_rollback(examples: &Examples<'_>) {
+    for (file, old, new) in [
+        ("wiki/wiki.py", "This page is empty.", "Nothing here yet."),
+        ("voting/vote.py", "You voted for", "Thanks for choosing"),
+        (
+            "reverse-proxy/proxy.conf",
+            "location / {",
+            "location / { return 200 closed;",
+        ),
+        ("monitoring/compose.yaml", "interval: 15s", "interval: 14s"),
+    ] {
+        examples.edit(file, old, new);
+    }
+    // Only the service that uses the changed file is updated.
+    let plan = examples.stack("wiki", &["plan"]);
+    assert!(plan.contains("service wiki_wiki: updated"), "{plan}");
+    assert!(plan.contains("service wiki_database: unchanged"), "{plan}");
+    let wait_pages = |[wiki, vote, blog, interval]: [&str; 4]| {
+        examples.wait_page(&[], 8080, "/new", wiki);
+        examples.wait_page(&[], 8081, "/dogs", vote);
+        examples.wait_page(&["-H", "Host: blog.example"], 8083, "/", blog);
+        examples.wait_page(&[], 9090, "/api/v1/status/config", interval);
+    };
+    examples.all_stacks(&["deploy", "--wait"]);
+    wait_pages(["Nothing here yet.", "Thanks for", "closed", "interval: 14s"]);
+    examples.all_stacks(&["rollback", "--wait"]);
+    wait_pages(["is empty.", "You voted", "hello from ", "interval: 15s"]);
+    // The data has survived both.
+    examples.wait_page(&[], 8080, "/home", "Hello!");
+    examples.wait_page(&[], 8082, "/", "cats: ");
+}
+
 #[test]
 fn stacks_are_deployed_updated_rolled_back_and_removed() {
     let names = IMAGES.map(|(name, _)| name);
@@ -118,7 +159,7 @@ fn stacks_are_deployed_updated_rolled_back_and_removed() {
     let Some(mut lab) = swarm_e2e::lab_with(&["--metrics-addr", "0.0.0.0:9323"]) else {
         return;
     };
-    lab.form_swarm(3, NODES - 3).unwrap();
+    lab.form_swarm(1, NODES - 1).unwrap();
     let web = lab.dir().join("web.tar");
     write_example_image(&lab.programs().web, "1", &web).unwrap();
     let images = packages.write_images(lab.dir()).unwrap().into_iter();
@@ -128,28 +169,12 @@ fn stacks_are_deployed_updated_rolled_back_and_removed() {
             .unwrap();
     }
     let examples = Examples::copy(&lab);
-    let everywhere = |args: &[&str]| {
-        std::thread::scope(|scope| {
-            for name in STACKS {
-                scope.spawn(|| examples.stack(name, args));
-            }
-        });
-    };
-    everywhere(&["deploy", "--wait"]);
+    examples.all_stacks(&["deploy", "--wait"]);
     check_applications(&examples);
     let again = examples.stack("voting", &["deploy"]);
     assert!(again.contains("nothing changed"), "{again}");
 
-    // Only the service that uses the changed file is updated.
-    examples.edit("wiki/wiki.py", "This page is empty.", "Nothing here yet.");
-    let plan = examples.stack("wiki", &["plan"]);
-    assert!(plan.contains("service wiki_wiki: updated"), "{plan}");
-    assert!(plan.contains("service wiki_database: unchanged"), "{plan}");
-    examples.stack("wiki", &["deploy", "--wait"]);
-    examples.wait_page(&[], 8080, "/new", "Nothing here yet.");
-    examples.stack("wiki", &["rollback", "--wait", "wiki"]);
-    examples.wait_page(&[], 8080, "/new", "This page is empty.");
-    examples.wait_page(&[], 8080, "/home", "Hello!");
+    check_update_and_rollback(&examples);
 
     let remove = [&["rm", "--wait"][..], &STACKS].concat();
     examples.stack("wiki", &remove);
@@ -177,5 +202,9 @@ fn stacks_are_deployed_updated_rolled_back_and_removed() {
             })
         })
         .unwrap();
+        // Only the data remains.
+        let volumes = lab.node(index).ctl(&["volume", "ls", "-q"]).unwrap();
+        let kept = ["wiki_pages", "voting_votes", "monitoring_metrics"];
+        assert!(volumes.lines().all(|it| kept.contains(&it)), "{volumes}");
     }
 }

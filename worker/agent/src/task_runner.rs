@@ -191,8 +191,9 @@ impl TaskRunner {
             false => err,
         };
         self.report(state, message.to_owned(), err);
-        // A restarted agent determines the states in between on its own.
-        if state == TaskState::Running || state.is_terminal() {
+        // A restarted agent determines earlier states on its own. Requests to containers need the later
+        // ones, because a program runs while its task waits for a health check.
+        if state >= TaskState::Starting {
             self.save();
         }
     }

@@ -138,7 +138,7 @@ fn of_task(task: &Task, images: &mut Images) -> wire::Container {
     let config = image.map(|id| images.get(id).0.clone()).unwrap_or_default();
     let container = status.container_status.clone().unwrap_or_default();
     let (has_started, has_ended) = (
-        status.state >= TaskState::Running,
+        status.state >= TaskState::Starting,
         status.state.is_terminal(),
     );
     wire::Container {
@@ -152,7 +152,7 @@ fn of_task(task: &Task, images: &mut Images) -> wire::Container {
         finished: if has_ended { status.timestamp.0 } else { 0 },
         state: match status.state {
             _ if has_ended => wire::State::Exited,
-            TaskState::Running => wire::State::Running,
+            _ if has_started => wire::State::Running,
             _ => wire::State::Created,
         }
         .into(),

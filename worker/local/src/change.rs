@@ -11,7 +11,9 @@ use types::resources::ResourceRequirements;
 
 use crate::container::{Activity, Goal, LocalContainer, State};
 use crate::containers::register;
+use crate::create::check_limits;
 use crate::entry::Entry;
+use crate::step::step;
 use crate::{Error, LocalContainers, names};
 
 /// Settings of a stop, instead of those of the container.
@@ -61,7 +63,7 @@ impl LocalContainers {
             Ok(())
         };
         entry.insist(begin).await?;
-        self.step().await;
+        step();
         // A start that has begun ends now.
         entry
             .until(|container| container.status.activity != Activity::Starting)
@@ -75,17 +77,13 @@ impl LocalContainers {
             .grace
             .unwrap_or_else(|| container.spec.task.container.stop_grace());
         if container.status.is_paused {
-            // Otherwise it would not receive the signal.
-            found.pause(false).await?;
-            entry
-                .note(|container| container.status.is_paused = false)
-                .await;
+            thaw(entry, &found).await?;
         }
         let number = signal.number();
         self.report_with(&container, "kill", |event| event.with("signal", number));
         found.stop(number, grace).await?;
-        self.step().await;
-        entry.until(|container| !container.status.is_running).await;
+        step();
+        entry.ended(&container).await;
         self.report(&container, "stop");
         Ok(true)
     }
@@ -96,20 +94,37 @@ impl LocalContainers {
         let (this, entry) = (self.clone(), self.entry(key)?);
         let killed = async move {
             let container = entry.get();
+            let is_end = signal == Signal::KILL || signal == container.stop_signal();
+            let stop = async || {
+                let (signal, grace) = (Some(signal), None);
+                let stopped = this.stop_entry(&entry, StopOptions { signal, grace });
+                stopped.await.map(drop)
+            };
+            if is_end && container.state() == State::Restarting {
+                return stop().await;
+            }
             let found = this.running_container(&container).await?;
             let found = found.ok_or_else(|| container.conflict("is not running"))?;
-            let is_end = signal == Signal::KILL || signal == container.stop_signal();
             if is_end {
                 entry.is_killed.store(true, Ordering::Relaxed);
             }
             let number = signal.number();
             this.report_with(&container, "kill", |event| event.with("signal", number));
-            found.signal(number).await?;
+            match found.signal(number).await {
+                // Its restart policy may already want the next run.
+                Err(container::Error::Ended(_)) if is_end => return stop().await,
+                Err(container::Error::Ended(_)) => return Err(container.conflict("is not running")),
+                sent => sent?,
+            }
             if is_end && container.status.is_paused {
-                found.pause(false).await?;
+                thaw(&entry, &found).await?;
             }
             if signal == Signal::KILL {
-                entry.until(|container| !container.status.is_running).await;
+                entry.ended(&container).await;
+                // It has ended on its own just before.
+                if entry.get().state() == State::Restarting {
+                    return stop().await;
+                }
             }
             Ok(())
         };
@@ -214,6 +229,7 @@ impl LocalContainers {
                 container.spec.restart = restart;
             }
             change(&mut Arc::make_mut(&mut container.spec.task).resources);
+            check_limits(&container.spec)?;
             if container.is_running() {
                 let executor = &this.shared.executor;
                 executor.update_local(&container.task()).await?;
@@ -240,4 +256,13 @@ impl LocalContainers {
             false => Ok(None),
         }
     }
+}
+
+/// Continues a paused container, so that it receives a signal.
+async fn thaw(entry: &Entry, container: &Container) -> Result<(), Error> {
+    container.pause(false).await?;
+    entry
+        .note(|container| container.status.is_paused = false)
+        .await;
+    Ok(())
 }

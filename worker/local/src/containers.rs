@@ -31,8 +31,6 @@ pub(crate) struct Shared {
     pub(crate) executor: ContainerExecutor,
     index: Mutex<Index>,
     tasks: Arc<TaskGroup>,
-    #[cfg(test)]
-    pub(crate) crash: crate::tests::Crash,
 }
 
 #[derive(Default)]
@@ -94,8 +92,6 @@ impl LocalContainers {
                 executor,
                 index: Mutex::new(index),
                 tasks: Arc::clone(tasks),
-                #[cfg(test)]
-                crash: crate::tests::Crash::default(),
             }),
         })
     }
@@ -167,12 +163,6 @@ impl LocalContainers {
     ) {
         let event = container_event(&container.task(), action);
         self.shared.executor.report(complete(event));
-    }
-
-    /// Separates two steps of a change. Tests end the daemon here.
-    pub(crate) async fn step(&self) {
-        #[cfg(test)]
-        self.shared.crash.pass().await;
     }
 
     /// Runs a task until it ends or the daemon stops.

@@ -11,6 +11,7 @@ use types::container_spec::{Mount, MountKind, Signal, plain_path};
 use types::id::OsRandom;
 use types::image::ImageName;
 use types::local::{LocalSpec, RestartCondition};
+use types::resources::MEMORY_LIMIT_MIN;
 use types::volume::ANONYMOUS_LABEL;
 use types::{TaskId, TaskSpec, Text};
 use volume::NewVolume;
@@ -18,6 +19,7 @@ use volume::NewVolume;
 use crate::container::{Goal, LocalContainer};
 use crate::entry::Entry;
 use crate::sharing::own_options;
+use crate::step::step;
 use crate::{Error, LocalContainers, names};
 
 /// Result of creating a container.
@@ -101,20 +103,20 @@ impl LocalContainers {
         let with_volumes = true;
         let incomplete = Goal::Removed { with_volumes };
         entry
-            .note(|container| container.status.goal = incomplete)
+            .draft(|container| container.status.goal = incomplete)
             .await;
-        self.step().await;
+        step();
         let executor = &self.shared.executor;
         executor.networks().set_container(id, networks);
         let stored = async {
             executor.create_local(Arc::clone(&task), options).await?;
-            self.step().await;
+            step();
             for mount in &task.spec.container.mounts {
                 if mount.kind == MountKind::Volume {
                     executor.volumes().create(new_volume(mount)).await?;
                 }
             }
-            self.step().await;
+            step();
             let complete = |container: &mut LocalContainer| {
                 container.status.goal = Goal::Created;
                 Ok(())
@@ -129,7 +131,7 @@ impl LocalContainers {
             entry.remove_file().await?;
             return stored;
         }
-        self.step().await;
+        step();
         self.report(&entry.get(), "create");
         self.index().entries.insert(id, Arc::new(entry));
         Ok(())
@@ -188,8 +190,20 @@ fn with_tag(name: &Text<ImageName>) -> String {
     }
 }
 
+/// Checks limits with which no container could start, with Docker's text.
+pub(crate) fn check_limits(spec: &LocalSpec) -> Result<(), Error> {
+    match spec.task.resources.limits.memory_bytes {
+        1..MEMORY_LIMIT_MIN => Err(Error::Invalid(format!(
+            "Minimum memory limit allowed is {}MB",
+            MEMORY_LIMIT_MIN >> 20
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Checks settings that exclude each other, with Docker's texts.
 fn check(spec: &LocalSpec) -> Result<(), Error> {
+    check_limits(spec)?;
     let policy = spec.restart;
     let invalid = |problem: &str| Err(Error::Invalid(problem.to_owned()));
     if spec.auto_remove && policy.condition != RestartCondition::No {

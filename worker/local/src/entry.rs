@@ -14,6 +14,18 @@ use crate::run::PreparedRun;
 
 type Result<T> = std::result::Result<T, Error>;
 
+/// How a change reaches the file of its container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Writing {
+    /// The change fails unless it is on disk.
+    Required,
+    /// The change also takes effect if the disk is full.
+    Attempted,
+    /// It does not wait for the disk, so a power loss can leave an empty file.
+    Volatile,
+    Skipped,
+}
+
 /// A container that the daemon knows.
 #[derive(Debug)]
 pub(crate) struct Entry {
@@ -59,6 +71,13 @@ impl Entry {
         let _ = self.watch().wait_for(|container| is_met(container)).await;
     }
 
+    /// Waits for the end of a run, also if the next one has begun since.
+    pub(crate) async fn ended(&self, run: &LocalContainer) {
+        let runs = run.status.runs;
+        self.until(|now| !now.status.is_running || now.status.runs != runs)
+            .await;
+    }
+
     /// Waits until it is known whether the container still runs after a restart of the daemon.
     pub(crate) async fn resumed(&self) {
         self.until(|container| container.status.activity != Activity::Resuming)
@@ -73,7 +92,7 @@ impl Entry {
         &self,
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
     ) -> Result<()> {
-        self.change(change, true, true).await
+        self.change(change, Writing::Required).await
     }
 
     /// Like [`Self::save`], but the change also takes effect if the disk is full.
@@ -81,33 +100,45 @@ impl Entry {
         &self,
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
     ) -> Result<()> {
-        self.change(change, true, false).await
+        self.change(change, Writing::Attempted).await
     }
 
-    /// Notes what has happened to the container. The runtime can tell the next daemon most of it, so this
-    /// does not wait for the disk.
+    /// Notes what has happened to the container, also if the disk is full.
     pub(crate) async fn note(&self, change: impl FnOnce(&mut LocalContainer)) {
+        self.apply(change, Writing::Attempted).await;
+    }
+
+    /// Like [`Self::note`] for a new container, which a power loss may take.
+    pub(crate) async fn draft(&self, change: impl FnOnce(&mut LocalContainer)) {
+        self.apply(change, Writing::Volatile).await;
+    }
+
+    /// Changes what the next daemon does not need.
+    pub(crate) async fn set(&self, change: impl FnOnce(&mut LocalContainer)) {
+        self.apply(change, Writing::Skipped).await;
+    }
+
+    async fn apply(&self, change: impl FnOnce(&mut LocalContainer), writing: Writing) {
         let change = |container: &mut LocalContainer| {
             change(container);
             Ok(())
         };
         // Only `change` can fail.
-        let _ = self.change(change, false, false).await;
+        let _ = self.change(change, writing).await;
     }
 
     async fn change(
         &self,
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
-        is_durable: bool,
-        is_required: bool,
+        writing: Writing,
     ) -> Result<()> {
         let _writing = self.writing.lock().await;
         let mut container = LocalContainer::clone(&self.get());
         change(&mut container)?;
         let container = Arc::new(container);
-        if container.status.activity != Activity::Removed {
-            match self.write(&container, is_durable).await {
-                Err(error) if is_required => return Err(error),
+        if writing != Writing::Skipped && !container.is_removed() {
+            match self.write(&container, writing != Writing::Volatile).await {
+                Err(error) if writing == Writing::Required => return Err(error),
                 Err(error) => {
                     tracing::warn!(container = container.name, %error, "failed to record a container");
                 }

@@ -14,7 +14,9 @@ pub enum Error {
         /// Their names.
         candidates: String,
     },
-    #[error("Invalid container name ({0}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed")]
+    #[error(
+        "Invalid container name ({0}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed, 2 to 255 characters"
+    )]
     InvalidName(String),
     #[error(
         "Conflict. The container name \"/{name}\" is already in use by container \"{id}\". You have to \

@@ -26,6 +26,7 @@ mod remove;
 mod restart;
 mod run;
 mod sharing;
+mod step;
 mod supervise;
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@ use crate::{Error, LocalContainers};
 /// An event that a client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitCondition {
-    /// It does not run now.
+    /// It does not run now, or its present run ends.
     NotRunning,
     /// It ends after this request.
     NextExit,
@@ -62,7 +62,8 @@ impl LocalContainers {
             match condition {
                 _ if container.is_removed() => true,
                 WaitCondition::NotRunning => {
-                    !status.is_running && container.state() != State::Restarting
+                    let is_idle = !status.is_running && container.state() != State::Restarting;
+                    is_idle || status.finished_at > before
                 }
                 WaitCondition::NextExit => status.finished_at > before,
                 WaitCondition::Removed => false,

@@ -9,6 +9,7 @@ use types::volume::ANONYMOUS_LABEL;
 
 use crate::container::{Activity, Goal, LocalContainer, State};
 use crate::entry::Entry;
+use crate::step::step;
 use crate::{Error, LocalContainers};
 
 /// Time for the end of a killed container.
@@ -65,14 +66,14 @@ impl LocalContainers {
             Ok(())
         };
         entry.insist(begin).await?;
-        self.step().await;
+        step();
         let removed = self.remove_marked(entry, with_volumes).await;
         let activity = match removed {
             Ok(()) => Activity::Removed,
             Err(_) => Activity::Dead,
         };
         entry
-            .note(|container| container.status.activity = activity)
+            .set(|container| container.status.activity = activity)
             .await;
         removed
     }
@@ -92,16 +93,16 @@ impl LocalContainers {
             drop(found.kill().await);
             let ended = entry.until(|container| !container.status.is_running);
             let _ = tokio::time::timeout(END_MAX, ended).await;
-            self.step().await;
+            step();
         }
         executor.remove_local(&Arc::new(container.task())).await?;
-        self.step().await;
+        step();
         if with_volumes {
             self.remove_anonymous_volumes(&container.spec.task).await;
         }
-        self.step().await;
+        step();
         entry.remove_file().await?;
-        self.step().await;
+        step();
         self.report(&container, "destroy");
         // Clients that wait for its start.
         entry.attaching().clear();

@@ -13,6 +13,7 @@ use types::Timestamp;
 
 use crate::container::{Activity, Exit, Goal, LocalContainer, State, Status};
 use crate::entry::Entry;
+use crate::step::step;
 use crate::{Error, LocalContainers};
 
 /// Time for which a start waits for something temporary, such as a volume that another container fills.
@@ -90,7 +91,7 @@ impl LocalContainers {
             Ok(())
         };
         entry.save(start).await?;
-        self.step().await;
+        step();
         entry.is_killed.store(false, Ordering::Relaxed);
         entry.is_restarted.store(false, Ordering::Relaxed);
         let container = entry.get();
@@ -113,6 +114,7 @@ impl LocalContainers {
                 let status = &mut container.status;
                 (status.is_running, status.exit) = (false, exit);
                 status.started_at = before.started_at;
+                status.ports.clear();
                 // A user may have stopped it in the meantime.
                 if status.goal == Goal::Running {
                     status.goal = before.goal;
@@ -124,9 +126,8 @@ impl LocalContainers {
         launched
     }
 
-    /// Creates the container unless it exists, starts its program, and supervises it. Nothing runs after an
-    /// error.
-    pub(crate) async fn launch(
+    /// Creates the container, starts its program, and supervises it. Nothing runs after an error.
+    async fn launch(
         &self,
         entry: &Arc<Entry>,
         controller: Arc<dyn Controller>,
@@ -140,13 +141,11 @@ impl LocalContainers {
         };
         let status = controller.status();
         let Err(reason) = started else {
-            let ports = status.map_or_else(Vec::new, |status| status.ports);
             let running = |container: &mut LocalContainer| {
-                container.status.ports = ports;
                 container.status.exit = Exit::default();
                 container.status.finish(Activity::Starting);
             };
-            entry.note(running).await;
+            entry.set(running).await;
             self.report(&entry.get(), "start");
             self.supervise(entry, controller);
             return Ok(());
@@ -175,14 +174,19 @@ impl LocalContainers {
         Ok(executor.local_controller(Arc::new(task), options))
     }
 
-    /// Creates the container unless it exists, and starts its program after waiting clients have connected.
+    /// Creates the container, and starts its program after waiting clients have connected.
     async fn run_program(
         &self,
         entry: &Arc<Entry>,
         controller: &dyn Controller,
     ) -> Result<(), executor::Error> {
         repeated(|| controller.prepare()).await?;
-        self.step().await;
+        step();
+        // The next daemon must know them as soon as the program runs.
+        let ports = controller.status().map(|status| status.ports);
+        if let Some(ports) = ports.filter(|ports| !ports.is_empty()) {
+            entry.note(|container| container.status.ports = ports).await;
+        }
         let waiting = std::mem::take(&mut *entry.attaching());
         let runtime = self.shared.executor.runtime();
         if !waiting.is_empty()
@@ -200,7 +204,7 @@ impl LocalContainers {
             let _ = tokio::time::timeout(ATTACH_MAX, connected.recv()).await;
         }
         repeated(|| controller.start()).await?;
-        self.step().await;
+        step();
         Ok(())
     }
 }

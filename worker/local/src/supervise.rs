@@ -46,7 +46,7 @@ impl LocalContainers {
                 self.end(entry).await;
             }
             entry
-                .note(|container| container.status.finish(Activity::Resuming))
+                .set(|container| container.status.finish(Activity::Resuming))
                 .await;
             return adopted.map(drop);
         }
@@ -55,7 +55,7 @@ impl LocalContainers {
                 container.status.goal = Goal::Running;
                 container.status.activity = Activity::Restarting;
             };
-            entry.note(restart).await;
+            entry.set(restart).await;
             self.restart_later(entry).await;
         } else if container.spec.auto_remove && status.goal != Goal::Created {
             self.discard(entry);
@@ -75,7 +75,13 @@ impl LocalContainers {
         match found.phase().await? {
             Phase::Exited => return Ok(false),
             // The earlier daemon has ended between the creation and the start.
-            Phase::Created => self.launch(entry, controller).await?,
+            Phase::Created => {
+                controller.terminate().await?;
+                if container.status.goal != Goal::Running {
+                    return Ok(false);
+                }
+                self.begin(entry, container.status.restart_count).await?;
+            }
             Phase::Running => self.supervise(entry, controller),
         }
         if container.status.goal == Goal::Stopped {
@@ -180,7 +186,7 @@ impl LocalContainers {
                 let policy = container.spec.restart;
                 container.status.restart_if_due(policy, Duration::ZERO);
             };
-            entry.note(failed).await;
+            entry.set(failed).await;
         }
     }
 }

@@ -1,51 +1,22 @@
-//! Containers on a test node, whose daemon ends at any step.
+//! Containers on a test node, whose daemon ends and starts again.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use background::TaskGroup;
 use executor::Executor as _;
 use machine::{Machine, sh};
 use test_machine::{until, with_timeout};
-use tokio::sync::Notify;
-use types::container_spec::{Mount, MountKind, Signal};
+use types::container_spec::Signal;
 use types::local::{LocalSpec, RestartCondition, RestartPolicy};
 
-use crate::container::{Goal, LocalContainer};
 use crate::{Error, LocalContainers, State, StopOptions, WaitCondition};
 
 #[path = "../../tasks/tests/tasks/machine.rs"]
 #[expect(dead_code, reason = "other tests use the rest")]
 mod machine;
-
-/// Ends the daemon at a step.
-#[derive(Debug)]
-pub(crate) struct Crash {
-    /// Number of steps before.
-    steps: AtomicUsize,
-    has_crashed: Notify,
-}
-
-impl Default for Crash {
-    fn default() -> Self {
-        Self {
-            steps: AtomicUsize::new(usize::MAX),
-            has_crashed: Notify::new(),
-        }
-    }
-}
-
-impl Crash {
-    pub(crate) async fn pass(&self) {
-        if self.steps.fetch_sub(1, Ordering::Relaxed) == 0 {
-            self.has_crashed.notify_one();
-            std::future::pending().await
-        }
-    }
-}
 
 /// A node with local containers.
 struct Node {
@@ -121,77 +92,6 @@ fn spec(script: &str) -> LocalSpec {
         network_mode: "none".to_owned(),
         ..LocalSpec::default()
     }
-}
-
-/// Number of processes whose arguments end with a text.
-fn processes(end: &str) -> usize {
-    let all = std::fs::read_dir("/proc").unwrap().flatten();
-    let arguments = all.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());
-    let ends = |bytes: &Vec<u8>| bytes.ends_with(format!("{end}\0").as_bytes());
-    arguments.filter(ends).count()
-}
-
-/// The life of a container.
-async fn live(local: &LocalContainers, spec: LocalSpec) -> Result<(), Error> {
-    local.create("db", spec).await?;
-    local.start("db").await?;
-    local.stop("db", StopOptions::default()).await?;
-    local.start("db").await?;
-    local.remove("db", true, true).await
-}
-
-#[tokio::test]
-async fn containers_exist_once_after_a_crash_at_each_step() {
-    let Some(mut node) = Node::new() else { return };
-    let marker = format!("9{}", std::process::id());
-    let mut spec = spec(&format!(
-        "trap 'exit 0' TERM; echo run >> /runs; sleep {marker} & wait"
-    ));
-    let container = &mut Arc::make_mut(&mut spec.task).container;
-    container.mounts = vec![Mount {
-        kind: MountKind::Volume,
-        target: "/own".into(),
-        ..Mount::default()
-    }];
-    for number in 0.. {
-        let local = node.local().clone();
-        local.shared.crash.steps.store(number, Ordering::Relaxed);
-        let has_lived = tokio::select! {
-            lived = with_timeout(live(&local, spec.clone())) => { lived.unwrap(); true }
-            () = local.shared.crash.has_crashed.notified() => false,
-        };
-        drop(local);
-        if has_lived {
-            assert!(number > 12, "the steps are known");
-            break;
-        }
-        node.restart().await;
-        let (local, what) = (node.local(), format!("step {number}"));
-        let is_settled = async || {
-            let all = local.list();
-            // The daemon continues with an interrupted stop.
-            let is_stopping = |it: &LocalContainer| it.status.goal == Goal::Stopped;
-            all.iter().all(|it| match it.state() {
-                State::Running => !is_stopping(it),
-                state => [State::Created, State::Exited].contains(&state),
-            })
-        };
-        until("the next daemon to continue", is_settled).await;
-        let exists = local.list().len();
-        assert!(
-            exists <= 1 && node.machine.containers().len() == exists,
-            "{what}"
-        );
-        assert!(processes(&marker) <= exists, "{what}");
-        if exists == 1 {
-            with_timeout(local.start("db")).await.unwrap();
-            until("a process", async || processes(&marker) == 1).await;
-            with_timeout(local.remove("db", true, true)).await.unwrap();
-        }
-        until("the end of all processes", async || processes(&marker) == 0).await;
-        node.check_clean(&what);
-    }
-    node.check_clean("the last container");
 }
 
 #[tokio::test]

@@ -49,15 +49,23 @@ impl ContainersService {
             author: request.author,
             message: request.message,
         };
-        let paused = match local.filter(|_| request.pause && found.is_running()) {
-            Some(local) => pause(local, found.id(), true).await.then_some(local),
-            None => None,
-        };
-        let committed = commit(&container, images, name, changes).await;
-        if let Some(local) = paused {
-            pause(local, found.id(), false).await;
-        }
-        committed
+        let local = local
+            .filter(|_| request.pause && found.is_running())
+            .cloned();
+        // A client that disconnects must not leave the container paused.
+        let committed = self.connections.spawn(async move {
+            let paused = match &local {
+                Some(local) => pause(local, found.id(), true).await.then_some(local),
+                None => None,
+            };
+            let committed = commit(&container, images, name, changes).await;
+            if let Some(local) = paused {
+                pause(local, found.id(), false).await;
+            }
+            committed
+        });
+        let committed = committed.await;
+        committed.map_err(|error| Status::internal(error.to_string()))?
     }
 }
 

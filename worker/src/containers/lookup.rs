@@ -129,7 +129,9 @@ fn select<'a>(
     key: &str,
 ) -> Result<Option<(&'a NodeContainer, bool)>, Status> {
     let failed = |problem: String| Status::failed_precondition(problem);
-    let is_exact = |it: &&NodeContainer| it.docker_id() == key || it.docker_name() == key;
+    // Descriptions of containers have a slash before the name.
+    let name = key.strip_prefix('/').unwrap_or(key);
+    let is_exact = |it: &&NodeContainer| it.docker_id() == key || it.docker_name() == name;
     if let Some(found) = containers.iter().find(is_exact) {
         return Ok(Some((found, true)));
     }
@@ -191,6 +193,7 @@ mod tests {
             (&docker_id, Ok(Some((1, true)))),
             (&docker_id[..12], Ok(Some((1, false)))),
             ("percy", Ok(Some((2, true)))),
+            ("/percy", Ok(Some((2, true)))),
             ("web", Err("matches 2 tasks")),
             ("web.3", Ok(None)),
             ("", Ok(None)),

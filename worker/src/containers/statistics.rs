@@ -64,7 +64,11 @@ impl ContainersService {
             .iter()
             .find(|key| select(&first.containers, key).is_empty())
         {
-            return Err(Status::not_found(format!("No such container: {key}")));
+            let exists = !tasks_only && matches!(self.find(key).await, Ok(Some(_)));
+            return Err(match exists {
+                true => Status::failed_precondition(format!("container {key} is not running")),
+                false => Status::not_found(format!("No such container: {key}")),
+            });
         }
         Ok(respond(&self.connections, |responses| async move {
             if is_single {

@@ -33,6 +33,15 @@ impl Attach {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let mut containers = host.connect().await?.container(&self.task)?;
         let document = container(&mut containers, false).await?;
+        // The daemon would wait for the next start.
+        let problem = match document["State"]["Status"].as_str() {
+            Some("running") => None,
+            Some("paused") => Some("is paused: unpause it first"),
+            _ => Some("is not running"),
+        };
+        if let Some(problem) = problem {
+            return Err(Error::Failed(format!("container {} {problem}", self.task)));
+        }
         let config = &document["Config"];
         let has_terminal = config["Tty"] == true;
         let options = SessionOptions {

@@ -4,6 +4,7 @@ use clap::Args;
 use proto::local::CommitRequest;
 
 use crate::connect::Host;
+use crate::container::task::not_here;
 use crate::error::Error;
 use crate::image_changes::ChangeFlags;
 use crate::output;
@@ -44,16 +45,18 @@ pub(crate) struct Commit {
 
 impl Commit {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut containers = host.connect().await?.local_containers()?;
+        let connection = host.connect().await?;
         let request = CommitRequest {
-            key: self.container,
+            key: self.container.clone(),
             image: self.image,
             author: self.author,
             message: self.changes.message,
             changes: self.changes.change,
             pause: !self.no_pause,
         };
-        let committed = containers.commit(request).await?.into_inner();
-        Ok(output::line(committed.image_id)?)
+        match connection.local_containers()?.commit(request).await {
+            Ok(committed) => Ok(output::line(committed.into_inner().image_id)?),
+            Err(status) => Err(not_here(&connection, &self.container, status.into()).await),
+        }
     }
 }

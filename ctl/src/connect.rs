@@ -241,8 +241,9 @@ impl Connection {
     }
 
     fn containers(&self, header: &'static str, key: &str) -> Result<Containers, Error> {
-        let invalid = |_| Error::Usage(format!("{key:?} is not a name or an ID"));
-        let key = MetadataValue::try_from(key).map_err(invalid)?;
+        let invalid = || Error::Usage(format!("{key:?} is not a name or an ID"));
+        let value = MetadataValue::try_from(key).ok().filter(|_| key.is_ascii());
+        let key = value.ok_or_else(invalid)?;
         Ok(self.containers_at(Target(Some((header, key)))))
     }
 

@@ -20,6 +20,7 @@ mod rm;
 mod run;
 mod start;
 mod stop;
+pub(crate) mod task;
 mod update;
 
 use clap::Subcommand;

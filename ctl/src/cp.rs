@@ -25,6 +25,9 @@ use location::Location;
 use plan::{Copied, Destination, Existing};
 use transfer::{Sink, Source};
 
+/// Start of the daemon's error for a missing file. A missing container has the same code.
+const NO_FILE: &str = "Could not find the file";
+
 /// Time between two updates of the progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
@@ -165,7 +168,7 @@ fn named(error: Error, location: &Location) -> Error {
     };
     let text = error.to_string();
     match text.rsplit_once(" in container ") {
-        Some((file, _)) if file.starts_with("Could not find the file") => {
+        Some((file, _)) if file.starts_with(NO_FILE) => {
             Error::Failed(format!("{file} in container {key}"))
         }
         _ => error,
@@ -181,6 +184,11 @@ async fn find(client: &mut Containers, key: &str, path: &str) -> Result<Destinat
         };
         let file = match client.get_file(request).await {
             Ok(file) => file.into_inner(),
+            Err(status)
+                if status.code() == Code::NotFound && !status.message().starts_with(NO_FILE) =>
+            {
+                return Err(status.into());
+            }
             // Also a file with a slash behind its name. Other problems appear when the files are copied.
             Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => break,
             Err(status) => return Err(status.into()),

@@ -56,6 +56,11 @@ pub(crate) fn flag(flag: &str, command: &Command) -> Option<String> {
             .get_arguments()
             .any(|it| it.get_long() == Some(name))
     };
+    // `docker update` changes containers.
+    let is_of_containers = FLAGS.iter().any(|(known, _)| *known == flag);
+    if is_of_containers && command.get_name() == "update" && has("task-history-limit") {
+        return Some("use 'swarmctl container update' for a container".to_owned());
+    }
     let of_services = FLAGS.iter().find(|(known, _)| *known == flag);
     let of_services = of_services.map_or(flag, |(_, equivalent)| equivalent);
     let of_run = FLAGS.iter().find(|(_, known)| *known == flag);

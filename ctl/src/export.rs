@@ -7,6 +7,7 @@ use proto::local::ExportRequest;
 
 use crate::archive_output::ArchiveOutput;
 use crate::connect::Host;
+use crate::container::task::not_here;
 use crate::error::Error;
 
 /// Export a container's filesystem as a tar archive
@@ -28,11 +29,12 @@ pub(crate) struct Export {
 impl Export {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let output = ArchiveOutput::new(self.output)?;
-        let mut containers = host.connect().await?.local_containers()?;
-        let request = ExportRequest {
-            key: self.container,
+        let (connection, key) = (host.connect().await?, self.container);
+        let request = ExportRequest { key: key.clone() };
+        let mut chunks = match connection.local_containers()?.export(request).await {
+            Ok(chunks) => chunks.into_inner(),
+            Err(status) => return Err(not_here(&connection, &key, status.into()).await),
         };
-        let mut chunks = containers.export(request).await?.into_inner();
         output
             .write(async || Ok(chunks.message().await?.map(|it| it.data)))
             .await

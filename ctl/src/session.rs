@@ -151,7 +151,9 @@ impl Session {
     /// Transfers input and output until the program has exited or the user detaches from it.
     pub(crate) async fn run(mut self) -> Result<SessionEnd, Error> {
         let failed = |error| Error::Failed(format!("failed to use the terminal: {error}"));
-        let mut notices = Notices::new().map_err(failed)?;
+        // A terminal that is closed must end the session.
+        let with_others = self.options.forwards_signals && !self.options.is_raw();
+        let mut notices = Notices::new(with_others).map_err(failed)?;
         let terminal = self.options.is_raw().then(RawTerminal::enter).transpose();
         let _terminal = terminal.map_err(failed)?;
         let mut stdin = tokio::io::stdin();
@@ -237,7 +239,8 @@ impl Session {
     fn handle(&mut self, notice: Notice) -> Result<(), Error> {
         let request = match notice {
             Notice::Resized => Request::Resize(size()),
-            Notice::Signal(signal) => {
+            Notice::Signal(signal) => Request::Signal(signal),
+            Notice::Interrupt(signal) => {
                 self.signals += 1;
                 if !self.options.forwards_signals || self.signals > SIGNALS_MAX {
                     let text = "disconnected from the program";

@@ -37,25 +37,6 @@ impl LocalContainersService {
     }
 }
 
-impl LocalContainersService {
-    /// Maps an error to a gRPC code. Names the alternative for the container of a task.
-    async fn checked<T>(&self, result: Result<T, Error>) -> Result<T, Status> {
-        let error = match result {
-            Ok(value) => return Ok(value),
-            Err(error) => error,
-        };
-        if let Error::Unknown(key) = &error
-            && let Ok(Some(_)) = self.containers.find(key).await
-        {
-            return Err(Status::failed_precondition(format!(
-                "container {key} belongs to a service: use `swarmctl service scale`, `service update` or \
-                 `service rm`"
-            )));
-        }
-        Err(status(error))
-    }
-}
-
 #[tonic::async_trait]
 impl Rpc for LocalContainersService {
     type ExportStream = Responses<wire::ExportResponse>;
@@ -80,7 +61,7 @@ impl Rpc for LocalContainersService {
         request: Request<wire::StartRequest>,
     ) -> Result<Response<wire::StartResponse>, Status> {
         let started = self.local()?.start(&request.into_inner().key).await;
-        self.checked(started).await?;
+        started.map_err(status)?;
         Ok(Response::new(wire::StartResponse {}))
     }
 
@@ -91,7 +72,7 @@ impl Rpc for LocalContainersService {
         let request = request.into_inner();
         let options = stop_options(&request.signal, request.grace_period)?;
         let stopped = self.local()?.stop(&request.key, options).await;
-        self.checked(stopped).await?;
+        stopped.map_err(status)?;
         Ok(Response::new(wire::StopResponse {}))
     }
 
@@ -102,7 +83,7 @@ impl Rpc for LocalContainersService {
         let request = request.into_inner();
         let options = stop_options(&request.signal, request.grace_period)?;
         let restarted = self.local()?.restart(&request.key, options).await;
-        self.checked(restarted).await?;
+        restarted.map_err(status)?;
         Ok(Response::new(wire::RestartResponse {}))
     }
 
@@ -113,7 +94,7 @@ impl Rpc for LocalContainersService {
         let request = request.into_inner();
         let signal = signal(&request.signal)?.unwrap_or(Signal::KILL);
         let killed = self.local()?.kill(&request.key, signal).await;
-        self.checked(killed).await?;
+        killed.map_err(status)?;
         Ok(Response::new(wire::KillResponse {}))
     }
 
@@ -123,7 +104,7 @@ impl Rpc for LocalContainersService {
     ) -> Result<Response<wire::PauseResponse>, Status> {
         let request = request.into_inner();
         let paused = self.local()?.pause(&request.key, request.is_paused).await;
-        self.checked(paused).await?;
+        paused.map_err(status)?;
         Ok(Response::new(wire::PauseResponse {}))
     }
 
@@ -142,7 +123,7 @@ impl Rpc for LocalContainersService {
             .local()?
             .remove(&request.key, force, with_volumes)
             .await;
-        self.checked(removed).await?;
+        removed.map_err(status)?;
         Ok(Response::new(wire::RemoveResponse {}))
     }
 
@@ -152,7 +133,7 @@ impl Rpc for LocalContainersService {
     ) -> Result<Response<wire::RenameResponse>, Status> {
         let request = request.into_inner();
         let renamed = self.local()?.rename(&request.key, &request.name).await;
-        self.checked(renamed).await?;
+        renamed.map_err(status)?;
         Ok(Response::new(wire::RenameResponse {}))
     }
 
@@ -249,7 +230,7 @@ fn stop_options(signal: &str, grace: Option<u64>) -> Result<StopOptions, Status>
 fn signal(text: &str) -> Result<Option<Signal>, Status> {
     let signal = (!text.is_empty()).then(|| text.parse::<Signal>());
     let signal = signal.transpose();
-    signal.map_err(|error| Status::invalid_argument(format!("Invalid signal: {text}: {error}")))
+    signal.map_err(|error| Status::invalid_argument(format!("Invalid signal: {error}")))
 }
 
 /// Maps an error to a gRPC code. If the program was not executed, the metadata contains the exit code.

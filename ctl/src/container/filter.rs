@@ -14,6 +14,17 @@ pub(super) const KEYS: &[&str] = &[
     "network", "publish", "since", "status", "volume",
 ];
 
+/// Values of the filter `status`.
+const STATES: [&str; 7] = [
+    "created",
+    "running",
+    "paused",
+    "restarting",
+    "exited",
+    "removing",
+    "dead",
+];
+
 /// Filters whose values are valid.
 pub(super) struct Selection<'a> {
     filters: Filters<'a>,
@@ -33,6 +44,10 @@ impl<'a> Selection<'a> {
         for text in filters.values("exited") {
             let number = text.parse::<i32>();
             number.map_err(|_| invalid("exited", text, "it must be an exit code"))?;
+        }
+        if let Some(text) = filters.values("status").find(|text| !STATES.contains(text)) {
+            let allowed = format!("it must be one of {}", STATES.join(", "));
+            return Err(invalid("status", text, &allowed));
         }
         for (key, text) in ["expose", "publish"]
             .into_iter()

@@ -2,8 +2,9 @@
 
 use clap::Args;
 use proto::local::KillRequest;
+use types::container_spec::Signal;
 
-use super::each::each;
+use super::each::{Otherwise, each};
 use crate::connect::Host;
 use crate::error::Error;
 
@@ -11,7 +12,8 @@ use crate::error::Error;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl container kill web
-  swarmctl container kill --signal SIGHUP web")]
+  swarmctl container kill --signal SIGHUP web
+  swarmctl kill web.3                 A task of any node, which its service replaces")]
 pub(crate) struct Kill {
     /// Name, ID or unique ID prefix
     #[arg(required = true, value_name = "CONTAINER")]
@@ -23,12 +25,23 @@ pub(crate) struct Kill {
 
 impl Kill {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let containers = host.connect().await?.local_containers()?;
-        each(self.containers, |key| {
-            let mut containers = containers.clone();
-            let signal = self.signal.clone();
-            async move { containers.kill(KillRequest { key, signal }).await }
-        })
+        let connection = host.connect().await?;
+        let otherwise = Otherwise::KillTask(signal(&self.signal)?);
+        each(
+            &connection,
+            self.containers,
+            otherwise,
+            async |mut local, key| {
+                let signal = self.signal.clone();
+                local.kill(KillRequest { key, signal }).await
+            },
+        )
         .await
     }
+}
+
+/// Parses the value of `--signal`.
+pub(super) fn signal(text: &str) -> Result<Signal, Error> {
+    let invalid = |problem| Error::Failed(format!("Invalid signal: {problem}"));
+    text.parse().map_err(invalid)
 }

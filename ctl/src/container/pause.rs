@@ -3,7 +3,7 @@
 use clap::Args;
 use proto::local::PauseRequest;
 
-use super::each::each;
+use super::each::{Otherwise, each};
 use crate::connect::Host;
 use crate::error::Error;
 
@@ -40,10 +40,12 @@ impl Unpause {
 }
 
 async fn pause(host: &Host, keys: Vec<String>, is_paused: bool) -> Result<(), Error> {
-    let containers = host.connect().await?.local_containers()?;
-    each(keys, |key| {
-        let mut containers = containers.clone();
-        async move { containers.pause(PauseRequest { key, is_paused }).await }
-    })
+    let connection = host.connect().await?;
+    each(
+        &connection,
+        keys,
+        Otherwise::Fail,
+        async |mut local, key| local.pause(PauseRequest { key, is_paused }).await,
+    )
     .await
 }

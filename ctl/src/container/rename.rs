@@ -3,6 +3,7 @@
 use clap::Args;
 use proto::local::RenameRequest;
 
+use super::each::Otherwise;
 use crate::connect::Host;
 use crate::error::Error;
 
@@ -21,12 +22,15 @@ pub(crate) struct Rename {
 
 impl Rename {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut containers = host.connect().await?.local_containers()?;
+        let (connection, key) = (host.connect().await?, self.container);
         let request = RenameRequest {
-            key: self.container,
+            key: key.clone(),
             name: self.name,
         };
-        containers.rename(request).await?;
+        if let Err(status) = connection.local_containers()?.rename(request).await {
+            let failed = Otherwise::Fail.perform(&connection, &key, status.into());
+            failed.await?;
+        }
         Ok(())
     }
 }

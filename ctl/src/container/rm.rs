@@ -3,7 +3,7 @@
 use clap::Args;
 use proto::local::RemoveRequest;
 
-use super::each::each;
+use super::each::{Otherwise, each};
 use crate::connect::Host;
 use crate::error::Error;
 
@@ -16,7 +16,7 @@ pub(crate) struct Rm {
     /// Name, ID or unique ID prefix
     #[arg(required = true, value_name = "CONTAINER")]
     containers: Vec<String>,
-    /// Kill running containers
+    /// Kill running containers, and ignore missing ones
     #[arg(short, long)]
     force: bool,
     /// Remove a link, given as CONTAINER/ALIAS, instead of a container
@@ -29,17 +29,25 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let containers = host.connect().await?.local_containers()?;
-        each(self.containers, |key| {
-            let mut containers = containers.clone();
-            let request = RemoveRequest {
-                key,
-                force: self.force,
-                with_volumes: self.volumes,
-                is_link: self.link,
-            };
-            async move { containers.remove(request).await }
-        })
+        let otherwise = match self.force {
+            true => Otherwise::Skip,
+            false => Otherwise::Fail,
+        };
+        let connection = host.connect().await?;
+        each(
+            &connection,
+            self.containers,
+            otherwise,
+            async |mut local, key| {
+                let request = RemoveRequest {
+                    key,
+                    force: self.force,
+                    with_volumes: self.volumes,
+                    is_link: self.link,
+                };
+                local.remove(request).await
+            },
+        )
         .await
     }
 }

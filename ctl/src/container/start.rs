@@ -3,7 +3,7 @@
 use clap::Args;
 use proto::local::StartRequest;
 
-use super::each::each;
+use super::each::{Otherwise, each};
 use super::foreground;
 use crate::connect::Host;
 use crate::error::Error;
@@ -34,11 +34,12 @@ impl Start {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         if !self.attach && !self.interactive {
-            let containers = connection.local_containers()?;
-            return each(self.containers, |key| {
-                let mut containers = containers.clone();
-                async move { containers.start(StartRequest { key }).await }
-            })
+            return each(
+                &connection,
+                self.containers,
+                Otherwise::Fail,
+                async |mut local, key| local.start(StartRequest { key }).await,
+            )
             .await;
         }
         let [id] = &self.containers[..] else {

@@ -5,8 +5,9 @@ use std::time::Duration;
 use clap::Args;
 use proto::local::{RestartRequest, StopRequest};
 
-use super::each::each;
+use super::each::{Otherwise, each};
 use super::flags::grace_period;
+use super::kill::signal;
 use crate::connect::Host;
 use crate::error::Error;
 
@@ -14,7 +15,8 @@ use crate::error::Error;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl container stop web
-  swarmctl container stop --timeout 60 db cache")]
+  swarmctl container stop --timeout 60 db cache
+  swarmctl stop web.3                 A task of any node, which its service replaces")]
 pub(crate) struct Stop {
     /// Name, ID or unique ID prefix
     #[arg(required = true, value_name = "CONTAINER")]
@@ -55,32 +57,42 @@ impl StopFlags {
 
 impl Stop {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let containers = host.connect().await?.local_containers()?;
-        each(self.containers, |key| {
-            let mut containers = containers.clone();
-            let request = StopRequest {
-                key,
-                grace_period: self.flags.nanos(),
-                signal: self.flags.signal.clone().unwrap_or_default(),
-            };
-            async move { containers.stop(request).await }
-        })
+        let (connection, flags) = (host.connect().await?, self.flags);
+        let signal = flags.signal.as_deref().map(signal).transpose()?;
+        let otherwise = Otherwise::StopTask(signal, flags.timeout);
+        each(
+            &connection,
+            self.containers,
+            otherwise,
+            async |mut local, key| {
+                let request = StopRequest {
+                    key,
+                    grace_period: flags.nanos(),
+                    signal: flags.signal.clone().unwrap_or_default(),
+                };
+                local.stop(request).await
+            },
+        )
         .await
     }
 }
 
 impl Restart {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let containers = host.connect().await?.local_containers()?;
-        each(self.containers, |key| {
-            let mut containers = containers.clone();
-            let request = RestartRequest {
-                key,
-                grace_period: self.flags.nanos(),
-                signal: self.flags.signal.clone().unwrap_or_default(),
-            };
-            async move { containers.restart(request).await }
-        })
+        let (connection, flags) = (host.connect().await?, self.flags);
+        each(
+            &connection,
+            self.containers,
+            Otherwise::Fail,
+            async |mut local, key| {
+                let request = RestartRequest {
+                    key,
+                    grace_period: flags.nanos(),
+                    signal: flags.signal.clone().unwrap_or_default(),
+                };
+                local.restart(request).await
+            },
+        )
         .await
     }
 }

@@ -4,7 +4,7 @@ use clap::Args;
 use proto::local::UpdateRequest;
 use types::local::RestartPolicy;
 
-use super::each::each;
+use super::each::{Otherwise, each};
 use super::limits::LimitFlags;
 use crate::connect::Host;
 use crate::error::Error;
@@ -39,15 +39,19 @@ impl Update {
             let problem = "nothing to change: use one or more flags";
             return Err(Error::Usage(problem.to_owned()));
         }
-        let containers = host.connect().await?.local_containers()?;
-        each(self.containers, |key| {
-            let mut containers = containers.clone();
-            let request = UpdateRequest {
-                key,
-                ..request.clone()
-            };
-            async move { containers.update(request).await }
-        })
+        let connection = host.connect().await?;
+        each(
+            &connection,
+            self.containers,
+            Otherwise::Fail,
+            async |mut local, key| {
+                let request = UpdateRequest {
+                    key,
+                    ..request.clone()
+                };
+                local.update(request).await
+            },
+        )
         .await
     }
 }

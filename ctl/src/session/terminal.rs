@@ -1,6 +1,7 @@
 //! The user's terminal, and the signals that concern a program in a container.
 
 use std::io;
+use std::task::Poll;
 
 use proto::containers::TerminalSize;
 use rustix::stdio::stdin;
@@ -39,35 +40,47 @@ pub(crate) fn size() -> TerminalSize {
 /// An event for the program.
 pub(super) enum Notice {
     Resized,
+    /// A signal with which users end programs.
+    Interrupt(i32),
+    /// Another signal, such as one that reloads the configuration.
     Signal(i32),
 }
 
 /// Signals that this process receives for the program.
-pub(super) struct Notices {
-    resized: Signal,
-    interrupt: Signal,
-    quit: Signal,
-    terminate: Signal,
-}
+pub(super) struct Notices(Vec<(SignalKind, Signal)>);
+
+const INTERRUPTS: [SignalKind; 3] = [
+    SignalKind::interrupt(),
+    SignalKind::quit(),
+    SignalKind::terminate(),
+];
+const OTHERS: [SignalKind; 3] = [
+    SignalKind::hangup(),
+    SignalKind::user_defined1(),
+    SignalKind::user_defined2(),
+];
 
 impl Notices {
-    pub(super) fn new() -> io::Result<Self> {
-        Ok(Self {
-            resized: signal(SignalKind::window_change())?,
-            interrupt: signal(SignalKind::interrupt())?,
-            quit: signal(SignalKind::quit())?,
-            terminate: signal(SignalKind::terminate())?,
-        })
+    /// Without `with_others`, there is no [`Notice::Signal`], and such signals keep their effect.
+    pub(super) fn new(with_others: bool) -> io::Result<Self> {
+        let others = OTHERS.into_iter().filter(|_| with_others);
+        let kinds = [SignalKind::window_change()].into_iter().chain(INTERRUPTS);
+        let signals = kinds.chain(others).map(|kind| Ok((kind, signal(kind)?)));
+        signals.collect::<Result<_, _>>().map(Self)
     }
 
     /// Waits for the next one. Cancel safe.
     pub(super) async fn next(&mut self) -> Notice {
-        let kind = tokio::select! {
-            _ = self.resized.recv() => return Notice::Resized,
-            _ = self.interrupt.recv() => SignalKind::interrupt(),
-            _ = self.quit.recv() => SignalKind::quit(),
-            _ = self.terminate.recv() => SignalKind::terminate(),
-        };
-        Notice::Signal(kind.as_raw_value())
+        let received = std::future::poll_fn(|context| {
+            let mut signals = self.0.iter_mut();
+            let kind =
+                signals.find_map(|(kind, it)| it.poll_recv(context).is_ready().then_some(*kind));
+            kind.map_or(Poll::Pending, Poll::Ready)
+        });
+        match received.await {
+            kind if INTERRUPTS.contains(&kind) => Notice::Interrupt(kind.as_raw_value()),
+            kind if OTHERS.contains(&kind) => Notice::Signal(kind.as_raw_value()),
+            _ => Notice::Resized,
+        }
     }
 }

@@ -5,6 +5,7 @@
 
 pub mod debian;
 pub mod demo;
+pub mod developer_day;
 pub mod host;
 mod http;
 pub mod image;

@@ -1,9 +1,15 @@
 //! Containers on a host with systemd and cgroup v2.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
+use harness::developer_day;
 use harness::image::WEB_PORT;
 
 use crate::cluster::{CHANGE_MAX, Cluster};
+
+/// Timeout of each script of a developer's day.
+const HALF_DAY_MAX: Duration = Duration::from_mins(10);
 
 pub(crate) fn published_port_is_reachable_from_outside(cluster: &mut Cluster) -> Result<()> {
     for machine in &cluster.machines {
@@ -97,4 +103,13 @@ pub(crate) fn containers_survive_package_upgrade(cluster: &mut Cluster) -> Resul
     );
     ensure!(before.1 == after.1, "{before:?} became {after:?}");
     Ok(())
+}
+
+pub(crate) fn developer_works_for_a_day_without_a_swarm(cluster: &mut Cluster) -> Result<()> {
+    let machine = &cluster.machines[0];
+    machine.wait_until("swarmctl image load /root/busybox.tar", CHANGE_MAX)?;
+    machine.run_within(developer_day::BEFORE_REBOOT, HALF_DAY_MAX)?;
+    machine.reboot()?;
+    let finished = machine.run_within(developer_day::AFTER_REBOOT, HALF_DAY_MAX);
+    finished.map(drop)
 }

@@ -43,6 +43,11 @@ const WITHOUT_SWARM: &[Test] = &[
         in_ci: false,
         run: runtime::runtime_passes_other_tests,
     },
+    Test {
+        name: "developer_works_for_a_day_without_a_swarm",
+        in_ci: false,
+        run: containers::developer_works_for_a_day_without_a_swarm,
+    },
 ];
 
 /// Tests while the first machine is the only one in the swarm.

@@ -1,11 +1,10 @@
 //! Users who are connected to the program of a container, wait for it and inspect it.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::io::Write as _;
+use harness::{HostOptions, Node, eventually};
 
-use harness::{HostOptions, Node, eventually, has_program};
-
-use super::exec::{in_terminal, run, until};
+use super::exec::run;
+use super::terminal::{Terminal, has_terminals};
 
 const SH: [&str; 2] = ["/bin/busybox", "sh"];
 
@@ -52,18 +51,16 @@ fn user_attaches_to_containers_waits_for_them_and_inspects_them() {
     let (code, _, errors) = run(node, &["attach", "job"], "");
     assert!(code == 1 && errors.contains("no running task"), "{errors}");
 
-    if !has_program("script") {
+    if !has_terminals() {
         return;
     }
-    let (mut first, mut keys, mut output) = in_terminal(node, &["attach", "console"]);
-    let (mut second, mut other_keys, mut other_output) = in_terminal(node, &["attach", "console"]);
-    for output in [&mut output, &mut other_output] {
-        until(output, "# ");
-    }
-    keys.write_all(b"busybox stty size\n").unwrap();
-    until(&mut other_output, "33 44\r\n");
-    keys.write_all(b"\x10\x11").unwrap();
-    assert_eq!(first.wait().unwrap().code(), Some(0));
-    other_keys.write_all(b"exit 5\n").unwrap();
-    assert_eq!(second.wait().unwrap().code(), Some(5));
+    let [mut first, mut second] = [(); 2].map(|()| Terminal::open(node, &["attach", "console"]));
+    first.until("# ");
+    second.until("# ");
+    first.press("busybox stty size\n");
+    second.until("33 44\r\n");
+    first.press("\x10\x11");
+    assert_eq!(first.exit_code(), Some(0));
+    second.press("exit 5\n");
+    assert_eq!(second.exit_code(), Some(5));
 }

@@ -6,7 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use harness::{Node, busybox, eventually, has_containers, has_program, skip};
+use harness::registry::{LabRegistry, Settings};
+use harness::{Node, busybox, eventually, has_containers};
+
+use super::terminal::has_terminals;
 
 const COMMANDS: &str = include_str!("docker_commands.txt");
 
@@ -80,15 +83,16 @@ impl<'a> Line<'a> {
     }
 
     /// Runs the command on the node. Returns the difference from the expected result.
-    fn run(&self, node: &Node, dir: &Path) -> Result<(), String> {
+    fn run(&self, node: &Node, dir: &Path, registry: &str) -> Result<(), String> {
         let mut command = Command::new("timeout");
-        command.args(["-s", "KILL", "20"]);
+        command.args(["-s", "KILL", "60"]);
         match self.typed {
             Some(_) => command.args(["script", "-qec", self.command, "/dev/null"]),
             None => command.args(["sh", "-c", &format!("{{ {}; }} 2>&1", self.command)]),
         };
         let path = format!("{}:{}", dir.display(), std::env::var("PATH").unwrap());
         command.env("PATH", path).current_dir(dir);
+        command.env("REGISTRY", registry);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let finished = node.inside(|| {
             let mut child = command.spawn()?;
@@ -153,26 +157,28 @@ fn prepare(node: &Node, dir: &Path) {
 fn docker_commands_have_the_same_effect() {
     let lab = has_containers().then(|| swarm_e2e::lab_with(&[])).flatten();
     let Some(mut lab) = lab else { return };
-    if !has_program("script") {
-        return skip("needs `script` of the Debian package bsdutils");
+    if !has_terminals() {
+        return;
     }
     let index = lab.add_node().unwrap();
     let node = lab.node(index);
     node.start_daemon().unwrap();
     let dir = tempfile::tempdir().unwrap();
     prepare(node, dir.path());
+    let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
     let mut problems = vec![];
     for text in COMMANDS.lines() {
         if text.is_empty() || text.starts_with('#') {
             continue;
         }
         let line = Line::parse(text);
+        let run = || line.run(node, dir.path(), &registry.host());
         let result = match line.is_awaited {
             true => {
-                let awaited = eventually(text, || Ok(line.run(node, dir.path()).is_ok()));
+                let awaited = eventually(text, || Ok(run().is_ok()));
                 awaited.map_err(|error| error.to_string())
             }
-            false => line.run(node, dir.path()),
+            false => run(),
         };
         if let Err(problem) = result {
             problems.push(format!("{text}: {problem}"));

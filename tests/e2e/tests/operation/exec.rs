@@ -1,12 +1,14 @@
 //! Commands that users execute in running containers.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use harness::image::ImageRecipe;
-use harness::{HostOptions, Lab, Node, eventually, has_containers, has_program, skip};
+use harness::{HostOptions, Lab, Node, eventually, has_containers, wait_for};
+
+use super::terminal::{Terminal, has_terminals};
 
 const BUSYBOX: &str = "/bin/busybox";
 
@@ -76,6 +78,27 @@ fn command_runs_in_a_container_of_the_node() {
     let background = ["-d", "web.1", BUSYBOX, "sleep", "999"];
     assert_eq!(exec(node, &background, ""), Default::default());
     wait_process(node, "sleep 999");
+    check_starting_task(node);
+}
+
+/// A task whose health check has not passed yet is the one that users want to look into.
+fn check_starting_task(node: &Node) {
+    let create =
+        "service create -d --name sick --health-cmd false --health-start-period 1h busybox:1";
+    node.ctl(&create.split(' ').collect::<Vec<_>>()).unwrap();
+    eventually("a command in a task that is not healthy", || {
+        Ok(exec(node, &["sick.1", BUSYBOX, "true"], "").0 == 0)
+    })
+    .unwrap();
+    for (args, expected) in [
+        (&["service", "ps", "sick"][..], "Starting"),
+        (&["top", "sick.1"], "sleep 1000"),
+        (&["stats", "--no-stream", "sick"], "sick.1"),
+        (&["ps", "--filter", "name=sick"], "(health: starting)"),
+    ] {
+        let output = node.ctl(args).unwrap();
+        assert!(output.contains(expected), "{args:?}: {output}");
+    }
 }
 
 /// Waits until the container has a process whose arguments end with this text.
@@ -87,69 +110,69 @@ fn wait_process(node: &Node, arguments: &str) {
     .unwrap();
 }
 
-/// Reads output until it contains a text.
-pub(super) fn until(output: &mut ChildStdout, text: &str) {
-    let (mut read, mut byte) = (String::new(), [0]);
-    while !read.contains(text) {
-        assert_eq!(output.read(&mut byte).unwrap(), 1, "{text:?} in {read:?}");
-        read.push(char::from(byte[0]));
-    }
+/// Opens a shell in the container of `web.1`.
+fn shell(node: &Node) -> Terminal {
+    let mut terminal = Terminal::open(node, &["exec", "-it", "web.1", BUSYBOX, "sh"]);
+    terminal.until("# ");
+    terminal
 }
 
-/// Runs `swarmctl` in a terminal with 33 rows and 44 columns. Its exit code is that of `swarmctl`.
-pub(super) fn in_terminal(node: &Node, args: &[&str]) -> (Child, ChildStdin, ChildStdout) {
-    let ctl = node.ctl_command(args);
-    let words = [ctl.get_program()].into_iter().chain(ctl.get_args());
-    let words: Vec<String> = words
-        .map(|word| word.to_string_lossy().into_owned())
-        .collect();
-    let command = format!("stty rows 33 cols 44; exec {}", words.join(" "));
-    let child = Command::new("script")
-        .args(["-qec", &command, "/dev/null"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn();
-    let mut child = child.unwrap();
-    let (keys, output) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
-    (child, keys, output)
-}
-
-/// Opens a shell in the container of `web.1`. The exit code is that of the shell.
-fn shell(node: &Node) -> (Child, ChildStdin, ChildStdout) {
-    let (child, keys, mut output) = in_terminal(node, &["exec", "-it", "web.1", BUSYBOX, "sh"]);
-    until(&mut output, "# ");
-    (child, keys, output)
-}
-
-fn has_terminals() -> bool {
-    let has_script = has_program("script");
-    if !has_script {
-        skip("needs `script` of the Debian package bsdutils");
-    }
-    has_script
-}
-
-#[test]
-fn command_uses_the_terminal_of_the_user() {
-    let Some(lab) = has_terminals().then(lab).flatten() else {
-        return;
-    };
-    let node = lab.node(0);
-    let (mut child, mut keys, mut output) = shell(node);
-    keys.write_all(b"busybox stty size\n").unwrap();
-    until(&mut output, "33 44\r\n");
-    keys.write_all(b"busybox sleep 998\n").unwrap();
+/// The shell has the size and the keys of the user's terminal.
+fn check_terminal(node: &Node) {
+    let mut terminal = shell(node);
+    terminal.press("busybox stty size\n");
+    terminal.until("33 44\r\n");
+    terminal.resize("50", "120");
+    terminal.press("busybox sleep 998\n");
     wait_process(node, "busybox sleep 998");
     // Ctrl-C only interrupts the program in the foreground.
-    keys.write_all(b"\x03").unwrap();
-    until(&mut output, "# ");
-    keys.write_all(b"exit 5\n").unwrap();
-    assert_eq!(child.wait().unwrap().code(), Some(5));
+    terminal.press("\x03");
+    terminal.until("^C");
+    terminal.press("echo status $?\n");
+    terminal.until("status 130\r\n");
+    terminal.press("exit 7\n");
+    assert_eq!(terminal.exit_code(), Some(7));
 
-    let (mut child, mut keys, _output) = shell(node);
-    keys.write_all(b"\x10\x11").unwrap();
-    assert_eq!(child.wait().unwrap().code(), Some(0));
+    let mut terminal = shell(node);
+    terminal.press("\x10\x11");
+    assert_eq!(terminal.exit_code(), Some(0));
     wait_process(node, "busybox sh");
+}
+
+/// Files move between the tasks of two other nodes.
+fn check_copy_between_nodes(node: &Node) {
+    let create =
+        "service create --name db --constraint node.hostname==n3 --restart-delay 0s busybox:1";
+    node.ctl(&create.split(' ').collect::<Vec<_>>()).unwrap();
+    node.ctl(&["cp", "web.1:/bin/busybox", "db.1:/busybox"])
+        .unwrap();
+    let compare = ["db.1", "/busybox", "cmp", "/busybox", BUSYBOX];
+    assert_eq!(exec(node, &compare, ""), Default::default());
+}
+
+/// Users can end the container of `db.1` on another node. The rest is up to its service.
+fn check_changes_of_a_task(node: &Node) {
+    for (args, problem) in [
+        (&["rm", "-f", "db.1"][..], "managed as service db"),
+        (&["pause", "db.1"], "managed as service db"),
+        (&["stop", "db"], "managed as service db"),
+        (&["commit", "db.1"], "on another node"),
+    ] {
+        let (code, _, errors) = run(node, args, "");
+        assert!(code == 1 && errors.contains(problem), "{args:?}: {errors}");
+    }
+    for command in [&["stop", "-t", "0"][..], &["kill"]] {
+        let id = wait_for("a running task", || {
+            let format =
+                r#"{{.State.Running}} {{index .Config.Labels "com.docker.swarm.task.id"}}"#;
+            let (_, found, _) = run(node, &["container", "inspect", "-f", format, "db.1"], "");
+            let id = found.trim().strip_prefix("true ").map(str::to_owned);
+            let runs = |id: &String| exec(node, &[id, BUSYBOX, "true"], "").0 == 0;
+            Ok(id.filter(runs).ok_or(found))
+        });
+        assert_eq!(node.ctl(&[command, &["db.1"]].concat()).unwrap(), "db.1\n");
+        assert_eq!(node.ctl(&["wait", &id.unwrap()]).unwrap(), "137\n");
+    }
 }
 
 /// Waits until the events that match a filter contain a line with all of these texts.
@@ -218,11 +241,14 @@ fn command_reaches_every_node_through_every_manager() {
     let (code, _, errors) = exec(worker, &["db", "true"], "");
     assert!(code == 1 && errors.contains("on a manager"), "{errors}");
 
+    check_terminal(follower);
+    check_copy_between_nodes(follower);
+    check_changes_of_a_task(follower);
+
     // The session continues while another manager becomes the leader.
-    let (mut child, mut keys, mut output) = shell(follower);
+    let mut terminal = shell(follower);
     lab.node(0).stop_daemon(15).unwrap();
-    keys.write_all(b"busybox stty size\n").unwrap();
-    until(&mut output, "33 44\r\n");
+    terminal.resize("20", "100");
     assert_eq!(exec(follower, &fails, ""), expected);
     lab.node(0).start_daemon().unwrap();
 
@@ -231,8 +257,8 @@ fn command_reaches_every_node_through_every_manager() {
     // A restart of the daemon ends the session, but not the container.
     let container = worker.container_pids().unwrap()[0];
     worker.stop_daemon(15).unwrap();
-    until(&mut output, "the container keeps running");
-    assert_eq!(child.wait().unwrap().code(), Some(1));
+    terminal.until("the container keeps running");
+    assert_eq!(terminal.exit_code(), Some(1));
     worker.start_daemon().unwrap();
     assert!(worker.container_pids().unwrap().contains(&container));
     eventually("a command after the restart", || {

@@ -3,11 +3,15 @@
 
 use std::fs::File;
 use std::io::ErrorKind;
+use std::path::Path;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use harness::image::ImageRecipe;
-use harness::{HostOptions, Lab, Node, eventually, has_containers};
+use harness::{HostOptions, Lab, Node, developer_day, eventually, has_containers, wait_for};
 use serde_json::Value;
+
+use super::terminal::has_terminals;
 
 const BUSYBOX: &str = "/bin/busybox";
 const KILL: i32 = 9;
@@ -115,6 +119,60 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
     check_clean(node);
 }
 
+#[test]
+fn developer_works_for_a_day_without_a_swarm() {
+    let lab = has_terminals().then(|| lab(HostOptions::default()));
+    let Some(mut lab) = lab.flatten() else { return };
+    let work = |node: &Node, script: &str| {
+        let programs = node.ctl_command(&[]);
+        let programs = Path::new(programs.get_program()).parent().unwrap();
+        let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).env("PATH", path);
+        shell.env("SWARM_HOST", format!("unix://{}", node.socket().display()));
+        harness::run(&mut shell).unwrap();
+    };
+    work(lab.node(0), developer_day::BEFORE_REBOOT);
+    lab.node_mut(0).power_off();
+    lab.node_mut(0).power_on().unwrap();
+    lab.node(0).start_daemon().unwrap();
+    work(lab.node(0), developer_day::AFTER_REBOOT);
+    check_clean(lab.node(0));
+}
+
+#[test]
+fn clients_that_compete_or_disappear_leave_a_working_container() {
+    let Some(lab) = lab(HostOptions::default()) else {
+        return;
+    };
+    let node = lab.node(0);
+    ctl(node, "run -d --name db -p 8080:80 -v /own busybox:1").unwrap();
+    ctl(node, "exec db /bin/busybox truncate -s 40M /large").unwrap();
+    let mut commit = node.ctl_command(&["commit", "db"]).spawn().unwrap();
+    while state(node, "db")["Status"] != "paused" && commit.try_wait().unwrap().is_none() {}
+    drop(commit.kill());
+    commit.wait().unwrap();
+    eventually("the end of the commit", || {
+        Ok(state(node, "db")["Status"] == "running")
+    })
+    .unwrap();
+
+    // Each request ends, also if another one prevents it.
+    std::thread::scope(|scope| {
+        for command in ["start db", "stop -t 0 db", "restart -t 0 db", "kill db"] {
+            scope.spawn(move || {
+                for _ in 0..10 {
+                    let mut client = node.ctl_command(&command.split(' ').collect::<Vec<_>>());
+                    let client = client.stdout(Stdio::null()).stderr(Stdio::null());
+                    let mut client = client.spawn().unwrap();
+                    eventually(command, || Ok(client.try_wait()?.is_some())).unwrap();
+                }
+            });
+        }
+    });
+    check_exists_once(node);
+}
+
 /// Checks that nothing is left of removed containers.
 fn check_clean(node: &Node) {
     assert!(names(node).is_empty());
@@ -122,10 +180,84 @@ fn check_clean(node: &Node) {
         Ok(node.container_pids()?.is_empty())
     })
     .unwrap();
-    let files = node.state_dir().join("worker/local");
-    assert_eq!(files.read_dir().unwrap().count(), 0);
+    for dir in ["worker/local", "worker/containers"] {
+        let dir = node.state_dir().join(dir);
+        eventually(&format!("nothing in {}", dir.display()), || {
+            let names = dir.read_dir()?.flatten().map(|entry| entry.file_name());
+            Ok({ names }.all(|name| name.as_encoded_bytes().starts_with(b".")))
+        })
+        .unwrap();
+    }
 }
 
+/// The life of a container with a port and a volume without a name. Returns whether the daemon has
+/// survived it.
+fn live(node: &Node) -> bool {
+    let create = "create --name db -p 8080:80 -v /own busybox:1 /bin/busybox sleep 1000";
+    let commands = [
+        create,
+        "start db",
+        "stop -t 0 db",
+        "start db",
+        "rm -f -v db",
+    ];
+    commands.iter().all(|command| ctl(node, command).is_ok())
+}
+
+/// Checks that the container of [`live`] exists once or not at all, that it works, and removes it.
+fn check_exists_once(node: &Node) {
+    let list = ["ps", "--all", "--format", "{{.State}} {{.Ports}}"];
+    let exists = wait_for("a known state", || {
+        let (states, running) = (node.ctl(&list)?, node.container_pids()?.len());
+        Ok(match (states.trim(), running) {
+            ("", 0) => Ok(false),
+            ("created" | "exited", 0) => Ok(true),
+            (state, 1) if state.starts_with("running 0.0.0.0:8080") && !state.contains('\n') => {
+                Ok(true)
+            }
+            other => Err(format!("{other:?}")),
+        })
+    });
+    if exists.unwrap() {
+        // The daemon may still continue with an interrupted stop.
+        ctl(node, "stop -t 0 db").unwrap();
+        ctl(node, "start db").unwrap();
+        assert_eq!(node.container_pids().unwrap().len(), 1);
+        ctl(node, "rm -f -v db").unwrap();
+    }
+    check_clean(node);
+    assert_eq!(ctl(node, "volume ls -q").unwrap(), "");
+}
+
+#[test]
+fn containers_exist_once_after_a_kill_at_each_step() {
+    let Some(mut lab) = lab(HostOptions::default()) else {
+        return;
+    };
+    // Only the next daemon finds the file.
+    let file = lab.dir().join("last-step");
+    let value = format!("$(cat {0} 2> /dev/null; rm -f {0})", file.display());
+    let variables = [("SWARM_TEST_LAST_STEP", &*format!("\"{value}\""))];
+    let programs = swarm_e2e::with_environment(lab.programs(), lab.dir(), &variables);
+    lab.node_mut(0).install(programs.unwrap());
+    let node = lab.node(0);
+    for step in 0.. {
+        node.stop_daemon(KILL).unwrap();
+        std::fs::write(&file, step.to_string()).unwrap();
+        node.start_daemon().unwrap();
+        if live(node) {
+            assert!(step > 12, "only a debug build of the daemon has steps");
+            break;
+        }
+        let is_killed = || Ok(node.pids_of("swarmd")?.is_empty());
+        eventually(&format!("the end at step {step}"), is_killed).unwrap();
+        node.start_daemon().unwrap();
+        check_exists_once(node);
+    }
+    check_clean(node);
+}
+
+/// Also interrupts the steps themselves, such as the start of a shim.
 #[test]
 fn containers_exist_once_after_a_kill_at_any_time() {
     let Some(lab) = lab(HostOptions::default()) else {
@@ -134,37 +266,12 @@ fn containers_exist_once_after_a_kill_at_any_time() {
     let node = lab.node(0);
     for delay in (0..12).map(|step| Duration::from_millis(35 * step)) {
         std::thread::scope(|scope| {
-            let life = scope.spawn(|| {
-                let run = "run -d --name db busybox:1 /bin/busybox sleep 1000";
-                let commands = [run, "stop -t 0 db", "start db", "rm -f db"];
-                // The daemon ends during one of them.
-                commands.iter().all(|command| ctl(node, command).is_ok())
-            });
+            scope.spawn(|| live(node));
             std::thread::sleep(delay);
             node.stop_daemon(KILL).unwrap();
-            life.join().unwrap();
         });
         node.start_daemon().unwrap();
-        eventually("a known state", || {
-            let names = names(node);
-            // A removal under way may end between the two commands.
-            let status = ["container", "inspect", "--format", "{{json .State.Status}}"];
-            let states = names
-                .iter()
-                .map(|name| node.ctl_json(&[&status[..], &[name]].concat()))
-                .collect::<Result<Vec<Value>, _>>()?;
-            let running = states.iter().filter(|it| *it == "running").count();
-            let is_stable = states
-                .iter()
-                .all(|it| ["created", "running", "exited"].iter().any(|one| it == one));
-            Ok(is_stable && names.len() <= 1 && node.container_pids()?.len() == running)
-        })
-        .unwrap();
-        if !names(node).is_empty() {
-            ctl(node, "start db").unwrap();
-            ctl(node, "rm -f db").unwrap();
-        }
-        check_clean(node);
+        check_exists_once(node);
     }
 }
 

@@ -20,5 +20,6 @@ mod problems;
 mod refusals;
 mod runbooks;
 mod stacks;
+mod terminal;
 mod traces;
 mod waiting;

@@ -1,6 +1,8 @@
 //! Many connections to a container, half of which end because their client is killed, leave nothing
-//! behind. `SWARM_TEST_SESSIONS` (200) is their number.
+//! behind.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod slow;
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -11,7 +13,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use harness::{HostOptions, Node, leftovers, wait_for};
 
-const SESSIONS: usize = 200;
 /// Sessions before the first measurement, after which caches are full.
 const FIRST_SESSIONS: usize = 40;
 /// Sessions at the same time.
@@ -25,9 +26,14 @@ fn many_sessions_leave_nothing_behind() {
     let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
-    let node = lab.node(0);
-    node.ctl(&["service", "create", "--name", "web", "busybox:1"])
-        .unwrap();
+    check_sessions(lab.node(0), lab.node(0), 200);
+}
+
+/// Runs sessions through `manager` to a container on `node`.
+fn check_sessions(manager: &Node, node: &Node, sessions: usize) {
+    let place = format!("--constraint=node.hostname=={}", node.name());
+    let create = ["service", "create", "--name=web", &place, "busybox:1"];
+    manager.ctl(&create).unwrap();
     let pid = node.container_pids().unwrap()[0];
     let listen = || Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 80))?);
     let listener = node.inside_of(pid, listen).unwrap();
@@ -36,11 +42,10 @@ fn many_sessions_leave_nothing_behind() {
             std::thread::spawn(move || std::io::copy(&mut &client, &mut &client));
         }
     });
-    let sessions = std::env::var("SWARM_TEST_SESSIONS");
-    let sessions = sessions.map_or(SESSIONS, |text| text.parse().unwrap());
-    run(node, FIRST_SESSIONS);
-    let programs = ["swarmd", "swarm-shim"].map(|name| node.pids_of(name).unwrap()[0]);
-    let memory = || programs.map(|pid| node.memory_kib(pid).unwrap());
+    run(manager, FIRST_SESSIONS);
+    let programs = [(manager, "swarmd"), (node, "swarmd"), (node, "swarm-shim")];
+    let programs = programs.map(|(node, name)| (node, node.pids_of(name).unwrap()[0]));
+    let memory = || programs.map(|(node, pid)| node.memory_kib(pid).unwrap());
     let settled = |before: Option<&Traces>| {
         let compare = || {
             let (one, two) = (traces(node, &programs), traces(node, &programs));
@@ -59,7 +64,7 @@ fn many_sessions_leave_nothing_behind() {
         wait_for("the end of all sessions", || Ok(compare())).unwrap()
     };
     let (before, memory_before) = (settled(None), memory());
-    run(node, sessions);
+    run(manager, sessions);
     settled(Some(&before));
     for (after, before) in memory().into_iter().zip(memory_before) {
         assert!(
@@ -141,9 +146,10 @@ fn kill_after(mut client: Child, last: u8) {
 /// The numbers of everything that sessions could leave behind on a node.
 type Traces = BTreeMap<String, usize>;
 
-/// `programs` are the PIDs of the daemon and a shim.
-fn traces(node: &Node, programs: &[u32]) -> Traces {
-    let root = PathBuf::from(format!("/proc/{}/root", node.pid().unwrap()));
+/// `programs` are daemons and a shim, with their nodes and PIDs.
+fn traces(node: &Node, programs: &[(&Node, u32)]) -> Traces {
+    let root_of = |node: &Node| PathBuf::from(format!("/proc/{}/root", node.pid().unwrap()));
+    let root = root_of(node);
     let mut traces = Traces::new();
     for name in names(&root.join("proc")) {
         if name.parse::<u32>().is_ok()
@@ -153,8 +159,9 @@ fn traces(node: &Node, programs: &[u32]) -> Traces {
             *traces.entry(name).or_default() += 1;
         }
     }
-    for pid in programs {
-        let process = root.join("proc").join(pid.to_string());
+    for (node, pid) in programs {
+        let process = root_of(node).join("proc").join(pid.to_string());
+        let pid = format!("{pid} on {}", node.name());
         let mounts = std::fs::read_to_string(process.join("mountinfo")).unwrap();
         traces.insert(format!("mounts of {pid}"), mounts.lines().count());
         let descriptors = names(&process.join("fd")).len();

@@ -1,0 +1,78 @@
+//! `swarmctl` in a pseudo-terminal, in which tests type.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::io::{Read as _, Write as _};
+use std::process::{Child, Command, Stdio};
+
+use harness::{Node, eventually, has_program, skip};
+
+/// Whether this machine can run programs in a terminal. Prints the reason if not.
+pub(super) fn has_terminals() -> bool {
+    let has_script = has_program("script");
+    if !has_script {
+        skip("needs `script` of the Debian package bsdutils");
+    }
+    has_script
+}
+
+/// A terminal with 33 rows and 44 columns.
+pub(super) struct Terminal {
+    script: Child,
+    device: String,
+}
+
+impl Terminal {
+    /// Runs `swarmctl` with arguments that contain no spaces.
+    pub(super) fn open(node: &Node, args: &[&str]) -> Self {
+        let ctl = node.ctl_command(args);
+        let words = [ctl.get_program()].into_iter().chain(ctl.get_args());
+        let words: Vec<_> = words.map(|word| word.to_string_lossy()).collect();
+        let command = format!("stty rows 33 cols 44; tty; exec {}", words.join(" "));
+        let script = Command::new("script")
+            .args(["-qec", &command, "/dev/null"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn();
+        let mut terminal = Self {
+            script: script.unwrap(),
+            device: String::new(),
+        };
+        terminal.device = terminal.until("\n").trim().to_owned();
+        terminal
+    }
+
+    /// Reads the output up to a text, and returns it.
+    pub(super) fn until(&mut self, text: &str) -> String {
+        let output = self.script.stdout.as_mut().unwrap();
+        let (mut read, mut byte) = (String::new(), [0]);
+        while !read.ends_with(text) {
+            assert_eq!(output.read(&mut byte).unwrap(), 1, "{text:?} in {read:?}");
+            read.push(char::from(byte[0]));
+        }
+        read
+    }
+
+    pub(super) fn press(&mut self, keys: &str) {
+        let input = self.script.stdin.as_mut().unwrap();
+        input.write_all(keys.as_bytes()).unwrap();
+    }
+
+    /// Changes the size, and waits until the shell at the other end has it.
+    pub(super) fn resize(&mut self, rows: &str, columns: &str) {
+        let stty = ["-F", &self.device, "rows", rows, "cols", columns];
+        harness::run(Command::new("stty").args(stty)).unwrap();
+        eventually("the new size", || {
+            // The echo of this line does not end like its output.
+            self.press("echo \"<$(busybox stty size)>\"'!'\n");
+            Ok(self.until(">!").ends_with(&format!("<{rows} {columns}>!")))
+        })
+        .unwrap();
+    }
+
+    /// Waits for the end of `swarmctl`.
+    pub(super) fn exit_code(mut self) -> Option<i32> {
+        // The end of the input would be another key.
+        let _input = self.script.stdin.take();
+        self.script.wait().unwrap().code()
+    }
+}

@@ -16,7 +16,7 @@ use crate::output;
 /// Maximum number of requests at the same time, as in Docker.
 const AT_ONCE_MAX: usize = 50;
 
-/// What a command does if a key selects no local container.
+/// The behavior of a command if a key selects no local container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Otherwise {
     Fail,

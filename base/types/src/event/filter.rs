@@ -98,16 +98,19 @@ impl EventFilter {
     }
 }
 
-/// Whether an event is about an image, or about a container of this image. The tag can be omitted.
+/// Whether an event is about an image, or about a container of this image. Tag and digest can be omitted.
 fn has_image(event: &Event, image: &str) -> bool {
     let name = match event.kind {
         EventKind::Image => event.attribute("name"),
         _ => event.attribute("image"),
     };
     let is_same = |name: &str| {
+        let tagged = name.split_once('@').map_or(name, |(tagged, _)| tagged);
         // A colon before a slash belongs to the port of a registry.
-        let tag = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
-        name == image || tag.is_some_and(|(repository, _)| repository == image)
+        let tag = tagged
+            .rsplit_once(':')
+            .filter(|(_, tag)| !tag.contains('/'));
+        name == image || tagged == image || tag.is_some_and(|(repository, _)| repository == image)
     };
     is_same(name) || event.kind == EventKind::Image && is_same(&event.id)
 }
@@ -143,7 +146,7 @@ mod tests {
             "5a6b",
         )
         .with("name", "web.1")
-        .with("image", "registry:5000/nginx:1")
+        .with("image", "registry:5000/nginx:1@sha256:5a")
         .with("tier", "front")
         .with("node.name", "n3");
         start.node = Some(node);
@@ -162,6 +165,7 @@ mod tests {
             (&["service=web"], [false, true]),
             (&["image=registry:5000/nginx"], [true, false]),
             (&["image=registry:5000/nginx:1"], [true, false]),
+            (&["image=registry:5000/nginx:1@sha256:5a"], [true, false]),
             (&["image=nginx"], [false, false]),
             (&["node=n3"], [true, false]),
             (&["node=n4"], [false, false]),

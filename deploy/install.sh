@@ -33,6 +33,8 @@ END
 
 # Directory for files that describe the installation.
 LIB=/usr/local/lib/swarmd
+# Where Docker's clients look for their daemon.
+DOCKER_SOCKET=/var/run/docker.sock
 
 say() {
     echo "install.sh: $*" >&2
@@ -241,6 +243,11 @@ check_program() {
         die "these programs do not run on this machine ($(uname -m)): use the archive for its architecture"
 }
 
+# Whether Docker or a replacement is installed. Its clients alone do not count.
+has_docker() {
+    has dockerd || [ -e /snap/docker ] || [ -e "$DOCKER_SOCKET" ] || [ -L "$DOCKER_SOCKET" ]
+}
+
 # Installs changed files. The file `incomplete` exists from the first change until the daemon runs the
 # new version.
 copy_files() {
@@ -260,7 +267,15 @@ copy_files() {
     while read -r file; do
         case $file in
             # The administrator's options.
-            /etc/default/*) [ ! -e "$file" ] || continue ;;
+            /etc/default/*)
+                [ ! -e "$file" ] || continue
+                if ! has_docker; then
+                    : > "$LIB/incomplete"
+                    sed "s|^SWARMD_OPTIONS=\"|&--docker-socket $DOCKER_SOCKET|" "$source$file" > "$work/options"
+                    replace "$work/options" "$file"
+                    continue
+                fi
+                ;;
         esac
         if ! cmp -s "$source$file" "$file"; then
             : > "$LIB/incomplete"
@@ -394,6 +409,11 @@ uninstall() {
     fi
     remove_service
     [ ! -e "$LIB/cleanup" ] || "$LIB/cleanup"
+    # A daemon that was killed leaves this socket. The list contains that of a running Docker.
+    if [ -S "$docker_socket" ] && [ ! -L "$docker_socket" ] &&
+        ! grep -q "/${docker_socket##*/}\$" /proc/net/unix; then
+        rm -f "$docker_socket"
+    fi
     # First the content, because the directory can be a link or a mount point.
     rm -rf /var/lib/swarmd/* /run/swarm /var/log/swarmd.log*
     rm -rf /var/lib/swarmd 2> /dev/null || say "/var/lib/swarmd is empty, but still mounted"
@@ -428,6 +448,7 @@ main() {
     umask 022
     bin=/usr/local/bin
     socket=unix://$(daemon_option socket /run/swarm/swarmd.sock)
+    docker_socket=$(daemon_option docker-socket '')
     state_dir=$(daemon_option state-dir /var/lib/swarmd)
     work=$(mktemp -d)
     trap 'rm -rf "$work"' EXIT

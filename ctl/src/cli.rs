@@ -7,9 +7,9 @@ use crate::context::{ContextStore, DEFAULT};
 use crate::daemon_address::HOST_DEFAULT;
 use crate::error::Error;
 use crate::{
-    backup, build, client, compose, config, container, context, debug, doctor, events, image, info,
-    inspect, job, manifest, network, node, port_forward, registry, search, secret, service, stack,
-    swarm, system, token, version, volume,
+    backup, build, client, compose, config, container, context, debug, docker_check, doctor,
+    events, image, info, inspect, job, manifest, network, node, port_forward, registry, search,
+    secret, service, stack, swarm, system, token, version, volume,
 };
 
 /// Manage a swarm of container hosts
@@ -156,6 +156,7 @@ enum Command {
     Info(info::Info),
     Events(events::Events),
     Doctor(doctor::Doctor),
+    DockerCheck(docker_check::DockerCheck),
     /// Look into the daemon of this node
     Debug {
         #[command(subcommand)]
@@ -211,6 +212,7 @@ impl Cli {
             Command::Info(command) => command.run(host).await,
             Command::Events(command) => command.run(host).await,
             Command::Doctor(command) => command.run(host).await,
+            Command::DockerCheck(command) => command.run().await,
             Command::Debug { command } => command.run(host).await,
             Command::Version(command) => command.run(host).await,
             Command::Token { command } => command.run(host).await,

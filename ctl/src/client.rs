@@ -1,6 +1,7 @@
 //! `swarmctl client`: certificates that give users on other hosts access to the cluster.
 
-use std::path::PathBuf;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -12,7 +13,7 @@ use types::access::{Client, ClientRole};
 use types::duration;
 
 use crate::connect::Host;
-use crate::context::{Document, Endpoint, save};
+use crate::context::{Document, Endpoint, save, write_new};
 use crate::error::Error;
 use crate::format::{Column, Format, print_list, row, shown};
 use crate::{human, output};
@@ -59,6 +60,7 @@ impl From<RoleFlag> for ClientRole {
   swarmctl client create laptop --role operator
   swarmctl client create dashboard --role reader --expiry 720h -o dashboard.context
   ssh manager swarmctl client create ci --role operator -o - | swarmctl context import prod -
+  swarmctl client create portainer --role operator --docker-certs certs
 
 Generates a key and a client certificate, and writes both to a context file. Import the file on the
 other host with `swarmctl context import`.")]
@@ -77,17 +79,51 @@ pub(crate) struct Create {
     /// Manager address to store in the context; repeatable [default: all managers]
     #[arg(long = "manager", value_name = "HOST:PORT")]
     managers: Vec<String>,
+    /// Write ca.pem, cert.pem and key.pem for `docker --tlsverify` to this directory, instead of a context
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["output", "managers"])]
+    docker_certs: Option<PathBuf>,
+}
+
+/// The files that Docker's clients read from `DOCKER_CERT_PATH`: root CA, certificate and key.
+const DOCKER_FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
+
+/// Writes all of [`DOCKER_FILES`], or none.
+fn save_for_docker(dir: &Path, contents: [&str; 3]) -> Result<(), Error> {
+    let mut builder = std::fs::DirBuilder::new();
+    let created = builder.recursive(true).mode(0o700).create(dir);
+    created.map_err(|source| Error::File {
+        path: dir.to_owned(),
+        source,
+    })?;
+    for (index, content) in contents.into_iter().enumerate() {
+        let path = dir.join(DOCKER_FILES[index]);
+        if let Err(source) = write_new(&path, content.as_bytes()) {
+            for written in &DOCKER_FILES[..index] {
+                drop(std::fs::remove_file(dir.join(written)));
+            }
+            return Err(Error::File { path, source });
+        }
+    }
+    output::note(format!(
+        "Written to {}. The file key.pem contains a private key.",
+        dir.display()
+    ));
+    Ok(())
 }
 
 impl Create {
     async fn run(self, host: &Host) -> Result<(), Error> {
         let file = self.output;
         let file = file.unwrap_or_else(|| PathBuf::from(format!("{}.context", self.name)));
-        if file.exists() {
-            let text = format!(
-                "{} already exists: use --output to write another file",
-                file.display()
-            );
+        let (files, advice) = match &self.docker_certs {
+            Some(dir) => (
+                DOCKER_FILES.map(|name| dir.join(name)).to_vec(),
+                "use another directory",
+            ),
+            None => (vec![file.clone()], "use --output to write another file"),
+        };
+        if let Some(file) = files.iter().find(|file| file.exists()) {
+            let text = format!("{} already exists: {advice}", file.display());
             return Err(Error::Failed(text));
         }
         let no_key = |error: identity::Error| Error::Failed(error.to_string());
@@ -101,22 +137,27 @@ impl Create {
         };
         let mut control = host.connect().await?.control();
         let response = control.create_client(request).await?.into_inner();
-        let managers = match self.managers.is_empty() {
-            true => response.managers,
-            false => self.managers,
+        let (root, certificate) = (response.root_cert_pem, response.certificate_pem);
+        let saved = if let Some(dir) = &self.docker_certs {
+            save_for_docker(dir, [&root, &certificate, &key.to_pem()])
+        } else {
+            let managers = match self.managers.is_empty() {
+                true => response.managers,
+                false => self.managers,
+            };
+            let document = Document {
+                version: types::FormatVersion,
+                name: self.name.clone(),
+                description: format!("Cluster {}", response.cluster_id),
+                endpoint: Endpoint::Remote {
+                    managers,
+                    root,
+                    certificate,
+                    key: key.to_pem().to_string(),
+                },
+            };
+            save(&document, &file)
         };
-        let document = Document {
-            version: types::FormatVersion,
-            name: self.name.clone(),
-            description: format!("Cluster {}", response.cluster_id),
-            endpoint: Endpoint::Remote {
-                managers,
-                root: response.root_cert_pem,
-                certificate: response.certificate_pem,
-                key: key.to_pem().to_string(),
-            },
-        };
-        let saved = save(&document, &file);
         if saved.is_err() {
             // The key is lost, so the certificate must not stay registered.
             let request = RemoveClientRequest { key: self.name };

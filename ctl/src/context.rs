@@ -6,4 +6,4 @@ mod store;
 
 pub(crate) use commands::{Command, save};
 pub(crate) use document::{Document, Endpoint};
-pub(crate) use store::{ContextStore, DEFAULT};
+pub(crate) use store::{ContextStore, DEFAULT, write_new};

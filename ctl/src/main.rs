@@ -28,6 +28,7 @@ mod daemon_address;
 mod debug;
 mod diff;
 mod docker;
+mod docker_check;
 mod doctor;
 mod edit;
 mod error;

@@ -94,7 +94,10 @@ impl Audit {
                 _ => false,
             };
             if is_user {
-                let request = refused.operation.rsplit('/').next().unwrap_or_default();
+                // RPCs are paths, and calls of Docker's API start with their method.
+                let rpc = refused.operation.strip_prefix('/');
+                let request = rpc.and_then(|path| path.rsplit('/').next());
+                let request = request.unwrap_or(refused.operation);
                 let author = audit.author(refused.origin, request);
                 let header = |key| refused.headers.get(key)?.to_str().ok();
                 let object = header(CONTAINER_KEY).or_else(|| header(NODE_KEY));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use manager::TaskGroup;
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use transport::identity::NodeFiles;
@@ -16,6 +17,7 @@ use worker::{Files, Images, ImagesService, PluginOptions, VolumeStore, VolumesSe
 use crate::advertise::listen;
 use crate::containers::ContainerRouter;
 use crate::control_proxy::ControlProxy;
+use crate::docker_api::Listener;
 use crate::environment::Environment;
 use crate::events::EventSource;
 use crate::image_transfer::ImageTransfer;
@@ -38,10 +40,7 @@ impl Daemon {
     /// also starts if the node fails.
     #[boxed]
     pub async fn start(options: Options) -> Result<Self, Error> {
-        let monitoring = match options.metrics_addr {
-            Some(addr) => Some(listen(&addr.to_string()).await?),
-            None => None,
-        };
+        let (monitoring, docker) = listeners(&options).await?;
         let state_dir = StateDir::open(&options.state_dir, &options.run_dir)?;
         let files = NodeFiles::open(state_dir.certificates())?;
         let tasks = Arc::new(TaskGroup::default());
@@ -86,6 +85,7 @@ impl Daemon {
             registry,
             wireguard,
             monitor: Arc::default(),
+            manager_access: watch::Sender::default(),
             connected: watch::Sender::default(),
             activity: Activity::default(),
             agent_activity: Activity::default(),
@@ -102,7 +102,8 @@ impl Daemon {
             // Users see the status of the node while it starts, but cannot change it.
             let mut node = membership.node.lock().await;
             membership.announce_resume();
-            let sockets = (options.socket, options.docker_socket, options.socket_gid);
+            let docker = (options.docker_socket, docker);
+            let sockets = (options.socket, docker, options.socket_gid);
             serve(&membership, services, sockets, &stop)?;
             // Boxed here and below, so that callers do not contain these large futures.
             Box::pin(membership.resume_into(&mut node)).await;
@@ -172,6 +173,19 @@ impl Daemon {
     }
 }
 
+/// Opens the ports for monitoring and for Docker's clients, before anything else has started.
+async fn listeners(options: &Options) -> Result<(Option<TcpListener>, Option<Listener>), Error> {
+    let monitoring = match options.metrics_addr {
+        Some(addr) => Some(listen(&addr.to_string()).await?),
+        None => None,
+    };
+    let docker = match options.docker_listen {
+        Some(addr) => Some(Listener::bind(addr, options.docker_names.clone()).await?),
+        None => None,
+    };
+    Ok((monitoring, docker))
+}
+
 fn open_volumes(state_dir: &StateDir, journal: &Journal) -> Result<VolumeStore, Error> {
     let volumes = VolumeStore::open(&state_dir.volumes(), PluginOptions::default());
     let volumes = volumes.map_err(worker::Error::from)?;
@@ -182,7 +196,7 @@ fn open_volumes(state_dir: &StateDir, journal: &Journal) -> Result<VolumeStore, 
 fn serve(
     membership: &Arc<Membership>,
     services: (ImagesService, VolumesService),
-    (own, docker, gid): (PathBuf, Option<PathBuf>, Option<u32>),
+    (own, docker, gid): (PathBuf, (Option<PathBuf>, Option<Listener>), Option<u32>),
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     local_socket::serve(membership, services, &own, gid, stop)?;

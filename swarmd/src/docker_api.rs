@@ -1,7 +1,6 @@
-//! Docker's API on Unix sockets: the membership of this machine for it, and its sockets.
+//! Docker's API: where the daemon serves it, and the membership of this machine for it.
 
-use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use api_docker::{Daemon, Error as ApiError, LocalNode, LocalState, NewSwarm, Parts};
@@ -11,45 +10,45 @@ use http::StatusCode;
 use manager::control_api::ControlApi;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
+use transport::Tls;
+use transport::tls::CertificateStatus;
 use transport::unix::Access;
 use types::{NodeId, NodeRole};
 
 use crate::membership::Membership;
 use crate::{Error, Init, Join, LocalNodeState};
 
+mod remote;
+mod socket;
+
+pub(crate) use remote::Listener;
+use socket::Socket;
+
 /// Name of the socket in the directory for runtime state.
 const SOCKET: &str = "docker.sock";
 
-/// Creates the sockets and serves them until `stop`. `other` is an additional one, such as
-/// `/var/run/docker.sock`.
+/// Creates the sockets and serves them and the listener until `stop`. `other` is an additional socket,
+/// such as `/var/run/docker.sock`.
 pub(crate) fn serve(
     membership: &Arc<Membership>,
-    other: Option<PathBuf>,
+    (other, listener): (Option<PathBuf>, Option<Listener>),
     gid: Option<u32>,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     let environment = &membership.environment;
     let own = environment.state_dir.run_dir().join(SOCKET);
     let mut connections = SelectAll::new();
-    let mut paths = vec![];
+    let mut sockets: Vec<Socket> = vec![];
     for path in std::iter::once(own).chain(other) {
-        if is_served(&path) {
-            let path = path.display();
-            tracing::error!(%path, "another daemon serves this socket: Docker's clients do not reach this one there");
+        if sockets.iter().any(|socket| socket.is_at(&path)) {
             continue;
         }
-        let listener = transport::unix::bind(&path, gid);
-        let listener = listener.map_err(|source| Error::Socket {
-            path: path.clone(),
-            source,
-        })?;
-        let access = Access::of_this_process(gid);
-        connections.push(Box::pin(transport::unix::incoming(
-            listener,
-            access,
-            stop.clone(),
-        )));
-        paths.push(path);
+        if let Some((socket, listener)) = Socket::claim(path, gid)? {
+            let access = Access::of_this_process(gid);
+            let incoming = transport::unix::incoming(listener, access, stop.clone());
+            connections.push(Box::pin(incoming));
+            sockets.push(socket);
+        }
     }
     let parts = Parts {
         daemon: Arc::new(DockerDaemon(membership.clone())),
@@ -58,22 +57,22 @@ pub(crate) fn serve(
         engine: environment.engine.clone(),
         state_dir: environment.state_dir.path().to_owned(),
     };
+    let parts = Arc::new(parts);
+    if let Some(listener) = listener {
+        listener.serve(environment, parts.clone(), stop.clone());
+    }
+    // Callers on the sockets are local users without certificates.
+    let registry = Arc::new(|_: &_| CertificateStatus::Removed);
+    let policy = remote::policy(environment, Tls::new(None)?, registry);
     let stop = stop.clone();
     environment.tasks.spawn("Docker's API", async move {
-        api_docker::serve(parts, connections, stop).await;
-        for path in paths {
-            // Removed, because a socket without a listener would confuse users.
-            drop(std::fs::remove_file(path));
-        }
+        api_docker::serve(parts, policy, connections, stop.clone()).await;
+        // Without any socket, the server returns immediately.
+        stop.cancelled().await;
+        drop(sockets);
         Ok(())
     });
     Ok(())
-}
-
-/// Whether a daemon accepts connections on a socket. The lock on the state directory ensures that it is
-/// another one.
-fn is_served(path: &Path) -> bool {
-    UnixStream::connect(path).is_ok()
 }
 
 struct DockerDaemon(Arc<Membership>);

@@ -4,9 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use manager::control_api::ControlApi;
 use manager::{ManagerMonitor, TaskGroup};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use transport::Tls;
 use transport::identity::NodeFiles;
+use transport::tls::{Connections, Registry};
 use types::host_check::Finding;
 use types::{Activity, Timestamp};
 use worker::{Engine, ImageTransferService};
@@ -42,6 +46,7 @@ pub(crate) struct Environment {
     pub(crate) image_service: ImageTransferService,
     /// Status of the manager, while this node is one.
     pub(crate) monitor: Arc<ArcSwapOption<ManagerMonitor>>,
+    pub(crate) manager_access: watch::Sender<Option<ManagerAccess>>,
     /// Whether the agent has a session with the leader.
     pub(crate) connected: watch::Sender<bool>,
     /// Shows whether the main loop of the node hangs.
@@ -52,6 +57,17 @@ pub(crate) struct Environment {
     pub(crate) recent_log: RecentLog,
     /// Tasks without which the daemon must restart.
     pub(crate) tasks: Arc<TaskGroup>,
+}
+
+/// The parts of a running manager that authenticate clients of Docker's API.
+#[derive(Clone)]
+pub(crate) struct ManagerAccess {
+    pub(crate) api: ControlApi,
+    pub(crate) tls: Tls,
+    pub(crate) registry: Registry,
+    /// The manager closes those of revoked clients.
+    pub(crate) connections: Connections,
+    pub(crate) stopping: CancellationToken,
 }
 
 impl Environment {

@@ -56,6 +56,17 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// Largest accepted backup, which must fit into memory several times.
 const STATE_BYTES_MAX: usize = 8 << 30;
 
+/// Creates the directory of a socket if it is missing, accessible for all users.
+pub(crate) fn create_parent(socket: &Path) -> std::io::Result<()> {
+    let is_missing = |parent: &&Path| !parent.as_os_str().is_empty() && !parent.exists();
+    let Some(parent) = socket.parent().filter(is_missing) else {
+        return Ok(());
+    };
+    let mut builder = std::fs::DirBuilder::new();
+    builder.recursive(true).mode(0o755).create(parent)?;
+    std::fs::set_permissions(parent, Permissions::from_mode(0o755))
+}
+
 /// Creates the socket and serves it until `stop`.
 pub(crate) fn serve(
     membership: &Arc<Membership>,
@@ -68,14 +79,7 @@ pub(crate) fn serve(
         path: socket.to_owned(),
         source,
     };
-    if let Some(parent) = socket.parent().filter(|parent| !parent.exists()) {
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o755)
-            .create(parent)
-            .and_then(|()| std::fs::set_permissions(parent, Permissions::from_mode(0o755)))
-            .map_err(refused)?;
-    }
+    create_parent(socket).map_err(refused)?;
     let listener = transport::unix::bind(socket, gid).map_err(refused)?;
     let without_identity = Tls::new(None)?;
     // Callers on the socket are local users without certificates.

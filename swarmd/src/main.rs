@@ -64,6 +64,14 @@ struct Arguments {
     #[arg(long, value_name = "PATH")]
     docker_socket: Option<PathBuf>,
 
+    /// Address for Docker's clients with certificates, on managers, such as 0.0.0.0:2376 [default: none]
+    #[arg(long, value_name = "IP:PORT")]
+    docker_listen: Option<SocketAddr>,
+
+    /// Other host name or address by which Docker's clients reach --docker-listen; repeatable
+    #[arg(long = "docker-name", value_name = "HOST", value_parser = host, requires = "docker_listen")]
+    docker_names: Vec<String>,
+
     /// Group that may access the sockets, by name or GID
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
@@ -159,6 +167,10 @@ struct Arguments {
     )]
     wireguard_key_period: u64,
 
+    /// Check a JSON list of Docker's objects on standard input and exit, for `swarmctl docker-check`
+    #[arg(long, hide = true)]
+    check_docker_objects: bool,
+
     #[command(flatten)]
     raft: RaftArguments,
 }
@@ -195,6 +207,17 @@ fn label(text: &str) -> Result<(String, String), String> {
     }
 }
 
+fn host(text: &str) -> Result<String, String> {
+    let is_label = |label: &str| {
+        let is_valid = |c: char| c.is_ascii_alphanumeric() || c == '-';
+        (1..=63).contains(&label.len()) && label.chars().all(is_valid)
+    };
+    match text.parse::<std::net::IpAddr>().is_ok() || text.split('.').all(is_label) {
+        true => Ok(text.to_owned()),
+        false => Err("it must be a host name or an IP address, without a port".to_owned()),
+    }
+}
+
 fn secret_driver(text: &str) -> Result<(String, PathBuf), String> {
     match text.split_once('=') {
         Some((name, program)) if !name.is_empty() && program.starts_with('/') => {
@@ -218,7 +241,16 @@ fn main() -> ExitCode {
     }
 }
 
+fn check_docker_objects() -> anyhow::Result<()> {
+    let objects: Vec<serde_json::Value> = serde_json::from_reader(std::io::stdin().lock())?;
+    let results: Vec<_> = objects.into_iter().map(api_docker::check_object).collect();
+    Ok(serde_json::to_writer(std::io::stdout().lock(), &results)?)
+}
+
 fn run(arguments: Arguments, unhardened: &[String]) -> anyhow::Result<()> {
+    if arguments.check_docker_objects {
+        return check_docker_objects();
+    }
     let (log_levels, filter) = LogLevels::new(&arguments.log).map_err(anyhow::Error::msg)?;
     let recent_log = RecentLog::default();
     let recent = recent_log.clone();
@@ -269,6 +301,8 @@ impl Arguments {
             run_dir: self.run_dir,
             socket: self.socket,
             docker_socket: self.docker_socket,
+            docker_listen: self.docker_listen,
+            docker_names: self.docker_names,
             socket_gid: group
                 .map(|group| socket_group::number(group, groups))
                 .transpose()?,

@@ -35,6 +35,10 @@ pub struct Options {
     pub socket: PathBuf,
     /// Additional socket for Docker's API, which is always served in `run_dir`.
     pub docker_socket: Option<PathBuf>,
+    /// Address on which a manager serves Docker's API to clients with certificates.
+    pub docker_listen: Option<SocketAddr>,
+    /// Additional host names and addresses by which these clients reach it.
+    pub docker_names: Vec<String>,
     /// Group that may access the socket in addition to root and the daemon's user. The socket then
     /// has mode 0660.
     pub socket_gid: Option<u32>,

@@ -32,6 +32,7 @@ use types::{NodeId, System, Timestamp};
 
 use crate::containers::{ContainerRouter, Server as ContainersServer};
 use crate::dialer::RaftDialer;
+use crate::environment::ManagerAccess;
 use crate::events::EventSource;
 use crate::key_rotator::{self, KeyRotator};
 use crate::options::RaftTiming;
@@ -70,6 +71,8 @@ pub(crate) struct Context {
 pub(crate) struct RunningManager {
     manager: Manager,
     exposed: Arc<Notify>,
+    /// Connections to Docker's API on TCP.
+    docker_connections: Connections,
 }
 
 impl RunningManager {
@@ -94,8 +97,10 @@ impl RunningManager {
             registry: context.registry,
             system: System::host(),
         };
+        let manager = Manager::start(parts, begin).await?;
         let this = Self {
-            manager: Manager::start(parts, begin).await?,
+            docker_connections: Connections::new(authorize::registry(manager.store().clone())),
+            manager,
             exposed: Arc::default(),
         };
         this.serve(&context.tls, (context.containers, context.events), listener);
@@ -106,6 +111,17 @@ impl RunningManager {
     /// Control API of this manager.
     pub(crate) fn api(&self) -> &ControlApi {
         self.manager.api()
+    }
+
+    /// The parts that authenticate clients of Docker's API.
+    pub(crate) fn access(&self, tls: &Tls) -> ManagerAccess {
+        ManagerAccess {
+            api: self.api().clone(),
+            tls: tls.clone(),
+            registry: authorize::registry(self.manager.store().clone()),
+            connections: self.docker_connections.clone(),
+            stopping: self.manager.tasks().stopping(),
+        }
     }
 
     /// State of the Raft group as known to this manager.
@@ -209,6 +225,7 @@ impl RunningManager {
     /// Closes connections of nodes that were removed or demoted.
     fn reject_connections(&self, connections: Connections) {
         let mut watch = self.manager.store().watch();
+        let docker_connections = self.docker_connections.clone();
         let tasks = self.manager.tasks();
         tasks.spawn_endless("closing rejected connections", async move {
             loop {
@@ -221,6 +238,7 @@ impl RunningManager {
                 };
                 if concerns {
                     connections.recheck();
+                    docker_connections.recheck();
                 }
             }
         });

@@ -262,6 +262,8 @@ impl Machine {
             run_dir: self.dir.join("run"),
             socket: self.dir.join("swarmd.sock"),
             docker_socket: None,
+            docker_listen: None,
+            docker_names: vec![],
             socket_gid: None,
             engine_labels: [].into(),
             engine: EngineChoice::Given(self.executor.engine()),

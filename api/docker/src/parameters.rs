@@ -1,4 +1,4 @@
-//! The treatment of the parameters of calls about images, volumes and builds.
+//! The treatment of the parameters of calls.
 
 use std::fmt::Write as _;
 
@@ -23,6 +23,27 @@ const NO_MANIFESTS: Treatment =
 
 #[rustfmt::skip]
 const PARAMETERS: &[Parameters] = &[
+    ("POST /swarm/leave", "force", Yes),
+    ("POST /swarm/update", "version rotateWorkerToken rotateManagerToken rotateManagerUnlockKey", Yes),
+    ("GET /nodes", "filters", Yes),
+    ("POST /nodes/{id}/update", "version", Yes),
+    ("DELETE /nodes/{id}", "force", Yes),
+    ("GET /services", "filters status", Yes),
+    ("GET /services/{id}", "insertDefaults", Different("no effect: services are stored with their defaults")),
+    ("POST /services/{id}/update", "version rollback", Yes),
+    ("POST /services/{id}/update", "registryAuthFrom", Different("no effect: a service keeps its newest credentials")),
+    ("GET /services/{id}/logs", "follow stdout stderr since until timestamps details", Yes),
+    ("GET /services/{id}/logs", "tail", Different("counts the lines of all tasks together")),
+    ("GET /tasks", "filters", Yes),
+    ("GET /tasks/{id}/logs", "follow stdout stderr since until timestamps details tail", Yes),
+    ("GET /secrets", "filters", Yes),
+    ("POST /secrets/{id}/update", "version", Yes),
+    ("GET /configs", "filters", Yes),
+    ("POST /configs/{id}/update", "version", Yes),
+    ("GET /networks", "filters", Different("`name` is a part of the name, not a regular expression")),
+    ("POST /networks/prune", "filters", Different("only removes networks of this node")),
+    ("GET /networks/{id}", "verbose scope", Yes),
+    ("GET /plugins", "filters", Different("no effect: the list is empty")),
     ("GET /images/json", "filters filter digests shared-size", Yes),
     ("GET /images/json", "all", Different("no effect: builds leave no intermediate images")),
     ("GET /images/json", "manifests", NO_MANIFESTS),

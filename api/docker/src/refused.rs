@@ -4,13 +4,13 @@
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::request;
-use crate::{Error, json};
+use crate::{Error, request};
 
 /// A path of fields, and the reason. `[]` stands for each element of a list.
 pub(crate) type Refused = (&'static str, &'static str);
 
 const NO_LOG_DEFAULT: &str = "set the log driver with swarmd --log-driver, or for each service";
+const NO_OWN_CA: &str = "create the swarm, then run `docker swarm ca --rotate` with your CA";
 
 pub(crate) const SWARM: &[Refused] = &[
     (
@@ -18,6 +18,8 @@ pub(crate) const SWARM: &[Refused] = &[
         "recover the swarm with `swarmctl init --force-new-cluster`, which checks the other managers",
     ),
     ("Spec.TaskDefaults.LogDriver", NO_LOG_DEFAULT),
+    ("Spec.CAConfig.SigningCACert", NO_OWN_CA),
+    ("Spec.CAConfig.SigningCAKey", NO_OWN_CA),
 ];
 
 pub(crate) const SWARM_SPEC: &[Refused] = &[("TaskDefaults.LogDriver", NO_LOG_DEFAULT)];
@@ -66,19 +68,19 @@ pub(crate) fn decode<T: DeserializeOwned>(
 fn is_set(object: &Map<String, Value>, path: &str) -> bool {
     let (name, rest) = path.split_once('.').unwrap_or((path, ""));
     let list = name.strip_suffix("[]");
-    let Some(value) = json::get(object, list.unwrap_or(name)) else {
-        return false;
-    };
+    let name = list.unwrap_or(name);
     let has_value = |value: &Value| match (value, rest) {
         (value, "") => !is_empty(value),
         (Value::Object(inner), rest) => is_set(inner, rest),
         _ => false,
     };
-    match (value, list) {
+    // The same field can appear in several cases.
+    let mut fields = object.iter().filter(|it| it.0.eq_ignore_ascii_case(name));
+    fields.any(|(_, value)| match (value, list) {
         (Value::Array(values), Some(_)) => values.iter().any(has_value),
         (_, Some(_)) => false,
         (value, None) => has_value(value),
-    }
+    })
 }
 
 fn is_empty(value: &Value) -> bool {
@@ -114,7 +116,7 @@ mod tests {
             assert!(decode(allowed.clone()).is_ok(), "{allowed}");
         }
         for (value, message) in [
-            (json!({"a": {"b": "1"}}), "A.B: not supported: x"),
+            (json!({"A": null, "a": {"b": "1"}}), "A.B: not supported: x"),
             (
                 json!({"List": [{}, {"C": true}]}),
                 "List[].C: not supported: y",

@@ -180,7 +180,8 @@ pub(crate) async fn login(mut request: Request) -> Answer {
     ok(&json!({"IdentityToken": token, "Status": "Login Succeeded"}))
 }
 
-/// `GET /distribution/{name}/json`: the digest and the platforms of an image in its registry.
+/// `GET /distribution/{name}/json`: the digest and the platforms of an image in its registry. Else the
+/// digest that it has on the nodes, so that all tasks of a service run an image that one of them has built.
 pub(crate) async fn describe(request: Request) -> Answer {
     let name = name::parse(request.key(), "")?;
     let client = request.api.images.registry().clone().with_single_attempt();
@@ -192,9 +193,19 @@ pub(crate) async fn describe(request: Request) -> Answer {
         Error::internal(format!(
             "registry {registry} did not answer within {DESCRIPTION_TIMEOUT:?}"
         ))
-    })?;
-    let (descriptor, platforms) = described.map_err(|it| error(&it))?;
-    ok(&json!({"Descriptor": descriptor, "Platforms": platforms}))
+    });
+    let failure = match described.and_then(|it| it.map_err(|it| error(&it))) {
+        Ok((descriptor, platforms)) => {
+            return ok(&json!({"Descriptor": descriptor, "Platforms": platforms}));
+        }
+        Err(failure) => failure,
+    };
+    let digest = match request.api.daemon.cluster() {
+        Some(cluster) => cluster.digest_on_nodes(name).await,
+        None => None,
+    };
+    let descriptor = json!({"mediaType": "", "digest": digest.ok_or(failure)?, "size": 0});
+    ok(&json!({"Descriptor": descriptor, "Platforms": []}))
 }
 
 async fn description(

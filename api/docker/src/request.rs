@@ -92,18 +92,23 @@ impl Request {
                 "unsupported Content-Type header ({kind}): must be 'application/json'"
             )));
         }
-        match serde_json::from_slice(&body) {
-            Ok(Value::Object(object)) => Ok(object),
-            Ok(Value::Null) => Ok(Map::new()),
-            Ok(_) => Err(Error::invalid("invalid JSON: an object is required")),
-            Err(error) => Err(Error::invalid(format!("invalid JSON: {error}"))),
-        }
+        parse_object(&body)
     }
 
     /// Reads the body as a struct.
     pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> Result<T, Error> {
         let object = self.object().await?;
         decode(object)
+    }
+}
+
+pub(crate) fn parse_object(body: &[u8]) -> Result<Map<String, Value>, Error> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    match serde_json::from_slice(body) {
+        Ok(Value::Object(object)) => Ok(object),
+        Ok(Value::Null) => Ok(Map::new()),
+        Ok(_) => Err(Error::invalid("invalid JSON: an object is required")),
+        Err(error) => Err(Error::invalid(format!("invalid JSON: {error}"))),
     }
 }
 
@@ -162,6 +167,18 @@ impl Query {
     pub(crate) fn flag(&self, name: &str) -> bool {
         let value = self.get(name).to_ascii_lowercase();
         !["", "0", "no", "false", "none"].contains(&value.as_str())
+    }
+
+    /// Like [`Self::flag`], where Docker refuses other words.
+    pub(crate) fn strict_flag(&self, name: &str) -> Result<bool, Error> {
+        match self.get(name).to_ascii_lowercase().as_str() {
+            "" | "0" | "f" | "false" => Ok(false),
+            "1" | "t" | "true" => Ok(true),
+            other => Err(Error::field(
+                name,
+                format!("{other:?} is not true or false"),
+            )),
+        }
     }
 
     pub(crate) fn filters(&self) -> Result<Filters, Error> {

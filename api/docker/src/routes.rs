@@ -5,14 +5,19 @@ use transport::authorize::Caller;
 
 use crate::route::{Action, Route};
 use crate::version::Version;
-use crate::{configs, logs, networks, nodes, secrets, services, swarm, system, tasks};
+use crate::{configs, logs, networks, nodes, plugins, secrets, services, swarm, system, tasks};
 use crate::{disk, images, registries, volumes};
+
+const NO_PLUGINS: &str =
+    "there are no managed plugins: run a volume driver as a service of the machine";
 
 /// Read access. Answers contain no secrets, and readers do not receive join tokens.
 const LOOK: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader];
 const CHANGE: &[Caller] = &[Caller::Local, Caller::Operator];
-/// Calls about this machine.
-const LOCAL: &[Caller] = &[Caller::Local];
+/// Calls about this machine. Operators can run any container on it anyway, and Docker's clients expect them.
+const LOCAL: &[Caller] = CHANGE;
+/// Certificates of clients are only valid while this machine is a manager of their swarm.
+const MEMBERSHIP: &[Caller] = &[Caller::Local];
 
 macro_rules! call {
     ($method:ident, $path:literal, $since:literal, $callers:ident, $handler:path) => {
@@ -48,10 +53,10 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(GET, "/_ping", 24, LOOK, system::ping),
     call!(GET, "/version", 24, LOOK, system::version),
     call!(GET, "/info", 24, LOOK, system::info),
-    call!(POST, "/swarm/init", 24, LOCAL, swarm::init),
-    call!(POST, "/swarm/join", 24, LOCAL, swarm::join),
-    call!(POST, "/swarm/leave", 24, LOCAL, swarm::leave),
-    call!(POST, "/swarm/unlock", 24, LOCAL, swarm::unlock),
+    call!(POST, "/swarm/init", 24, MEMBERSHIP, swarm::init),
+    call!(POST, "/swarm/join", 24, MEMBERSHIP, swarm::join),
+    call!(POST, "/swarm/leave", 24, MEMBERSHIP, swarm::leave),
+    call!(POST, "/swarm/unlock", 24, MEMBERSHIP, swarm::unlock),
     call!(GET, "/swarm/unlockkey", 24, CHANGE, swarm::unlock_key),
     call!(POST, "/swarm/update", 24, CHANGE, swarm::update),
     call!(GET, "/swarm", 24, LOOK, swarm::inspect),
@@ -65,6 +70,11 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(POST, "/services/{id}/update", 24, CHANGE, services::update),
     call!(DELETE, "/services/{id}", 24, CHANGE, services::remove),
     call!(GET, "/services/{id}/logs", 25, LOOK, logs::service),
+    call!(GET, "/plugins", 25, LOOK, plugins::list),
+    call!(GET, "/plugins/{name..}/json", 25, LOOK, plugins::inspect),
+    refuse!(GET, "/plugins/privileges", 25, NO_PLUGINS),
+    refuse!(POST, "/plugins/{action..}", 25, NO_PLUGINS),
+    refuse!(DELETE, "/plugins/{name..}", 25, NO_PLUGINS),
     call!(GET, "/tasks", 24, LOOK, tasks::list),
     call!(GET, "/tasks/{id}", 24, LOOK, tasks::inspect),
     call!(GET, "/tasks/{id}/logs", 29, LOOK, logs::task),

@@ -7,24 +7,25 @@ use std::time::Duration;
 
 use background::caught;
 use futures::{Stream, StreamExt as _};
-use http::{HeaderValue, Method, StatusCode, header};
+use http::{HeaderValue, Method, StatusCode, Uri, header};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use transport::Tls;
-use transport::authorize::{Origin, Policy};
-use transport::tls::CertificateStatus;
-use transport::unix::UnixConn;
+use tonic::transport::server::Connected;
+use transport::authorize::{Origin, Policy, Rule};
 
 use crate::Error;
 use crate::api::Parts;
+use crate::half_close::{HalfClose, Unanswered};
 use crate::request::{Query, Request};
 use crate::response::{self, Answer, Response};
 use crate::route::{Action, Route};
 use crate::routes::ROUTES;
+use crate::unsupported::UnsupportedCalls;
 use crate::version::Version;
 
 /// Maximum number of connections at the same time. Further ones wait.
@@ -34,19 +35,24 @@ const HEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of the headers in bytes. Credentials of registries need some kilobytes.
 const HEADERS_BYTES_MAX: usize = 64 << 10;
 
+/// The callers of each call, for the policy of [`serve`].
+pub fn rules() -> impl Iterator<Item = Rule> {
+    ROUTES.iter().map(|route| (route.operation, route.callers))
+}
+
 /// Answers the requests on `connections` until `stop`.
-pub async fn serve(
-    parts: Parts,
-    connections: impl Stream<Item = io::Result<UnixConn>> + Send,
+pub async fn serve<C>(
+    api: Arc<Parts>,
+    policy: Policy,
+    connections: impl Stream<Item = io::Result<C>> + Send,
     stop: CancellationToken,
-) {
-    let rules = ROUTES.iter().map(|route| (route.operation, route.callers));
-    let without_identity = Tls::new(None).expect("no identity has no invalid part");
-    let nodes_are_removed = Arc::new(|_: &_| CertificateStatus::Removed);
-    let policy = Policy::new(rules, without_identity, nodes_are_removed);
+) where
+    C: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
     let server = Arc::new(Server {
-        api: Arc::new(parts),
-        policy: policy.expect("a test holds that no call exists twice"),
+        api,
+        policy,
+        unsupported: UnsupportedCalls::default(),
     });
     let mut connections = std::pin::pin!(connections);
     let mut open = JoinSet::new();
@@ -71,15 +77,26 @@ pub async fn serve(
 struct Server {
     api: Arc<Parts>,
     policy: Policy,
+    unsupported: UnsupportedCalls,
 }
 
 impl Server {
-    async fn connection(self: Arc<Self>, connection: UnixConn) {
-        let peer = *connection.info();
+    async fn connection<C>(self: Arc<Self>, connection: C)
+    where
+        C: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let peer = connection.connect_info();
+        let unanswered = Unanswered::default();
+        let connection = HalfClose::new(connection, unanswered.clone());
         let service = service_fn(move |mut request: http::Request<Incoming>| {
-            let server = Arc::clone(&self);
-            request.extensions_mut().insert(peer);
-            async move { Ok::<_, Infallible>(server.respond(request).await) }
+            let (server, unanswered) = (Arc::clone(&self), unanswered.clone());
+            request.extensions_mut().insert(peer.clone());
+            unanswered.set(true);
+            async move {
+                let response = server.respond(request).await;
+                unanswered.set(false);
+                Ok::<_, Infallible>(response)
+            }
         });
         let served = http1::Builder::new()
             .timer(TokioTimer::new())
@@ -120,15 +137,22 @@ impl Server {
         }
         let path = request.uri().path().to_owned();
         if path.contains("//") {
-            return redirected(&path);
+            return redirected(request.uri());
         }
-        let unknown = || Error::not_found("page not found");
+        let unknown = || {
+            let call = format!("{} {path}", request.method());
+            self.unsupported.report(&call);
+            Error::not_found("page not found")
+        };
         let (version, path) = Version::split(&path).ok_or_else(unknown)??;
         let (route, params) = find(request.method(), path, version).ok_or_else(unknown)?;
         self.policy.authorize(route.operation, &mut request)?;
         let handle = match route.action {
             Action::Handle(handle) => handle,
-            Action::Refuse(reason) => return Err(Error::unsupported(reason)),
+            Action::Refuse(reason) => {
+                self.unsupported.report(route.operation);
+                return Err(Error::unsupported(reason));
+            }
         };
         let origin = request.extensions().get::<Origin>().copied();
         let origin = origin.ok_or_else(|| Error::internal("the caller is unknown"))?;
@@ -144,11 +168,20 @@ impl Server {
             body,
         })
         .await
+        .inspect_err(|error| {
+            if error.status == StatusCode::NOT_IMPLEMENTED {
+                self.unsupported.report(route.operation);
+            }
+        })
     }
 }
 
 /// Finds the call of a request. `HEAD` is answered like `GET`.
-fn find(method: &Method, path: &str, version: Version) -> Option<(&'static Route, Vec<String>)> {
+pub(crate) fn find(
+    method: &Method,
+    path: &str,
+    version: Version,
+) -> Option<(&'static Route, Vec<String>)> {
     let is_same = |route: &&Route| {
         let is_get = *method == Method::HEAD && route.method == Method::GET;
         (route.method == *method || is_get) && route.since <= version
@@ -158,9 +191,11 @@ fn find(method: &Method, path: &str, version: Version) -> Option<(&'static Route
 }
 
 /// Points a client to the path without empty parts.
-fn redirected(path: &str) -> Answer {
-    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
-    let clean = HeaderValue::try_from(format!("/{}", parts.join("/")));
+fn redirected(uri: &Uri) -> Answer {
+    let parts = uri.path().split('/');
+    let parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
+    let query = uri.query().map_or_else(String::new, |it| format!("?{it}"));
+    let clean = HeaderValue::try_from(format!("/{}{query}", parts.join("/")));
     let mut response = response::empty(StatusCode::MOVED_PERMANENTLY);
     if let Ok(clean) = clean {
         response.headers_mut().insert(header::LOCATION, clean);

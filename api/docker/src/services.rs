@@ -9,8 +9,12 @@ use crate::credentials;
 use crate::filters::is_selected;
 use crate::request::Request;
 use crate::response::{Answer, empty, json as json_response, ok};
+use crate::version::Version;
 use crate::wire::service::{Service, ServiceSpec};
 use crate::{Error, refused};
+
+/// The first version whose clients pin images themselves, unless their users refuse it.
+const CLIENTS_PIN: Version = Version(30);
 
 pub(crate) async fn list(request: Request) -> Answer {
     let api = request.cluster().await?;
@@ -20,7 +24,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         true => api.list_services(filters.as_slice())?,
         false => vec![],
     };
-    let with_status = request.query.flag("status");
+    let with_status = request.query.strict_flag("status")?;
     let services = services.iter().map(|view| Service::new(view, with_status));
     ok(&services.collect::<Vec<_>>())
 }
@@ -47,7 +51,7 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     let version = request.query.version("service")?;
     let stored = api.get_service(request.key())?.service;
     let mut update = match request.query.get("rollback") {
-        "" => {
+        "" | "none" => {
             let wire: ServiceSpec = refused::decode(request.object().await?, refused::SERVICE)?;
             let mut spec = stored.spec.clone();
             wire.apply(&mut spec)?;
@@ -81,7 +85,7 @@ pub(crate) async fn remove(request: Request) -> Answer {
     Ok(empty(StatusCode::OK))
 }
 
-/// The managers look up the digest of a tag, as for other clients. Credentials are kept with the service.
+/// Credentials are kept with the service.
 fn image_options(api: &ControlApi, request: &Request) -> Result<ImageOptions, Error> {
     let credentials = credentials::of(&request.headers).map(|credentials| {
         let json = serde_json::to_vec(&credentials).expect("texts become JSON");
@@ -91,7 +95,7 @@ fn image_options(api: &ControlApi, request: &Request) -> Result<ImageOptions, Er
         sealed.map_err(|error| Error::internal(error.to_string()))
     });
     Ok(ImageOptions {
-        no_resolve: false,
+        no_resolve: request.version >= CLIENTS_PIN,
         credentials: credentials.transpose()?,
         store_credentials: true,
     })

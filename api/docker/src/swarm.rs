@@ -6,7 +6,7 @@ use serde_json::json;
 use types::NodeRole;
 use types::node::Availability;
 
-use crate::daemon::{Join, NewSwarm};
+use crate::daemon::{Join, LocalState, NewSwarm};
 use crate::request::Request;
 use crate::response::{Answer, empty, ok};
 use crate::wire::node::availability;
@@ -35,20 +35,24 @@ fn availability_or_default(text: &str) -> Result<Availability, Error> {
 
 pub(crate) async fn join(mut request: Request) -> Answer {
     let join: WireJoin = request.json().await?;
-    let mut remotes = join
-        .remote_addrs
-        .into_iter()
-        .filter(|addr| !addr.is_empty());
-    let missing = || Error::invalid("at least 1 RemoteAddr is required to join");
-    let join = Join {
-        remote_addr: remotes.next().ok_or_else(missing)?,
-        token: join.join_token,
-        listen_addr: join.listen_addr,
-        advertise_addr: join.advertise_addr,
-        data_path_addr: join.data_path_addr,
-        availability: availability_or_default(&join.availability)?,
-    };
-    request.api.daemon.join(join).await?;
+    let availability = availability_or_default(&join.availability)?;
+    let daemon = &request.api.daemon;
+    let mut result = Err(Error::invalid("at least 1 RemoteAddr is required to join"));
+    for remote_addr in join.remote_addrs.into_iter().filter(|it| !it.is_empty()) {
+        let attempt = Join {
+            remote_addr,
+            token: join.join_token.clone(),
+            listen_addr: join.listen_addr.clone(),
+            advertise_addr: join.advertise_addr.clone(),
+            data_path_addr: join.data_path_addr.clone(),
+            availability,
+        };
+        result = daemon.join(attempt).await;
+        if result.is_ok() || daemon.node().state != LocalState::Inactive {
+            break;
+        }
+    }
+    result?;
     Ok(empty(StatusCode::OK))
 }
 
@@ -79,21 +83,23 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     let api = request.cluster().await?;
     let version = request.query.version("swarm")?;
     let wire: SwarmSpec = refused::decode(request.object().await?, refused::SWARM_SPEC)?;
+    let flag = |name| request.query.strict_flag(name);
+    let tokens = [
+        (flag("rotateWorkerToken")?, NodeRole::Worker),
+        (flag("rotateManagerToken")?, NodeRole::Manager),
+    ];
     let mut spec = api.cluster()?.spec;
     let mut ca = wire.ca.clone();
     let external_cas = std::mem::take(&mut ca.external_cas);
     wire.apply(&mut spec)?;
     let update = ClusterUpdate {
         spec: Some((spec, version)),
-        rotate_unlock_key: request.query.flag("rotateManagerUnlockKey"),
+        rotate_unlock_key: flag("rotateManagerUnlockKey")?,
         rotate_data_keys: false,
     };
     Box::pin(api.update_cluster(update)).await?;
-    for (name, role) in [
-        ("rotateWorkerToken", NodeRole::Worker),
-        ("rotateManagerToken", NodeRole::Manager),
-    ] {
-        if request.query.flag(name) {
+    for (is_rotated, role) in tokens {
+        if is_rotated {
             api.rotate_join_token(role).await?;
         }
     }

@@ -1,11 +1,11 @@
 //! Calls about tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use control_api::ControlApi;
+use types::ServiceId;
 use types::filter::Filter;
-use types::{ServiceId, Version};
 
 use crate::Error;
 use crate::filters::is_selected;
@@ -28,33 +28,44 @@ pub(crate) async fn list(request: Request) -> Answer {
         true => api.list_tasks(&services, &nodes, filters.as_slice())?,
         false => vec![],
     };
-    if !labels.is_empty() || is_current.is_some() {
+    if !labels.is_empty() {
         // The labels are those of the services.
-        let selected: BTreeMap<ServiceId, Version> = api
-            .list_services(&labels)?
-            .iter()
-            .map(|view| (view.service.id, view.service.spec_version))
-            .collect();
+        let services = api.list_services(&labels)?;
+        let selected: BTreeSet<ServiceId> = services.iter().map(|it| it.service.id).collect();
+        tasks.retain(|task| selected.contains(&task.service_id));
+    }
+    if let Some(wanted) = is_current {
+        // Waiting clients request this five times per second, so it does not list all services.
+        let mut versions = BTreeMap::new();
         tasks.retain(|task| {
-            let current = selected.get(&task.service_id);
-            let is_same = current == Some(&task.spec_version);
-            current.is_some() && is_current.is_none_or(|wanted| wanted == is_same)
+            let current = versions.entry(task.service_id).or_insert_with(|| {
+                let view = api.get_service(task.service_id.as_str());
+                view.ok().map(|view| view.service.spec_version)
+            });
+            current.is_some_and(|current| wanted == (current == task.spec_version))
         });
     }
-    let networks = networks(&api)?;
+    let networks = networks(&api, &tasks)?;
     let tasks = tasks.iter().map(|task| Task::new(task, &networks));
     ok(&tasks.collect::<Vec<_>>())
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let api = request.cluster().await?;
-    ok(&Task::new(&*api.get_task(request.key())?, &networks(&api)?))
+    let tasks = [api.get_task(request.key())?];
+    ok(&Task::new(&tasks[0], &networks(&api, &tasks)?))
 }
 
-/// The networks that tasks can show.
-fn networks(api: &ControlApi) -> Result<Networks, Error> {
+/// The networks of these tasks.
+fn networks(api: &ControlApi, tasks: &[Arc<types::Task>]) -> Result<Networks, Error> {
+    let attachments = tasks.iter().flat_map(|task| task.attachments.iter());
+    let used: BTreeSet<_> = attachments.map(|it| it.network).collect();
+    if used.is_empty() {
+        return Ok(Networks::new());
+    }
     let networks = api.list_networks(&[])?;
     let stored = networks.iter().filter(|view| !view.predefined);
+    let stored = stored.filter(|view| used.contains(&view.network.id));
     let networks = stored.map(|view| (view.network.id, Arc::new((&*view.network).into())));
     Ok(networks.collect())
 }

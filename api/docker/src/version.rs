@@ -11,9 +11,11 @@ pub(crate) struct Version(pub(crate) u16);
 impl Version {
     /// The oldest version that clients with a fixed one use.
     pub(crate) const MIN: Self = Self(24);
-    /// Later versions expect other fields in the answer to `GET /system/df`.
+    /// The version that clients negotiate. Later ones expect other fields in some answers.
     pub(crate) const MAX: Self = Self(51);
     pub(crate) const MAX_TEXT: &str = "1.51";
+    /// The newest version that is accepted from clients with a fixed one.
+    const ACCEPTED_MAX: Self = Self(55);
 
     /// Splits the path of a request into the version and the rest, which begins with a slash. A path
     /// without a version means the newest one. `None` if no version has this form.
@@ -36,11 +38,11 @@ impl Version {
         let given = (number(major)?, number(minor)?);
         Some(match given {
             (1, minor) if Self(minor) < Self::MIN => Err(too_old(version)),
-            (1, minor) if Self(minor) <= Self::MAX => Ok((Self(minor), rest)),
+            (1, minor) if Self(minor) <= Self::ACCEPTED_MAX => Ok((Self(minor), rest)),
             (0, _) => Err(too_old(version)),
             _ => Err(Error::invalid(format!(
                 "client version {version} is too new. Maximum supported API version is {}",
-                Self::MAX
+                Self::ACCEPTED_MAX
             ))),
         })
     }
@@ -78,7 +80,9 @@ mod tests {
         assert_eq!(split("/volumes/v1.2"), Some(Ok((51, "/volumes/v1.2"))));
         assert_eq!(split("/v1.24/info"), Some(Ok((24, "/info"))));
         assert_eq!(split("/v1.51"), Some(Ok((51, ""))));
+        assert_eq!(split("/v1.55/info"), Some(Ok((55, "/info"))));
         for (path, words) in [
+            ("/v1.56/info", "too new"),
             ("/v1.23/info", "too old"),
             ("/v0.9/info", "too old"),
             ("/v1.99/info", "client version 1.99 is too new"),

@@ -38,7 +38,7 @@ pub use key_file::{DataKey, KeyFile, KeyFileError};
 pub use lineage::LINEAGE_MAX;
 pub use root::{
     BACKDATE, NODE_VALIDITY_DEFAULT, NODE_VALIDITY_MIN, ROOT_VALIDITY, ROOT_VALIDITY_LEFT_MIN,
-    RootCa, check_next_root, effective_validity,
+    RootCa, ServerCredential, check_next_root, effective_validity,
 };
 pub use subject::{
     CA_NAME, ClientIdentity, ClientSubject, NodeIdentity, PeerCertificate, Subject,

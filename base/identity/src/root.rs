@@ -192,6 +192,7 @@ fn random_serial() -> Result<SerialNumber, Error> {
 mod cross;
 
 pub use cross::{ROOT_VALIDITY_LEFT_MIN, check_next_root};
+pub use server::ServerCredential;
 
 impl fmt::Debug for RootCa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -202,5 +203,6 @@ impl fmt::Debug for RootCa {
 }
 
 mod client;
+mod server;
 #[cfg(test)]
 mod tests;

@@ -23,6 +23,17 @@ impl<S, I> Connection<S, I> {
     pub fn info(&self) -> &I {
         &self.info
     }
+
+    /// Fails after the list has closed the connection. A server that only sends never notices that
+    /// otherwise.
+    fn check_open(&self) -> io::Result<()> {
+        match &self.guard {
+            Some(guard) if guard.line().was_closed() => {
+                Err(io::ErrorKind::ConnectionAborted.into())
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
 }
 
 impl<S, I: Clone + Send + Sync + 'static> Connected for Connection<S, I> {
@@ -53,6 +64,7 @@ impl<S: AsyncWrite + Unpin, I: Unpin> AsyncWrite for Connection<S, I> {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.check_open()?;
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 
@@ -61,6 +73,7 @@ impl<S: AsyncWrite + Unpin, I: Unpin> AsyncWrite for Connection<S, I> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_open()?;
         Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
     }
 

@@ -22,6 +22,7 @@ mod https;
 mod incoming;
 mod registry;
 mod rejection_log;
+mod server;
 mod socket;
 
 pub use client::{
@@ -36,6 +37,7 @@ pub use connections::{
 pub use error::{CertificateRejection, Error, is_outside_validity, refusal};
 pub use incoming::{AcceptPolicy, HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, incoming};
 pub use registry::{CertificateStatus, Registry};
+pub use server::{NamedTls, ServerTls};
 pub use socket::{KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES, USER_TIMEOUT};
 
 /// TLS settings for an identity.

@@ -99,6 +99,15 @@ impl ControlApi {
         })
     }
 
+    /// Issues a certificate with which clients verify this manager by one of these names.
+    ///
+    /// # Errors
+    /// Fails if the managers have no signing key, or a name is not ASCII.
+    pub fn issue_server(&self, names: &[String]) -> Result<identity::ServerCredential, Error> {
+        let issued = signer(&*self.stored_cluster()?)?.issue_server(names, self.system.now());
+        issued.map_err(|error| Invalid::new("Names", error).into())
+    }
+
     /// Lists all clients by name.
     pub fn list_clients(&self) -> Result<Vec<ClientView>, Error> {
         let cluster = self.stored_cluster()?;

@@ -102,6 +102,13 @@ impl ControlApi {
         Ok(warning)
     }
 
+    /// The digest of an image that a node has, for clients that pin images themselves.
+    pub async fn digest_on_nodes(&self, name: Reference) -> Option<String> {
+        let name = name.with_default_tag();
+        let found = self.reported(|state| self.on_nodes(state, &name)).await;
+        found.map(|image| image.digest)
+    }
+
     /// Replaces an image ID by a name of the image, so that nodes without the image can download it.
     async fn resolve_id(
         &self,

@@ -255,6 +255,8 @@ impl NodeActor {
         }
         let monitor = Arc::new(manager.member().monitor());
         self.environment.monitor.store(Some(monitor));
+        let access = manager.access(&self.tls);
+        self.environment.manager_access.send_replace(Some(access));
         self.manager = Some(manager);
         Ok(())
     }
@@ -267,6 +269,7 @@ impl NodeActor {
         if let Some(manager) = self.manager.take() {
             self.environment.control.off();
             self.environment.monitor.store(None);
+            self.environment.manager_access.send_replace(None);
             manager.stop().await;
         }
     }

@@ -5,6 +5,7 @@
 
 mod applications;
 mod containers;
+mod docker;
 mod dockerfiles;
 mod identity;
 mod images;
@@ -33,6 +34,8 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("dockerfile", dockerfiles::dockerfile),
     ("variables", dockerfiles::variables),
     ("ignored_files", dockerfiles::ignored_files),
+    ("docker_target", docker::target),
+    ("docker_body", docker::body),
     ("copy", containers::copy),
     ("container_user", containers::container_user),
     ("seccomp_profile", containers::seccomp_profile),

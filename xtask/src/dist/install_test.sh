@@ -86,6 +86,7 @@ if grep SWMTKN /tmp/output; then
     fail "the output contains a join token"
 fi
 swarmctl node ls --format '{{.Hostname}} {{.ManagerStatus}}' | grep -x 'machine Leader'
+[ -S /var/run/docker.sock ] || fail "a machine without Docker has no socket for its clients"
 
 # An upgrade replaces the daemon. Its containers keep running.
 tar -C /mnt -c web | swarmctl image import --change 'ENTRYPOINT ["/web"]' - web:1

@@ -120,6 +120,10 @@ struct Config {
 impl ContainerSpec {
     /// Replaces the settings in a spec, except for those that Docker does not have.
     pub(crate) fn apply(self, spec: &mut StoredSpec) -> Result<(), Error> {
+        if !matches!(self.isolation.as_str(), "" | "default") {
+            let problem = format!("{:?} only exists on Windows", self.isolation);
+            return Err(Error::field("ContainerSpec.Isolation", problem));
+        }
         let stored = std::mem::take(spec);
         let secrets = self
             .secrets

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use identity::{Identity, PrivateKey, RootBundle, crypto_provider};
+use identity::{Identity, PrivateKey, RootBundle, ServerCredential, crypto_provider};
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
@@ -29,10 +29,31 @@ pub(super) fn server(identity: &Identity) -> Result<Arc<ServerConfig>, Error> {
         .with_client_cert_verifier(verifier)
         .with_single_cert(identity.chain().to_vec(), identity.key().to_rustls())?;
     config.alpn_protocols = vec![ALPN.to_vec()];
+    Ok(finish_server(config))
+}
+
+/// For servers of HTTP/1.1: presents the credential, and requires a client certificate.
+pub(super) fn named_server(
+    credential: &ServerCredential,
+    roots: &RootBundle,
+) -> Result<Arc<ServerConfig>, Error> {
+    let verifier =
+        WebPkiClientVerifier::builder_with_provider(roots.cert_store()?, crypto_provider())
+            .build()
+            .map_err(|e| Error::General(e.to_string()))?;
+    let chain = vec![credential.certificate.clone()];
+    let config = ServerConfig::builder_with_provider(crypto_provider())
+        .with_protocol_versions(&[&TLS13])?
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(chain, credential.key.to_rustls())?;
+    Ok(finish_server(config))
+}
+
+fn finish_server(mut config: ServerConfig) -> Arc<ServerConfig> {
     // A resumed session would extend the use of an identity that has been replaced.
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
-    Ok(Arc::new(config))
+    Arc::new(config)
 }
 
 /// For nodes and remote clients: presents the certificate and trusts these root CAs.

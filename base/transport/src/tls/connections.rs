@@ -79,6 +79,11 @@ impl ConnectionState {
     /// True if the connection must be closed. Otherwise `waker` is notified when that happens.
     pub(crate) fn is_closed(&self, waker: &Waker) -> bool {
         self.reader.register(waker);
+        self.was_closed()
+    }
+
+    /// Like [`Self::is_closed`], without a notification.
+    pub(crate) fn was_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
     }
 
@@ -190,6 +195,13 @@ impl Connections {
                 tracing::info!(peer = ?entry.owner, ?verdict, "closing connection: certificate is no longer accepted");
                 entry.line.close();
             }
+        }
+    }
+
+    /// Closes all connections, when their certificates can no longer be checked.
+    pub fn close_all(&self) {
+        for entry in lock(&self.open).by_age.values() {
+            entry.line.close();
         }
     }
 

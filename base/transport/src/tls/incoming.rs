@@ -18,7 +18,7 @@ use types::Timestamp;
 use super::connections::Connections;
 use super::handshake_queue::HandshakeQueue;
 use super::rejection_log::RejectionLog;
-use super::{CertificateRejection, Error, Tls, TlsConn, refusal, socket};
+use super::{CertificateRejection, Error, ServerTls, TlsConn, refusal, socket};
 use crate::limits::{Bucket, subscriber};
 
 /// Timeout of a handshake.
@@ -56,12 +56,12 @@ pub struct AcceptPolicy {
 ///
 /// The stream yields a connection after its handshake, when its certificate has been verified and
 /// parsed. Failed handshakes are logged and do not end the stream. Each connection uses the current
-/// identity, so [`Tls::swap`] does not require a restart.
+/// identity, so [`super::Tls::swap`] does not require a restart.
 ///
 /// Dropping the stream closes the listener and cancels all handshakes.
 pub fn incoming(
     listener: TcpListener,
-    tls: Tls,
+    tls: impl ServerTls,
     admission: AcceptPolicy,
     shutdown: CancellationToken,
 ) -> impl Stream<Item = io::Result<TlsConn>> + Send {
@@ -85,9 +85,9 @@ pub fn incoming(
     })
 }
 
-struct AcceptLoop {
+struct AcceptLoop<T> {
     listener: TcpListener,
-    tls: Tls,
+    tls: T,
     admission: AcceptPolicy,
     shutdown: CancellationToken,
     waiting: HandshakeQueue<(TcpStream, SocketAddr)>,
@@ -99,7 +99,7 @@ struct AcceptLoop {
     expiry: Interval,
 }
 
-impl AcceptLoop {
+impl<T: ServerTls> AcceptLoop<T> {
     async fn next(&mut self) -> Option<TlsConn> {
         loop {
             self.start_handshakes();
@@ -185,14 +185,14 @@ impl AcceptLoop {
 async fn handshake(
     stream: TcpStream,
     remote_addr: SocketAddr,
-    tls: &Tls,
+    tls: &impl ServerTls,
     connections: &Connections,
 ) -> Result<TlsConn, Error> {
     let addr = remote_addr.to_string();
-    let acceptor = tls.acceptor().ok_or(Error::NoIdentity)?;
-    if let Err(source) = socket::tune(&stream) {
-        return Err(Error::Connect { addr, source });
-    }
+    let acceptor = match socket::tune(&stream).and_then(|()| stream.local_addr()) {
+        Ok(local) => tls.acceptor_at(local.ip().to_canonical())?,
+        Err(source) => return Err(Error::Connect { addr, source }),
+    };
     match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream).into_fallible()).await {
         Ok(Ok(stream)) => TlsConn::new(stream, remote_addr, connections)
             .map_err(|source| Error::Certificate { addr, source }),

@@ -33,6 +33,7 @@ fn docker_cli_creates_a_swarm_and_runs_a_service() {
     .unwrap();
     let nodes = docker.json("docker node ls --format json").unwrap();
     assert_eq!(nodes[0]["ManagerStatus"], "Leader");
+    docker.sh("docker service scale -d web=0").unwrap();
     docker.sh("docker service rm web").unwrap();
     docker.sh("docker swarm leave --force").unwrap();
 }

@@ -1,0 +1,45 @@
+//! The parsers of requests without a daemon, for fuzzers.
+
+use http::Method;
+
+use crate::request::{Query, decode, parse_object};
+use crate::version::Version;
+use crate::wire::{content, network, node, service, swarm};
+use crate::{Error, filters, logs, refused, server};
+
+/// Parses the target of a request, such as `/v1.41/tasks?filters={}`, as any call would.
+pub fn parse_target(target: &str) {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    if let Some(Ok((version, path))) = Version::split(path) {
+        for method in [Method::GET, Method::POST, Method::DELETE] {
+            server::find(&method, path, version);
+        }
+    }
+    let query = Query::parse(query);
+    drop((logs::options(&query), query.version("service")));
+    if let Ok(mut filters) = query.filters() {
+        let until = filters.take("until");
+        drop(filters::points(&until, types::Timestamp::from_secs(1)));
+        drop(filters.take_flag("dangling"));
+    }
+}
+
+/// Converts a body to every kind of object.
+pub fn parse_body(body: &[u8]) {
+    let Ok(object) = parse_object(body) else {
+        return;
+    };
+    let apply = |object| -> Result<_, Error> {
+        let mut spec = types::ServiceSpec::default();
+        refused::decode::<service::ServiceSpec>(object, refused::SERVICE)?.apply(&mut spec)?;
+        Ok(spec)
+    };
+    if let Ok(spec) = apply(object.clone()) {
+        drop(serde_json::to_vec(&service::ServiceSpec::from(&spec)));
+    }
+    drop(decode::<swarm::Init>(object.clone()).and_then(|it| it.spec()));
+    drop(decode::<swarm::Join>(object.clone()));
+    drop(decode::<node::NodeSpec>(object.clone()).and_then(types::NodeSpec::try_from));
+    drop(decode::<content::Spec>(object.clone()).and_then(content::Spec::into_parts));
+    drop(decode::<network::NewNetwork>(object).and_then(network::NewNetwork::into_spec));
+}

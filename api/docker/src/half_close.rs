@@ -1,0 +1,117 @@
+//! Answers clients that close their sending side right after the request, as `nc` and `socat` do.
+//!
+//! The end of the input is also the only sign that a client has left, so hyper cancels the request
+//! then. Here, it learns of the end when the response is sent, or after a short time without one.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
+
+/// How long a request continues after the end of the input.
+const GRACE: Duration = Duration::from_secs(2);
+
+/// Whether a request of the connection has no response yet. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct Unanswered(Arc<AtomicBool>);
+
+impl Unanswered {
+    pub(crate) fn set(&self, value: bool) {
+        self.0.store(value, Ordering::Relaxed);
+    }
+
+    fn get(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// A connection that delays the end of its input while a request is unanswered.
+pub(crate) struct HalfClose<C> {
+    connection: C,
+    unanswered: Unanswered,
+    /// Starts with the end of the input.
+    grace: Option<Pin<Box<Sleep>>>,
+    /// Whether output waits for the client. Writing then fails if it leaves.
+    is_blocked: bool,
+    /// The reader for which the end is delayed.
+    reader: Option<Waker>,
+}
+
+impl<C> HalfClose<C> {
+    pub(crate) fn new(connection: C, unanswered: Unanswered) -> Self {
+        Self {
+            connection,
+            unanswered,
+            grace: None,
+            is_blocked: false,
+            reader: None,
+        }
+    }
+
+    fn note_write<T>(&mut self, result: Poll<T>) -> Poll<T> {
+        self.is_blocked = result.is_pending();
+        if let Some(reader) = self.reader.take_if(|_| result.is_ready()) {
+            reader.wake();
+        }
+        result
+    }
+}
+
+impl<C: AsyncRead + Unpin> AsyncRead for HalfClose<C> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let space = buf.remaining();
+        ready!(Pin::new(&mut self.connection).poll_read(cx, buf))?;
+        if space > 0 && buf.remaining() == space {
+            self.reader = Some(cx.waker().clone());
+            if self.is_blocked {
+                return Poll::Pending;
+            }
+            if self.unanswered.get() {
+                let grace = self.grace.get_or_insert_with(|| Box::pin(sleep(GRACE)));
+                ready!(grace.as_mut().poll(cx));
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<C: AsyncWrite + Unpin> AsyncWrite for HalfClose<C> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let result = Pin::new(&mut self.connection).poll_write(cx, buf);
+        self.note_write(result)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let result = Pin::new(&mut self.connection).poll_write_vectored(cx, bufs);
+        self.note_write(result)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.connection.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_shutdown(cx)
+    }
+}

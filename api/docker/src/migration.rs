@@ -1,0 +1,63 @@
+//! Checks the services and networks of a Docker daemon with the rules that would apply to them here.
+
+use control_api::validate;
+use serde_json::{Map, Value, json};
+use types::container_spec::MountKind;
+
+use crate::wire::network::NewNetwork;
+use crate::wire::service::ServiceSpec;
+use crate::{Error, refused, request};
+
+/// Docker adds this option to its answers.
+const ALLOCATED_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
+
+/// Checks `{"Service": SPEC}` or `{"Network": NETWORK}` from Docker's answers. Returns `{"Refused":
+/// REASON}` or `{"Differences": [TEXT]}`.
+#[must_use]
+pub fn check_object(mut object: Value) -> Value {
+    let mut take = |kind| object.as_object_mut()?.remove(kind);
+    let checked = match (take("Service"), take("Network")) {
+        (Some(Value::Object(spec)), None) => service(spec),
+        (None, Some(Value::Object(wire))) => network(wire),
+        _ => Err(Error::invalid("it is not a service or a network")),
+    };
+    match checked {
+        Ok(differences) => json!({"Differences": differences}),
+        Err(error) => json!({"Refused": error.message}),
+    }
+}
+
+fn service(wire: Map<String, Value>) -> Result<Vec<String>, Error> {
+    let mut spec = types::ServiceSpec::default();
+    refused::decode::<ServiceSpec>(wire, refused::SERVICE)?.apply(&mut spec)?;
+    validate::service_spec(&spec).map_err(|error| Error::invalid(error.to_string()))?;
+    let mut differences = validate::warnings(&spec);
+    for mount in &spec.task.container.mounts {
+        let source = &mount.source;
+        match mount.kind {
+            MountKind::Volume if !source.is_empty() => {
+                differences.push(format!("the files of volume {source} are not copied"));
+            }
+            MountKind::Bind if source.ends_with("/docker.sock") => {
+                differences.push(format!("{source} needs swarmd --docker-socket {source}"));
+            }
+            MountKind::Bind if source.starts_with("/var/lib/docker") => {
+                differences.push(format!("{source} contains files that only Docker writes"));
+            }
+            _ => {}
+        }
+    }
+    Ok(differences)
+}
+
+fn network(mut wire: Map<String, Value>) -> Result<Vec<String>, Error> {
+    if let Some(Value::Object(options)) = wire.get_mut("Options") {
+        options.remove(ALLOCATED_OPTION);
+    }
+    let (spec, _) = request::decode::<NewNetwork>(wire)?.into_spec()?;
+    validate::network_spec(&spec).map_err(|error| Error::invalid(error.to_string()))?;
+    let encryption = "it is encrypted with WireGuard: allow 51820/udp between nodes instead of ESP";
+    Ok(Vec::from_iter(
+        spec.encrypted.then(|| encryption.to_owned()),
+    ))
+}

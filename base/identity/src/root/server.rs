@@ -1,0 +1,51 @@
+//! Issues certificates for servers whose clients verify host names, such as those of Docker's API.
+
+use std::time::Duration;
+
+use rcgen::{
+    CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose,
+};
+use rustls::pki_types::CertificateDer;
+use types::Timestamp;
+
+use super::{BACKDATE, RootCa, random_serial, validity_period};
+use crate::{Error, PrivateKey};
+
+/// Each certificate serves one handshake, so this only covers clients whose clocks are fast.
+const VALIDITY: Duration = BACKDATE;
+
+/// A server certificate with its key.
+#[derive(Debug)]
+pub struct ServerCredential {
+    pub key: PrivateKey,
+    pub certificate: CertificateDer<'static>,
+}
+
+impl RootCa {
+    /// Generates a key and a certificate for these host names and IP addresses. It identifies
+    /// neither a node nor a client.
+    ///
+    /// # Errors
+    /// A name is not ASCII.
+    pub fn issue_server(
+        &self,
+        names: &[String],
+        now: Timestamp,
+    ) -> Result<ServerCredential, Error> {
+        let key = PrivateKey::generate()?;
+        let mut params = CertificateParams::new(names).map_err(Error::Sign)?;
+        params.distinguished_name = DistinguishedName::new();
+        params
+            .distinguished_name
+            .push(DnType::CommonName, "swarm-server");
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        params.serial_number = Some(random_serial()?);
+        (params.not_before, params.not_after) = validity_period(now, VALIDITY, self.not_after);
+        let certificate = params.signed_by(&key, &self.issuer).map_err(Error::Sign)?;
+        let certificate = certificate.into();
+        Ok(ServerCredential { key, certificate })
+    }
+}

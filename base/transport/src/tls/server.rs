@@ -1,0 +1,40 @@
+//! The TLS settings with which a listener accepts each connection.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use identity::ServerCredential;
+use tokio_rustls::TlsAcceptor;
+
+use super::{Error, Tls, config};
+
+/// A source of settings for [`super::incoming`].
+pub trait ServerTls: Clone + Send + Sync + 'static {
+    /// Accepts one connection to this address of the machine.
+    fn acceptor_at(&self, local: IpAddr) -> Result<TlsAcceptor, Error>;
+}
+
+impl ServerTls for Tls {
+    fn acceptor_at(&self, _: IpAddr) -> Result<TlsAcceptor, Error> {
+        self.acceptor().ok_or(Error::NoIdentity)
+    }
+}
+
+/// TLS for clients that verify the host name or address, which node certificates do not contain.
+/// All clients need a certificate.
+#[derive(Clone)]
+pub struct NamedTls {
+    /// Provides the trusted root CAs.
+    pub node: Tls,
+    /// Issues a certificate for the address of a connection.
+    pub issue: Arc<dyn Fn(IpAddr) -> Option<ServerCredential> + Send + Sync>,
+}
+
+impl ServerTls for NamedTls {
+    fn acceptor_at(&self, local: IpAddr) -> Result<TlsAcceptor, Error> {
+        let identity = self.node.identity().ok_or(Error::NoIdentity)?;
+        let credential = (self.issue)(local).ok_or(Error::NoIdentity)?;
+        let config = config::named_server(&credential, identity.roots());
+        Ok(config.map_err(Error::Config)?.into())
+    }
+}

@@ -1,0 +1,43 @@
+//! The result for a setting or an object of Docker.
+
+/// From best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Verdict {
+    Same,
+    Different,
+    Refused,
+}
+
+impl Verdict {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Same => "same",
+            Self::Different => "different",
+            Self::Refused => "refused",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Finding {
+    pub(super) kind: &'static str,
+    pub(super) name: String,
+    pub(super) verdict: Verdict,
+    /// The difference or the reason, and what to do.
+    pub(super) details: String,
+}
+
+impl Finding {
+    pub(super) fn new(
+        kind: &'static str,
+        name: &str,
+        (verdict, details): (Verdict, String),
+    ) -> Self {
+        Self {
+            kind,
+            name: name.to_owned(),
+            verdict,
+            details,
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Checks the objects of a Docker daemon. The program `swarmd` does that for services and networks,
+//! because it contains the rules of its API.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::process::Stdio;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
+
+use super::dockerd::Objects;
+use super::finding::{Finding, Verdict};
+use crate::error::Error;
+
+const STACK_LABEL: &str = "com.docker.stack.namespace";
+
+/// Networks that Docker creates itself.
+const PREDEFINED: [&str; 4] = ["bridge", "docker_gwbridge", "host", "none"];
+
+/// The result of `swarmd` for an object.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Checked {
+    refused: Option<String>,
+    differences: Vec<String>,
+}
+
+pub(super) async fn check(objects: &Objects) -> Result<Vec<Finding>, Error> {
+    let networks = objects.networks.iter();
+    let networks = networks.filter(|it| it["Ingress"] != true && !PREDEFINED.contains(&name(it)));
+    let services = objects.services.iter().map(|it| &it["Spec"]);
+    let specs: Vec<_> = (networks.map(|it| ("network", it, json!({"Network": it}))))
+        .chain(services.map(|it| ("service", it, json!({"Service": it}))))
+        .collect();
+    let results = run_swarmd(specs.iter().map(|it| &it.2).collect()).await;
+    let results = results.map_err(|error| {
+        Error::Failed(format!(
+            "failed to run swarmd, which must be next to swarmctl: {error}"
+        ))
+    })?;
+    let mut findings = vec![];
+    for ((kind, spec, _), checked) in specs.into_iter().zip(results) {
+        let result = match checked.refused {
+            Some(reason) => (Verdict::Refused, reason),
+            None if checked.differences.is_empty() => (Verdict::Same, String::new()),
+            None => (Verdict::Different, checked.differences.join("; ")),
+        };
+        findings.push((spec, Finding::new(kind, name(spec), result)));
+    }
+    for spec in objects.secrets.iter().map(|it| &it["Spec"]) {
+        let details = match spec["Driver"]["Name"].as_str() {
+            Some(driver) => {
+                format!("its driver is a program here: swarmd --secret-driver {driver}=PROGRAM")
+            }
+            None => "Docker does not return its content: create it from the original".to_owned(),
+        };
+        let result = (Verdict::Different, details);
+        findings.push((spec, Finding::new("secret", name(spec), result)));
+    }
+    for spec in objects.configs.iter().map(|it| &it["Spec"]) {
+        let result = match spec["Templating"]["Name"].is_string() {
+            true => (
+                Verdict::Different,
+                "its template can only contain placeholders, without conditions".to_owned(),
+            ),
+            false => (Verdict::Same, String::new()),
+        };
+        findings.push((spec, Finding::new("config", name(spec), result)));
+    }
+    let stacks = stacks(&findings);
+    Ok(findings.into_iter().map(|it| it.1).chain(stacks).collect())
+}
+
+fn name(spec: &Value) -> &str {
+    spec["Name"].as_str().unwrap_or_default()
+}
+
+/// A stack has the worst result of its objects.
+fn stacks(findings: &[(&Value, Finding)]) -> Vec<Finding> {
+    let mut stacks = BTreeMap::<&str, Vec<&Finding>>::new();
+    for (spec, finding) in findings {
+        if let Some(stack) = spec["Labels"][STACK_LABEL].as_str() {
+            stacks.entry(stack).or_default().push(finding);
+        }
+    }
+    let stacks = stacks.into_iter().map(|(stack, members)| {
+        let worst = members.iter().map(|it| it.verdict).max();
+        let worst = worst.unwrap_or(Verdict::Same);
+        let causes = members.iter();
+        let causes = causes.filter(|it| it.verdict == worst && worst != Verdict::Same);
+        let causes: Vec<_> = causes
+            .map(|it| format!("{} {}", it.kind, it.name))
+            .collect();
+        Finding::new("stack", stack, (worst, causes.join(", ")))
+    });
+    stacks.collect()
+}
+
+async fn run_swarmd(objects: Vec<&Value>) -> io::Result<Vec<Checked>> {
+    let mut child = Command::new(std::env::current_exe()?.with_file_name("swarmd"))
+        .arg("--check-docker-objects")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()?;
+    // It reads all objects before it writes.
+    if let Some(mut input) = child.stdin.take() {
+        input.write_all(&serde_json::to_vec(&objects)?).await?;
+    }
+    let output = child.wait_with_output().await?;
+    match output.status.success() {
+        true => Ok(serde_json::from_slice(&output.stdout)?),
+        false => Err(io::Error::other(output.status.to_string())),
+    }
+}

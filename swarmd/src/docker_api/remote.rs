@@ -1,0 +1,108 @@
+//! Docker's API on TCP, for clients with certificates. Only managers know these clients, so the port
+//! closes all connections at other times.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use api_docker::Parts;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use transport::Tls;
+use transport::authorize::Policy;
+use transport::tls::{AcceptPolicy, NamedTls, Registry};
+
+use crate::environment::{Environment, ManagerAccess};
+use crate::{Error, advertise, audit};
+
+/// Delay after a failed `accept`.
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+
+pub(super) fn policy(environment: &Environment, tls: Tls, registry: Registry) -> Policy {
+    let policy = Policy::new(api_docker::rules(), tls, registry);
+    let policy = policy.expect("a test holds that no call exists twice");
+    policy.with_observer(environment.events.audit.observer())
+}
+
+pub(crate) struct Listener {
+    socket: TcpListener,
+    /// Names in the server certificate, in addition to the address of the connection.
+    names: Vec<String>,
+}
+
+impl Listener {
+    pub(crate) async fn bind(addr: SocketAddr, mut names: Vec<String>) -> Result<Self, Error> {
+        names.push("localhost".to_owned());
+        names.extend(Some(audit::hostname()).filter(|name| name.is_ascii()));
+        let socket = advertise::listen(&addr.to_string()).await?;
+        Ok(Self { socket, names })
+    }
+
+    /// Serves clients whenever this node is a manager, until `stop`.
+    pub(super) fn serve(
+        self,
+        environment: &Arc<Environment>,
+        parts: Arc<Parts>,
+        stop: CancellationToken,
+    ) {
+        let (tasks, environment) = (&environment.tasks, environment.clone());
+        let serving = async move {
+            loop {
+                let manager = self.wait_for_manager(&environment).await;
+                let served = self.serve_with(manager, &environment, parts.clone()).await;
+                served.map_err(|error| failure::chain(&error))?;
+            }
+        };
+        tasks.spawn("Docker's API on TCP", async move {
+            stop.run_until_cancelled(serving).await.unwrap_or(Ok(()))
+        });
+    }
+
+    async fn wait_for_manager(&self, environment: &Environment) -> ManagerAccess {
+        let mut current = environment.manager_access.subscribe();
+        loop {
+            let manager = current.borrow_and_update().clone();
+            if let Some(manager) = manager.filter(|it| !it.stopping.is_cancelled()) {
+                return manager;
+            }
+            tokio::select! {
+                // The environment has the sender.
+                _ = current.changed() => {}
+                closed = self.socket.accept() => if closed.is_err() {
+                    tokio::time::sleep(ACCEPT_RETRY).await;
+                },
+            }
+        }
+    }
+
+    /// Serves clients until this manager stops.
+    async fn serve_with(
+        &self,
+        manager: ManagerAccess,
+        environment: &Environment,
+        parts: Arc<Parts>,
+    ) -> std::io::Result<()> {
+        let socket = rustix::io::fcntl_dupfd_cloexec(&self.socket, 0)?;
+        let socket = TcpListener::from_std(socket.into())?;
+        let (api, names) = (manager.api, self.names.clone());
+        let issue = move |local: IpAddr| {
+            let issued = api.issue_server(&[&names[..], &[local.to_string()]].concat());
+            let issued = issued.inspect_err(|error| tracing::debug!(%error, "no certificate"));
+            issued.ok()
+        };
+        let tls = NamedTls {
+            node: manager.tls.clone(),
+            issue: Arc::new(issue),
+        };
+        let admission = AcceptPolicy {
+            connections: manager.connections.clone(),
+            is_manager: Arc::new(|_| false),
+        };
+        let incoming = transport::tls::incoming(socket, tls, admission, manager.stopping.clone());
+        let policy = policy(environment, manager.tls, manager.registry);
+        api_docker::serve(parts, policy, incoming, manager.stopping).await;
+        // Sessions in containers outlive their requests, and no one would revoke them.
+        manager.connections.close_all();
+        Ok(())
+    }
+}

@@ -1,0 +1,222 @@
+//! Requests that no real client sends receive an error or a closed connection, and change nothing.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::io::{Read as _, Write as _};
+use std::net::Shutdown;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+
+use harness::{Node, has_containers};
+use serde_json::json;
+use swarm_e2e::docker::http::{Response, connect, exchange, request};
+use swarm_e2e::docker::{Docker, unlisted_calls};
+
+const SERVICE: &str = r#"{"Name":"web","Mode":{"Replicated":{"Replicas":0}},"TaskTemplate":{"ContainerSpec":{"Image":"web:1"}}}"#;
+
+#[test]
+fn invalid_requests_to_dockers_api_change_nothing() {
+    let Some(mut lab) = has_containers().then(swarm_e2e::lab).flatten() else {
+        return;
+    };
+    lab.form_swarm(1, 0).unwrap();
+    let node = lab.node(0);
+    // These clients stay silent while the others are served.
+    let mut silent = [connect(node).unwrap(), connect(node).unwrap()];
+    silent[0].write_all(b"GET /in").unwrap();
+    let unfinished = "POST /services/create HTTP/1.1\r\nContent-Length: 9\r\n\r\n{";
+    silent[1].write_all(unfinished.as_bytes()).unwrap();
+
+    invalid_targets(node);
+    invalid_documents(node);
+    invalid_messages(node);
+    assert_eq!(request(node, "GET /services", "").unwrap().text(), "[]\n");
+    let created = request(
+        node,
+        "POST /services/create",
+        format!("\u{feff}{SERVICE}\r\n"),
+    );
+    assert_eq!(created.unwrap().status, 201);
+    half_closed_connections(node);
+
+    let log = node.log_tail(1000);
+    assert!(
+        !log.contains("panicked") && !log.contains("hunter2"),
+        "{log}"
+    );
+    let unlisted = unlisted_calls(&log);
+    assert!(unlisted.contains(&"GET /unknown"), "{log}");
+    assert!(!unlisted.iter().any(|call| call.contains("/plugins")));
+}
+
+#[track_caller]
+fn expect(response: &Response, status: u16, words: &str) {
+    let text = response.text();
+    assert!(
+        response.status == status && text.contains(words),
+        "expected {status} {words}, got {} {text:.300}",
+        response.status
+    );
+}
+
+fn invalid_targets(node: &Node) {
+    let endless = format!("GET /services/{}", "a/".repeat(20_000));
+    let deep = format!("GET /tasks?filters={}", "%5B".repeat(10_000));
+    for (call, status, words) in [
+        ("GET /v1.24/info", 200, "Swarm"),
+        ("GET /v1.55/info", 200, "Swarm"),
+        ("GET /v1.23/info", 400, "too old"),
+        ("GET /v1.56/info", 400, "too new"),
+        ("GET /v99999999999999999999.1/info", 400, "too new"),
+        ("GET /v1.x/info", 404, "page not found"),
+        ("GET /unknown?password=hunter2", 404, "page not found"),
+        ("PUT /info", 404, "page not found"),
+        ("GET /info/", 404, "page not found"),
+        ("GET /services/../info", 404, "page not found"),
+        ("GET /services/%2e%2e%2finfo", 404, "not found"),
+        ("GET /services/%00%1b%0a", 404, "not found"),
+        ("GET /services/%ff%", 404, "page not found"),
+        (&endless, 404, "page not found"),
+        (&deep, 400, "invalid filter"),
+        ("GET /tasks?filters=%7B%22a%22:[%22b%22]%7D", 400, "filter"),
+        ("GET /services?status=perhaps", 400, "status"),
+        (
+            "POST /swarm/update?version=-1",
+            400,
+            "invalid swarm version",
+        ),
+        ("POST /plugins/pull", 501, "no managed plugins"),
+    ] {
+        let response = request(node, call, "").unwrap();
+        expect(&response, status, words);
+        assert!(response.head.contains("Api-Version: 1."), "{call:.100}");
+    }
+    let moved = request(node, "GET //tasks?filters=", "").unwrap();
+    assert!(moved.head.contains("Location: /tasks?filters=\r"));
+}
+
+fn invalid_documents(node: &Node) {
+    let create = |body: &[u8]| request(node, "POST /services/create", body).unwrap();
+    for end in 1..SERVICE.len() {
+        expect(&create(&SERVICE.as_bytes()[..end]), 400, "invalid JSON");
+    }
+    expect(&create(b"{\"Name\":\"\xff\"}"), 400, "invalid JSON");
+    let with = |old: &str, new: &str| SERVICE.replacen(old, new, 1);
+    let image = r#""Image":"web:1""#;
+    let deep = format!("{}1{}", "{\"a\":".repeat(10_000), "}".repeat(10_000));
+    for (body, status, words) in [
+        (deep, 400, "recursion limit"),
+        ("[]".to_owned(), 400, "an object is required"),
+        (format!("{SERVICE}{SERVICE}"), 400, "trailing characters"),
+        (with("\"web\"", "5"), 400, "Name: invalid type"),
+        (with(":0", ":-1"), 400, "Replicas"),
+        (with(":0", ":1e99"), 400, "Replicas"),
+        (with("{", r#"{"name":"b","#), 400, "duplicate field"),
+        (with(image, r#""Isolation":"hyperv""#), 400, "Isolation"),
+        (with("web", &"a".repeat(5 << 20)), 413, "exceeds"),
+    ] {
+        expect(&create(body.as_bytes()), status, words);
+    }
+}
+
+fn invalid_messages(node: &Node) {
+    let post = |headers: &str, body: &str| {
+        format!(
+            "POST /services/create HTTP/1.1\r\nConnection: close\r\n\
+             Content-Type: application/json\r\n{headers}\r\n\r\n{body}"
+        )
+    };
+    let (chunked, length) = ("Transfer-Encoding: chunked", SERVICE.len());
+    let lengths = format!("Content-Length: {length}\r\nContent-Length: 1");
+    let credentials = format!("X-Registry-Auth: hunter2{}", "a".repeat(200_000));
+    for (message, status) in [
+        (post(&lengths, SERVICE), 400),
+        (post("Content-Length: -1", SERVICE), 400),
+        (post("Content-Length: 99999999999999999999", SERVICE), 400),
+        (post(chunked, "zz\r\n{}\r\n0\r\n\r\n"), 400),
+        (post(chunked, &format!("{length:x}\r\n{SERVICE}??")), 400),
+        (post(&credentials, ""), 431),
+        (post(&"A: b\r\n".repeat(1000), ""), 431),
+        ("GET /info HTTP/9\r\n\r\n".to_owned(), 400),
+        ("\0\u{1}\r\n\r\n".to_owned(), 400),
+    ] {
+        let response = exchange(node, message.as_bytes()).unwrap();
+        let response = Response::parse(&response).unwrap();
+        assert_eq!(response.status, status, "{message:.200}");
+    }
+    let longer = post(&format!("Content-Length: {}", length + 1), SERVICE);
+    assert_eq!(send_and_close(node, &longer).status, 400);
+}
+
+/// Sends a request as `nc` does.
+fn send_and_close(node: &Node, message: &str) -> Response {
+    let mut stream = connect(node).unwrap();
+    stream.write_all(message.as_bytes()).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    let mut response = vec![];
+    stream.read_to_end(&mut response).unwrap();
+    Response::parse(&response).unwrap()
+}
+
+fn half_closed_connections(node: &Node) {
+    // Larger than the buffer of a socket.
+    let config = json!({"Name": "large", "Data": "YWJj".repeat(200_000)});
+    let created = request(node, "POST /configs/create", config.to_string());
+    expect(&created.unwrap(), 201, "ID");
+    for version in ["1.0", "1.1"] {
+        let response = send_and_close(node, &format!("GET /configs/large HTTP/{version}\r\n\r\n"));
+        assert!(response.json().unwrap()["Spec"]["Data"] == config["Data"]);
+    }
+}
+
+#[test]
+fn only_permitted_users_reach_dockers_sockets() {
+    let dir = tempfile::tempdir().unwrap();
+    let everyone = || std::fs::Permissions::from_mode(0o777);
+    std::fs::set_permissions(dir.path(), everyone()).unwrap();
+    let socket = dir.path().join("docker.sock");
+    let options = [
+        "--docker-socket",
+        socket.to_str().unwrap(),
+        "--group",
+        "4242",
+    ];
+    let Some(mut lab) = swarm_e2e::lab_with(&options) else {
+        return;
+    };
+    for index in 0..2 {
+        lab.add_node().unwrap();
+        lab.node(index).start_daemon().unwrap();
+        // Requests wait until the daemon has started.
+        lab.node(index).ctl(&["info"]).unwrap();
+    }
+    let Some(docker) = Docker::new(lab.node(0)) else {
+        return;
+    };
+    // Other users cannot enter the target directory.
+    docker
+        .sh(&format!("cp $(command -v docker) {}", dir.path().display()))
+        .unwrap();
+    let name_for = |gid: u32| {
+        let mut command = std::process::Command::new(dir.path().join("docker"));
+        command
+            .env_clear()
+            .env("HOME", dir.path())
+            .uid(4000)
+            .gid(gid);
+        command.arg(format!("--host=unix://{}", socket.display()));
+        let output = command
+            .args(["info", "--format={{.Name}}"])
+            .output()
+            .unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    // The second daemon has not taken the socket, and leaves it when it stops.
+    assert!(lab.node(1).log_tail(100).contains("another daemon serves"));
+    lab.node(1).stop_daemon(15).unwrap();
+    assert_eq!(name_for(4242), "n1\n");
+    assert!(name_for(4000).contains("permission denied"));
+    std::fs::set_permissions(&socket, everyone()).unwrap();
+    assert!(name_for(4000).contains("may not use the local socket"));
+    lab.node(0).stop_daemon(15).unwrap();
+    assert!(!socket.exists());
+}

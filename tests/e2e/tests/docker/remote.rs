@@ -1,0 +1,124 @@
+//! The docker CLI reaches a manager over TCP, with the permissions of its certificate.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+
+use harness::image::ImageRecipe;
+use harness::{Node, TIMEOUT, eventually, has_containers};
+use swarm_e2e::docker::Docker;
+
+/// The start of a command that uses the certificates in a directory.
+fn remote(node: &Node, certificates: &str) -> String {
+    let host = format!("DOCKER_HOST=tcp://{}:2376", node.address());
+    format!("{host} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={certificates} exec docker")
+}
+
+fn create_client(node: &Node, docker: &Docker, name: &str, role: &str) -> anyhow::Result<String> {
+    let dir = docker.dir().join(name);
+    let options = ["--role", role, "--docker-certs", dir.to_str().unwrap()];
+    node.ctl(&[&["client", "create", name], &options[..]].concat())
+}
+
+#[test]
+fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
+    let options = ["--docker-listen=0.0.0.0:2376", "--docker-name=swarm.test"];
+    let lab = has_containers().then(|| swarm_e2e::lab_with(&options));
+    let Some(mut lab) = lab.flatten() else {
+        return;
+    };
+    lab.form_swarm(1, 1).unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let (manager, worker) = (lab.node(0), lab.node(1));
+    let Some(docker) = Docker::new(manager) else {
+        return;
+    };
+    create_client(manager, &docker, "operator", "operator").unwrap();
+    create_client(manager, &docker, "reader", "reader").unwrap();
+    let again = create_client(manager, &docker, "reader", "reader").unwrap_err();
+    assert!(
+        again.to_string().contains("ca.pem already exists"),
+        "{again}"
+    );
+    let mode = docker.sh("stat -c %a operator operator/key.pem").unwrap();
+    assert_eq!(mode, "700\n600\n");
+
+    let operator = remote(manager, "operator");
+    let create = "service create -d --name web busybox:1 /bin/busybox sh -c 'echo up; sleep 1000'";
+    docker.sh(&format!("{operator} {create}")).unwrap();
+    let token = docker.sh(&format!("{operator} swarm join-token -q worker"));
+    assert!(token.unwrap().starts_with("SWMTKN"));
+    refusals(manager, &docker);
+    names(manager, &docker);
+
+    let logs = format!("{operator} service logs --raw --follow web");
+    let mut follow = docker.program("sh");
+    let follow = follow.args(["-c", &logs]).stdout(Stdio::piped());
+    let mut follow = follow.stderr(Stdio::null()).spawn().unwrap();
+    let mut lines = BufReader::new(follow.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "up");
+    manager.ctl(&["client", "rm", "operator"]).unwrap();
+    let start = std::time::Instant::now();
+    assert!(!swarm_e2e::finish(follow, TIMEOUT) && start.elapsed() < TIMEOUT);
+    let (_, error) = docker.fails(&format!("{operator} node ls")).unwrap();
+    assert!(error.contains("is not registered"), "{error}");
+
+    // Workers do not know the clients.
+    let on_worker = format!("{} node ls", remote(worker, "reader"));
+    docker.fails(&on_worker).unwrap();
+    docker.sh("docker node promote n2").unwrap();
+    eventually("the new manager", || Ok(docker.sh(&on_worker).is_ok())).unwrap();
+}
+
+fn refusals(node: &Node, docker: &Docker) {
+    let (operator, reader) = (remote(node, "operator"), remote(node, "reader"));
+    let names = docker.sh(&format!("{reader} service ls --format {{{{.Name}}}}"));
+    assert_eq!(names.unwrap(), "web\n");
+    let token = docker.sh(&format!("{reader} swarm join-token -q manager"));
+    assert!(!token.unwrap().contains("SWMTKN"));
+    let certificates = node.state_dir().join("certificates");
+    let copy = format!(
+        "mkdir node none; cp reader/ca.pem node; cp reader/ca.pem none; cd {}
+         cp swarm-node.crt ~/node/cert.pem; cp swarm-node.key ~/node/key.pem",
+        certificates.display()
+    );
+    docker.sh(&copy).unwrap();
+    let plain = format!("docker -H tcp://{}:2376", node.address());
+    for (client, command, words) in [
+        (&reader, "service rm web", "a remote reader may not call"),
+        (&reader, "swarm unlock-key", "a remote reader may not call"),
+        (
+            &operator,
+            "swarm leave -f",
+            "a remote operator may not call",
+        ),
+        (&remote(node, "node"), "node ls", "a manager may not call"),
+        // The client sees the alert, or that the connection is closed.
+        (&remote(node, "none"), "node ls", ""),
+        (&plain, "node ls", ""),
+    ] {
+        let (_, error) = docker.fails(&format!("{client} {command}")).unwrap();
+        assert!(error.contains(words), "{command}: {error}");
+    }
+    eventually("the refusal in the audit log", || {
+        let events = node.ctl(&["events", "-f", "type=audit", "--since=1h", "--until=0s"])?;
+        Ok(events.contains("DELETE /services/{id}"))
+    })
+    .unwrap();
+}
+
+/// The certificate of the server has the names of the machine, and no others.
+fn names(node: &Node, docker: &Docker) {
+    if !harness::has_program("openssl") {
+        return;
+    }
+    for (name, is_valid) in [("n1", true), ("swarm.test", true), ("swarm-manager", false)] {
+        let connect = format!(
+            "cd reader; openssl s_client -connect {}:2376 -CAfile ca.pem -cert cert.pem \
+             -key key.pem -x509_strict -verify_hostname {name} -verify_return_error",
+            node.address()
+        );
+        let result = docker.sh(&connect);
+        assert_eq!(result.is_ok(), is_valid, "{name}: {result:?}");
+    }
+}

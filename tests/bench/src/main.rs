@@ -10,6 +10,7 @@ mod attach;
 mod balancer;
 mod client;
 mod crun;
+mod docker;
 mod events;
 mod exec;
 mod failures;
@@ -111,6 +112,11 @@ const MEASUREMENTS: &[Measurement] = &[
         name: "events",
         peer_tests: &[],
         run: events::readers_and_job,
+    },
+    Measurement {
+        name: "docker",
+        peer_tests: &["store"],
+        run: docker::api,
     },
     Measurement {
         name: "attach",

@@ -1,0 +1,204 @@
+//! Docker's API: cheap calls, large lists, the CLI, logs, and clients that wait for their services.
+
+mod connection;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use harness::image::ImageRecipe;
+use harness::{Node, Programs, busybox};
+use serde_json::json;
+use swarm_e2e::docker::Docker;
+
+use crate::client::{Client, spec};
+use crate::memory::daemon_mib;
+use crate::results::Results;
+use crate::swarm;
+use connection::Connection;
+
+const RUNS: usize = 5;
+const ROUNDS: usize = 21;
+const PINGS: u32 = 20_000;
+const SERVICES: u32 = 1000;
+const TASKS: u64 = 20_000;
+const TASKS_OF_SERVICE: u64 = 3;
+/// Clients that wait, how often each of them polls, and for how long.
+const WAITING: u32 = 200;
+const POLL_PERIOD: Duration = Duration::from_millis(200);
+const POLLS: u32 = 50;
+const LOG_LINES: u64 = 4_000_000;
+/// Waiting time until the daemon is idle.
+const SETTLE: Duration = Duration::from_secs(3);
+
+pub(crate) fn api(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = swarm(programs, 1, 0)?;
+    let node = lab.node(0);
+    pings_and_memory(node, results)?;
+    services(node, results)?;
+    waiting(node, results)?;
+    tasks(node, results)?;
+    drop(lab);
+
+    let lab = swarm(programs, 1, 0)?;
+    lab.load_image(&ImageRecipe::busybox())?;
+    let docker = Docker::new(lab.node(0)).context("the docker CLI is missing")?;
+    let run = ["run", "--rm", "busybox:1", busybox::PROGRAM, "true"];
+    results.add("docker.run", "ms", times(|| docker.run(&run))?);
+    logs(lab.node(0), &docker, results)
+}
+
+/// The duration of each round in milliseconds.
+fn times<T>(mut work: impl FnMut() -> Result<T>) -> Result<Vec<f64>> {
+    let round = |_| {
+        let start = Instant::now();
+        work()?;
+        Ok(start.elapsed().as_secs_f64() * 1000.0)
+    };
+    (0..ROUNDS).map(round).collect()
+}
+
+/// Repetitions per second.
+fn rate(count: u32, work: impl FnMut(u32) -> Result<()>) -> Result<f64> {
+    let start = Instant::now();
+    (0..count).try_for_each(work)?;
+    Ok(f64::from(count) / start.elapsed().as_secs_f64())
+}
+
+/// The memory is that which remains after the first use of the API.
+fn pings_and_memory(node: &Node, results: &mut Results) -> Result<()> {
+    std::thread::sleep(SETTLE);
+    let before = daemon_mib(node)?;
+    let mut connection = Connection::new(node)?;
+    let runs = (0..RUNS).map(|_| rate(PINGS, |_| connection.get("/_ping").map(drop)));
+    results.add("docker.ping", "requests/s", runs.collect::<Result<_>>()?);
+    for list in [
+        "/info",
+        "/nodes",
+        "/networks",
+        "/containers/json",
+        "/images/json",
+    ] {
+        connection.get(list)?;
+    }
+    drop(connection);
+    std::thread::sleep(SETTLE);
+    results.add(
+        "docker.idle_memory",
+        "MiB",
+        vec![daemon_mib(node)? - before],
+    );
+    Ok(())
+}
+
+/// A service whose tasks stay pending.
+fn pending(name: &str, replicas: u64) -> String {
+    let placement = json!({"Constraints": ["node.labels.missing==true"]});
+    let task = json!({"ContainerSpec": {"Image": "web:1"}, "Placement": placement});
+    let mode = json!({"Replicated": {"Replicas": replicas}});
+    json!({"Name": name, "Mode": mode, "TaskTemplate": task}).to_string()
+}
+
+/// Both APIs create half of the services, in turns.
+fn services(node: &Node, results: &mut Results) -> Result<()> {
+    let (mut http, mut grpc) = (Connection::new(node)?, Client::new(node)?);
+    let (mut ours, mut floor) = (vec![], vec![]);
+    let count = SERVICES / 2 / RUNS as u32;
+    for run in 0..RUNS {
+        floor.push(rate(count, |n| {
+            grpc.create(spec(&format!("g{run}x{n}"), 0))
+        })?);
+        ours.push(rate(count, |n| {
+            let body = pending(&format!("h{run}x{n}"), 0);
+            http.call("POST /services/create", &body).map(drop)
+        })?);
+    }
+    results.add("docker.create", "services/s", ours);
+    results.add("grpc.create", "services/s", floor);
+    results.ratio("docker.create", "grpc.create");
+    results.add(
+        "docker.services1000",
+        "ms",
+        times(|| http.get("/services"))?,
+    );
+    Ok(())
+}
+
+/// The request of the CLI for the current tasks of a service.
+fn tasks_of(service: &str) -> String {
+    let filters = json!({"service": {service: true}, "_up-to-date": {"true": true}});
+    format!("/tasks?filters={}", filters.to_string().replace('"', "%22"))
+}
+
+/// The requests of `docker service create` while it waits. Real clients would use both processors.
+fn waiting(node: &Node, results: &mut Results) -> Result<()> {
+    let mut clients = vec![];
+    for number in 0..WAITING {
+        let (name, mut connection) = (format!("w{number}"), Connection::new(node)?);
+        connection.call("POST /services/create", &pending(&name, 1))?;
+        let calls = [
+            format!("/services/{name}"),
+            tasks_of(&name),
+            "/nodes".to_owned(),
+        ];
+        clients.push((connection, calls));
+    }
+    let (start, before) = (Instant::now(), node.cpu_time()?);
+    for turn in 0..POLLS * WAITING {
+        let (connection, calls) = &mut clients[(turn % WAITING) as usize];
+        calls
+            .iter()
+            .try_for_each(|call| connection.get(call).map(drop))?;
+        std::thread::sleep((POLL_PERIOD * turn / WAITING).saturating_sub(start.elapsed()));
+    }
+    // Relative to the planned time, so that a daemon that falls behind does not look better.
+    let used = node.cpu_time()?.saturating_sub(before);
+    let percent = 100.0 * used.div_duration_f64(POLL_PERIOD * POLLS);
+    results.add("docker.waiting200", "percent_of_a_core", vec![percent]);
+    Ok(())
+}
+
+fn tasks(node: &Node, results: &mut Results) -> Result<()> {
+    let mut http = Connection::new(node)?;
+    http.call("POST /services/create", &pending("many", TASKS))?;
+    http.call("POST /services/create", &pending("few", TASKS_OF_SERVICE))?;
+    Client::new(node)?.wait("the tasks", |client| {
+        std::thread::sleep(SETTLE);
+        Ok(client.tasks("few")?.len() as u64 == TASKS_OF_SERVICE
+            && node.ctl(&["service", "ps", "-q", "many"])?.lines().count() as u64 == TASKS)
+    })?;
+    std::thread::sleep(SETTLE);
+    let (mut http, few) = (Connection::new(node)?, tasks_of("few"));
+    results.add("docker.tasks_of_service", "ms", times(|| http.get(&few))?);
+    Ok(())
+}
+
+/// Reads a log of half a gigabyte in lines of 128 bytes.
+fn logs(node: &Node, docker: &Docker, results: &mut Results) -> Result<()> {
+    docker.sh(&format!(
+        "docker run -d --name writer --log-driver local --log-opt max-size=1g busybox:1 \
+            {} sh -c 'yes {} | head -n {LOG_LINES}'; docker wait writer",
+        busybox::PROGRAM,
+        "x".repeat(127)
+    ))?;
+    let before = daemon_mib(node)?;
+    let (mut rates, mut peak) = (vec![], before);
+    for _ in 0..3 {
+        let (bytes, time) = std::thread::scope(|scope| {
+            let reader = scope.spawn(|| {
+                let start = Instant::now();
+                let bytes = Connection::new(node)?.get("/containers/writer/logs?stdout=1")?;
+                anyhow::Ok((bytes, start.elapsed()))
+            });
+            while !reader.is_finished() {
+                peak = peak.max(daemon_mib(node)?);
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            reader.join().expect("the reader does not panic")
+        })?;
+        ensure!(bytes >= LOG_LINES * 128, "only {bytes} bytes arrived");
+        rates.push((LOG_LINES * 128) as f64 / 1e6 / time.as_secs_f64());
+    }
+    results.add("docker.logs", "MB/s", rates);
+    results.add("docker.logs_memory", "MiB", vec![peak - before]);
+    Ok(())
+}

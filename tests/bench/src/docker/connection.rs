@@ -1,0 +1,59 @@
+//! A client of Docker's API that keeps its connection, and costs less than the server.
+
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+
+use anyhow::{Context as _, Result, ensure};
+use harness::Node;
+
+pub(super) struct Connection(BufReader<UnixStream>);
+
+impl Connection {
+    pub(super) fn new(node: &Node) -> Result<Self> {
+        let stream = swarm_e2e::docker::http::connect(node)?;
+        Ok(Self(BufReader::with_capacity(256 << 10, stream)))
+    }
+
+    pub(super) fn get(&mut self, target: &str) -> Result<u64> {
+        self.call(&format!("GET {target}"), "")
+    }
+
+    /// Makes a call that must succeed. Returns the size of the body, which it discards.
+    pub(super) fn call(&mut self, call: &str, body: &str) -> Result<u64> {
+        let request = format!(
+            "{call} HTTP/1.1\r\nHost: docker\r\nContent-Type: application/json\r\n\
+             Content-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        self.0.get_mut().write_all(request.as_bytes())?;
+        let status = self.line()?;
+        ensure!(status.starts_with("HTTP/1.1 2"), "{call}: {status}");
+        let (mut length, mut is_chunked) = (0, false);
+        while let Some((name, value)) = self.line()?.split_once(": ") {
+            match name {
+                "Content-Length" => length = value.parse()?,
+                "Transfer-Encoding" => is_chunked = true,
+                _ => {}
+            }
+        }
+        self.skip(length)?;
+        while is_chunked {
+            let size = u64::from_str_radix(&self.line()?, 16)?;
+            self.skip(size + 2)?;
+            length += size;
+            is_chunked = size > 0;
+        }
+        Ok(length)
+    }
+
+    fn line(&mut self) -> Result<String> {
+        let mut line = String::new();
+        self.0.read_line(&mut line)?;
+        let text = line.strip_suffix("\r\n").context("the connection ended")?;
+        Ok(text.to_owned())
+    }
+
+    fn skip(&mut self, bytes: u64) -> io::Result<u64> {
+        io::copy(&mut self.0.by_ref().take(bytes), &mut io::sink())
+    }
+}

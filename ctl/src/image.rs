@@ -11,8 +11,10 @@ mod pull;
 mod push;
 mod rm;
 mod save;
+mod sign;
 mod tag;
 mod upload;
+mod verify;
 
 use clap::Subcommand;
 
@@ -32,6 +34,8 @@ pub(crate) enum Command {
     Prune(prune::Prune),
     #[command(alias = "remove")]
     Rm(rm::Rm),
+    Sign(sign::Sign),
+    Verify(verify::Verify),
 }
 
 /// Subcommands that also exist at the top level.
@@ -63,6 +67,8 @@ impl Command {
             Self::Ls(command) => command.run(host).await,
             Self::Prune(command) => command.run(host).await,
             Self::Rm(command) => command.run(host).await,
+            Self::Sign(command) => command.run(host).await,
+            Self::Verify(command) => command.run(host).await,
         }
     }
 }

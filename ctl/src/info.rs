@@ -37,6 +37,7 @@ struct ClusterSummary {
     managers: usize,
     history_limit: i64,
     heartbeat: std::time::Duration,
+    trusted_keys: Vec<types::trust::TrustedKey>,
 }
 
 impl Info {
@@ -119,6 +120,9 @@ async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
         managers: nodes.iter().filter(is_manager).count(),
         history_limit: spec.task_history_limit,
         heartbeat: std::time::Duration::from_nanos(spec.heartbeat_period),
+        trusted_keys: { spec.trusted_keys.into_iter() }
+            .map(TryInto::try_into)
+            .collect::<Result<_, _>>()?,
     })
 }
 
@@ -165,6 +169,14 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
         lines.push(" Dispatcher:".to_owned());
         let heartbeat = crate::human::go_duration(summary.heartbeat);
         lines.push(format!("  Heartbeat Period: {heartbeat}"));
+        if !summary.trusted_keys.is_empty() {
+            lines.push(" Trusted Keys:".to_owned());
+            let keys = summary
+                .trusted_keys
+                .iter()
+                .map(crate::signing_keys::describe);
+            lines.extend(keys.map(|key| format!("  {key}")));
+        }
     }
     if !status.advertise_addr.is_empty() {
         lines.push(format!(" Node Address: {}", status.advertise_addr));

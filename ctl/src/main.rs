@@ -63,6 +63,7 @@ mod secret;
 mod secret_input;
 mod service;
 mod session;
+mod signing_keys;
 mod ssh;
 mod stack;
 mod stats;

@@ -127,7 +127,7 @@ pub(crate) fn hidden(what: &str) -> Result<String, Error> {
 }
 
 /// Prompts for a line and reads it without echo.
-fn prompt(what: &str) -> Result<String, Error> {
+pub(crate) fn prompt(what: &str) -> Result<String, Error> {
     let failed = |error| unreadable(what, &error);
     let mut input = std::io::stdin();
     output::prompt(format!("Enter {what}: "));

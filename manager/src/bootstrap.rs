@@ -9,6 +9,7 @@ use identity::{
 use raft::Raft;
 use store::{Action, Propose};
 use types::cluster::{ClusterLock, RootCaState};
+use types::feature_level::{INITIAL_LEVEL, cluster_level};
 use types::node::{Availability, ManagerStatus, NodeCertificate, NodeStatus};
 use types::{
     Cluster, ClusterId, ClusterSpec, Meta, Network, NetworkId, NetworkSpec, Node, NodeId, NodeRole,
@@ -69,6 +70,7 @@ impl InitialState {
         let cluster = Cluster {
             id: ClusterId::generate(&mut system.random()),
             meta: Meta::default(),
+            feature_level: INITIAL_LEVEL.max(cluster_level(&spec)),
             spec,
             root_ca: RootCaState {
                 cert_pem,
@@ -81,7 +83,6 @@ impl InitialState {
             revoked: [].into(),
             gossip_keys: vec![],
             content_key: types::SecretBytes::default(),
-            feature_level: types::feature_level::INITIAL_LEVEL,
             gossip_keys_at: Timestamp::default(),
             access: types::access::Access::default(),
         };

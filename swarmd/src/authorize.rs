@@ -201,6 +201,8 @@ pub const RULES: &[Rule] = &[
     ("/swarm.daemon.v1.Images/Login", LOCAL),
     ("/swarm.daemon.v1.Images/ListTags", LOCAL),
     ("/swarm.daemon.v1.Images/Prune", LOCAL),
+    ("/swarm.daemon.v1.Images/AddSignature", LOCAL),
+    ("/swarm.daemon.v1.Images/Verify", LOCAL),
     ("/swarm.daemon.v1.Volumes/Create", LOCAL),
     ("/swarm.daemon.v1.Volumes/List", LOCAL),
     ("/swarm.daemon.v1.Volumes/Inspect", LOCAL),

@@ -9,12 +9,14 @@ use failure::chain;
 use image::{Error, ImageId, ImageStore, ImportChanges, Progress, Reference};
 use proto::daemon::images_server::Images;
 use proto::daemon::{
-    GetHistoryRequest, GetHistoryResponse, HistoryEntry, ImageSummary, ImportRequest,
-    ImportResponse, InspectImageRequest, InspectImageResponse, LayerProgress, ListImagesRequest,
-    ListImagesResponse, ListTagsRequest, ListTagsResponse, LoadRequest, LoadResponse, LoginRequest,
-    LoginResponse, PruneImagesRequest, PruneImagesResponse, PullRequest, PullResponse, PulledImage,
-    PushRequest, PushResponse, PushedLayer, RemoveImageRequest, RemoveImageResponse, SaveRequest,
-    SaveResponse, TagImageRequest, TagImageResponse, load_response, pull_response, push_response,
+    AddSignatureRequest, AddSignatureResponse, GetHistoryRequest, GetHistoryResponse, HistoryEntry,
+    ImageSummary, ImportRequest, ImportResponse, InspectImageRequest, InspectImageResponse,
+    LayerProgress, ListImagesRequest, ListImagesResponse, ListTagsRequest, ListTagsResponse,
+    LoadRequest, LoadResponse, LoginRequest, LoginResponse, PruneImagesRequest,
+    PruneImagesResponse, PullRequest, PullResponse, PulledImage, PushRequest, PushResponse,
+    PushedLayer, RemoveImageRequest, RemoveImageResponse, SaveRequest, SaveResponse,
+    TagImageRequest, TagImageResponse, VerifyImageRequest, VerifyImageResponse, load_response,
+    pull_response, push_response,
 };
 use registry::Credentials;
 use tokio::sync::mpsc;
@@ -24,7 +26,7 @@ use tonic::{Request, Response, Status, Streaming};
 use types::Timestamp;
 use types::image::ReferenceError;
 
-use crate::NodeImages;
+use crate::{NodeImages, image_signatures};
 
 /// Maximum number of responses that wait for the client.
 const RESPONSES_MAX: usize = 16;
@@ -160,6 +162,22 @@ impl Images for ImagesService {
                 response: Some(push_response::Response::Digest(pushed?.digest.to_string())),
             }))
         }))
+    }
+
+    async fn add_signature(
+        &self,
+        request: Request<AddSignatureRequest>,
+    ) -> Result<Response<AddSignatureResponse>, Status> {
+        image_signatures::add(&self.images, request.into_inner()).await?;
+        Ok(Response::new(AddSignatureResponse {}))
+    }
+
+    async fn verify(
+        &self,
+        request: Request<VerifyImageRequest>,
+    ) -> Result<Response<VerifyImageResponse>, Status> {
+        let verified = image_signatures::check(&self.images, request.into_inner());
+        verified.await.map(Response::new)
     }
 
     async fn login(
@@ -405,7 +423,7 @@ impl Write for ChunkWriter {
     }
 }
 
-fn credentials_of(json: &[u8]) -> Result<Option<Credentials>, Status> {
+pub(crate) fn credentials_of(json: &[u8]) -> Result<Option<Credentials>, Status> {
     if json.is_empty() {
         return Ok(None);
     }
@@ -430,7 +448,7 @@ pub(crate) fn status(error: &Error) -> Status {
     }
 }
 
-fn reference(name: &str) -> Result<Reference, Status> {
+pub(crate) fn reference(name: &str) -> Result<Reference, Status> {
     name.parse().map_err(|error: ReferenceError| {
         Status::invalid_argument(format!("{name:?} is not an image name: {error}"))
     })

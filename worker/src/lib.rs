@@ -20,6 +20,7 @@ mod containers;
 mod engine;
 mod error;
 mod image_service;
+mod image_signatures;
 mod image_use;
 mod images;
 mod local_service;

@@ -21,10 +21,12 @@ pub(crate) async fn update(
     request: wire::UpdateClusterRequest,
 ) -> Result<wire::UpdateClusterResponse, Error> {
     let spec = request.spec.map(ClusterSpec::try_from).transpose();
+    let mut spec = spec.map_err(malformed)?;
+    if let Some(spec) = spec.as_mut().filter(|_| !request.replace_trusted_keys) {
+        spec.trusted_keys = api.cluster()?.spec.trusted_keys;
+    }
     let update = ClusterUpdate {
-        spec: spec
-            .map_err(malformed)?
-            .map(|spec| (spec, version(request.version))),
+        spec: spec.map(|spec| (spec, version(request.version))),
         rotate_unlock_key: request.rotate_unlock_key,
         rotate_data_keys: request.rotate_data_keys,
     };

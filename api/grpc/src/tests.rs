@@ -10,8 +10,8 @@ use futures::StreamExt as _;
 use hyper_util::rt::TokioIo;
 use proto::control as wire;
 use proto::control::control_client::ControlClient;
-use store::Store;
 use store::testing::LocalProposer;
+use store::{Action, Propose as _, Store};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::UnixListenerStream;
@@ -84,6 +84,7 @@ impl LeaderRequests for FakeLogs {
 
 struct TestServer {
     client: ControlClient<Channel>,
+    proposer: Arc<LocalProposer>,
     _server: JoinSet<()>,
     _dir: tempfile::TempDir,
 }
@@ -91,7 +92,12 @@ struct TestServer {
 async fn serve() -> TestServer {
     let store = Store::new();
     let proposer = Arc::new(LocalProposer::new(store.clone()));
-    let api = ControlApi::new(store, proposer, Arc::new(SingleManager), Arc::new(FakeLogs));
+    let api = ControlApi::new(
+        store,
+        proposer.clone(),
+        Arc::new(SingleManager),
+        Arc::new(FakeLogs),
+    );
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("s");
     let listener = UnixListenerStream::new(UnixListener::bind(&path).unwrap());
@@ -102,6 +108,7 @@ async fn serve() -> TestServer {
     });
     TestServer {
         client: connect(&path).await,
+        proposer,
         _server: server,
         _dir: dir,
     }
@@ -288,4 +295,31 @@ async fn logs_report_missing_nodes() {
         ["node x is down"]
     );
     assert_eq!(logs.message().await.unwrap_err().code(), Code::Unavailable);
+}
+
+#[tokio::test]
+async fn earlier_clients_do_not_remove_trusted_keys() {
+    let mut server = serve().await;
+    let mut cluster = types::testing::cluster();
+    cluster.spec.trusted_keys.push(types::trust::TrustedKey {
+        public_key: include_str!("../../../base/signature/src/tests/cosign.pub").to_owned(),
+        ..Default::default()
+    });
+    let created = server
+        .proposer
+        .propose(vec![Action::Create(cluster.into())]);
+    created.await.unwrap();
+    for (replace_trusted_keys, remaining) in [(false, 1), (true, 0)] {
+        let read = server.client.get_cluster(wire::GetClusterRequest {}).await;
+        let read = read.unwrap().into_inner().cluster.unwrap();
+        let request = wire::UpdateClusterRequest {
+            version: read.meta.unwrap().version,
+            spec: Some((&types::ClusterSpec::default()).into()),
+            replace_trusted_keys,
+            ..Default::default()
+        };
+        let updated = server.client.update_cluster(request).await.unwrap();
+        let spec = updated.into_inner().cluster.unwrap().spec.unwrap();
+        assert_eq!(spec.trusted_keys.len(), remaining);
+    }
 }

@@ -10,6 +10,7 @@ mod failure;
 mod hosts;
 mod login;
 mod proxy;
+mod referrers;
 mod retry;
 mod search;
 mod session;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Access;
 use crate::network::DATA_PATH_PORT_DEFAULT;
+use crate::trust::TrustedKey;
 use crate::{ClusterId, Labels, Meta, NodeId, SecretBytes, Timestamp};
 
 /// Settings and secrets of the cluster.
@@ -66,6 +67,8 @@ pub struct ClusterSpec {
     /// External CAs that sign node certificates instead of the managers.
     #[serde(rename = "ExternalCAs")]
     pub external_cas: Vec<ExternalCa>,
+    /// Keys of which the images of tasks need a signature.
+    pub trusted_keys: Vec<TrustedKey>,
 }
 
 /// Network settings, fixed when the cluster is created.
@@ -113,6 +116,7 @@ impl Default for ClusterSpec {
             autolock_managers: false,
             network: ClusterNetworkSpec::default(),
             external_cas: vec![],
+            trusted_keys: vec![],
         }
     }
 }

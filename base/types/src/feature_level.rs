@@ -7,7 +7,7 @@
 
 use crate::container_spec::{HostAddress, Mount, MountKind, Privileges};
 use crate::resources::{BlockIoKind, ResourceRequirements, Resources};
-use crate::{ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
+use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 
 /// The highest feature level that this version supports. It increases once in every release that stores
 /// something new.
@@ -17,7 +17,7 @@ use crate::{ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 1 | everything before levels were introduced |
 /// | 2 | volumes, log drivers, traces, and the container options in [`task_level`] |
 /// | 3 | `host-gateway`, service labels in placeholders, new addresses of running tasks |
-/// | 4 | jobs, stacks, dependencies between services, local containers on networks of the swarm, weights of block devices |
+/// | 4 | jobs, stacks, dependencies between services, local containers on networks of the swarm, weights of block devices, trusted keys |
 pub const FEATURE_LEVEL: u32 = 4;
 
 /// The feature level of a new cluster: the one of the previous release.
@@ -38,6 +38,9 @@ pub const STACK_LEVEL: u32 = 4;
 
 /// The feature level that managers need to store dependencies between services.
 pub const DEPENDENCY_LEVEL: u32 = 4;
+
+/// The feature level that managers need to store trusted keys, and nodes to verify images.
+pub const TRUST_LEVEL: u32 = 4;
 
 /// The feature level that managers need to store the trace of a service.
 pub const TRACE_LEVEL: u32 = 2;
@@ -78,6 +81,15 @@ pub fn required_level(spec: &ServiceSpec) -> u32 {
         DEPENDENCY_LEVEL
     };
     mode.max(dependencies).max(task_level(&spec.task))
+}
+
+/// The feature level that managers need to store these settings.
+#[must_use]
+pub fn cluster_level(spec: &ClusterSpec) -> u32 {
+    match spec.trusted_keys.is_empty() {
+        true => 1,
+        false => TRUST_LEVEL,
+    }
 }
 
 /// The feature level that managers and nodes need for this task.

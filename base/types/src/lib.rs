@@ -47,6 +47,7 @@ pub mod text;
 pub mod text_file;
 pub mod timestamp;
 pub mod trace;
+pub mod trust;
 pub mod update;
 pub mod volume;
 

@@ -201,6 +201,8 @@ pub struct NodeImage {
     pub names: Vec<String>,
     /// SHA-256 digests of the indexes and the manifest, outermost first.
     pub digests: Vec<String>,
+    /// Number of signatures that the node has for it.
+    pub signatures: u32,
 }
 
 /// Data-path addresses and keys of a node.

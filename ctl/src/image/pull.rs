@@ -70,7 +70,7 @@ impl Pull {
 }
 
 /// The user's credentials for the registry of an image, as the daemon reads them.
-fn user_credentials(image: &Reference) -> Vec<u8> {
+pub(super) fn user_credentials(image: &Reference) -> Vec<u8> {
     let credentials = credentials::credentials(image.domain());
     let credentials = credentials.map(|it| credentials::json(&it));
     credentials.unwrap_or_default()

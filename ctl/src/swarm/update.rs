@@ -7,10 +7,11 @@ use proto::control::{GetClusterRequest, GetUnlockKeyRequest, UpdateClusterReques
 use types::ClusterSpec;
 use types::duration;
 
+use super::trusted_keys::TrustedKeyFlags;
 use super::unlock_instructions;
 use crate::connect::Host;
 use crate::error::Error;
-use crate::output;
+use crate::{output, signing_keys};
 
 /// Update the swarm
 #[derive(Args, Debug)]
@@ -18,6 +19,8 @@ use crate::output;
   swarmctl update --cert-expiry 720h         Applies at the next renewal
   swarmctl update --autolock=true            Print the new unlock key
   swarmctl update --rotate-data-keys         Re-encrypt the Raft logs
+  swarmctl update --trusted-key cosign.pub   Run only signed images
+  swarmctl update --trusted-key registry.example.com/team=team.pub
   swarmctl update --task-history-limit 2")]
 pub(crate) struct Update {
     /// Validity period for node certificates
@@ -48,6 +51,8 @@ pub(crate) struct Update {
     /// Rotate the keys that encrypt Raft logs and snapshots
     #[arg(long)]
     rotate_data_keys: bool,
+    #[command(flatten)]
+    trusted_keys: TrustedKeyFlags,
 }
 
 impl Update {
@@ -61,17 +66,31 @@ impl Update {
         let cluster = cluster.cluster.unwrap_or_default();
         let stored = ClusterSpec::try_from(cluster.spec.unwrap_or_default())
             .map_err(|error| Error::Failed(format!("invalid swarm settings: {error}")))?;
-        let spec = self.applied_to(stored.clone());
+        let mut spec = self.applied_to(stored.clone());
+        self.trusted_keys.apply(&mut spec.trusted_keys)?;
         if spec != stored || self.rotate_data_keys {
             let request = UpdateClusterRequest {
                 version: cluster.meta.unwrap_or_default().version,
                 spec: Some((&spec).into()),
                 rotate_data_keys: self.rotate_data_keys,
+                replace_trusted_keys: true,
                 ..UpdateClusterRequest::default()
             };
-            control.update_cluster(request).await?;
+            let updated = control.update_cluster(request).await?.into_inner().cluster;
+            let updated = updated.and_then(|it| it.spec).unwrap_or_default();
+            if self.trusted_keys.is_used() && updated.trusted_keys.len() != spec.trusted_keys.len()
+            {
+                let problem =
+                    "this manager does not support trusted keys: upgrade all managers first";
+                return Err(Error::Failed(problem.to_owned()));
+            }
         }
         output::line("Swarm updated.")?;
+        if self.trusted_keys.is_used() {
+            for key in &spec.trusted_keys {
+                output::line(format!("Trusted key {}", signing_keys::describe(key)))?;
+            }
+        }
         if spec.autolock_managers && !stored.autolock_managers {
             let key = control.get_unlock_key(GetUnlockKeyRequest {}).await?;
             output::text(unlock_instructions(&key.into_inner().unlock_key))?;

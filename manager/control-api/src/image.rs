@@ -315,6 +315,7 @@ mod tests {
             id: digest.to_owned(),
             names: vec![name.to_owned()],
             digests: vec![digest.to_owned()],
+            signatures: 0,
         };
         Node {
             description: Some(NodeDescription {

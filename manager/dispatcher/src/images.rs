@@ -1,6 +1,7 @@
 //! Answers requests for the images of tasks: from where the node downloads them, with which
-//! credentials, and which other images it can remove for them.
+//! credentials, who has their signatures, and which other images it can remove for them.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use proto::dispatcher as wire;
@@ -15,6 +16,9 @@ use types::{NodeId, SecretBytes, Service, Task};
 use crate::image_sources::Source;
 use crate::image_use;
 use crate::leadership::Leadership;
+
+/// Maximum number of other nodes that a node asks for signatures.
+const SIGNATURE_SOURCES_MAX: usize = 4;
 
 impl Leadership {
     /// Selects a source for the image of a task, and allows the node to read the image there. If the
@@ -50,6 +54,13 @@ impl Leadership {
             }
             return None;
         }
+        if request.needs_signatures {
+            if let Some(digest) = image.digest() {
+                source.holders = self.signature_sources(&state, digest, node);
+            }
+            source.credentials = credentials(&state, task, image, seal_key?).unwrap_or_default();
+            return Some(source);
+        }
         let failed = request.failed_node_ids.iter();
         let failed: BTreeSet<NodeId> = failed.filter_map(|id| id.parse().ok()).collect();
         // Without a digest, another node can have another image of this name.
@@ -77,14 +88,7 @@ impl Leadership {
         node: NodeId,
         mut failed: BTreeSet<NodeId>,
     ) -> Option<(NodeId, String)> {
-        let holders = state.nodes().filter(|node| {
-            let has_image = node.description.as_ref().is_some_and(|description| {
-                let mut images = description.images.iter();
-                images.any(|image| image.digests.iter().any(|it| it == digest))
-            });
-            has_image && node.status.state == NodeState::Ready
-        });
-        let holders: BTreeSet<NodeId> = holders.map(|node| node.id).collect();
+        let holders: BTreeSet<NodeId> = holders(state, digest).map(|(id, _)| id).collect();
         loop {
             let now = Instant::now();
             let selected = self
@@ -93,17 +97,59 @@ impl Leadership {
             let Source::Node(id) = selected else {
                 return None;
             };
-            let addr = state.node(id).and_then(|node| node.status.addr);
-            let mailbox = self.liveness().session(id).cloned();
-            if let (Some(addr), Some(mailbox)) = (addr, mailbox) {
-                mailbox.mark(|dirty| {
-                    dirty.image_readers.insert((node, digest.to_owned()));
-                });
-                return Some((id, addr.to_string()));
+            if let Some(addr) = self.permit_reader(state, id, digest, node) {
+                return Some((id, addr));
             }
             failed.insert(id);
         }
     }
+
+    /// Other nodes with the image. One that reports no signatures can have received one a moment ago.
+    fn signature_sources(
+        &self,
+        state: &State,
+        digest: &str,
+        node: NodeId,
+    ) -> Vec<wire::ImageHolder> {
+        let mut others: Vec<_> = holders(state, digest)
+            .filter(|(id, _)| *id != node)
+            .collect();
+        others.sort_by_key(|(_, image)| Reverse(image.signatures));
+        let permitted = others.into_iter().filter_map(|(id, _)| {
+            let addr = self.permit_reader(state, id, digest, node)?;
+            let node_id = id.to_string();
+            Some(wire::ImageHolder { node_id, addr })
+        });
+        permitted.take(SIGNATURE_SOURCES_MAX).collect()
+    }
+
+    /// Allows `reader` to read an image from `holder`. Returns the address of the latter if it is connected.
+    fn permit_reader(
+        &self,
+        state: &State,
+        holder: NodeId,
+        digest: &str,
+        reader: NodeId,
+    ) -> Option<String> {
+        let addr = state.node(holder)?.status.addr?;
+        let mailbox = self.liveness().session(holder).cloned()?;
+        mailbox.mark(|dirty| {
+            dirty.image_readers.insert((reader, digest.to_owned()));
+        });
+        Some(addr.to_string())
+    }
+}
+
+/// The ready nodes that have an image.
+fn holders<'a>(state: &'a State, digest: &'a str) -> impl Iterator<Item = (NodeId, &'a NodeImage)> {
+    let ready = state
+        .nodes()
+        .filter(|node| node.status.state == NodeState::Ready);
+    ready.filter_map(move |node| {
+        let mut images = node.description.as_ref()?.images.iter();
+        let image = images.find(|image| image.digests.iter().any(|it| it == digest))?;
+        Some((node.id, image))
+    })
 }
 
 /// Credentials for the registry of an image, encrypted for the node: those of the service, or those

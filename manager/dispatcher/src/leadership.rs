@@ -133,7 +133,8 @@ impl Leadership {
                 (Some(Object::Node(node)), None) => self.remove(node),
                 (None, Some(Object::Node(node))) => self.add(node, now),
                 (Some(Object::Cluster(old)), Some(Object::Cluster(new))) => {
-                    if old.root_ca.bundle_pem() != new.root_ca.bundle_pem() {
+                    if old.root_ca.bundle_pem() != new.root_ca.bundle_pem() || old.spec != new.spec
+                    {
                         self.mark_all_nodes();
                     }
                 }

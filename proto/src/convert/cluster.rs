@@ -3,6 +3,7 @@
 use types::cluster::{
     ClusterLock, ClusterNetworkSpec, ExternalCa, RootCaState, RootRotation, SubnetPool,
 };
+use types::trust::{Signature, TrustedKey};
 use types::{Cluster, ClusterSpec};
 
 use super::message::messages;
@@ -15,8 +16,10 @@ messages! {
     }
     required ClusterSpec = objects::ClusterSpec {
         labels, task_history_limit, heartbeat_period, disconnect_grace, snapshot_interval,
-        node_cert_expiry, autolock_managers, network, external_cas,
+        node_cert_expiry, autolock_managers, network, external_cas, trusted_keys,
     }
+    default TrustedKey = objects::TrustedKey { scope, public_key }
+    default Signature = objects::Signature { message, value }
     default ClusterNetworkSpec = objects::ClusterNetworkSpec { pools, data_path_port, encrypt_all }
     required SubnetPool = objects::SubnetPool { base, size }
     default ExternalCa = objects::ExternalCa { protocol, url, options, ca_cert_pem }

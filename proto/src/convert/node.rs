@@ -39,6 +39,6 @@ messages! {
 }
 
 plain_messages! {
-    NodeImage = objects::NodeImage { names, digests, id }
+    NodeImage = objects::NodeImage { names, digests, id, signatures }
     ManagerStatus = objects::ManagerStatus { raft_id, addr }
 }

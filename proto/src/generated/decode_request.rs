@@ -91,6 +91,8 @@ match path {
     "/swarm.daemon.v1.Images/Prune" => Some(crate::packages::swarm::daemon::v1::PruneImagesRequest::decode(bytes).map(drop)),
     "/swarm.daemon.v1.Images/Login" => Some(crate::packages::swarm::daemon::v1::LoginRequest::decode(bytes).map(drop)),
     "/swarm.daemon.v1.Images/ListTags" => Some(crate::packages::swarm::daemon::v1::ListTagsRequest::decode(bytes).map(drop)),
+    "/swarm.daemon.v1.Images/AddSignature" => Some(crate::packages::swarm::daemon::v1::AddSignatureRequest::decode(bytes).map(drop)),
+    "/swarm.daemon.v1.Images/Verify" => Some(crate::packages::swarm::daemon::v1::VerifyImageRequest::decode(bytes).map(drop)),
     "/swarm.daemon.v1.Volumes/Create" => Some(crate::packages::swarm::daemon::v1::CreateVolumeRequest::decode(bytes).map(drop)),
     "/swarm.daemon.v1.Volumes/List" => Some(crate::packages::swarm::daemon::v1::ListVolumesRequest::decode(bytes).map(drop)),
     "/swarm.daemon.v1.Volumes/Inspect" => Some(crate::packages::swarm::daemon::v1::InspectVolumeRequest::decode(bytes).map(drop)),

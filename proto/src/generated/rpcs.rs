@@ -91,6 +91,8 @@
     "/swarm.daemon.v1.Images/Prune",
     "/swarm.daemon.v1.Images/Login",
     "/swarm.daemon.v1.Images/ListTags",
+    "/swarm.daemon.v1.Images/AddSignature",
+    "/swarm.daemon.v1.Images/Verify",
     "/swarm.daemon.v1.Volumes/Create",
     "/swarm.daemon.v1.Volumes/List",
     "/swarm.daemon.v1.Volumes/Inspect",

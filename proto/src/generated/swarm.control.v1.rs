@@ -65,6 +65,9 @@ pub struct UpdateClusterRequest {
     pub rotate_unlock_key: bool,
     #[prost(bool, tag = "51")]
     pub rotate_data_keys: bool,
+    /// Otherwise the trusted keys in `spec` are ignored: earlier clients do not know them, and would remove them.
+    #[prost(bool, tag = "90")]
+    pub replace_trusted_keys: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateClusterResponse {

@@ -471,6 +471,45 @@ pub struct PushedLayer {
     pub status: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddSignatureRequest {
+    /// With the digest that is signed.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub signature: ::core::option::Option<super::super::objects::v1::Signature>,
+    /// PEM.
+    #[prost(string, tag = "3")]
+    pub public_key: ::prost::alloc::string::String,
+    /// Also upload it to the registry.
+    #[prost(bool, tag = "4")]
+    pub push: bool,
+    #[prost(bytes = "vec", tag = "5")]
+    pub credentials: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddSignatureResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerifyImageRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// PEM.
+    #[prost(string, repeated, tag = "2")]
+    pub public_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only use the registry, also if this node has the image.
+    #[prost(bool, tag = "3")]
+    pub remote: bool,
+    #[prost(bytes = "vec", tag = "4")]
+    pub credentials: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VerifyImageResponse {
+    /// The signed manifest or index.
+    #[prost(string, tag = "1")]
+    pub digest: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub key_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TagImageRequest {
     #[prost(string, tag = "1")]
     pub key: ::prost::alloc::string::String,
@@ -2037,6 +2076,56 @@ pub mod images_client {
                 .insert(GrpcMethod::new("swarm.daemon.v1.Images", "ListTags"));
             self.inner.unary(req, path, codec).await
         }
+        /// Stores a signature with an image of this node. Clients sign themselves, and keep their private keys.
+        pub async fn add_signature(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddSignatureRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AddSignatureResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.daemon.v1.Images/AddSignature",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "AddSignature"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Fails unless an image has a signature of one of the keys.
+        pub async fn verify(
+            &mut self,
+            request: impl tonic::IntoRequest<super::VerifyImageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::VerifyImageResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.daemon.v1.Images/Verify",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.daemon.v1.Images", "Verify"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2145,6 +2234,22 @@ pub mod images_server {
             request: tonic::Request<super::ListTagsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListTagsResponse>,
+            tonic::Status,
+        >;
+        /// Stores a signature with an image of this node. Clients sign themselves, and keep their private keys.
+        async fn add_signature(
+            &self,
+            request: tonic::Request<super::AddSignatureRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AddSignatureResponse>,
+            tonic::Status,
+        >;
+        /// Fails unless an image has a signature of one of the keys.
+        async fn verify(
+            &self,
+            request: tonic::Request<super::VerifyImageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::VerifyImageResponse>,
             tonic::Status,
         >;
     }
@@ -2789,6 +2894,96 @@ pub mod images_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListTagsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.daemon.v1.Images/AddSignature" => {
+                    #[allow(non_camel_case_types)]
+                    struct AddSignatureSvc<T: Images>(pub Arc<T>);
+                    impl<
+                        T: Images,
+                    > tonic::server::UnaryService<super::AddSignatureRequest>
+                    for AddSignatureSvc<T> {
+                        type Response = super::AddSignatureResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AddSignatureRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Images>::add_signature(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AddSignatureSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.daemon.v1.Images/Verify" => {
+                    #[allow(non_camel_case_types)]
+                    struct VerifySvc<T: Images>(pub Arc<T>);
+                    impl<
+                        T: Images,
+                    > tonic::server::UnaryService<super::VerifyImageRequest>
+                    for VerifySvc<T> {
+                        type Response = super::VerifyImageResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::VerifyImageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Images>::verify(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = VerifySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

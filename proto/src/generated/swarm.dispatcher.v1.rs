@@ -111,6 +111,9 @@ pub struct ImageRequest {
     /// which of them are not needed, and has no source.
     #[prost(message, repeated, tag = "4")]
     pub unused_images: ::prost::alloc::vec::Vec<super::super::objects::v1::NodeImage>,
+    /// The node has the image, but no trusted signature. The response has credentials and `holders`.
+    #[prost(bool, tag = "5")]
+    pub needs_signatures: bool,
 }
 /// All peers of this node that gossip considers dead.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -209,7 +212,7 @@ pub struct ContainerAttachments {
     pub problem: ::prost::alloc::string::String,
 }
 /// The response to an ImageRequest.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImageSource {
     #[prost(string, tag = "1")]
     pub task_id: ::prost::alloc::string::String,
@@ -224,6 +227,16 @@ pub struct ImageSource {
     /// Positions in `unused_images` of the images that no task and no service needs.
     #[prost(uint32, repeated, tag = "5")]
     pub removable_images: ::prost::alloc::vec::Vec<u32>,
+    /// Nodes that have the image, starting with those that have most signatures.
+    #[prost(message, repeated, tag = "6")]
+    pub holders: ::prost::alloc::vec::Vec<ImageHolder>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImageHolder {
+    #[prost(string, tag = "1")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub addr: ::prost::alloc::string::String,
 }
 /// Allows another node to read an image from this node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -541,6 +554,8 @@ pub struct NodeNotice {
     /// Autolock is enabled: nodes must not store readable cluster data on disk.
     #[prost(bool, tag = "50")]
     pub locked: bool,
+    #[prost(message, repeated, tag = "90")]
+    pub trusted_keys: ::prost::alloc::vec::Vec<super::super::objects::v1::TrustedKey>,
 }
 /// The agent's record of a task, from which it resumes without managers.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -5,13 +5,15 @@ pub struct GetImageRequest {
     #[prost(string, tag = "1")]
     pub digest: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetImageResponse {
     /// The manifest, after the indexes that refer to it.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub manifests: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(bytes = "vec", tag = "2")]
     pub config: ::prost::alloc::vec::Vec<u8>,
+    #[prost(message, repeated, tag = "3")]
+    pub signatures: ::prost::alloc::vec::Vec<super::super::objects::v1::Signature>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetLayerRequest {

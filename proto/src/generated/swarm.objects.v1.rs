@@ -621,6 +621,9 @@ pub struct NodeImage {
     pub digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, tag = "3")]
     pub id: ::prost::alloc::string::String,
+    /// Number of signatures.
+    #[prost(uint32, tag = "4")]
+    pub signatures: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeNetwork {
@@ -796,6 +799,25 @@ pub struct ClusterSpec {
     pub external_cas: ::prost::alloc::vec::Vec<ExternalCa>,
     #[prost(bool, tag = "50")]
     pub autolock_managers: bool,
+    #[prost(message, repeated, tag = "90")]
+    pub trusted_keys: ::prost::alloc::vec::Vec<TrustedKey>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrustedKey {
+    /// A registry or repository; empty for all images.
+    #[prost(string, tag = "1")]
+    pub scope: ::prost::alloc::string::String,
+    /// PEM.
+    #[prost(string, tag = "2")]
+    pub public_key: ::prost::alloc::string::String,
+}
+/// A signature of an image.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Signature {
+    #[prost(string, tag = "1")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClusterNetworkSpec {

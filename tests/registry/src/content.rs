@@ -15,7 +15,7 @@ pub(crate) struct Content {
 pub(crate) struct Repository {
     pub(crate) blobs: HashMap<Digest, Bytes>,
     /// Media types and documents.
-    manifests: HashMap<Digest, (String, Bytes)>,
+    pub(crate) manifests: HashMap<Digest, (String, Bytes)>,
     pub(crate) tags: BTreeMap<String, Digest>,
 }
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http::header::{ACCEPT, ACCEPT_RANGES, CONTENT_RANGE, CONTENT_TYPE, LINK, LOCATION};
 use http::{Method, StatusCode};
 use oci::Digest;
+use oci::manifest::OCI_INDEX;
 use serde_json::{Value, json};
 
 use crate::data::Data;
@@ -66,6 +67,7 @@ impl Exchange<'_> {
             Endpoint::Manifest if is_read => self.manifest(),
             Endpoint::Blob | Endpoint::Storage if is_read => self.blob(),
             Endpoint::Tags if is_read => self.tags(),
+            Endpoint::Referrers if is_read => self.referrers(),
             Endpoint::Other => self.unknown(),
             _other_method => {
                 let message = "the operation is unsupported";
@@ -102,6 +104,24 @@ impl Exchange<'_> {
         Response::new(StatusCode::OK, document)
             .with(CONTENT_TYPE, &media_type)
             .with(CONTENT_DIGEST, &digest.to_string())
+    }
+
+    fn referrers(&self) -> Response {
+        let repository = self.data.content.existing(&self.request.repository);
+        let manifests = repository.into_iter().flat_map(|it| &it.manifests);
+        let referrers = manifests.filter_map(|(digest, (media_type, bytes))| {
+            let document: Value = serde_json::from_slice(bytes).ok()?;
+            let entry = json!({
+                "mediaType": media_type,
+                "digest": digest,
+                "size": bytes.len(),
+                "artifactType": document["artifactType"],
+            });
+            (document["subject"]["digest"] == *self.request.reference).then_some(entry)
+        });
+        let manifests: Vec<Value> = referrers.collect();
+        let index = json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests});
+        Response::new(StatusCode::OK, index.to_string()).with(CONTENT_TYPE, OCI_INDEX)
     }
 
     fn put_manifest(&mut self) -> Response {

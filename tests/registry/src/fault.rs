@@ -156,6 +156,7 @@ impl Fault {
                     "blob" => Endpoint::Blob,
                     "upload" => Endpoint::Upload,
                     "tags" => Endpoint::Tags,
+                    "referrers" => Endpoint::Referrers,
                     "storage" => Endpoint::Storage,
                     _unknown => return None,
                 });

@@ -16,6 +16,7 @@ pub enum Endpoint {
     Blob,
     Upload,
     Tags,
+    Referrers,
     /// The second host, which must never receive credentials.
     Storage,
     Other,
@@ -102,6 +103,7 @@ fn locate(path: &str) -> (Endpoint, &str, &str) {
         ("/blobs/", Endpoint::Blob),
         ("/manifests/", Endpoint::Manifest),
         ("/tags/", Endpoint::Tags),
+        ("/referrers/", Endpoint::Referrers),
     ];
     separators
         .into_iter()

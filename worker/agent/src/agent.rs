@@ -83,7 +83,7 @@ impl Agent {
             endpoints.watch(),
             system.clone(),
         );
-        let (sources, images) = images::channel(tasks.shared.contents.clone());
+        let (sources, images) = images::channel(tasks.shared.contents.clone(), notices.subscribe());
         executor.set_image_sources(Arc::new(sources));
         let mut context = Context {
             node_id,

@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use executor::{Contents, ImageSource, ImageSources};
+use executor::{Contents, ImageSource, ImageSources, SignatureSources};
 use proto::dispatcher as wire;
-use tokio::sync::{mpsc, oneshot};
+use seal::Plain;
+use tokio::sync::{mpsc, oneshot, watch};
 use types::node::NodeImage;
+use types::trust::TrustedKey;
 use types::{NodeId, TaskId};
+
+use crate::NodeNotice;
 
 /// Maximum number of queued requests.
 const REQUESTS_MAX: usize = 256;
@@ -20,6 +24,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct SessionSources {
     requests: mpsc::Sender<Request>,
     contents: Contents,
+    notices: watch::Receiver<Option<NodeNotice>>,
 }
 
 enum Request {
@@ -38,11 +43,15 @@ pub(crate) struct ImageRequests {
 }
 
 /// Creates both ends. `contents` decrypts credentials.
-pub(crate) fn channel(contents: Contents) -> (SessionSources, ImageRequests) {
+pub(crate) fn channel(
+    contents: Contents,
+    notices: watch::Receiver<Option<NodeNotice>>,
+) -> (SessionSources, ImageRequests) {
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);
     let sources = SessionSources {
         requests: sender,
         contents,
+        notices,
     };
     let requests = ImageRequests {
         requests,
@@ -78,6 +87,33 @@ impl ImageSources for SessionSources {
         // If the queue is full, the managers notice the failure by the time limit.
         drop(self.requests.try_send(Request::Abandon(task)));
     }
+
+    async fn trusted_keys(&self) -> Vec<TrustedKey> {
+        let mut notices = self.notices.clone();
+        let keys = match notices.wait_for(Option::is_some).await {
+            Ok(notice) => notice.as_ref().map(|it| it.trusted_keys.clone()),
+            Err(_) => None,
+        };
+        match keys {
+            Some(keys) => keys,
+            // The node stops. No keys would permit all images.
+            None => std::future::pending().await,
+        }
+    }
+
+    async fn signature_sources(&self, task: TaskId) -> SignatureSources {
+        let request = wire::ImageRequest {
+            needs_signatures: true,
+            ..wire::ImageRequest::default()
+        };
+        let response = self.request(task, request).await.unwrap_or_default();
+        let nodes = response.holders.iter();
+        let nodes = nodes.filter_map(|it| Some((it.node_id.parse().ok()?, it.addr.parse().ok()?)));
+        SignatureSources {
+            nodes: nodes.collect(),
+            credentials: self.credentials(task, &response.credentials),
+        }
+    }
 }
 
 impl SessionSources {
@@ -109,14 +145,18 @@ impl SessionSources {
         if let (Ok(id), Ok(addr)) = (source.node_id.parse(), source.addr.parse()) {
             return ImageSource::Node { id, addr };
         }
-        let sealed = Some(source.credentials).filter(|sealed| !sealed.is_empty());
-        let credentials = sealed.and_then(|sealed| {
-            let opened = self.contents.open_credentials(task, &sealed);
-            opened
-                .inspect_err(|error| tracing::warn!(%task, %error, "failed to decrypt credentials"))
-                .ok()
-        });
+        let credentials = self.credentials(task, &source.credentials);
         ImageSource::Registry { credentials }
+    }
+
+    fn credentials(&self, task: TaskId, sealed: &[u8]) -> Option<Plain> {
+        if sealed.is_empty() {
+            return None;
+        }
+        let opened = self.contents.open_credentials(task, sealed);
+        opened
+            .inspect_err(|error| tracing::warn!(%task, %error, "failed to decrypt credentials"))
+            .ok()
     }
 }
 
@@ -166,7 +206,7 @@ mod tests {
 
     #[tokio::test]
     async fn requests_survive_the_session_that_lost_them() {
-        let (sources, mut requests) = channel(Contents::new());
+        let (sources, mut requests) = channel(Contents::new(), watch::channel(None).1);
         let task = TaskId::from_number(7);
         let node = NodeId::from_number(1);
         let failed = BTreeSet::new();
@@ -188,7 +228,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn without_managers_the_registry_is_the_source() {
-        let (sources, _requests) = channel(Contents::new());
+        let (sources, _requests) = channel(Contents::new(), watch::channel(None).1);
         let failed = BTreeSet::new();
         let source = sources.select(TaskId::from_number(7), &failed);
         assert!(matches!(
@@ -198,5 +238,7 @@ mod tests {
         let unused = [NodeImage::default()];
         let removable = sources.removable(TaskId::from_number(7), &unused).await;
         assert!(removable.is_empty(), "a service may need the image");
+        let keys = tokio::time::timeout(RESPONSE_TIMEOUT, sources.trusted_keys()).await;
+        assert!(keys.is_err(), "images may need a signature");
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use proto::ConvertError;
 use proto::dispatcher as wire;
 use types::Node;
+use types::trust::TrustedKey;
 
 /// Node object, managers and trusted root CAs.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,6 +18,8 @@ pub struct NodeNotice {
     pub root_bundle_pem: String,
     /// Whether autolock is enabled: data of the swarm must then be encrypted on disk.
     pub is_locked: bool,
+    /// Keys of which the images of tasks need a signature.
+    pub trusted_keys: Vec<TrustedKey>,
 }
 
 impl TryFrom<wire::NodeNotice> for NodeNotice {
@@ -24,11 +27,13 @@ impl TryFrom<wire::NodeNotice> for NodeNotice {
 
     fn try_from(notice: wire::NodeNotice) -> Result<Self, ConvertError> {
         let node = notice.node.unwrap_or_default();
+        let trusted_keys = notice.trusted_keys.into_iter().map(TryInto::try_into);
         Ok(Self {
             node: Arc::new(Node::try_from(node)?),
             managers: notice.managers,
             root_bundle_pem: notice.root_bundle_pem,
             is_locked: notice.locked,
+            trusted_keys: trusted_keys.collect::<Result<_, _>>()?,
         })
     }
 }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use async_trait::async_trait;
 use seal::Plain;
 use types::node::NodeImage;
+use types::trust::TrustedKey;
 use types::{NodeId, TaskId};
 
 /// Where a node downloads an image from.
@@ -20,7 +21,16 @@ pub enum ImageSource {
     Node { id: NodeId, addr: IpAddr },
 }
 
-/// Selects the sources of images.
+/// Where a node looks for signatures of an image.
+#[derive(Clone, Debug, Default)]
+pub struct SignatureSources {
+    /// Other nodes with the image.
+    pub nodes: Vec<(NodeId, IpAddr)>,
+    /// Credentials for the registry as JSON.
+    pub credentials: Option<Plain>,
+}
+
+/// Selects the sources of images, and knows which signatures they need.
 #[async_trait]
 pub trait ImageSources: Send + Sync + 'static {
     /// Returns a source for the image of a task. `failed` nodes could not provide it.
@@ -32,4 +42,10 @@ pub trait ImageSources: Send + Sync + 'static {
 
     /// Reports that a download has failed, so that no other node waits for it.
     fn abandon(&self, task: TaskId);
+
+    /// The trusted keys of the swarm. Waits until the managers have sent them once.
+    async fn trusted_keys(&self) -> Vec<TrustedKey>;
+
+    /// Returns the sources of signatures for the image of a task.
+    async fn signature_sources(&self, task: TaskId) -> SignatureSources;
 }

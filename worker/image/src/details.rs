@@ -15,6 +15,8 @@ pub struct ImageSummary {
     pub names: Vec<Reference>,
     /// Digests of the indexes and manifests that refer to it, outermost first.
     pub digests: Vec<Digest>,
+    /// Number of its signatures.
+    pub signatures: usize,
     /// Creation time; zero if unknown.
     pub created: Timestamp,
     /// Total size of its files in bytes. Includes layers shared with other images.

@@ -5,7 +5,7 @@
 //! [`ImageStore::open`]:
 //!
 //! ```text
-//! repositories.json   names, images and layers; everything else is removed at startup
+//! repositories.json   names, images, signatures and layers; everything else is removed at startup
 //! blobs/<hex>         image configurations, manifests and indexes, by digest
 //! layers/<hex>/       a layer, by the digest of its uncompressed archive
 //!   diff/             its files
@@ -36,6 +36,7 @@ mod readers;
 mod rebuild;
 mod receiving;
 mod record;
+mod signatures;
 mod spool;
 mod staging;
 mod store;
@@ -58,6 +59,7 @@ pub use options::{Limits, Options};
 pub use progress::Progress;
 pub use pull::{MissingLayer, Pull};
 pub use receiving::LayerReader;
+pub use signatures::{SIGNATURES_MAX, Signed};
 pub use store::{ImageStore, ImportChanges, Loaded};
 pub use types::Platform;
 pub use types::image::Reference;

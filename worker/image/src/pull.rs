@@ -241,7 +241,7 @@ fn manifest(documents: &Documents) -> Result<Manifest, Error> {
         reason: "the document above does not refer to it".to_owned(),
     };
     let mut expected: Option<Vec<Digest>> = None;
-    for bytes in &documents.manifests {
+    for (position, bytes) in documents.manifests.iter().enumerate() {
         let digest = Digest::of(bytes);
         if expected.is_some_and(|expected| !expected.contains(&digest)) {
             return Err(unrelated("the manifest"));
@@ -251,6 +251,10 @@ fn manifest(documents: &Documents) -> Result<Manifest, Error> {
                 expected = Some(index.manifests.iter().map(|entry| entry.digest).collect());
             }
             Document::Manifest(manifest) => {
+                // The image would get the digests of further documents, and with them their signatures.
+                if position + 1 < documents.manifests.len() {
+                    return Err(unrelated("the last document"));
+                }
                 if manifest.config.digest != Digest::of(&documents.config) {
                     return Err(unrelated("the configuration"));
                 }

@@ -4,6 +4,7 @@ use oci::Digest;
 use oci::manifest::Descriptor;
 use serde::{Deserialize, Serialize};
 use types::Timestamp;
+use types::trust::Signature;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ImageRecord {
@@ -17,6 +18,9 @@ pub(crate) struct ImageRecord {
     /// [`crate::rebuild`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rebuilt_config: Option<Digest>,
+    /// Starting with the oldest one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) signatures: Vec<Signature>,
 }
 
 /// A layer in the store.

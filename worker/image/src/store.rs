@@ -189,6 +189,7 @@ impl ImageStore {
                 id,
                 names: database.names_of(id),
                 digests: image.digests.clone(),
+                signatures: image.signatures.len(),
                 created: image.created,
                 size_bytes: database.bytes_of(image),
             })

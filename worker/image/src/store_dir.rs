@@ -149,6 +149,7 @@ impl StoreDir {
                 layers: image.diff_ids().to_vec(),
                 digests: digests.collect(),
                 rebuilt_config: None,
+                signatures: vec![],
             };
             database.add(image.id, record, &image.names);
         }

@@ -73,6 +73,33 @@ impl Client {
         }
     }
 
+    /// Uploads a small blob, unless it is present.
+    pub async fn upload_document(
+        &self,
+        image: &Reference,
+        bytes: &[u8],
+        credentials: Option<&Credentials>,
+    ) -> Result<(), Error> {
+        let (access, digest) = (Access::push(image, credentials), Digest::of(bytes));
+        let mut sources = self.sources(&access, Purpose::Registry)?;
+        loop {
+            let host = sources.host();
+            let uploaded = async {
+                if self.has_blob_at(host, &access, digest).await? {
+                    return Ok(());
+                }
+                let session = self.start_upload(host, &access).await?;
+                let content = Content::Bytes(Bytes::copy_from_slice(bytes));
+                self.send_blob(host, &access, &session, digest, content)
+                    .await
+            };
+            match uploaded.await {
+                Ok(()) => return Ok(()),
+                Err(error) => sources.after(error).await?,
+            }
+        }
+    }
+
     /// Uploads a manifest or index under the tag or digest of `image`. Its blobs must be there.
     pub async fn put_manifest(
         &self,
@@ -139,7 +166,7 @@ impl Client {
             Some(from) => {
                 let digest = content.digest.to_string();
                 let query = encode_query(&[("mount", &digest), ("from", from)]);
-                let request = Request::new(Method::POST, uploads.clone().with_query(&query));
+                let request = Request::new(Method::POST, uploads.with_query(&query));
                 let response = self.send(host, access, &request).await?;
                 if response.status == StatusCode::CREATED {
                     return Ok(Uploaded::Mounted);
@@ -151,44 +178,46 @@ impl Client {
         };
         let session = match session {
             Some(session) => session,
-            None => {
-                let request = Request::new(Method::POST, uploads);
-                let response = self.send(host, access, &request).await?;
-                access.check(host, response).await?
-            }
+            None => self.start_upload(host, access).await?,
         };
-        self.send_file(host, access, &session, content, progress)
-            .await?;
+        let file = Content::File(content.clone());
+        let send = self.send_blob(host, access, &session, content.digest, file);
+        with_progress(send, content, progress).await?;
         Ok(Uploaded::Sent)
     }
 
-    /// Sends the file in one request. Several registries do not support parts.
-    async fn send_file(
+    async fn start_upload(&self, host: &Host, access: &Access) -> Result<Response, Error> {
+        let uploads = host.object(&access.repository, "blobs/uploads/");
+        let request = Request::new(Method::POST, uploads);
+        let response = self.send(host, access, &request).await?;
+        access.check(host, response).await
+    }
+
+    /// Sends a blob in one request. Several registries do not support parts.
+    async fn send_blob(
         &self,
         host: &Host,
         access: &Access,
         session: &Response,
-        content: &FileContent,
-        progress: Progress<'_>,
+        digest: Digest,
+        content: Content,
     ) -> Result<(), Error> {
-        let url = upload_url(session, content.digest);
+        let url = upload_url(session, digest);
         let url = url.map_err(|reason| access.invalid(host, reason))?;
         let is_own = is_registry(host, &url.origin);
         let mut request = Request::new(Method::PUT, url);
         let octets = HeaderValue::from_static("application/octet-stream");
         request.headers.insert(CONTENT_TYPE, octets);
-        request.content = Content::File(content.clone());
-        let send = async {
-            if is_own {
-                return self.send(host, access, &request).await;
-            }
+        request.content = content;
+        let response = if is_own {
+            self.send(host, access, &request).await?
+        } else {
             // Another server receives the blob, but no credentials.
             let rules = host.rules.for_referred(session.zone.max(Zone::Private));
             let response = self.inner.session.transport.send(&request, &rules).await;
             let name = request.url.origin.to_string();
-            response.map_err(|failure| access.unreachable(&name, failure))
+            response.map_err(|failure| access.unreachable(&name, failure))?
         };
-        let response = with_progress(send, content, progress).await?;
         if matches!(
             response.status,
             StatusCode::NOT_FOUND | StatusCode::RANGE_NOT_SATISFIABLE

@@ -115,6 +115,20 @@ impl wire::images_server::Images for Recorder {
         Ok(Response::new(wire::LoginResponse { credentials }))
     }
 
+    async fn add_signature(
+        &self,
+        _: Request<wire::AddSignatureRequest>,
+    ) -> GrpcResult<wire::AddSignatureResponse> {
+        Ok(Response::new(wire::AddSignatureResponse::default()))
+    }
+
+    async fn verify(
+        &self,
+        _: Request<wire::VerifyImageRequest>,
+    ) -> GrpcResult<wire::VerifyImageResponse> {
+        Ok(Response::new(wire::VerifyImageResponse::default()))
+    }
+
     async fn list_tags(
         &self,
         _: Request<wire::ListTagsRequest>,

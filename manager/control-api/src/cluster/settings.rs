@@ -1,6 +1,7 @@
 //! Updates the settings of the cluster, the unlock key and the data encryption keys.
 
 use store::{Action, Object};
+use types::feature_level::cluster_level;
 use types::{Cluster, ClusterSpec, Version};
 use zeroize::Zeroizing;
 
@@ -27,6 +28,7 @@ impl ControlApi {
     pub async fn update_cluster(&self, update: ClusterUpdate) -> Result<ClusterView, Error> {
         if let Some((spec, _)) = &update.spec {
             validate::cluster_spec(spec, self.cert_expiry_min)?;
+            self.check_level(cluster_level(spec))?;
         }
         let new_key = new_unlock_key()?;
         let mut tries = 0;
@@ -72,6 +74,7 @@ fn plan(cluster: &Cluster, update: &ClusterUpdate, new_key: &str) -> Result<Clus
             ));
         }
         cluster.spec = spec.clone();
+        cluster.feature_level = cluster.feature_level.max(cluster_level(spec));
     }
     let is_locked = cluster.spec.autolock_managers;
     if update.rotate_unlock_key && !is_locked {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use signature::PublicKey;
 use types::ClusterSpec;
+use types::trust::TrustedKey;
 
 use super::{Checked, Invalid, cluster_network, labels};
 
@@ -10,6 +12,8 @@ use super::{Checked, Invalid, cluster_network, labels};
 const HEARTBEAT_PERIOD_MIN: Duration = Duration::from_millis(100);
 /// Maximum heartbeat period. Longer periods would delay the detection of failed nodes too much.
 const HEARTBEAT_PERIOD_MAX: Duration = Duration::from_secs(3600);
+/// Maximum number of trusted keys. Every node receives them with each change of the managers.
+const TRUSTED_KEYS_MAX: usize = 100;
 
 /// Validates cluster settings. `cert_expiry_min` is the minimum validity of node certificates,
 /// which is [`identity::NODE_VALIDITY_MIN`] except in tests.
@@ -51,6 +55,31 @@ pub fn cluster_spec(spec: &ClusterSpec, cert_expiry_min: Duration) -> Checked {
             "Raft.SnapshotInterval",
             "0 is not a valid snapshot interval: it must be 1 or more",
         ));
+    }
+    trusted_keys(&spec.trusted_keys)
+}
+
+fn trusted_keys(keys: &[TrustedKey]) -> Checked {
+    if keys.len() > TRUSTED_KEYS_MAX {
+        let problem = format!(
+            "{} keys are too many: the limit is {TRUSTED_KEYS_MAX}",
+            keys.len()
+        );
+        return Err(Invalid::new("TrustedKeys", problem));
+    }
+    for (index, key) in keys.iter().enumerate() {
+        if let Err(error) = key.scope.value() {
+            return Err(Invalid::new(
+                format!("TrustedKeys[{index}].Scope"),
+                error.to_string(),
+            ));
+        }
+        if let Err(error) = key.public_key.parse::<PublicKey>() {
+            return Err(Invalid::new(
+                format!("TrustedKeys[{index}].PublicKey"),
+                error.to_string(),
+            ));
+        }
     }
     Ok(())
 }

@@ -20,6 +20,7 @@ fn image(name: &str) -> NodeImage {
         id: digest(&format!("{name} config")),
         names: vec![format!("docker.io/library/{name}:1")],
         digests: vec![digest(name)],
+        signatures: 0,
     }
 }
 

@@ -287,3 +287,26 @@ fn explanation_is_ordered_by_frequency() {
          1 node needs a newer version)"
     );
 }
+
+#[test]
+fn images_that_need_a_signature_avoid_nodes_that_would_not_verify_it() {
+    let keys = [TrustedKey {
+        scope: "example.com".into(),
+        ..TrustedKey::default()
+    }];
+    for (image, level, expected) in [
+        ("web:1", TRUST_LEVEL - 1, Ok(())),
+        ("example.com/web:1", TRUST_LEVEL - 1, Err(Filter::Version)),
+        ("example.com/web:1", TRUST_LEVEL, Ok(())),
+    ] {
+        let (mut spec, mut node) = (TaskSpec::default(), node(1));
+        spec.container.image = image.into();
+        node.description.get_or_insert_default().feature_level = level;
+        let requirements = Requirements::new(ServiceId::from_number(SERVICE), &spec, &[]);
+        let loads = Loads::default();
+        let checked = requirements
+            .trusting(&keys, &spec)
+            .check(&PlannedNode::new(&node, &loads));
+        assert_eq!(checked, expected, "{image} at level {level}");
+    }
+}

@@ -67,6 +67,10 @@ fn node_and_cluster_roundtrip() {
                 options: [("profile".into(), "node".into())].into(),
                 ca_cert_pem: "root".into(),
             }],
+            trusted_keys: vec![types::trust::TrustedKey {
+                scope: "example.com/team".into(),
+                public_key: "key".into(),
+            }],
             ..ClusterSpec::default()
         },
         root_ca: RootCaState {

@@ -6,5 +6,6 @@ mod debugging;
 mod images;
 mod pulls;
 mod secrets;
+mod signatures;
 mod stored;
 mod volumes;

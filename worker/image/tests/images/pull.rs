@@ -136,10 +136,16 @@ fn invalid_images_leave_no_files() {
 #[test]
 fn documents_must_belong_together() {
     let (remote, fixture) = (Remote::new(), Fixture::new());
-    let mut documents = remote.documents.clone();
-    documents.config = b"{}".to_vec();
-    let error = fixture.store.pull(documents, None).map(drop).unwrap_err();
-    assert!(matches!(error, Error::Inconsistent { .. }), "{error:?}");
+    let (mut other_config, mut further) = (remote.documents.clone(), remote.documents);
+    other_config.config = b"{}".to_vec();
+    // With its digest, the image would pass for another one, which may be signed.
+    further
+        .manifests
+        .push(b"the manifest of another image".to_vec());
+    for documents in [other_config, further] {
+        let error = fixture.store.pull(documents, None).map(drop).unwrap_err();
+        assert!(matches!(error, Error::Inconsistent { .. }), "{error:?}");
+    }
 }
 
 #[test]

@@ -4,9 +4,11 @@ mod chunks;
 mod image_sync;
 mod limits;
 mod puller;
+mod signatures;
 mod transfer;
 
 pub use chunks::{ChunkReader, channel as chunk_channel};
 pub use image_sync::sync_images;
-pub use puller::{ImagePuller, OnProgress, PullError, node_image};
+pub use puller::{ImagePuller, OnProgress, PullError, Untrusted, node_image};
+pub use signatures::RegistrySignatures;
 pub use transfer::{ImagePermissions, ImageTransferService, PeerDialer};

@@ -1,5 +1,7 @@
 //! Downloads the images of tasks: from other nodes if they have them, otherwise from the registry.
 
+mod trust;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
@@ -20,6 +22,7 @@ use types::image::{ImageName, Reference};
 use types::node::{NODE_IMAGES_MAX, NodeImage};
 use types::{NodeId, Platform, Task, TaskId};
 
+pub use self::trust::Untrusted;
 use crate::chunks;
 use crate::limits::Limits;
 use crate::transfer::{LayerStream, Peer, PeerDialer};
@@ -63,6 +66,8 @@ struct Shared {
     /// Names of images for which the lookup has failed, and of registries that do not respond, with the
     /// time.
     unavailable: Mutex<BTreeMap<String, Instant>>,
+    /// Images for which no trusted signature was found recently, with the time.
+    refusals: Mutex<BTreeMap<Reference, (Instant, Untrusted)>>,
     /// Different images can have the same layers.
     layers: Limits<Digest>,
     /// Downloads from each registry or node.
@@ -127,6 +132,7 @@ impl ImagePuller {
                 sources: watch::Sender::default(),
                 pulls: Limits::new(1),
                 unavailable: Mutex::default(),
+                refusals: Mutex::default(),
                 layers: Limits::new(1),
                 downloads: Limits::new(DOWNLOADS_MAX),
             }),
@@ -136,6 +142,14 @@ impl ImagePuller {
     /// Sets who selects the sources of images. Downloads for tasks wait for it.
     pub fn set_sources(&self, sources: Arc<dyn ImageSources>) {
         self.shared.sources.send_replace(Some(sources));
+    }
+
+    /// Waits until the agent has started.
+    async fn sources(&self) -> Arc<dyn ImageSources> {
+        let mut sources = self.shared.sources.subscribe();
+        let sources = sources.wait_for(Option::is_some).await;
+        let sources = sources.ok().and_then(|sources| sources.clone());
+        sources.expect("the puller owns the sender")
     }
 
     /// Selects the images that the node can remove to make room for a task.
@@ -224,16 +238,10 @@ impl ImagePuller {
         name: &Reference,
         is_here: bool,
     ) -> Result<ImageId, PullError> {
-        let mut sources = self.shared.sources.subscribe();
-        let sources = sources.wait_for(Option::is_some).await;
-        let sources = sources.ok().and_then(|sources| sources.clone());
+        let sources = self.sources().await;
         let mut failed = BTreeSet::new();
         loop {
-            let source = match &sources {
-                Some(sources) => sources.select(task.id, &failed).await,
-                None => ImageSource::Registry { credentials: None },
-            };
-            match source {
+            match sources.select(task.id, &failed).await {
                 ImageSource::Node { id, addr } => match self.pull_from_node(name, id, addr).await {
                     Ok(image) => return Ok(image),
                     Err(error) => {
@@ -253,7 +261,7 @@ impl ImagePuller {
                             .await
                     };
                     let pulled = pulled.await;
-                    if let (Err(_), Some(sources)) = (&pulled, &sources) {
+                    if pulled.is_err() {
                         sources.abandon(task.id);
                     }
                     return pulled;
@@ -406,6 +414,7 @@ pub fn node_image(image: &ImageSummary) -> NodeImage {
         id: image.id.to_string(),
         names: image.names.iter().map(Reference::canonical).collect(),
         digests: image.digests.iter().map(ToString::to_string).collect(),
+        signatures: image.signatures.try_into().unwrap_or(u32::MAX),
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use background::on_thread;
 use bytes::Bytes;
-use image::{Documents, ImageStore, LayerReader};
+use image::{Documents, ImageStore, LayerReader, SIGNATURES_MAX};
 use oci::Digest;
 use proto::images::image_transfer_client::ImageTransferClient;
 use proto::images::image_transfer_server::ImageTransfer;
@@ -19,6 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use types::NodeId;
+use types::trust::Signature;
 
 use crate::limits::Limits;
 
@@ -154,7 +155,9 @@ impl ImageTransfer for ImageTransferService {
     ) -> Result<Response<GetImageResponse>, Status> {
         let image = digest(&request.get_ref().digest)?;
         let (documents, _) = self.documents(caller(&request)?, image).await?;
+        let signatures = self.images.signatures_of_manifest(image);
         Ok(Response::new(GetImageResponse {
+            signatures: signatures.iter().map(Into::into).collect(),
             manifests: documents.manifests.clone(),
             config: documents.config.clone(),
         }))
@@ -274,14 +277,30 @@ impl Peer {
         }
     }
 
-    pub(crate) async fn documents(&self, image: Digest) -> Result<Documents, Status> {
+    async fn image(&self, image: Digest) -> Result<GetImageResponse, Status> {
         let digest = image.to_string();
         let response = self
             .client
             .clone()
             .get_image(GetImageRequest { digest })
             .await?;
-        let GetImageResponse { manifests, config } = response.into_inner();
+        Ok(response.into_inner())
+    }
+
+    pub(crate) async fn signatures(&self, image: Digest) -> Result<Vec<Signature>, Status> {
+        let signatures = self
+            .image(image)
+            .await?
+            .signatures
+            .into_iter()
+            .take(SIGNATURES_MAX);
+        Ok(signatures.filter_map(|it| it.try_into().ok()).collect())
+    }
+
+    pub(crate) async fn documents(&self, image: Digest) -> Result<Documents, Status> {
+        let GetImageResponse {
+            manifests, config, ..
+        } = self.image(image).await?;
         if manifests.first().map(|bytes| Digest::of(bytes)) != Some(image) {
             return Err(Status::data_loss("the node returned another image"));
         }

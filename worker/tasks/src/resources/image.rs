@@ -24,6 +24,14 @@ impl Resource for Image {
         let local = new.local.clone();
         let claimed = blocking(move || claim(&shared, &task, local.as_deref())).await;
         (new.image, new.plan, new.record) = claimed?;
+        if let (Some(puller), None) = (&new.shared.puller, &new.local) {
+            // The names can refer to other images than during the download.
+            let ids = new.record.image.iter().chain(&new.record.mounted_images);
+            for (name, id) in names(&new.task).iter().zip(ids) {
+                let checked = puller.check_trust(name, *id).await;
+                checked.map_err(|error| Error::fatal(&error))?;
+            }
+        }
         Ok(())
     }
 
@@ -34,7 +42,7 @@ impl Resource for Image {
     }
 }
 
-/// Downloads the images of a task, if the node does not have them.
+/// Downloads the images of a task and their signatures, if the node does not have them.
 pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(), Error> {
     let Some(puller) = &shared.puller else {
         return Ok(());
@@ -48,7 +56,25 @@ pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(),
         let pulled = puller.prepare_mount(&mount.image).await;
         pulled.map_err(|error| Error::fatal(&error))?;
     }
+    // A container of the previous daemon has been verified, and must not wait for the managers.
+    let (node, id) = (Arc::clone(shared), task.id);
+    if blocking(move || node.records.get(id).is_some()).await {
+        return Ok(());
+    }
+    for name in names(task) {
+        let signed = puller.prepare_signature(task, &name).await;
+        signed.map_err(|error| Error::fatal(&error))?;
+    }
     Ok(())
+}
+
+/// The image of a task, and then those that it mounts.
+fn names(task: &Task) -> Vec<String> {
+    let container = &task.spec.container;
+    let mounted = plan::images(&container.mounts).map(|mount| mount.image);
+    std::iter::once(container.image.to_string())
+        .chain(mounted)
+        .collect()
 }
 
 /// Prevents the removal of the images, and plans the container from its own one. Blocks.

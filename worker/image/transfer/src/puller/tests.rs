@@ -118,6 +118,14 @@ impl ImageSources for FromRegistry {
     }
 
     fn abandon(&self, _: TaskId) {}
+
+    async fn trusted_keys(&self) -> Vec<types::trust::TrustedKey> {
+        vec![]
+    }
+
+    async fn signature_sources(&self, _: TaskId) -> executor::SignatureSources {
+        executor::SignatureSources::default()
+    }
 }
 
 /// A node with images and a registry client.

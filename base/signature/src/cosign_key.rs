@@ -1,0 +1,67 @@
+//! Decrypts private keys of cosign: JSON with the parameters of scrypt, and a secret box of `NaCl`.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use poly1305::Poly1305;
+use poly1305::universal_hash::KeyInit as _;
+use salsa20::XSalsa20;
+use salsa20::cipher::{KeyIvInit as _, StreamCipher as _};
+use serde_json::Value;
+use subtle::ConstantTimeEq as _;
+use zeroize::Zeroizing;
+
+use crate::KeyError;
+
+/// Maximum product of the parameters of scrypt: 256 MiB of memory, four times as much as cosign uses.
+const COST_MAX: u64 = 1 << 21;
+const KEY_BYTES: usize = 32;
+const TAG_BYTES: usize = 16;
+
+struct SecretBox {
+    params: scrypt::Params,
+    salt: Vec<u8>,
+    nonce: [u8; 24],
+    tag: [u8; TAG_BYTES],
+    encrypted: Vec<u8>,
+}
+
+/// Returns the key in PKCS #8 format.
+pub(crate) fn open(json: &[u8], password: &str) -> Result<Zeroizing<Vec<u8>>, KeyError> {
+    let sealed = parse(json).ok_or(KeyError::Unsupported)?;
+    let mut key = Zeroizing::new([0; KEY_BYTES]);
+    scrypt::scrypt(password.as_bytes(), &sealed.salt, &sealed.params, &mut *key)
+        .expect("the length of the key is valid");
+    let mut cipher = XSalsa20::new((&*key).into(), &sealed.nonce.into());
+    // The key stream starts with the key of the tag.
+    let mut tag_key = Zeroizing::new([0; KEY_BYTES]);
+    cipher.apply_keystream(&mut *tag_key);
+    let tag = Poly1305::new((&*tag_key).into()).compute_unpadded(&sealed.encrypted);
+    if !bool::from(tag[..].ct_eq(&sealed.tag)) {
+        return Err(KeyError::WrongPassword);
+    }
+    let mut plain = Zeroizing::new(sealed.encrypted);
+    cipher.apply_keystream(&mut plain);
+    Ok(plain)
+}
+
+fn parse(json: &[u8]) -> Option<SecretBox> {
+    let file: Value = serde_json::from_slice(json).ok()?;
+    let (kdf, cipher) = (&file["kdf"], &file["cipher"]);
+    let bytes = |value: &Value| BASE64_STANDARD.decode(value.as_str()?).ok();
+    let number = |name: &str| u32::try_from(kdf["params"][name].as_u64()?).ok();
+    let (n, r, p) = (number("N")?, number("r")?, number("p")?);
+    let cost = (u64::from(n) * u64::from(r)).checked_mul(p.into())?;
+    let is_known = kdf["name"] == "scrypt" && cipher["name"] == "nacl/secretbox";
+    if !is_known || !n.is_power_of_two() || cost > COST_MAX {
+        return None;
+    }
+    let content = bytes(&file["ciphertext"])?;
+    let (tag, encrypted) = content.split_first_chunk()?;
+    Some(SecretBox {
+        params: scrypt::Params::new(n.ilog2().try_into().ok()?, r, p, KEY_BYTES).ok()?,
+        salt: bytes(&kdf["salt"])?,
+        nonce: bytes(&cipher["nonce"])?.try_into().ok()?,
+        tag: *tag,
+        encrypted: encrypted.to_vec(),
+    })
+}

@@ -1,0 +1,43 @@
+//! Keys and signatures of images, in the formats of cosign, without a transparency log.
+
+mod cosign_key;
+mod message;
+mod private_key;
+mod public_key;
+mod verify;
+
+pub use message::{BUNDLE, SIGNATURE_ANNOTATION, SIMPLE_SIGNING, from_bundle};
+pub use private_key::{KeyFile, PrivateKey};
+pub use public_key::PublicKey;
+pub use verify::{Unverified, Verified, verify};
+
+/// Maximum size of a signed message, or of a bundle with one, in bytes. Real ones have less than 1 KiB.
+pub const BYTES_MAX: usize = 16 << 10;
+
+/// A key cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyError {
+    #[error("expected one key in PEM format, which starts with `-----BEGIN {0}-----`")]
+    NotPem(&'static str),
+    #[error("expected a {expected}, but found {found:?}")]
+    WrongKind {
+        expected: &'static str,
+        found: String,
+    },
+    #[error("the key is damaged, or is not an ECDSA key for the curve P-256")]
+    Unsupported,
+    #[error("the password is wrong, or the key is damaged")]
+    WrongPassword,
+}
+
+/// The only PEM block of a file.
+fn pem_block(text: &str, expected: &'static str) -> Result<pem::Pem, KeyError> {
+    let mut blocks = pem::parse_many(text).unwrap_or_default();
+    match (blocks.pop(), blocks.is_empty()) {
+        (Some(block), true) => Ok(block),
+        _ => Err(KeyError::NotPem(expected)),
+    }
+}
+
+#[cfg(test)]
+mod tests;

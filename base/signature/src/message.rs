@@ -1,0 +1,64 @@
+//! The messages that are signed: "simple signing" of cosign 2, and the in-toto statement of cosign 3.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use oci::Digest;
+use serde_json::{Value, json};
+use types::image::Reference;
+use types::trust::Signature;
+
+/// Media type of a layer with a message of cosign 2.
+pub const SIMPLE_SIGNING: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
+/// The annotation of such a layer that contains the signature.
+pub const SIGNATURE_ANNOTATION: &str = "dev.cosignproject.cosign/signature";
+/// Start of the media types of layers with a bundle of cosign 3.
+pub const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
+
+const SIMPLE_SIGNING_TYPE: &str = "cosign container image signature";
+/// Statements with other predicates, such as the result of a scan, do not approve an image.
+const SIGN_PREDICATE: &str = "https://sigstore.dev/cosign/sign/v1";
+/// Start of a message with an in-toto statement, in the encoding of DSSE. The length of the statement follows.
+const STATEMENT_PREFIX: &str = "DSSEv1 28 application/vnd.in-toto+json ";
+
+pub(crate) fn simple_signing(image: &Reference, digest: Digest) -> String {
+    let message = json!({
+        "critical": {
+            "identity": {"docker-reference": format!("{}/{}", image.domain(), image.path())},
+            "image": {"docker-manifest-digest": digest},
+            "type": SIMPLE_SIGNING_TYPE,
+        },
+        "optional": null,
+    });
+    message.to_string()
+}
+
+/// The signature in a bundle. `None` if it contains something else.
+#[must_use]
+pub fn from_bundle(bundle: &[u8]) -> Option<Signature> {
+    let bundle: Value = serde_json::from_slice(bundle).ok()?;
+    let envelope = &bundle["dsseEnvelope"];
+    let statement = BASE64_STANDARD.decode(envelope["payload"].as_str()?).ok()?;
+    Some(Signature {
+        message: of_statement(std::str::from_utf8(&statement).ok()?),
+        // A bundle has exactly one.
+        value: envelope["signatures"][0]["sig"].as_str()?.to_owned(),
+    })
+}
+
+pub(crate) fn of_statement(statement: &str) -> String {
+    format!("{STATEMENT_PREFIX}{} {statement}", statement.len())
+}
+
+/// The manifest or index that a message approves.
+pub(crate) fn approved(message: &str) -> Option<Digest> {
+    if let Some(rest) = message.strip_prefix(STATEMENT_PREFIX) {
+        let statement: Value = serde_json::from_str(rest.split_once(' ')?.1).ok()?;
+        let digest = Digest::from_hex(statement["subject"][0]["digest"]["sha256"].as_str()?);
+        return digest.filter(|_| statement["predicateType"] == SIGN_PREDICATE);
+    }
+    let message: Value = serde_json::from_str(message).ok()?;
+    let critical = &message["critical"];
+    let digest = critical["image"]["docker-manifest-digest"].as_str()?;
+    let digest = digest.parse().ok();
+    digest.filter(|_| critical["type"] == SIMPLE_SIGNING_TYPE)
+}

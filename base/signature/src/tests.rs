@@ -1,0 +1,105 @@
+//! Keys and signatures that cosign 2.6, cosign 3.0 and OpenSSL have written. The password is `secret`.
+
+use oci::Digest;
+use types::trust::Signature;
+
+use super::*;
+
+const COSIGN_PUBLIC: &str = include_str!("tests/cosign.pub");
+/// The key of cosign, encrypted again with fast parameters.
+const COSIGN_PRIVATE: &str = include_str!("tests/cosign.key");
+const OPENSSL_PRIVATE: &str = include_str!("tests/openssl.key");
+const SIGNED: &str = "sha256:8cfb339eaaf0a7f6fdad6a626c70151cfd54172ba95d7909624c8a623c4fa33a";
+
+fn open(text: &str, password: &str) -> Result<PrivateKey, KeyError> {
+    text.parse::<KeyFile>()?.open(password)
+}
+
+fn check(digest: Digest, signature: &Signature, key: &PublicKey) -> Result<Digest, Unverified> {
+    let (signatures, keys) = ([signature.clone()], [key.clone()]);
+    verify(&[digest], &signatures, &keys).map(|verified| verified.digest)
+}
+
+#[test]
+fn signatures_are_valid_only_for_their_image_and_key() {
+    let (key, digest): (PublicKey, Digest) =
+        (COSIGN_PUBLIC.parse().unwrap(), SIGNED.parse().unwrap());
+    let other_key = open(OPENSSL_PRIVATE, "secret").unwrap().public_key();
+    let own = open(COSIGN_PRIVATE, "secret").unwrap();
+    let of_cosign_2 = Signature {
+        message: include_str!("tests/message.json").trim_end().to_owned(),
+        value: include_str!("tests/message.sig").trim_end().to_owned(),
+    };
+    let of_cosign_3 = from_bundle(include_bytes!("tests/bundle.json")).unwrap();
+    let own = own.sign(&"127.0.0.1:5000/aa:1".parse().unwrap(), digest);
+    assert_eq!(own.message, of_cosign_2.message);
+    for signature in [of_cosign_2, of_cosign_3, own] {
+        assert_eq!(check(digest, &signature, &key), Ok(digest));
+        let other = Digest::of(b"other");
+        assert_eq!(check(other, &signature, &key), Err(Unverified::Unsigned));
+        let untrusted = Err(Unverified::OtherKeys);
+        assert_eq!(check(digest, &signature, &other_key), untrusted);
+        let changed = Signature {
+            message: signature.message.replace(&digest.hex(), &other.hex()),
+            ..signature
+        };
+        assert_eq!(check(other, &changed, &key), untrusted);
+    }
+}
+
+#[test]
+fn other_statements_of_a_trusted_key_approve_nothing() {
+    let (key, digest) = (
+        open(OPENSSL_PRIVATE, "secret").unwrap(),
+        Digest::of(b"image"),
+    );
+    let statement = |predicate: &str| {
+        let subject = serde_json::json!([{"digest": {"sha256": digest.hex()}}]);
+        let statement = serde_json::json!({"subject": subject, "predicateType": predicate});
+        message::of_statement(&statement.to_string())
+    };
+    let simple = message::simple_signing(&"web".parse().unwrap(), digest);
+    for (message, approves) in [
+        (statement("https://sigstore.dev/cosign/sign/v1"), true),
+        (statement("https://spdx.dev/Document"), false),
+        (simple.replace("cosign container", "other"), false),
+        (simple + &" ".repeat(BYTES_MAX), false),
+        ("[]".to_owned(), false),
+    ] {
+        let signature = key.sign_message(message);
+        let checked = check(digest, &signature, &key.public_key());
+        assert_eq!(checked.is_ok(), approves, "{}", signature.message);
+    }
+}
+
+#[test]
+fn keys_from_windows_are_the_same() {
+    let on_windows = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let key: PublicKey = on_windows(COSIGN_PUBLIC).parse().unwrap();
+    assert_eq!(key.pem(), COSIGN_PUBLIC);
+    let private = open(&on_windows(COSIGN_PRIVATE), "secret").unwrap();
+    assert_eq!(private.public_key(), key);
+}
+
+#[test]
+fn wrong_keys_and_passwords_are_explained() {
+    let public = |text: &str| text.parse::<PublicKey>().unwrap_err().to_string();
+    let private = |text: &str, password| open(text, password).err().unwrap().to_string();
+    let costly = {
+        let block = pem::parse(COSIGN_PRIVATE).unwrap();
+        let json = String::from_utf8_lossy(block.contents()).replace(":16,", ":1073741824,");
+        pem::encode(&pem::Pem::new(block.tag(), json))
+    };
+    for (error, expected) in [
+        (public(""), "expected one key in PEM format"),
+        (public(&COSIGN_PUBLIC.repeat(2)), "expected one key"),
+        (public(COSIGN_PRIVATE), "expected a public key, but found"),
+        (public(&COSIGN_PUBLIC.replace("MFkw", "MFow")), "P-256"),
+        (private(COSIGN_PUBLIC, ""), "expected a private key"),
+        (private(COSIGN_PRIVATE, "other"), "the password is wrong"),
+        (private(OPENSSL_PRIVATE, "other"), "the password is wrong"),
+        (private(&costly, "secret"), "damaged"),
+    ] {
+        assert!(error.contains(expected), "{error}");
+    }
+}

@@ -1,0 +1,50 @@
+//! Decides whether an image is signed.
+
+use oci::Digest;
+use types::trust::Signature;
+
+use crate::{BYTES_MAX, PublicKey, message};
+
+/// A valid signature.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verified {
+    pub signature: Signature,
+    pub key: PublicKey,
+    /// The manifest or index that is signed.
+    pub digest: Digest,
+}
+
+/// The reason why an image has no valid signature. The texts follow its name. The greater one says more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Unverified {
+    #[error("is not signed")]
+    Unsigned,
+    #[error("is not signed by a trusted key")]
+    OtherKeys,
+}
+
+/// Finds a signature of one of the keys for one of the digests of an image.
+///
+/// The name in a signature is not compared, as in cosign: images keep their signatures in other registries.
+pub fn verify(
+    digests: &[Digest],
+    signatures: &[Signature],
+    keys: &[PublicKey],
+) -> Result<Verified, Unverified> {
+    let mut reason = Unverified::Unsigned;
+    for signature in signatures.iter().filter(|it| it.message.len() <= BYTES_MAX) {
+        let approved = message::approved(&signature.message);
+        let Some(digest) = approved.filter(|digest| digests.contains(digest)) else {
+            continue;
+        };
+        if let Some(key) = keys.iter().find(|key| key.has_made(signature)) {
+            return Ok(Verified {
+                signature: signature.clone(),
+                key: key.clone(),
+                digest,
+            });
+        }
+        reason = Unverified::OtherKeys;
+    }
+    Err(reason)
+}

@@ -1,0 +1,161 @@
+//! Signed images: the keys that a swarm trusts, and the images to which they apply.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Text;
+use crate::image::{ImageName, Reference};
+use crate::text::Value;
+
+/// A public key whose signature permits the images in its scope. An image that is in the scope of no key
+/// needs no signature.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct TrustedKey {
+    pub scope: Text<Scope>,
+    /// In PEM format.
+    pub public_key: String,
+}
+
+impl TrustedKey {
+    /// Whether the image needs a signature because of this key.
+    #[must_use]
+    pub fn applies_to(&self, image: &str) -> bool {
+        match (self.scope.value(), image.parse()) {
+            (Ok(scope), Ok(ImageName::Reference(name))) => scope.contains(&name),
+            // An ID is in no registry.
+            (Ok(scope), _) => *scope == Scope::All,
+            // A scope of a newer version must not let unsigned images run.
+            (Err(_), _) => true,
+        }
+    }
+}
+
+/// A set of image names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Written as an empty text.
+    All,
+    Registry(String),
+    /// A repository, and all below it.
+    Repository {
+        registry: String,
+        path: String,
+    },
+}
+
+/// A text is not a [`Scope`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid scope {0:?}: expected a registry (example.com:5000) or a repository without a tag \
+     (example.com/team, shop)"
+)]
+pub struct InvalidScope(String);
+
+impl Scope {
+    fn contains(&self, image: &Reference) -> bool {
+        let is_in = |registry: &str| image.domain().eq_ignore_ascii_case(registry);
+        match self {
+            Self::All => true,
+            Self::Registry(registry) => is_in(registry),
+            Self::Repository { registry, path } => {
+                let starts = |name: &str| {
+                    let rest = name.strip_prefix(path.as_str());
+                    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+                };
+                // On Docker Hub, `shop` is a namespace, and the short form of `library/shop`.
+                let is_short = image.domain() == "docker.io" && image.familiar_name() == *path;
+                is_in(registry) && (starts(image.path()) || is_short)
+            }
+        }
+    }
+}
+
+impl FromStr for Scope {
+    type Err = InvalidScope;
+
+    fn from_str(text: &str) -> Result<Self, InvalidScope> {
+        if text.is_empty() {
+            return Ok(Self::All);
+        }
+        // With two more components, the name gets no default namespace.
+        let below = format!("{text}/x/x").parse::<Reference>();
+        let below = below.map_err(|_| InvalidScope(text.to_owned()))?;
+        let registry = below.domain().to_owned();
+        Ok(match below.path().strip_suffix("/x/x") {
+            Some(path) => {
+                let path = path.to_owned();
+                Self::Repository { registry, path }
+            }
+            None => Self::Registry(registry),
+        })
+    }
+}
+
+impl Value for Scope {}
+
+impl fmt::Display for Scope {
+    /// Describes the images, for sentences.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::All => f.write_str("all images"),
+            Self::Registry(registry) => write!(f, "images of the registry {registry}"),
+            Self::Repository { registry, path } => write!(f, "images of {registry}/{path}"),
+        }
+    }
+}
+
+/// A signature of an image, which nobody has verified yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Signature {
+    /// The signed text, which names the digest of a manifest or index.
+    pub message: String,
+    /// ECDSA signature in DER format and Base64.
+    pub value: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_apply_to_whole_components_of_names() {
+        let id = format!("sha256:{}", "a".repeat(64));
+        for (scope, image, applies) in [
+            ("", "web:1", true),
+            ("", &id, true),
+            ("docker.io", "web:1", true),
+            ("docker.io", &id, false),
+            ("index.docker.io", "team/web", true),
+            ("example.com", "example.com/web:1", true),
+            ("example.com", "EXAMPLE.com/web:1", true),
+            ("example.com", "example.com:5000/web:1", false),
+            ("example.com", "example.com.test/web:1", false),
+            ("example.com/team", "example.com/team:1", true),
+            ("example.com/team", "example.com/team/a/b", true),
+            ("example.com/team", "example.com/teams/a", false),
+            ("example.com/team", "example.com/library/team", false),
+            ("example.com/x", "example.com/y", false),
+            ("shop", "docker.io/library/shop:1", true),
+            ("shop", "shop/web", true),
+            ("shop", "shops", false),
+            ("docker.io/library", "web", true),
+            ("not a scope", "web", true),
+        ] {
+            let key = TrustedKey {
+                scope: scope.into(),
+                ..TrustedKey::default()
+            };
+            assert_eq!(key.applies_to(image), applies, "{scope} and {image}");
+        }
+    }
+
+    #[test]
+    fn scopes_have_no_tags_or_patterns() {
+        for text in ["team/web:1", "example.com/*", "web/", "a/B", "http://a.b"] {
+            assert!(text.parse::<Scope>().is_err(), "{text}");
+        }
+    }
+}

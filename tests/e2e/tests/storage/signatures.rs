@@ -1,0 +1,220 @@
+//! Under trusted keys, nodes only run signed images.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod slow;
+
+use std::fs::File;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+use harness::image::write_example_image;
+use harness::registry::{Auth, LabRegistry, Settings};
+use harness::{Lab, run, wait_for};
+
+/// Two pairs of keys, `cosign` and `openssl`, with the password `secret`.
+const KEYS: &str = "../../base/signature/src/tests";
+
+/// A command that finds the keys, their password and the credentials of the user.
+fn command(lab: &Lab, node: usize, line: &str) -> Command {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    let mut command = lab.node(node).ctl_command(&words);
+    command
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(KEYS))
+        .env("COSIGN_PASSWORD", "secret")
+        .env("DOCKER_CONFIG", lab.dir());
+    command
+}
+
+fn ctl(lab: &Lab, node: usize, line: &str) -> Result<String> {
+    run(&mut command(lab, node, line))
+}
+
+#[track_caller]
+fn fails(lab: &Lab, line: &str, reason: &str) {
+    let error = format!("{:#}", ctl(lab, 0, line).unwrap_err());
+    assert!(error.contains(reason), "{line}: {error}");
+}
+
+/// Loads a version of the example image on the first node, and gives it a name.
+fn load(lab: &Lab, version: &str, name: &str) {
+    let archive = lab.dir().join("web.tar");
+    write_example_image(&lab.programs().web, version, &archive).unwrap();
+    ctl(lab, 0, &format!("image load {}", archive.display())).unwrap();
+    ctl(lab, 0, &format!("image tag web:{version} {name}")).unwrap();
+}
+
+/// Creates a service whose task runs on the last node.
+fn create(lab: &Lab, name: &str, arguments: &str) {
+    let node = lab.nodes().last().unwrap().name();
+    let options = format!("--constraint node.hostname=={node} --restart-delay 300ms");
+    let create = format!("service create --detach --name {name} {options} {arguments}");
+    ctl(lab, 0, &create).unwrap();
+}
+
+/// Waits until `service ps` shows a text, and returns all of it.
+fn wait_tasks(lab: &Lab, service: &str, text: &str) -> String {
+    let ps =
+        format!("service ps --no-trunc --format {{{{.CurrentState}}}}:{{{{.Error}}}} {service}");
+    let tasks = wait_for(&format!("{text:?} for {service}"), || {
+        let tasks = ctl(lab, 0, &ps)?;
+        Ok(if tasks.contains(text) {
+            Ok(tasks)
+        } else {
+            Err(tasks)
+        })
+    });
+    tasks.unwrap()
+}
+
+#[track_caller]
+fn is_refused(lab: &Lab, service: &str, reason: &str) {
+    let tasks = wait_tasks(lab, service, reason);
+    assert!(
+        tasks.contains("Rejected") && !tasks.contains("Running"),
+        "{tasks}"
+    );
+}
+
+#[test]
+fn nodes_run_only_signed_images() {
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    lab.form_swarm(1, 1).unwrap();
+    let settings = Settings {
+        auth: Auth::Bearer,
+        ..Settings::default()
+    };
+    let registry = LabRegistry::start(&lab, settings).unwrap();
+    let host = registry.host();
+    // The user and the swarm have the password `secret` of `alice`.
+    let config = format!(r#"{{"auths":{{"{host}":{{"auth":"YWxpY2U6c2VjcmV0"}}}}}}"#);
+    std::fs::write(lab.dir().join("config.json"), config).unwrap();
+    let password = lab.dir().join("password");
+    std::fs::write(&password, "secret").unwrap();
+    let login = format!("registry login -u alice --password-stdin {host}");
+    run(command(&lab, 0, &login).stdin(File::open(password).unwrap())).unwrap();
+
+    let trusted = ctl(
+        &lab,
+        0,
+        &format!("update --trusted-key {host}/team=cosign.pub"),
+    )
+    .unwrap();
+    let line = trusted.lines().last().unwrap();
+    let line = line.strip_prefix("Trusted key ").unwrap();
+    let (id, scope) = line.split_once(" for ").unwrap();
+    assert_eq!(scope, format!("images of {host}/team"));
+    ctl(&lab, 0, "update --task-history-limit 4").unwrap();
+    assert!(ctl(&lab, 0, "info").unwrap().contains(line));
+    wrong_requests_are_refused(&lab);
+
+    signatures_come_from_registries(&lab, &registry, id);
+    signatures_come_from_other_nodes(&lab, &host);
+
+    // Other repositories need no signature, but mounted images do.
+    let (free, unsigned) = (format!("{host}/teams/web:3"), format!("{host}/team/web:4"));
+    load(&lab, "3", &free);
+    create(&lab, "free", &free);
+    wait_tasks(&lab, "free", "Running");
+    load(&lab, "4", &unsigned);
+    ctl(&lab, 0, &format!("image push {unsigned}")).unwrap();
+    ctl(&lab, 1, &format!("image pull {unsigned}")).unwrap();
+    let mount = format!("--mount type=image,source={unsigned},target=/data {free}");
+    create(&lab, "mounting", &mount);
+    is_refused(
+        &lab,
+        "mounting",
+        &format!("image is not signed: {unsigned}"),
+    );
+    ctl(&lab, 0, &format!("update --trusted-key-rm {id}")).unwrap();
+    wait_tasks(&lab, "mounting", "Running");
+
+    // A key without a scope applies to an ID too. Tasks that run are not stopped.
+    ctl(&lab, 0, "update --trusted-key cosign.pub").unwrap();
+    let image = ctl(
+        &lab,
+        1,
+        &format!("image inspect --format {{{{.Id}}}} {unsigned}"),
+    )
+    .unwrap();
+    create(&lab, "nameless", &format!("--no-resolve-image {image}"));
+    is_refused(&lab, "nameless", "image is not signed: sha256:");
+    wait_tasks(&lab, "free", "Running");
+}
+
+fn wrong_requests_are_refused(lab: &Lab) {
+    for (line, reason) in [
+        ("update --trusted-key cosign.key", "expected a public key"),
+        (
+            "update --trusted-key team/web:1=cosign.pub",
+            "invalid scope",
+        ),
+        ("update --trusted-key-rm 123", "no trusted key has the ID"),
+        (
+            "image sign --key cosign.key none:1",
+            "No such image: none:1",
+        ),
+        (
+            "image sign --key cosign.pub none:1",
+            "expected a private key",
+        ),
+        (
+            "image verify none:1",
+            "the swarm has no trusted key for none:1",
+        ),
+    ] {
+        fails(lab, line, reason);
+    }
+}
+
+fn signatures_come_from_registries(lab: &Lab, registry: &LabRegistry, key: &str) {
+    let image = format!("{}/team/web:1", registry.host());
+    load(lab, "1", &image);
+    ctl(lab, 0, &format!("image push {image}")).unwrap();
+    fails(lab, &format!("image verify {image}"), "is not signed");
+    create(lab, "pushed", &image);
+    is_refused(
+        lab,
+        "pushed",
+        &format!("image is not signed: {image}@sha256:"),
+    );
+    is_refused(lab, "pushed", &format!("needs a signature of key {key}"));
+    ctl(lab, 0, &format!("image push --sign-by openssl.key {image}")).unwrap();
+    is_refused(lab, "pushed", "image is not signed by a trusted key");
+    ctl(lab, 0, "service rm pushed").unwrap();
+
+    let push = format!("image push --quiet --sign-by cosign.key {image}");
+    let digest = ctl(lab, 0, &push).unwrap();
+    let tag = format!("{}.sig", digest.trim().replace(':', "-"));
+    let signatures = || registry.inner().manifest("team/web", &tag).unwrap();
+    let before = signatures();
+    ctl(lab, 0, &push).unwrap();
+    assert_eq!(signatures(), before, "a key signs once");
+    let verify = format!("image verify --remote --key openssl.pub {image}");
+    ctl(lab, 1, &verify).expect("the first signature remains");
+    ctl(lab, 0, &format!("image rm web:1 {image}")).unwrap();
+    let verified = ctl(lab, 0, &format!("image verify {image}")).unwrap();
+    assert_eq!(
+        verified.trim(),
+        format!("{image}@{} is signed by key {key}", digest.trim())
+    );
+    create(lab, "signed", &image);
+    wait_tasks(lab, "signed", "Running");
+
+    // The node has stored the signature.
+    registry.inner().clear_requests();
+    ctl(lab, 1, &format!("image verify --key cosign.pub {image}")).unwrap();
+    assert!(registry.inner().requests().is_empty());
+}
+
+fn signatures_come_from_other_nodes(lab: &Lab, host: &str) {
+    let image = format!("{host}/team/never-pushed:2");
+    load(lab, "2", &image);
+    create(lab, "loaded", &image);
+    is_refused(lab, "loaded", "image is not signed: ");
+    ctl(lab, 0, &format!("image sign --key cosign.key {image}")).unwrap();
+    wait_tasks(lab, "loaded", "Running");
+    fails(lab, &format!("image verify --remote {image}"), "not found");
+}

@@ -1,0 +1,100 @@
+//! Cosign reads the signatures of `swarmctl`, and nodes read those of cosign.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Result;
+use harness::registry::{LabRegistry, Settings};
+use harness::{Lab, run, skip};
+
+use super::{create, ctl, fails, load, wait_tasks};
+
+/// Installs a version of cosign from conda-forge, or prints why the test is skipped.
+fn install(version: &str) -> Option<PathBuf> {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("cosign-{version}"));
+    let program = dir.join("bin/cosign");
+    let mut create = Command::new("micromamba");
+    create.args([
+        "create",
+        "--quiet",
+        "--yes",
+        "--channel",
+        "conda-forge",
+        "--prefix",
+    ]);
+    if !program.exists()
+        && let Err(error) = run(create.arg(&dir).arg(format!("cosign={version}")))
+    {
+        skip(&format!(
+            "cannot install cosign {version} with micromamba: {error:#}"
+        ));
+        return None;
+    }
+    Some(program)
+}
+
+/// Runs cosign in the network of the lab, with its files in the directory of the lab.
+fn cosign(lab: &Lab, program: &Path, line: &str) -> Result<String> {
+    let mut cosign = Command::new(program);
+    cosign.args(line.split_whitespace()).current_dir(lab.dir());
+    cosign
+        .env_clear()
+        .env("HOME", lab.dir())
+        .env("COSIGN_PASSWORD", "secret");
+    // Instead of the public service for the roots of trust.
+    cosign.env("TUF_MIRROR", format!("file://{}", lab.dir().display()));
+    lab.outside(|| run(&mut cosign))
+}
+
+#[test]
+fn cosign_and_swarm_verify_each_other() {
+    let Some([cosign_2, cosign_3]) = install("2.6").and_then(|it| Some([it, install("3.0")?]))
+    else {
+        return;
+    };
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    lab.form_swarm(1, 0).unwrap();
+    let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
+    cosign(&lab, &cosign_3, "generate-key-pair").unwrap();
+    let keys = lab.dir().display();
+    ctl(&lab, 0, &format!("update --trusted-key {keys}/cosign.pub")).unwrap();
+    let push = |name: &str, options: &str| {
+        let image = format!("{}/{name}:1", registry.host());
+        load(&lab, name, &image);
+        ctl(&lab, 0, &format!("image push {options} {image}")).unwrap();
+        image
+    };
+
+    let image = push("own", &format!("--sign-by {keys}/cosign.key"));
+    for program in [&cosign_2, &cosign_3] {
+        let verify = "verify --key cosign.pub --insecure-ignore-tlog --allow-http-registry";
+        cosign(&lab, program, &format!("{verify} {image}")).unwrap();
+    }
+
+    let options = "--yes --key cosign.key --tlog-upload=false --allow-http-registry";
+    let offline = format!("{options} --use-signing-config=false");
+    let image = push("attested", "");
+    std::fs::write(lab.dir().join("scan.json"), "{}").unwrap();
+    let attest =
+        format!("attest {offline} --type https://example.com/scan --predicate scan.json {image}");
+    cosign(&lab, &cosign_3, &attest).unwrap();
+    fails(&lab, &format!("image verify {image}"), "is not signed");
+
+    for (name, program, options) in [
+        ("tag", &cosign_2, options),
+        ("bundle", &cosign_3, &offline),
+        ("without-referrers", &cosign_3, &offline),
+    ] {
+        if name == "without-referrers" {
+            registry.inner().add_fault("missing on=referrers");
+        }
+        let image = push(name, "");
+        fails(&lab, &format!("image verify {image}"), "is not signed");
+        cosign(&lab, program, &format!("sign {options} {image}")).unwrap();
+        ctl(&lab, 0, &format!("image verify --remote {image}")).unwrap();
+        create(&lab, name, &image);
+        wait_tasks(&lab, name, "Running");
+    }
+}

@@ -1,0 +1,53 @@
+//! Keeps signatures with their image. The store does not verify them.
+
+use oci::{Digest, ImageId};
+use types::trust::Signature;
+
+use crate::{Error, ImageStore};
+
+/// Maximum number of signatures of an image. A new one replaces the oldest.
+pub const SIGNATURES_MAX: usize = 8;
+
+/// What is needed to verify an image.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Signed {
+    /// The indexes and manifests that refer to the image, outermost first.
+    pub digests: Vec<Digest>,
+    pub signatures: Vec<Signature>,
+}
+
+impl ImageStore {
+    /// The signatures of an image. An unknown one has none.
+    pub fn signed(&self, id: &ImageId) -> Signed {
+        let state = self.dir.state();
+        let signed = state.database.images.get(id).map(|image| Signed {
+            digests: image.digests.clone(),
+            signatures: image.signatures.clone(),
+        });
+        signed.unwrap_or_default()
+    }
+
+    /// The signatures of the image with this manifest or index, for another node.
+    pub fn signatures_of_manifest(&self, digest: Digest) -> Vec<Signature> {
+        let state = self.dir.state();
+        let mut images = state.database.images.values();
+        let image = images.find(|image| image.digests.contains(&digest));
+        image.map_or(vec![], |image| image.signatures.clone())
+    }
+
+    /// Adds a signature, which is removed with the image.
+    pub fn add_signature(&self, id: &ImageId, signature: Signature) -> Result<(), Error> {
+        let mut state = self.dir.state();
+        let mut database = state.database.clone();
+        let unknown = || Error::UnknownImage {
+            name: id.to_string(),
+        };
+        let signatures = &mut database.images.get_mut(id).ok_or_else(unknown)?.signatures;
+        if signatures.contains(&signature) {
+            return Ok(());
+        }
+        signatures.push(signature);
+        signatures.drain(..signatures.len().saturating_sub(SIGNATURES_MAX));
+        self.dir.replace(&mut state, database)
+    }
+}

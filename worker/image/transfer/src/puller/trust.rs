@@ -1,0 +1,186 @@
+//! Verifies the images of tasks with the trusted keys of the swarm. A signature comes from the store, another
+//! node or the registry, and is then stored with the image.
+
+use std::net::IpAddr;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use background::blocking;
+use executor::SignatureSources;
+use futures::future::join_all;
+use image::ImageId;
+use oci::Digest;
+use signature::{PublicKey, Unverified, Verified, verify};
+use tokio::time::{Instant, timeout};
+use types::image::Reference;
+use types::trust::Signature;
+use types::{NodeId, Task};
+
+use super::{ImagePuller, LOOKUP_PAUSE};
+use crate::RegistrySignatures;
+
+/// Time limit for the signatures of another node.
+const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for all requests to the registry.
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of keys that an error names.
+const NAMED_KEYS_MAX: usize = 3;
+
+/// The swarm does not permit an image. The text starts with the reason, because tables shorten it.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("image {reason}: {image} needs a signature of key {keys}{problem}")]
+pub struct Untrusted {
+    reason: Unverified,
+    image: String,
+    keys: String,
+    /// Why the node may have missed a signature.
+    problem: String,
+}
+
+impl Untrusted {
+    fn new(reason: Unverified, image: &str, keys: &[PublicKey]) -> Self {
+        let mut ids: Vec<String> = keys
+            .iter()
+            .take(NAMED_KEYS_MAX)
+            .map(PublicKey::id)
+            .collect();
+        if keys.len() > NAMED_KEYS_MAX {
+            ids.push("another trusted one".to_owned());
+        }
+        Self {
+            reason,
+            image: image.to_owned(),
+            keys: ids.join(" or "),
+            problem: String::new(),
+        }
+    }
+
+    fn after(mut self, action: &str, error: impl std::fmt::Display) -> Self {
+        self.problem = format!("; failed to {action}: {error}");
+        self
+    }
+}
+
+impl ImagePuller {
+    /// Checks that an image may run under this name, with the signatures on this node.
+    pub async fn check_trust(&self, name: &str, id: ImageId) -> Result<(), Untrusted> {
+        let Some(keys) = self.keys_for(name).await else {
+            return Ok(());
+        };
+        let verified = self.verify_stored(id, &keys);
+        verified.map_err(|reason| Untrusted::new(reason, name, &keys))
+    }
+
+    /// Makes sure that the node has a trusted signature of an image that a task uses, if it needs one.
+    pub async fn prepare_signature(&self, task: &Task, name: &str) -> Result<(), Untrusted> {
+        let Some(keys) = self.keys_for(name).await else {
+            return Ok(());
+        };
+        // Others report a missing image, and check one that has no registry.
+        let (Ok(id), Ok(image)) = (self.shared.images.resolve(name), name.parse()) else {
+            return Ok(());
+        };
+        let start = Instant::now();
+        let _search = self.shared.pulls.acquire(&image).await;
+        let Err(reason) = self.verify_stored(id, &keys) else {
+            return Ok(());
+        };
+        let refusals = || {
+            self.shared
+                .refusals
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        // Tasks that have waited for a search share its result.
+        if let Some((_, error)) = refusals().get(&image).filter(|(end, _)| *end > start) {
+            return Err(error.clone());
+        }
+        let mut sources = SignatureSources::default();
+        // The managers only know where the task's own image is.
+        if *task.spec.container.image == *name {
+            sources = self.sources().await.signature_sources(task.id).await;
+        }
+        let untrusted = Untrusted::new(reason, name, &keys);
+        let found = Box::pin(self.search(&image, id, &keys, sources, untrusted)).await;
+        found.inspect_err(|error| {
+            let mut refusals = refusals();
+            refusals.retain(|_, (end, _)| end.elapsed() < LOOKUP_PAUSE);
+            refusals.insert(image, (Instant::now(), error.clone()));
+        })
+    }
+
+    /// The keys of which an image needs a signature; `None` if it needs none.
+    async fn keys_for(&self, name: &str) -> Option<Vec<PublicKey>> {
+        let mut keys = self.sources().await.trusted_keys().await;
+        keys.retain(|key| key.applies_to(name));
+        // A kind of key that only newer versions know verifies nothing.
+        let known = keys.iter().filter_map(|key| key.public_key.parse().ok());
+        (!keys.is_empty()).then(|| known.collect())
+    }
+
+    fn verify_stored(&self, id: ImageId, keys: &[PublicKey]) -> Result<(), Unverified> {
+        let signed = self.shared.images.signed(&id);
+        verify(&signed.digests, &signed.signatures, keys).map(drop)
+    }
+
+    /// Asks the other nodes and then the registry, and stores the signature.
+    async fn search(
+        &self,
+        image: &Reference,
+        id: ImageId,
+        keys: &[PublicKey],
+        sources: SignatureSources,
+        mut untrusted: Untrusted,
+    ) -> Result<(), Untrusted> {
+        let digests = self.shared.images.signed(&id).digests;
+        let of_nodes = sources.nodes.iter().map(|&(node, addr)| async move {
+            let signatures = timeout(NODE_TIMEOUT, self.signatures_of_node(image, node, addr));
+            signatures.await.ok().flatten().unwrap_or_default()
+        });
+        let mut found = verify(&digests, &join_all(of_nodes).await.concat(), keys);
+        if let Err(reason) = &found {
+            untrusted.reason = untrusted.reason.max(*reason);
+            let credentials = sources
+                .credentials
+                .and_then(|json| serde_json::from_slice(&json).ok());
+            let registry = RegistrySignatures {
+                client: &self.shared.registry,
+                repository: image,
+                credentials: credentials.as_ref(),
+            };
+            let action = "look for one in the registry";
+            found = match timeout(REGISTRY_TIMEOUT, registry.find(&digests, keys)).await {
+                Ok(Ok(found)) => found,
+                Ok(Err(error)) => {
+                    return Err(untrusted.after(action, executor::Error::fatal(&error)));
+                }
+                Err(_) => return Err(untrusted.after(action, "it does not respond")),
+            };
+        }
+        match found {
+            Ok(Verified { signature, .. }) => {
+                let images = self.shared.images.clone();
+                let stored = blocking(move || images.add_signature(&id, signature)).await;
+                stored.map_err(|error| untrusted.after("store it", executor::Error::fatal(&error)))
+            }
+            Err(reason) => {
+                untrusted.reason = untrusted.reason.max(reason);
+                Err(untrusted)
+            }
+        }
+    }
+
+    async fn signatures_of_node(
+        &self,
+        image: &Reference,
+        node: NodeId,
+        addr: IpAddr,
+    ) -> Option<Vec<Signature>> {
+        let digest: Digest = image.digest()?.parse().ok()?;
+        let channel = self.shared.peers.as_ref()?.dial(node, addr).await.ok()?;
+        crate::transfer::Peer::new(channel)
+            .signatures(digest)
+            .await
+            .ok()
+    }
+}

@@ -107,7 +107,7 @@ impl fmt::Display for Scope {
     }
 }
 
-/// A signature of an image, which nobody has verified yet.
+/// A signature of an image, which may be invalid.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signature {
     /// The signed text, which names the digest of a manifest or index.

@@ -8,7 +8,7 @@ use crate::{Error, ImageStore};
 /// Maximum number of signatures of an image. A new one replaces the oldest.
 pub const SIGNATURES_MAX: usize = 8;
 
-/// What is needed to verify an image.
+/// The digests and signatures of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Signed {
     /// The indexes and manifests that refer to the image, outermost first.

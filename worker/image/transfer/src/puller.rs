@@ -1,5 +1,6 @@
 //! Downloads the images of tasks: from other nodes if they have them, otherwise from the registry.
 
+mod documents;
 mod trust;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,14 +15,15 @@ use executor::{ImageSource, ImageSources};
 use futures::{TryStreamExt as _, stream};
 use image::{Documents, ImageId, ImageStore, ImageSummary, MissingLayer, Progress, Pull};
 use oci::Digest;
-use oci::manifest::{Descriptor, Document};
+use oci::manifest::Descriptor;
 use registry::{Client, Credentials, Download};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use types::image::{ImageName, Reference};
 use types::node::{NODE_IMAGES_MAX, NodeImage};
-use types::{NodeId, Platform, Task, TaskId};
+use types::{NodeId, Task, TaskId};
 
+use self::documents::documents;
 pub use self::trust::Untrusted;
 use crate::chunks;
 use crate::limits::Limits;
@@ -42,9 +44,6 @@ const CACHE_TIMEOUT: Duration = Duration::from_mins(5);
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 /// How long tasks use the image on the node without another lookup after one has failed.
 const LOOKUP_PAUSE: Duration = Duration::from_secs(60);
-
-/// Maximum number of nested indexes and manifests. Real images have two.
-const DOCUMENTS_MAX: usize = 4;
 
 /// Receives the progress of a pull.
 pub type OnProgress = Arc<dyn Fn(Progress) + Send + Sync>;
@@ -565,44 +564,6 @@ fn of_node(node: NodeId, status: &tonic::Status) -> PullError {
         node,
         reason: status.message().to_owned(),
     }
-}
-
-/// Downloads the manifest and configuration of an image for this platform.
-async fn documents(
-    client: &Client,
-    name: &Reference,
-    mut descriptor: Descriptor,
-    credentials: Option<&Credentials>,
-) -> Result<Documents, PullError> {
-    let mut manifests = Vec::new();
-    while manifests.len() < DOCUMENTS_MAX {
-        let bytes = client.manifest(name, &descriptor, credentials).await?;
-        let document = Document::parse(&bytes, &descriptor.media_type, &name.to_string());
-        let invalid = |error: oci::manifest::Error| PullError::Image {
-            name: name.clone(),
-            source: error.into(),
-        };
-        manifests.push(bytes);
-        match document.map_err(invalid)? {
-            Document::Index(index) => {
-                let best = index.best(&Platform::current()).map_err(invalid)?;
-                descriptor = best.clone();
-            }
-            Document::Manifest(manifest) => {
-                // Artifacts have configurations of their own, which need not exist.
-                manifest.check(&name.to_string()).map_err(invalid)?;
-                let config = client.document(name, &manifest.config, credentials).await?;
-                return Ok(Documents { manifests, config });
-            }
-        }
-    }
-    Err(PullError::Image {
-        name: name.clone(),
-        source: image::Error::Inconsistent {
-            what: name.to_string(),
-            reason: "it nests too many indexes".to_owned(),
-        },
-    })
 }
 
 #[cfg(test)]

@@ -138,7 +138,8 @@ async fn of_tasks(request: &Request, has_terminal: bool) -> Answer {
         Err(error) => return Err(error.into()),
     };
     let chunks = stream::unfold(
-        (batches, Vec::new()),
+        // It is polled again after its end if a warning follows.
+        (batches.fuse(), Vec::new()),
         move |(mut batches, mut incomplete)| async move {
             let chunk = match batches.next().await {
                 Some(Ok(batch)) => lines(format, batch, &mut incomplete),

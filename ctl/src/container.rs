@@ -2,7 +2,6 @@
 
 mod create;
 mod each;
-mod filter;
 mod flags;
 pub(crate) mod foreground;
 mod inspect;

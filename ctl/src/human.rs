@@ -2,29 +2,11 @@
 
 use std::time::Duration;
 
+pub(crate) use syntax::duration::rounded as duration;
 use types::Timestamp;
 
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
-const DAY: u64 = 24 * HOUR;
-
-/// A duration in its largest unit.
-pub(crate) fn duration(duration: Duration) -> String {
-    let secs = duration.as_secs();
-    match secs {
-        0 => "Less than a second".to_owned(),
-        1 => "1 second".to_owned(),
-        2..MINUTE => format!("{secs} seconds"),
-        MINUTE..120 => "About a minute".to_owned(),
-        120..HOUR => format!("{} minutes", secs / MINUTE),
-        HOUR..5400 => "About an hour".to_owned(),
-        5400..172_800 => format!("{} hours", (secs + HOUR / 2) / HOUR),
-        172_800..1_209_600 => format!("{} days", secs / DAY),
-        1_209_600..5_184_000 => format!("{} weeks", secs / (7 * DAY)),
-        5_184_000..63_072_000 => format!("{} months", secs / (30 * DAY)),
-        _ => format!("{} years", secs / (365 * DAY)),
-    }
-}
 
 /// Time since `then`. Empty if `then` is not set.
 pub(crate) fn ago(now: Timestamp, then: Timestamp) -> String {
@@ -103,6 +85,8 @@ fn scaled(bytes: u64, base: f64, digits: usize, units: &[&str]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const DAY: u64 = 24 * HOUR;
 
     #[test]
     fn times() {

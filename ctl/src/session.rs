@@ -1,6 +1,5 @@
 //! Connects the user's terminal and standard streams to a program in a container.
 
-mod detach_keys;
 mod terminal;
 
 use std::collections::VecDeque;
@@ -20,7 +19,7 @@ use tonic::Streaming;
 use crate::connect::Containers;
 use crate::error::Error;
 use crate::output::{self, Stream};
-pub(crate) use detach_keys::DetachKeys;
+pub(crate) use syntax::detach_keys::DetachKeys;
 pub(crate) use terminal::size;
 use terminal::{Notice, Notices, RawTerminal};
 

@@ -55,6 +55,8 @@ pub(crate) fn serve(
         images: environment.images.clone(),
         volumes: environment.volumes.clone(),
         engine: environment.engine.clone(),
+        containers: environment.containers.for_docker(),
+        events: environment.events.journal.clone(),
         state_dir: environment.state_dir.path().to_owned(),
     };
     let parts = Arc::new(parts);

@@ -10,6 +10,7 @@ mod inspect;
 mod logs;
 mod lookup;
 mod processes;
+mod signal;
 mod statistics;
 mod wait;
 

@@ -27,6 +27,10 @@ const INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-trace", &["swarm-types"]),
     ("swarm-syntax", &["swarm-types"]),
     ("swarm-compose", &["swarm-types", "swarm-syntax"]),
+    (
+        "swarm-container-list",
+        &["swarm-types", "swarm-proto", "swarm-syntax"],
+    ),
     ("swarm-identity", &["swarm-types", "swarm-durable"]),
     ("swarm-transport", &["swarm-types", "swarm-identity"]),
     (
@@ -142,6 +146,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
         "swarm-api-docker",
         &[
             "swarm-background",
+            "swarm-container-list",
             "swarm-control-api",
             "swarm-dockerfile",
             "swarm-failure",
@@ -176,6 +181,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
             "swarm-signature",
             "swarm-syntax",
             "swarm-compose",
+            "swarm-container-list",
         ],
     ),
 ];

@@ -13,6 +13,9 @@ pub struct Parts {
     pub images: worker::NodeImages,
     pub volumes: worker::VolumeStore,
     pub engine: Engine,
+    pub containers: crate::sessions::Containers,
+    /// Events of this machine.
+    pub events: worker::events::Journal,
     /// Directory with the state of the daemon.
     pub state_dir: PathBuf,
 }

@@ -25,6 +25,9 @@ pub fn rendered() -> String {
     for (call, fields) in [
         ("swarm", SWARM),
         ("service", SERVICE),
+        ("container", crate::refused::CONTAINER),
+        ("container update", crate::refused::CONTAINER_UPDATE),
+        ("commit", crate::refused::COMMIT),
         ("volume", crate::volumes::REFUSED),
     ] {
         for (path, reason) in fields {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use background::blocking;
 use serde_json::{Value, json};
 
+use crate::containers::list::summaries;
 use crate::images::Sizes;
 use crate::request::Request;
 use crate::response::{Answer, ok};
@@ -34,6 +35,10 @@ pub(crate) async fn usage(request: Request) -> Answer {
         });
         usage["Images"] = images.collect();
         usage["LayersSize"] = sizes.total().into();
+    }
+    if is_wanted("container") {
+        let all = container_list::Selection::new(&[], true, None)?;
+        usage["Containers"] = json!(summaries(&request.api, &all, true, false).await?);
     }
     if is_wanted("volume") {
         let store = request.api.volumes.clone();

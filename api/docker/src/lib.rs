@@ -10,18 +10,22 @@
 //! |---|---|
 //! | connection of a client | with the client, or soon after `stop` |
 //! | pull, push or build that reports its progress | with its response |
+//! | session with a program in a container | with the program, an attached client, or `stop` |
 
 mod api;
 mod compatibility;
 mod configs;
+mod containers;
 mod credentials;
 mod daemon;
 mod disk;
 mod error;
+mod events;
 mod filters;
 mod frames;
 pub mod fuzzing;
 mod half_close;
+mod hijack;
 mod images;
 mod json;
 mod logs;
@@ -40,6 +44,7 @@ mod routes;
 mod secrets;
 mod server;
 mod services;
+mod sessions;
 mod swarm;
 mod system;
 mod tasks;
@@ -56,3 +61,4 @@ pub use daemon::{Daemon, Join, LocalNode, LocalState, NewSwarm};
 pub use error::Error;
 pub use migration::check_object;
 pub use server::{rules, serve};
+pub use sessions::{Containers, Router};

@@ -51,6 +51,59 @@ pub(crate) const SERVICE: &[Refused] = &[
     ),
 ];
 
+pub(crate) const NO_CHECKPOINTS: &str = "there are no checkpoints of containers";
+const NO_REAL_TIME: &str =
+    "cgroup version 2 has no limits for real-time processes: use the ulimit rtprio";
+const NO_KERNEL_MEMORY: &str = "the limit Memory includes the memory of the kernel";
+const ALWAYS_OOM: &str = "cgroup version 2 cannot disable the OOM killer: set OomScoreAdj to -1000";
+const ONLY_WINDOWS: &str = "it only exists on Windows";
+const ONLY_NEW: &str = "it cannot change: create a new container";
+
+pub(crate) const CONTAINER: &[Refused] = &[
+    (
+        "HostConfig.Cgroup",
+        "each container has its own cgroup: use CgroupParent",
+    ),
+    ("HostConfig.CpuRealtimePeriod", NO_REAL_TIME),
+    ("HostConfig.CpuRealtimeRuntime", NO_REAL_TIME),
+    ("HostConfig.KernelMemoryTCP", NO_KERNEL_MEMORY),
+    ("HostConfig.OomKillDisable", ALWAYS_OOM),
+    ("HostConfig.CpuCount", ONLY_WINDOWS),
+    ("HostConfig.CpuPercent", ONLY_WINDOWS),
+    ("HostConfig.IOMaximumIOps", ONLY_WINDOWS),
+    ("HostConfig.IOMaximumBandwidth", ONLY_WINDOWS),
+    (
+        "HostConfig.DeviceRequests[].Options",
+        "the CDI specification of a device has its options",
+    ),
+    (
+        "HostConfig.Mounts[].ClusterOptions",
+        "there are no cluster volumes: use a volume driver",
+    ),
+    ("Shell", "use a health check of the form CMD"),
+    ("OnBuild", "it only applies to images: use a Dockerfile"),
+];
+
+pub(crate) const CONTAINER_UPDATE: &[Refused] = &[
+    ("CpuRealtimePeriod", NO_REAL_TIME),
+    ("CpuRealtimeRuntime", NO_REAL_TIME),
+    ("KernelMemoryTCP", NO_KERNEL_MEMORY),
+    ("OomKillDisable", ALWAYS_OOM),
+    ("CgroupParent", ONLY_NEW),
+    ("Devices", ONLY_NEW),
+    ("DeviceCgroupRules", ONLY_NEW),
+    ("DeviceRequests", ONLY_NEW),
+    ("Ulimits", ONLY_NEW),
+];
+
+const IN_CHANGES: &str = "use an instruction in the parameter `changes`";
+
+pub(crate) const COMMIT: &[Refused] = &[
+    ("Healthcheck", IN_CHANGES),
+    ("OnBuild", IN_CHANGES),
+    ("Shell", "use the instruction SHELL in a Dockerfile"),
+];
+
 /// Converts the object of a request, unless it sets one of these fields.
 pub(crate) fn decode<T: DeserializeOwned>(
     object: Map<String, Value>,

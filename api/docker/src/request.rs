@@ -36,6 +36,8 @@ pub(crate) struct Request {
     /// Values of the parameters in its path.
     pub(crate) params: Vec<String>,
     pub(crate) body: Incoming,
+    /// The connection after a response with status 101, if the client has requested it.
+    pub(crate) upgrade: Option<hyper::upgrade::OnUpgrade>,
 }
 
 impl Request {
@@ -161,6 +163,10 @@ impl Query {
     pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         let found = self.0.iter().filter(move |(key, _)| key == name);
         found.map(|(_, value)| value.as_str())
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.0.retain(|(key, _)| key != name);
     }
 
     /// A boolean as clients write it: `1`, `true`, `True`.

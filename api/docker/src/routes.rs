@@ -3,6 +3,9 @@
 use http::Method;
 use transport::authorize::Caller;
 
+use crate::containers::{attach, change, create, exec, files, list, observe};
+use crate::events;
+use crate::refused::NO_CHECKPOINTS;
 use crate::route::{Action, Route};
 use crate::version::Version;
 use crate::{configs, logs, networks, nodes, plugins, secrets, services, swarm, system, tasks};
@@ -48,11 +51,58 @@ macro_rules! refuse {
 const NO_BUILDS: &str =
     "images cannot be built here yet: build them elsewhere, and use docker load or docker pull";
 
+const NO_WEBSOCKET: &str = "there are no WebSockets: use POST /containers/{id}/attach";
+
 /// More specific paths precede those with parameters.
 pub(crate) static ROUTES: &[Route] = &[
     call!(GET, "/_ping", 24, LOOK, system::ping),
     call!(GET, "/version", 24, LOOK, system::version),
     call!(GET, "/info", 24, LOOK, system::info),
+    call!(GET, "/events", 24, LOOK, events::watch),
+    call!(GET, "/containers/json", 24, LOCAL, list::list),
+    call!(POST, "/containers/create", 24, LOCAL, create::create),
+    call!(POST, "/containers/prune", 25, LOCAL, change::prune),
+    call!(GET, "/containers/{id}/json", 24, LOOK, observe::inspect),
+    call!(GET, "/containers/{id}/logs", 24, LOOK, observe::logs),
+    call!(GET, "/containers/{id}/top", 24, LOOK, observe::top),
+    call!(GET, "/containers/{id}/stats", 24, LOOK, observe::statistics),
+    call!(POST, "/containers/{id}/wait", 24, CHANGE, observe::wait),
+    call!(POST, "/containers/{id}/start", 24, LOCAL, change::start),
+    call!(POST, "/containers/{id}/stop", 24, LOCAL, change::stop),
+    call!(POST, "/containers/{id}/restart", 24, LOCAL, change::restart),
+    call!(POST, "/containers/{id}/kill", 24, LOCAL, change::kill),
+    call!(POST, "/containers/{id}/pause", 24, LOCAL, change::pause),
+    call!(POST, "/containers/{id}/unpause", 24, LOCAL, change::unpause),
+    call!(POST, "/containers/{id}/rename", 24, LOCAL, change::rename),
+    call!(POST, "/containers/{id}/update", 24, LOCAL, change::update),
+    refuse!(
+        DELETE,
+        "/containers/{id}/checkpoints/{name}",
+        25,
+        NO_CHECKPOINTS
+    ),
+    call!(DELETE, "/containers/{id..}", 24, LOCAL, change::remove),
+    call!(POST, "/containers/{id}/attach", 24, CHANGE, attach::attach),
+    call!(POST, "/containers/{id}/resize", 24, CHANGE, attach::resize),
+    call!(
+        HEAD,
+        "/containers/{id}/archive",
+        24,
+        CHANGE,
+        files::describe
+    ),
+    call!(GET, "/containers/{id}/archive", 24, CHANGE, files::read),
+    call!(PUT, "/containers/{id}/archive", 24, CHANGE, files::write),
+    call!(GET, "/containers/{id}/changes", 24, LOOK, files::changes),
+    call!(GET, "/containers/{id}/export", 24, LOCAL, files::export),
+    call!(POST, "/commit", 24, LOCAL, files::commit),
+    call!(POST, "/containers/{id}/exec", 24, CHANGE, exec::create),
+    call!(POST, "/exec/{id}/start", 24, CHANGE, exec::start),
+    call!(POST, "/exec/{id}/resize", 24, CHANGE, exec::resize),
+    call!(GET, "/exec/{id}/json", 24, CHANGE, exec::inspect),
+    refuse!(GET, "/containers/{id}/checkpoints", 25, NO_CHECKPOINTS),
+    refuse!(POST, "/containers/{id}/checkpoints", 25, NO_CHECKPOINTS),
+    refuse!(GET, "/containers/{id}/attach/ws", 24, NO_WEBSOCKET),
     call!(POST, "/swarm/init", 24, MEMBERSHIP, swarm::init),
     call!(POST, "/swarm/join", 24, MEMBERSHIP, swarm::join),
     call!(POST, "/swarm/leave", 24, MEMBERSHIP, swarm::leave),

@@ -156,7 +156,7 @@ impl Server {
         };
         let origin = request.extensions().get::<Origin>().copied();
         let origin = origin.ok_or_else(|| Error::internal("the caller is unknown"))?;
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
         handle(Request {
             operation: route.operation,
             api: Arc::clone(&self.api),
@@ -166,6 +166,7 @@ impl Server {
             headers: head.headers,
             params,
             body,
+            upgrade: head.extensions.remove(),
         })
         .await
         .inspect_err(|error| {

@@ -2,13 +2,19 @@
 //!
 //! Types of the crate `types` are used where their JSON form is that of Docker.
 
+pub(crate) mod container;
+pub(crate) mod container_resources;
 pub(crate) mod container_spec;
+pub(crate) mod container_summary;
 pub(crate) mod content;
+pub(crate) mod exec;
+pub(crate) mod host_config;
 pub(crate) mod image;
 pub(crate) mod mount;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod service;
+pub(crate) mod statistics;
 pub(crate) mod swarm;
 pub(crate) mod system;
 pub(crate) mod task;

@@ -2,7 +2,9 @@
 
 pub mod amount;
 pub mod csv;
+pub mod detach_keys;
 pub mod device;
+pub mod duration;
 pub mod env;
 pub mod host;
 pub mod mount;

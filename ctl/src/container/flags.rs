@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use proto::local::ContainerSpec;
+use syntax::duration::grace_period;
 use types::container_spec::Mount;
 use types::local::{RestartCondition, RestartPolicy};
 use types::{LogDriver, TaskSpec};
@@ -21,9 +22,6 @@ use crate::parse::amount::bytes;
 use crate::parse::restart::restart_policy;
 use crate::parse::tmpfs::tmpfs;
 use crate::parse::{env, key_value};
-
-/// Grace period for `-1`, which means that the container is never killed.
-const GRACE_PERIOD_MAX: Duration = Duration::from_hours(24 * 365 * 10);
 
 #[derive(Args, Clone, Debug)]
 #[command(
@@ -140,18 +138,6 @@ pub(super) struct SpecFlags {
     limits: LimitFlags,
     #[command(flatten)]
     rates: RateFlags,
-}
-
-/// Parses seconds between the stop signal and the end.
-pub(super) fn grace_period(text: &str) -> Result<Duration, String> {
-    match text.parse::<i64>() {
-        Ok(-1) => Ok(GRACE_PERIOD_MAX),
-        Ok(seconds) => {
-            let seconds = u64::try_from(seconds).map_err(|_| "it cannot be negative")?;
-            Ok(Duration::from_secs(seconds).min(GRACE_PERIOD_MAX))
-        }
-        Err(_) => Err("it must be a number of seconds, or -1".to_owned()),
-    }
 }
 
 /// Parses `size=BYTES`.

@@ -1,14 +1,15 @@
 //! `swarmctl container ls`
 
 use clap::Args;
-use proto::local::{Container, ListRequest, State};
+pub(crate) use container_list::is_running;
+use container_list::{InvalidSelection, Selection, state, status};
+use proto::local::{Container, ListRequest};
 use types::Timestamp;
 
-use super::filter::{self, Selection};
 use super::ports;
 use crate::connect::Host;
 use crate::error::Error;
-use crate::filter::{Filter, Filters};
+use crate::filter::Filter;
 use crate::format::{Column, Row, hidden, labels, row, shown, table_only};
 use crate::human;
 use crate::list_flags::{ListFlags, help};
@@ -91,27 +92,19 @@ impl Ls {
     }
 
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let filters = Filters::new(&self.list.filters, filter::KEYS)?;
         let count_max = match self.latest {
             true => Some(1),
             false => usize::try_from(self.last).ok().filter(|last| *last > 0),
         };
-        let shows_all =
-            self.all || count_max.is_some() || filters.values("status").next().is_some();
-        let selection = Selection::new(filters)?;
+        let usage = |error: InvalidSelection| Error::Usage(error.to_string());
+        let selection = Selection::new(&self.list.filters, self.all, count_max).map_err(usage)?;
         let request = ListRequest {
-            // Filters can name containers that do not run.
-            all: shows_all || selection.needs_all(),
+            all: selection.needs_all(),
             with_size: self.size,
         };
         let mut client = host.connect().await?.local_containers()?;
         let mut containers = client.list(request).await?.into_inner().containers;
-        containers.sort_by(|a, b| b.created.cmp(&a.created).then_with(|| a.name.cmp(&b.name)));
-        selection.apply(&mut containers)?;
-        if !shows_all {
-            containers.retain(is_running);
-        }
-        containers.truncate(count_max.unwrap_or(usize::MAX));
+        selection.apply(&mut containers).map_err(usage)?;
         let now = Timestamp::now();
         let rows = containers.iter().map(|it| self.row(it, now)).collect();
         let mut columns = COLUMNS;
@@ -161,47 +154,6 @@ impl Ls {
             size(container).into(),
         ];
         row(&COLUMNS, cells)
-    }
-}
-
-/// Whether a container has a process, or will have one again.
-pub(crate) fn is_running(container: &Container) -> bool {
-    matches!(
-        container.state(),
-        State::Running | State::Paused | State::Restarting
-    )
-}
-
-/// The name of a state in filters and templates.
-pub(super) fn state(state: State) -> &'static str {
-    match state {
-        State::Created => "created",
-        State::Running => "running",
-        State::Paused => "paused",
-        State::Restarting => "restarting",
-        State::Exited => "exited",
-        State::Removing => "removing",
-        State::Dead => "dead",
-    }
-}
-
-/// The state with its duration, as in Docker.
-fn status(container: &Container, now: Timestamp) -> String {
-    let since = |at| human::duration(now.since(Timestamp(at)));
-    let up = format!("Up {}", since(container.started));
-    let code = container.exit_code;
-    match container.state() {
-        State::Created => "Created".to_owned(),
-        State::Running => match container.health.as_str() {
-            "" => up,
-            "starting" => format!("{up} (health: starting)"),
-            health => format!("{up} ({health})"),
-        },
-        State::Paused => format!("{up} (Paused)"),
-        State::Restarting => format!("Restarting ({code}) {} ago", since(container.finished)),
-        State::Exited => format!("Exited ({code}) {} ago", since(container.finished)),
-        State::Removing => "Removal In Progress".to_owned(),
-        State::Dead => "Dead".to_owned(),
     }
 }
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use proto::local::{RestartRequest, StopRequest};
+use syntax::duration::grace_period;
 
 use super::each::{Otherwise, each};
-use super::flags::grace_period;
 use super::kill::signal;
 use crate::connect::Host;
 use crate::error::Error;

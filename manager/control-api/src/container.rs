@@ -41,6 +41,13 @@ impl ControlApi {
         })
     }
 
+    /// Finds the task of a service by something that only the caller can derive from its ID.
+    pub fn find_task_id(&self, is_match: impl Fn(TaskId) -> bool) -> Option<TaskId> {
+        let state = self.state();
+        let mut tasks = state.tasks().filter(|task| !task.is_local());
+        tasks.find(|task| is_match(task.id)).map(|task| task.id)
+    }
+
     /// Finds a node by ID, hostname or unique ID prefix.
     pub fn find_node(&self, key: &str) -> Result<ContainerTarget, Error> {
         let node = key::node(&self.state(), key, self.status.self_id())?.id;

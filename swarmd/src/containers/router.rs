@@ -85,6 +85,12 @@ impl ContainerRouter {
         &self.containers
     }
 
+    /// All containers, for Docker's API.
+    pub(crate) fn for_docker(&self) -> api_docker::Containers {
+        let router = api_docker::Router::new(super::Server(self.clone()));
+        api_docker::Containers::new(self.containers.service.clone(), router, self.stop.clone())
+    }
+
     async fn target(&self, headers: &HeaderMap, is_local: bool) -> Result<Target, Status> {
         match (text(headers, CONTAINER_KEY)?, text(headers, NODE_KEY)?) {
             (None, None) => Ok(Target::local(None)),

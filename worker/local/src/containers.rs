@@ -116,6 +116,13 @@ impl LocalContainers {
     /// Finds a container by its complete ID, its name, or the start of its ID, in this order.
     pub(crate) fn entry(&self, key: &str) -> Result<Arc<Entry>, Error> {
         let index = self.index();
+        if let Some(entry) = key
+            .parse::<TaskId>()
+            .ok()
+            .and_then(|id| index.entries.get(&id))
+        {
+            return Ok(Arc::clone(entry));
+        }
         let ids: Vec<(TaskId, String)> = index
             .entries
             .keys()

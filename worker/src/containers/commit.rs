@@ -13,13 +13,13 @@ use crate::local_service::status as local_status;
 
 impl ContainersService {
     /// Returns all files of a container as an archive.
-    pub(crate) async fn export(&self, key: &str) -> Result<Responses<ExportResponse>, Status> {
+    pub async fn export(&self, key: &str) -> Result<Responses<ExportResponse>, Status> {
         let container = self.existing(key).await?;
         Ok(export(&self.connections, container))
     }
 
     /// Creates an image from the settings of a container and the files that it has changed.
-    pub(crate) async fn commit(&self, request: CommitRequest) -> Result<ImageId, Status> {
+    pub async fn commit(&self, request: CommitRequest) -> Result<ImageId, Status> {
         let found = self.any_container(&request.key).await?;
         let container = self.open(&found).await?;
         let images = self.executor()?.images().clone();

@@ -1,18 +1,48 @@
 //! Descriptions of containers in the format of Docker's API.
 
+use std::collections::BTreeMap;
+
 use failure::chain;
 use local::LocalContainer;
-use tasks::inspect::{ContainerDocument, Empty, PortBinding, PortMap, RestartPolicy, State};
+use tasks::inspect::{
+    ContainerDocument, Empty, NetworkSettings, PortBinding, PortMap, RestartPolicy, State,
+};
 use tonic::Status;
 use types::Timestamp;
 use types::local::{LocalSpec, PortRange, RestartCondition};
+use types::volume::ANONYMOUS_LABEL;
 
 use super::ContainersService;
+use super::lookup::NodeContainer;
 use crate::local_service::status as local_status;
 
 impl ContainersService {
     pub async fn describe(&self, key: &str, with_size: bool) -> Result<ContainerDocument, Status> {
-        let found = self.any_container(key).await?;
+        self.document(self.any_container(key).await?, with_size)
+            .await
+    }
+
+    /// Describes the containers with the selected IDs, by ID. Those that no longer exist are missing.
+    pub async fn describe_each(
+        &self,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> BTreeMap<String, ContainerDocument> {
+        let mut documents = BTreeMap::new();
+        for found in self.containers().await {
+            if is_selected(&found.docker_id())
+                && let Ok(document) = self.document(found, false).await
+            {
+                documents.insert(document.id.clone(), document);
+            }
+        }
+        documents
+    }
+
+    async fn document(
+        &self,
+        found: NodeContainer,
+        with_size: bool,
+    ) -> Result<ContainerDocument, Status> {
         let local = self.local.as_ref().filter(|_| found.task.is_local());
         let local = local.map(|local| local.get(found.id())).transpose();
         let local = local.map_err(local_status)?;
@@ -47,6 +77,13 @@ fn describe_local(document: ContainerDocument, container: &LocalContainer) -> Co
     let ports = spec.exposed_ports.iter();
     let ports = ports.map(|port| (port.clone(), Empty {}));
     config.exposed_ports.extend(ports);
+    let mounts = spec.task.container.mounts.iter();
+    for mount in mounts.filter(|it| it.volume.labels.contains_key(ANONYMOUS_LABEL)) {
+        config
+            .volumes
+            .get_or_insert_default()
+            .insert(mount.target.to_string(), Empty {});
+    }
     let mut host = document.host_config;
     host.network_mode = match spec.networks.first() {
         _ if !spec.network_mode.is_empty() => spec.network_mode.clone(),
@@ -85,10 +122,38 @@ fn describe_local(document: ContainerDocument, container: &LocalContainer) -> Co
         created: Timestamp(container.created_at),
         state: local_state(state, container),
         restart_count: container.status.restart_count,
+        network_settings: with_requested(document.network_settings, container),
         host_config: host,
         config,
         ..document
     }
+}
+
+/// Adds the networks and ports that have no addresses at the moment.
+fn with_requested(mut settings: NetworkSettings, container: &LocalContainer) -> NetworkSettings {
+    let spec = &container.spec;
+    if container.is_running() {
+        for port in &spec.exposed_ports {
+            settings.ports.entry(port.clone()).or_default();
+        }
+    }
+    if !settings.networks.is_empty() || spec.network_mode.starts_with("container:") {
+        return settings;
+    }
+    if !spec.network_mode.is_empty() {
+        settings
+            .networks
+            .entry(spec.network_mode.clone())
+            .or_default();
+    }
+    for endpoint in &spec.networks {
+        let requested = settings
+            .networks
+            .entry(endpoint.network.clone())
+            .or_default();
+        requested.aliases = (!endpoint.aliases.is_empty()).then(|| endpoint.aliases.clone());
+    }
+    settings
 }
 
 /// Adds the ports that are published on one of a range.

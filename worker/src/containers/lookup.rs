@@ -50,7 +50,7 @@ impl NodeContainer {
 
 impl ContainersService {
     /// The tasks of services on this node.
-    pub(crate) async fn tasks(&self) -> Vec<Task> {
+    pub async fn tasks(&self) -> Vec<Task> {
         let records = self.records.clone();
         blocking(move || recorded_tasks(&records)).await
     }
@@ -67,12 +67,31 @@ impl ContainersService {
     /// # Errors
     /// If several containers match the key.
     pub async fn find(&self, key: &str) -> Result<Option<FoundContainer>, Status> {
+        if let Some(found) = self.by_task_id(key).await {
+            return Ok(Some(FoundContainer {
+                id: found.task.id,
+                is_exact: true,
+            }));
+        }
         let containers = self.containers().await;
         let found = select(&containers, key)?;
         Ok(found.map(|(found, is_exact)| FoundContainer {
             id: found.task.id,
             is_exact,
         }))
+    }
+
+    /// Avoids reading all containers: usually a key is the ID that a router has found, and the node can have
+    /// a thousand tasks.
+    async fn by_task_id(&self, key: &str) -> Option<NodeContainer> {
+        let id: TaskId = key.parse().ok()?;
+        let records = self.records.clone();
+        let task = blocking(move || recorded_task(&records, id)).await;
+        let local = || {
+            let found = self.local.as_ref()?.get(key).ok();
+            found.filter(|it| it.id == id).map(|it| it.task())
+        };
+        task.or_else(local).map(|task| NodeContainer { task })
     }
 
     /// Describes something that happens now to a container of this node.
@@ -94,12 +113,8 @@ impl ContainersService {
 
     /// The container that a request selects, even if it has ended.
     pub(super) async fn any_container(&self, key: &str) -> Result<NodeContainer, Status> {
-        // Usually it is the ID that a router has found, and the node can have a thousand tasks.
-        if let Ok(id) = key.parse() {
-            let records = self.records.clone();
-            if let Some(task) = blocking(move || recorded_task(&records, id)).await {
-                return Ok(NodeContainer { task });
-            }
+        if let Some(found) = self.by_task_id(key).await {
+            return Ok(found);
         }
         let containers = self.containers().await;
         let found = select(&containers, key)?.map(|(found, _)| found.clone());

@@ -59,11 +59,16 @@ impl ContainersService {
         } = request;
         let period = Duration::from_nanos(nanos).max(INTERVAL_MIN);
         let (service, is_single) = (self.clone(), nanos == 0);
-        let first = service.latest(period).await?.limited(tasks_only);
-        if let Some(key) = keys
-            .iter()
-            .find(|key| select(&first.containers, key).is_empty())
-        {
+        let missing = |measurement: &Measurement| {
+            let mut keys = keys.iter();
+            keys.find(|key| select(&measurement.containers, key).is_empty())
+        };
+        let mut first = service.latest(period).await?.limited(tasks_only);
+        if missing(&first).is_some() {
+            // The container can have started since the measurement of another client.
+            first = service.latest(Duration::ZERO).await?.limited(tasks_only);
+        }
+        if let Some(key) = missing(&first) {
             let exists = !tasks_only && matches!(self.find(key).await, Ok(Some(_)));
             return Err(match exists {
                 true => Status::failed_precondition(format!("container {key} is not running")),

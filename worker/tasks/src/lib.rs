@@ -51,6 +51,7 @@ pub use local_options::{LocalOptions, SharedNetwork};
 pub use node_resources::NodeResources;
 pub use options::Options;
 #[doc(hidden)]
+pub use plan::labels as container_labels;
 pub use plan::try_plan;
 pub use plan::whole_command;
 pub use sockets::listening;

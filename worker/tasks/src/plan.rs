@@ -334,7 +334,7 @@ pub(crate) fn stop_signal_of_spec(task: &Task) -> i32 {
 }
 
 /// Labels of the container. Swarm's own labels take precedence.
-pub(crate) fn labels(task: &Task) -> Labels {
+pub fn labels(task: &Task) -> Labels {
     if task.is_local() {
         return task.spec.container.labels.clone();
     }

@@ -1,6 +1,7 @@
 //! Tests for the table of containers.
 
 use clap::Parser as _;
+use proto::local::State;
 
 use super::*;
 use crate::format::{Format, list};

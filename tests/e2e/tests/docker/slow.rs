@@ -1,1 +1,3 @@
 //! Tests that download large clients or take minutes.
+
+mod containers;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Serialize, Serializer};
-use types::container_spec::Healthcheck;
+use types::container_spec::{Healthcheck, Mount};
 use types::{Labels, Timestamp};
 
 use crate::health_log::Health;
@@ -168,6 +168,9 @@ pub struct HostConfig {
     pub oom_kill_disable: Option<bool>,
     pub pids_limit: Option<u64>,
     pub ulimits: Option<Vec<Ulimit>>,
+    /// Those that `binds` cannot express.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mounts: Vec<Mount>,
     pub masked_paths: Vec<String>,
     pub readonly_paths: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

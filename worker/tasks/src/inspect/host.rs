@@ -1,8 +1,11 @@
 //! The settings of a container that concern its host.
 
 use types::LogDriver;
-use types::container_spec::HostAddress;
+use types::container_spec::{
+    AppArmorMode, BindOptions, HostAddress, Mount, MountKind, Privileges, SeccompMode,
+};
 use types::network::{NetworkTarget, PublishedPort};
+use types::volume::{ANONYMOUS_LABEL, VolumeOptions};
 
 use super::document::{Device, HostConfig, LogConfig, PortBinding, PortMap, RestartPolicy, Ulimit};
 use super::{Facts, some};
@@ -77,8 +80,25 @@ impl Facts {
             masked_paths: runtime.masked_paths.clone(),
             readonly_paths: runtime.readonly_paths.clone(),
             init: spec.init.then_some(true),
-            ..HostConfig::default()
+            ..self.mounts_and_security()
         }
+    }
+
+    /// The settings as requested, because clients copy them when they replace a container.
+    fn mounts_and_security(&self) -> HostConfig {
+        let spec = &self.task.spec.container;
+        let mut config = HostConfig {
+            security_opt: some(&security_options(&spec.privileges)),
+            ..HostConfig::default()
+        };
+        for mount in &spec.mounts {
+            match as_bind(mount) {
+                Some(text) => config.binds.get_or_insert_default().push(text),
+                None if mount.volume.labels.contains_key(ANONYMOUS_LABEL) => {}
+                None => config.mounts.push(mount.clone()),
+            }
+        }
+        config
     }
 
     fn network_mode(&self) -> String {
@@ -97,6 +117,51 @@ impl Facts {
         // An unlimited amount exceeds the range.
         i64::try_from(both.unwrap_or(memory.saturating_mul(2))).unwrap_or(-1)
     }
+}
+
+/// A mount as `SOURCE:TARGET[:ro]`, if it has no other options.
+fn as_bind(mount: &Mount) -> Option<String> {
+    let created = BindOptions {
+        create_mountpoint: true,
+        ..BindOptions::default()
+    };
+    let is_plain = match mount.kind {
+        MountKind::Bind => mount.bind == created,
+        MountKind::Volume => !mount.source.is_empty() && mount.volume == VolumeOptions::default(),
+        MountKind::Tmpfs | MountKind::Image => false,
+    };
+    let mode = if mount.read_only { ":ro" } else { "" };
+    is_plain.then(|| format!("{}:{}{mode}", mount.source, mount.target))
+}
+
+fn security_options(privileges: &Privileges) -> Vec<String> {
+    let (seccomp, label) = (&privileges.seccomp, &privileges.selinux);
+    let options = [
+        (privileges.no_new_privileges, "no-new-privileges", ""),
+        (
+            seccomp.mode == SeccompMode::Unconfined,
+            "seccomp=unconfined",
+            "",
+        ),
+        (
+            seccomp.mode == SeccompMode::Custom,
+            "seccomp=",
+            &*seccomp.profile,
+        ),
+        (
+            privileges.apparmor.mode == AppArmorMode::Disabled,
+            "apparmor=unconfined",
+            "",
+        ),
+        (label.disable, "label=disable", ""),
+        (!label.user.is_empty(), "label=user:", &label.user),
+        (!label.role.is_empty(), "label=role:", &label.role),
+        (!label.kind.is_empty(), "label=type:", &label.kind),
+        (!label.level.is_empty(), "label=level:", &label.level),
+    ];
+    let set = options.into_iter().filter(|(is_set, ..)| *is_set);
+    set.map(|(_, name, value)| format!("{name}{value}"))
+        .collect()
 }
 
 pub(super) fn port_key(port: &PublishedPort) -> String {

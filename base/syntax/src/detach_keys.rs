@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 /// A key sequence, such as `ctrl-p,ctrl-q`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DetachKeys {
+pub struct DetachKeys {
     keys: Vec<u8>,
     /// Number of keys at the end of the input that can be the start of the sequence.
     matched: usize,
@@ -44,7 +44,7 @@ fn control_key(key: &str) -> Option<u8> {
 impl DetachKeys {
     /// Returns the input before the key sequence, and whether it contains the sequence. The start of a
     /// possible sequence is held back until the next key.
-    pub(crate) fn filter(&mut self, input: &[u8]) -> (Vec<u8>, bool) {
+    pub fn filter(&mut self, input: &[u8]) -> (Vec<u8>, bool) {
         let mut passed = Vec::with_capacity(input.len());
         for key in input {
             if *key != self.keys[self.matched] {

@@ -3,19 +3,18 @@
 use proto::local::Container;
 use proto::objects::Protocol;
 use regex_lite::Regex;
+use types::filter::{Filter, Filters};
 
-use super::ls::state;
-use crate::error::Error;
-use crate::filter::Filters;
+use crate::{is_running, state};
 
 /// Keys of the filters.
-pub(super) const KEYS: &[&str] = &[
+const KEYS: &[&str] = &[
     "ancestor", "before", "exited", "expose", "health", "id", "is-task", "label", "name",
     "network", "publish", "since", "status", "volume",
 ];
 
-/// Values of the filter `status`.
-const STATES: [&str; 7] = [
+/// Names of the states.
+const STATES: &[&str] = &[
     "created",
     "running",
     "paused",
@@ -25,15 +24,37 @@ const STATES: [&str; 7] = [
     "dead",
 ];
 
-/// Filters whose values are valid.
-pub(super) struct Selection<'a> {
+/// A filter is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidSelection(String);
+
+/// The containers that a user requests.
+pub struct Selection<'a> {
     filters: Filters<'a>,
     names: Vec<Regex>,
     ids: Vec<Regex>,
+    /// Whether containers that do not run are listed.
+    shows_all: bool,
+    count_max: Option<usize>,
 }
 
 impl<'a> Selection<'a> {
-    pub(super) fn new(filters: Filters<'a>) -> Result<Self, Error> {
+    /// Checks the filters. `all` and `count_max` include containers that do not run.
+    pub fn new(
+        filters: &'a [Filter],
+        all: bool,
+        count_max: Option<usize>,
+    ) -> Result<Self, InvalidSelection> {
+        let filters = Filters::new(filters, KEYS);
+        let filters = filters.map_err(|error| InvalidSelection(error.to_string()))?;
+        if let Some(text) = filters.values("status").find(|it| !STATES.contains(it)) {
+            return Err(invalid(
+                "status",
+                text,
+                &format!("it must be one of {}", STATES.join(", ")),
+            ));
+        }
         let patterns = |key| {
             let patterns = filters.values(key).map(|text| {
                 let pattern = Regex::new(text);
@@ -45,10 +66,6 @@ impl<'a> Selection<'a> {
             let number = text.parse::<i32>();
             number.map_err(|_| invalid("exited", text, "it must be an exit code"))?;
         }
-        if let Some(text) = filters.values("status").find(|text| !STATES.contains(text)) {
-            let allowed = format!("it must be one of {}", STATES.join(", "));
-            return Err(invalid("status", text, &allowed));
-        }
         for (key, text) in ["expose", "publish"]
             .into_iter()
             .flat_map(|key| filters.values(key).map(move |text| (key, text)))
@@ -59,22 +76,24 @@ impl<'a> Selection<'a> {
         Ok(Self {
             names: patterns("name")?,
             ids: patterns("id")?,
+            shows_all: all || count_max.is_some() || filters.values("status").next().is_some(),
+            count_max,
             filters,
         })
     }
 
-    /// Whether filters refer to other containers, which may not run.
-    pub(super) fn needs_all(&self) -> bool {
+    /// Whether [`Self::apply`] needs the containers that do not run. Filters can refer to them.
+    pub fn needs_all(&self) -> bool {
         let mut others = self
             .filters
             .values("before")
             .chain(self.filters.values("since"));
-        others.next().is_some()
+        self.shows_all || others.next().is_some()
     }
 
-    /// Keeps the containers that match all filters.
-    pub(super) fn apply(&self, containers: &mut Vec<Container>) -> Result<(), Error> {
-        let created = |key| -> Result<Vec<u64>, Error> {
+    /// Keeps the containers that match all filters, the newest first.
+    pub fn apply(&self, containers: &mut Vec<Container>) -> Result<(), InvalidSelection> {
+        let created = |key| -> Result<Vec<u64>, InvalidSelection> {
             let keys = self.filters.values(key);
             keys.map(|key| created(containers, key)).collect()
         };
@@ -82,8 +101,11 @@ impl<'a> Selection<'a> {
         containers.retain(|container| {
             before.iter().all(|at| container.created < *at)
                 && since.iter().all(|at| container.created > *at)
+                && (self.shows_all || is_running(container))
                 && self.matches(container)
         });
+        containers.sort_by(|a, b| b.created.cmp(&a.created).then_with(|| a.name.cmp(&b.name)));
+        containers.truncate(self.count_max.unwrap_or(usize::MAX));
         Ok(())
     }
 
@@ -169,16 +191,16 @@ impl PortRange {
 }
 
 /// Creation time of a container, given by name, ID or ID prefix.
-fn created(containers: &[Container], key: &str) -> Result<u64, Error> {
+fn created(containers: &[Container], key: &str) -> Result<u64, InvalidSelection> {
     let by_name = containers.iter().find(|container| container.name == key);
     let by_id = || containers.iter().find(|it| it.id.starts_with(key));
     let found = by_name.or_else(by_id);
-    let missing = || Error::Usage(format!("No such container: {key}"));
+    let missing = || InvalidSelection(format!("No such container: {key}"));
     found.map(|it| it.created).ok_or_else(missing)
 }
 
-fn invalid(key: &str, value: &str, problem: &str) -> Error {
-    Error::Usage(format!("invalid filter {key}={value}: {problem}"))
+fn invalid(key: &str, value: &str, problem: &str) -> InvalidSelection {
+    InvalidSelection(format!("invalid filter {key}={value}: {problem}"))
 }
 
 #[cfg(test)]
@@ -187,7 +209,6 @@ mod tests {
     use proto::objects::PublishedPort;
 
     use super::*;
-    use crate::filter::Filter;
 
     fn containers() -> Vec<Container> {
         let port = PublishedPort {
@@ -256,15 +277,20 @@ mod tests {
             ("before=webdb", Ok("a")),
             ("since=aaa", Ok("bc")),
             ("since=x", Err("No such container: x")),
+            ("status=up", Err("it must be one of created")),
             ("exited=x", Err("it must be an exit code")),
             ("publish=x", Err("it must be PORT")),
             ("name=(", Err("invalid filter name=(")),
         ] {
             let given: Vec<Filter> = texts.split(' ').map(|it| it.parse().unwrap()).collect();
             let mut all = containers();
-            let selected = Selection::new(Filters::new(&given, KEYS).unwrap());
+            let selected = Selection::new(&given, true, None);
             let selected = selected.and_then(|selection| selection.apply(&mut all));
-            let ids: String = all.iter().map(|container| &container.id[..1]).collect();
+            let ids: String = all
+                .iter()
+                .rev()
+                .map(|container| &container.id[..1])
+                .collect();
             match (selected, expected) {
                 (Ok(()), Ok(expected)) => assert_eq!(ids, expected, "{texts}"),
                 (Err(error), Err(words)) => {

@@ -1,0 +1,143 @@
+//! Connections to the program of a container, and the size of its terminal.
+
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use http::StatusCode;
+use proto::containers::StartAttach;
+use proto::containers::exec_request::Request as Part;
+use tokio::io::AsyncWriteExt as _;
+use tokio::sync::watch;
+use tonic::Code;
+use types::logs::LogOptions;
+
+use super::lookup::Target;
+use super::observe::log_parts;
+use super::session::{self, End, Session, Streams};
+use crate::Error;
+use crate::hijack::hijack;
+use crate::logs::Format;
+use crate::request::{Query, Request};
+use crate::response::{Answer, empty};
+
+pub(crate) async fn attach(mut request: Request) -> Answer {
+    let target = Target::of(&mut request).await?;
+    let described = target.describe().await?;
+    described.check_awake()?;
+    let (query, config) = (&request.query, described.config);
+    let keys = session::detach_keys(query.get("detachKeys"))?;
+    let streams = Streams {
+        stdin: query.flag("stdin") && config.open_stdin,
+        stdout: query.flag("stdout"),
+        stderr: query.flag("stderr"),
+        is_framed: !config.tty,
+        detach_keys: config.tty.then_some(keys),
+    };
+    let (with_logs, is_followed) = (query.flag("logs"), query.flag("stream"));
+    // The program can end before a client asks for all of its output.
+    if !is_followed || with_logs && described.state.status == "exited" {
+        return earlier_output(request, &target, &streams, with_logs).await;
+    }
+    let api = Arc::clone(&request.api);
+    let slot = api.containers.reserve()?;
+    let size = match config.tty {
+        true => api
+            .containers
+            .terminals
+            .of(target.id, api.engine.local.as_ref()),
+        false => watch::Sender::default(),
+    };
+    let sizes = size.subscribe();
+    let terminal = *size.borrow();
+    let start = StartAttach {
+        has_input: streams.stdin,
+        terminal,
+        with_logs,
+    };
+    // When it is answered, no output is lost: the client starts the container only then.
+    let mut session = open(&target, start).await?;
+    Ok(hijack(
+        slot,
+        request,
+        streams.is_framed,
+        |mut client| async move {
+            // Clients learn from their other requests why a container has not started.
+            if let End::Failed(status) = session.connect(&mut client, &streams, sizes).await
+                && status.code() != Code::Aborted
+            {
+                session::show(&mut client, &streams, status.message()).await;
+            }
+            drop((session, size));
+            client.close().await;
+        },
+    ))
+}
+
+async fn open(target: &Target, start: StartAttach) -> Result<Session, Error> {
+    let (requests, stream) = session::requests(Part::Attach(start));
+    let responses = target
+        .client()
+        .attach(target.request(stream))
+        .await?
+        .into_inner();
+    Ok(Session {
+        requests,
+        responses,
+    })
+}
+
+/// Answers a client that does not follow the output.
+async fn earlier_output(
+    request: Request,
+    target: &Target,
+    streams: &Streams,
+    with_logs: bool,
+) -> Answer {
+    let slot = target.api.containers.reserve()?;
+    let options = LogOptions {
+        stdout: with_logs && streams.stdout,
+        stderr: with_logs && streams.stderr,
+        ..LogOptions::default()
+    };
+    let format = Format::new(&Query::default(), !streams.is_framed);
+    let mut parts = log_parts(target, options, format).await?;
+    Ok(hijack(
+        slot,
+        request,
+        streams.is_framed,
+        |mut client| async move {
+            while let Some(part) = parts.next().await {
+                if client.output.write_all(&part).await.is_err() {
+                    return;
+                }
+            }
+            client.close().await;
+        },
+    ))
+}
+
+pub(crate) async fn resize(mut request: Request) -> Answer {
+    let target = Target::of(&mut request).await?;
+    let new = session::terminal_size(&request.query)?;
+    let described = target.describe().await?;
+    described.check_running()?;
+    let api = &request.api;
+    let size = api
+        .containers
+        .terminals
+        .of(target.id, api.engine.local.as_ref());
+    size.send_replace(Some(new));
+    if described.config.tty && size.receiver_count() == 0 {
+        // Only attached clients reach the terminal.
+        open(
+            &target,
+            StartAttach {
+                terminal: Some(new),
+                ..StartAttach::default()
+            },
+        )
+        .await?;
+    }
+    target.report("resize").await;
+    Ok(empty(StatusCode::OK))
+}

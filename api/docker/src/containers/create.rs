@@ -1,0 +1,105 @@
+//! Creates containers.
+
+use std::sync::Arc;
+
+use background::blocking;
+use http::StatusCode;
+use serde::Deserialize;
+use serde_json::json;
+use types::local::LocalSpec;
+use types::{Platform, platform};
+use worker::{ExecutorError, local, volume};
+
+use super::session::console_size;
+use crate::api::Parts;
+use crate::request::{self, Request};
+use crate::response::{Answer, json as json_response};
+use crate::wire::container::NewContainer;
+use crate::wire::container_resources::Resources;
+use crate::{Error, refused};
+
+/// Docker's `HostConfig` contains the fields of an update.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct WithResources {
+    host_config: Resources,
+}
+
+pub(crate) async fn create(mut request: Request) -> Answer {
+    let object = request.object().await?;
+    if object.is_empty() {
+        return Err(Error::invalid(
+            "Config cannot be empty in order to create a container",
+        ));
+    }
+    let new: NewContainer = refused::decode(object.clone(), refused::CONTAINER)?;
+    let resources = request::decode::<WithResources>(object)?.host_config;
+    let size = console_size(new.host_config.console_size).filter(|_| new.tty);
+    let keeps_cmd = new.only_clears_entrypoint();
+    let mut spec = new.into_spec()?;
+    spec.restart = resources.restart_policy()?.unwrap_or_default();
+    resources.apply(&mut Arc::make_mut(&mut spec.task).resources)?;
+    let (api, platform) = (&request.api, request.query.get("platform"));
+    if keeps_cmd || !platform.is_empty() {
+        compare_with_image(api, &mut spec, platform, keeps_cmd).await?;
+    }
+    let local = api.local()?;
+    let created = match local.create(request.query.get("name"), spec).await {
+        Err(local::Error::Executor(ExecutorError::Fatal(problem))) => Err(Error::invalid(problem)),
+        Err(local::Error::Volume(
+            error @ (volume::Error::InvalidName(_) | volume::Error::InvalidDriver { .. }),
+        )) => Err(Error::invalid(error.to_string())),
+        created => created.map_err(Error::from),
+    }?;
+    if size.is_some()
+        && let Ok(container) = local.get(&created.id)
+    {
+        api.containers
+            .terminals
+            .of(container.id, Some(local))
+            .send_replace(size);
+    }
+    let answer = json!({"Id": created.id, "Warnings": created.warnings});
+    Ok(json_response(StatusCode::CREATED, &answer))
+}
+
+/// Checks the platform of the image, and takes its command if requested.
+async fn compare_with_image(
+    api: &Parts,
+    spec: &mut LocalSpec,
+    wanted: &str,
+    keeps_cmd: bool,
+) -> Result<(), Error> {
+    let (executor, name) = (
+        api.engine.containers.clone(),
+        spec.task.container.image.to_string(),
+    );
+    let key = name.clone();
+    let Some(image) = blocking(move || executor?.images().inspect(&key).ok()).await else {
+        // The creation reports it.
+        return Ok(());
+    };
+    if keeps_cmd {
+        Arc::make_mut(&mut spec.task).container.args = image.config.cmd;
+    }
+    let mut parts = wanted.split('/');
+    let own = Platform::current().architecture;
+    let (os, architecture) = match (parts.next().unwrap_or_default(), parts.next()) {
+        ("", _) => return Ok(()),
+        ("linux", None) => ("linux", own.as_str()),
+        (architecture, None) => ("linux", architecture),
+        (os, Some(architecture)) => (os, architecture),
+    };
+    let is_unknown = image.architecture.is_empty();
+    match os == "linux"
+        && (is_unknown || platform::same_architecture(architecture, &image.architecture))
+    {
+        true => Ok(()),
+        // Clients pull the image then.
+        false => Err(Error::not_found(format!(
+            "image with reference {name} was found but its platform (linux/{}) does not match the specified \
+             platform ({wanted})",
+            image.architecture
+        ))),
+    }
+}

@@ -1,0 +1,224 @@
+//! Calls about the files of a container: copies, changes, and images from them.
+
+use std::future::ready;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use http::{HeaderValue, StatusCode};
+use http_body_util::BodyExt as _;
+use proto::containers::write_files_request::Part;
+use proto::containers::{
+    GetFileRequest, ListChangesRequest, ReadFilesRequest, WriteFilesOptions, WriteFilesRequest,
+};
+use proto::local::CommitRequest;
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+use types::Timestamp;
+
+use super::change::here;
+use super::lookup::Target;
+use crate::request::Request;
+use crate::response::{self, Answer, empty, json as json_response, ok};
+use crate::wire::container::NewContainer;
+use crate::{Error, refused};
+
+/// The header that describes a path.
+const PATH_STAT: &str = "x-docker-container-path-stat";
+/// Time limit for each part of an archive that a client sends.
+const PART_TIMEOUT: Duration = Duration::from_secs(30);
+
+fn path(request: &Request) -> Result<String, Error> {
+    match request.query.get("path") {
+        "" => Err(Error::invalid("bad parameter: path cannot be empty")),
+        path => Ok(path.to_owned()),
+    }
+}
+
+pub(crate) async fn describe(mut request: Request) -> Answer {
+    let path = path(&request)?;
+    let stat = stat(&Target::of(&mut request).await?, path).await?;
+    let mut response = empty(StatusCode::OK);
+    response.headers_mut().insert(PATH_STAT, stat);
+    Ok(response)
+}
+
+async fn stat(target: &Target, path: String) -> Result<HeaderValue, Error> {
+    let request = target.request(GetFileRequest { path });
+    let file = target.client().get_file(request).await;
+    let file = file.map_err(|status| renamed(target, status))?.into_inner();
+    let stat = json!({
+        "name": file.name,
+        "size": file.size,
+        "mode": go_mode(file.mode),
+        "mtime": Timestamp(u64::try_from(file.modified).unwrap_or_default()).to_string(),
+        "linkTarget": file.link_target,
+    });
+    Ok(HeaderValue::try_from(STANDARD.encode(stat.to_string())).expect("base64 is visible ASCII"))
+}
+
+/// An error of a node, with the name of the container that the client knows.
+fn renamed(target: &Target, status: Status) -> Error {
+    let error = Error::from(status);
+    Error::new(
+        error.status,
+        error.message.replace(target.id.as_str(), &target.key),
+    )
+}
+
+/// Converts `st_mode` to the bits of Go.
+fn go_mode(mode: u32) -> u32 {
+    let kind = match mode & 0o170_000 {
+        0o040_000 => 1 << 31,
+        0o120_000 => 1 << 27,
+        0o060_000 => 1 << 26,
+        0o020_000 => 1 << 26 | 1 << 21,
+        0o010_000 => 1 << 25,
+        0o140_000 => 1 << 24,
+        _ => 0,
+    };
+    let special = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)].into_iter();
+    let special = special.filter(|(bit, _)| mode & bit != 0);
+    special.fold(kind | mode & 0o777, |all, (_, bit)| all | bit)
+}
+
+pub(crate) async fn read(mut request: Request) -> Answer {
+    let path = path(&request)?;
+    let target = Target::of(&mut request).await?;
+    let stat = stat(&target, path.clone()).await?;
+    let request = target.request(ReadFilesRequest {
+        path,
+        ..ReadFilesRequest::default()
+    });
+    let parts = target.client().read_files(request).await?.into_inner();
+    let mut response = archive("application/x-tar", parts.map_ok(|part| part.data)).await?;
+    response.headers_mut().insert(PATH_STAT, stat);
+    Ok(response)
+}
+
+/// Waits for the first part, so that early errors have their status.
+async fn archive(
+    kind: &'static str,
+    mut parts: impl Stream<Item = Result<Vec<u8>, Status>> + Send + Unpin + 'static,
+) -> Answer {
+    let first = parts.try_next().await?;
+    let parts = stream::iter(first.map(Ok)).chain(parts);
+    let parts = parts.try_filter(|part| ready(!part.is_empty()));
+    Ok(response::stream(
+        Some(kind),
+        parts.map_ok(Bytes::from).map_err(io::Error::other),
+    ))
+}
+
+pub(crate) async fn write(mut request: Request) -> Answer {
+    let options = WriteFilesOptions {
+        path: path(&request)?,
+        keep_owners: request.query.flag("copyUIDGID"),
+        keep_kinds: request.query.flag("noOverwriteDirNonDir"),
+    };
+    let target = Target::of(&mut request).await?;
+    let (parts, receiver) = mpsc::channel(1);
+    let all = stream::iter([Part::Options(options)]).chain(ReceiverStream::new(receiver));
+    let all = target.request(all.map(|part| WriteFilesRequest { part: Some(part) }));
+    let mut body = request.body.into_data_stream();
+    let received = async move {
+        loop {
+            let part = tokio::time::timeout(PART_TIMEOUT, body.try_next()).await;
+            let late = |_| {
+                Error::new(
+                    StatusCode::REQUEST_TIMEOUT,
+                    "the archive did not arrive in time",
+                )
+            };
+            let broken = |error| Error::invalid(format!("failed to read the body: {error}"));
+            let Some(data) = part.map_err(late)?.map_err(broken)? else {
+                return Ok(());
+            };
+            // After an error, the client only reads the response when it has sent everything.
+            drop(parts.send(Part::Data(data.into())).await);
+        }
+    };
+    let written = async { Ok::<_, Error>(target.client().write_files(all).await) };
+    let ((), written) = tokio::try_join!(received, written)?;
+    written.map_err(|status| renamed(&target, status))?;
+    Ok(empty(StatusCode::OK))
+}
+
+pub(crate) async fn changes(mut request: Request) -> Answer {
+    let target = Target::of(&mut request).await?;
+    let request = target.request(ListChangesRequest {});
+    let mut parts = target.client().list_changes(request).await?.into_inner();
+    let mut changes = vec![];
+    while let Some(part) = parts.message().await? {
+        // The numbers of the kinds are those of Docker.
+        changes.extend(
+            part.changes
+                .into_iter()
+                .map(|it| json!({"Path": it.path, "Kind": it.kind})),
+        );
+    }
+    ok(&changes)
+}
+
+pub(crate) async fn export(mut request: Request) -> Answer {
+    let target = Target::of(&mut request).await?;
+    let parts = here(&target).await?.export(target.id.as_str()).await?;
+    target.report("export").await;
+    archive("application/octet-stream", parts.map_ok(|part| part.data)).await
+}
+
+pub(crate) async fn commit(mut request: Request) -> Answer {
+    let config: NewContainer = refused::decode(request.object().await?, refused::COMMIT)?;
+    let query = &request.query;
+    let key = query.get("container").to_owned();
+    let target = Target::find(Arc::clone(&request.api), request.origin, key).await?;
+    let lines = query.all("changes").flat_map(str::lines);
+    let lines = lines
+        .filter(|line| !line.trim().is_empty())
+        .map(str::to_owned);
+    let commit = CommitRequest {
+        key: target.id.to_string(),
+        image: match (query.get("repo"), query.get("tag")) {
+            (name @ "", _) | (name, "") => name.to_owned(),
+            (repository, tag) => format!("{repository}:{tag}"),
+        },
+        author: query.get("author").to_owned(),
+        message: query.get("comment").to_owned(),
+        changes: config
+            .into_instructions()
+            .into_iter()
+            .chain(lines)
+            .collect(),
+        pause: query.get("pause").is_empty() || query.flag("pause"),
+    };
+    let id = here(&target).await?.commit(commit).await?;
+    target.report("commit").await;
+    Ok(json_response(
+        StatusCode::CREATED,
+        &json!({"Id": id.to_string()}),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn modes_have_the_bits_of_go() {
+        for (mode, expected) in [
+            (0o100_644, 0o644),
+            (0o041_777, 1 << 31 | 1 << 20 | 0o777),
+            (0o104_755, 1 << 23 | 0o755),
+            (0o120_777, 1 << 27 | 0o777),
+            (0o020_666, 1 << 26 | 1 << 21 | 0o666),
+        ] {
+            assert_eq!(go_mode(mode), expected, "{mode:o}");
+        }
+    }
+}

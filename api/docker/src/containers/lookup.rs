@@ -1,0 +1,195 @@
+//! Finds the container of a request, on this machine or in the cluster.
+
+use std::sync::Arc;
+
+use proto::CONTAINER_KEY;
+use proto::containers::InspectRequest;
+use proto::containers::containers_client::ContainersClient;
+use serde::Deserialize;
+use tonic::metadata::MetadataValue;
+use transport::authorize::{CallerIdentity, Origin};
+use types::TaskId;
+use worker::container_id;
+use worker::local::{self, LocalContainer};
+
+use crate::Error;
+use crate::api::Parts;
+use crate::request::Request;
+use crate::sessions::Router;
+
+/// Length of a complete container ID.
+const ID_DIGITS: usize = 64;
+/// Maximum size of a response of a node, such as a part of the logs.
+const MESSAGE_BYTES_MAX: usize = 32 << 20;
+
+/// A container on any node, for one caller.
+#[derive(Clone)]
+pub(super) struct Target {
+    pub(super) id: TaskId,
+    /// As the client has named it.
+    pub(super) key: String,
+    /// `None` for the container of a task.
+    pub(super) local: Option<Arc<LocalContainer>>,
+    pub(super) api: Arc<Parts>,
+    origin: Origin,
+}
+
+/// The part of a description on which other calls depend.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Described {
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) state: State,
+    pub(super) config: Streams,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct State {
+    pub(super) status: String,
+    running: bool,
+    paused: bool,
+    restarting: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Streams {
+    pub(super) tty: bool,
+    pub(super) open_stdin: bool,
+}
+
+impl Described {
+    /// Refuses a container whose processes cannot respond at the moment.
+    pub(super) fn check_awake(&self) -> Result<(), Error> {
+        let problem = match &self.state {
+            State { paused: true, .. } => "is paused, unpause the container first",
+            State {
+                restarting: true, ..
+            } => "is restarting, wait until the container is running",
+            _ => return Ok(()),
+        };
+        Err(Error::conflict(format!("Container {} {problem}", self.id)))
+    }
+
+    pub(super) fn check_running(&self) -> Result<(), Error> {
+        match self.state.running {
+            true => Ok(()),
+            false => Err(Error::conflict(format!(
+                "container {} is not running",
+                self.id
+            ))),
+        }
+    }
+}
+
+impl Target {
+    /// The container in the path of a request.
+    pub(super) async fn of(request: &mut Request) -> Result<Self, Error> {
+        let key = request.key().to_owned();
+        Self::find(Arc::clone(&request.api), request.origin, key).await
+    }
+
+    /// Unlike `swarmctl`, it accepts neither the name of a service nor the ID of a task, because `docker
+    /// inspect` asks for a container first.
+    pub(super) async fn find(api: Arc<Parts>, origin: Origin, key: String) -> Result<Self, Error> {
+        // As in the router, only users of this machine reach containers without a service.
+        let is_local = matches!(origin.peer, CallerIdentity::Local(_));
+        let local = api.engine.local.as_ref().filter(|_| is_local);
+        let local = match local.map(|local| local.get(&key)) {
+            Some(Ok(found)) => Some(found).filter(|it| is_named(it, &key)),
+            None | Some(Err(local::Error::Unknown(_))) => None,
+            Some(Err(error)) => return Err(error.into()),
+        };
+        let id = match &local {
+            Some(found) => Some(found.id),
+            None => task(&api, key.trim_start_matches('/')).await?,
+        };
+        let id = id.ok_or_else(|| Error::not_found(format!("No such container: {key}")))?;
+        Ok(Self {
+            id,
+            key,
+            local,
+            api,
+            origin,
+        })
+    }
+
+    /// The key for the containers without a service. The managers decide about the others.
+    pub(super) fn own_key(&self) -> Result<&str, Error> {
+        match self.local {
+            Some(_) => Ok(self.id.as_str()),
+            None => Err(Error::conflict(format!(
+                "container {} belongs to a service: use docker service scale, update or rm",
+                self.key
+            ))),
+        }
+    }
+
+    pub(super) fn client(&self) -> ContainersClient<Router> {
+        let client = ContainersClient::new(self.api.containers.router.clone());
+        client.max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// A request to this container.
+    pub(super) fn request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        let id = MetadataValue::try_from(self.id.as_str()).expect("IDs are visible ASCII");
+        request.metadata_mut().insert(CONTAINER_KEY, id);
+        request.extensions_mut().insert(self.origin);
+        request
+    }
+
+    /// Docker's document for the container.
+    pub(super) async fn document(&self, with_size: bool) -> Result<String, Error> {
+        let request = self.request(InspectRequest { with_size });
+        Ok(self.client().inspect(request).await?.into_inner().json)
+    }
+
+    pub(super) async fn describe(&self) -> Result<Described, Error> {
+        let described = serde_json::from_str(&self.document(false).await?);
+        described.map_err(|error| {
+            Error::internal(format!("invalid description of a container: {error}"))
+        })
+    }
+
+    /// Reports something that has happened to the container, if it is on this machine.
+    pub(super) async fn report(&self, action: &str) {
+        if let Some(event) = self.api.containers.service.event(self.id, action).await {
+            self.api.events.report(event);
+        }
+    }
+}
+
+/// Whether Docker knows a container by this key. The worker also accepts the start of its own IDs.
+fn is_named(container: &LocalContainer, key: &str) -> bool {
+    container.name == key.trim_start_matches('/') || container.container_id().starts_with(key)
+}
+
+/// Finds a task by its name or its complete container ID, and on this machine by the start of this ID.
+async fn task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
+    let (service, cluster) = (&api.containers.service, api.daemon.cluster());
+    if key.contains('.') {
+        // The managers know the latest task of a slot.
+        match cluster.map(|cluster| cluster.find_container(key)) {
+            Some(Ok(found)) => return Ok(found.task),
+            None | Some(Err(control_api::Error::NotFound { .. })) => {}
+            Some(Err(error)) => return Err(error.into()),
+        }
+        return Ok(service.find(key).await?.map(|found| found.id));
+    }
+    if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Ok(None);
+    }
+    let is_match = |id| container_id(id).starts_with(key);
+    let here = service.tasks().await.into_iter().map(|task| task.id);
+    match here.filter(|id| is_match(*id)).collect::<Vec<_>>()[..] {
+        [] if key.len() == ID_DIGITS => Ok(cluster.and_then(|it| it.find_task_id(is_match))),
+        [] => Ok(None),
+        [id] => Ok(Some(id)),
+        _ => Err(Error::invalid(format!(
+            "multiple IDs found with provided prefix: {key}"
+        ))),
+    }
+}

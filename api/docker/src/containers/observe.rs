@@ -1,0 +1,197 @@
+//! Calls that look at a container on any node: its description, logs, processes, statistics and end.
+
+use std::future::ready;
+use std::io;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
+use http::{HeaderValue, StatusCode, header};
+use proto::containers::{
+    ListProcessesRequest, ReadLogsRequest, WaitCondition, WaitRequest, WatchStatisticsRequest,
+};
+use proto::logs::LogStream;
+use serde::Serialize;
+use serde_json::json;
+use tonic::Code;
+use types::Timestamp;
+use types::logs::LogOptions;
+use worker::local;
+
+use super::lookup::Target;
+use crate::logs::{self, Format};
+use crate::request::Request;
+use crate::response::{self, Answer, Response, ok};
+use crate::wire::statistics::Statistics;
+use crate::{Error, frames};
+
+const JSON: &str = "application/json";
+/// Time between two measurements, as in Docker.
+const STATISTICS_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) async fn inspect(mut request: Request) -> Answer {
+    let target = Target::of(&mut request).await?;
+    let document = target.document(request.query.flag("size")).await?;
+    let mut response = response::with_body(StatusCode::OK, document + "\n");
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
+    Ok(response)
+}
+
+pub(crate) async fn logs(mut request: Request) -> Answer {
+    // For containers, Docker takes every other value for `all`.
+    if request.query.get("tail").parse::<u64>().is_err() {
+        request.query.remove("tail");
+    }
+    let options = logs::options(&request.query).map_err(|error| Error::invalid(error.message))?;
+    let target = Target::of(&mut request).await?;
+    let format = Format::new(&request.query, target.describe().await?.config.tty);
+    let parts = log_parts(&target, options, format).await?;
+    Ok(response::stream(
+        format.content_type(request.version),
+        parts.map(Ok),
+    ))
+}
+
+/// The logs of a container as clients read them. An error is the last part.
+pub(super) async fn log_parts(
+    target: &Target,
+    options: LogOptions,
+    format: Format,
+) -> Result<BoxStream<'static, Bytes>, Error> {
+    let request = target.request(ReadLogsRequest {
+        options: Some(options.into()),
+    });
+    let batches = target.client().read_logs(request).await?.into_inner();
+    let parts = batches.map(move |batch| {
+        let lines = match batch {
+            Ok(batch) => batch.lines,
+            Err(status) => {
+                return frames::frame(
+                    frames::Stream::Error,
+                    status.message().as_bytes(),
+                    format.framed,
+                );
+            }
+        };
+        let mut part = BytesMut::new();
+        for line in lines {
+            let stream = match line.stream() {
+                LogStream::Stdout => frames::Stream::Stdout,
+                LogStream::Stderr => frames::Stream::Stderr,
+            };
+            format.write(
+                &mut part,
+                (stream, Timestamp(line.timestamp)),
+                || line.details,
+                &line.line,
+            );
+        }
+        part.freeze()
+    });
+    // Some clients take an empty chunk for the end.
+    Ok(parts.filter(|part| ready(!part.is_empty())).boxed())
+}
+
+pub(crate) async fn top(mut request: Request) -> Answer {
+    let target = Target::of(&mut request).await?;
+    let ps_args = request
+        .query
+        .get("ps_args")
+        .split_whitespace()
+        .map(str::to_owned)
+        .collect();
+    let request = target.request(ListProcessesRequest { ps_args });
+    let list = target.client().list_processes(request).await?.into_inner();
+    target.report("top").await;
+    let processes: Vec<_> = list.processes.into_iter().map(|it| it.values).collect();
+    ok(&json!({"Titles": list.titles, "Processes": processes}))
+}
+
+pub(crate) async fn statistics(mut request: Request) -> Answer {
+    let query = &request.query;
+    let is_followed = query.get("stream").is_empty() || query.flag("stream");
+    let is_immediate = query.flag("one-shot");
+    if is_followed && is_immediate {
+        return Err(Error::invalid("cannot have stream=true and one-shot=true"));
+    }
+    let target = Target::of(&mut request).await?;
+    let described = target.describe().await?;
+    let mut previous = Statistics::of_stopped(described.id, described.name);
+    let interval = u64::try_from(STATISTICS_INTERVAL.as_nanos()).unwrap_or(u64::MAX);
+    let watched = target.request(WatchStatisticsRequest {
+        containers: vec![],
+        interval,
+    });
+    let responses = match target.client().watch_statistics(watched).await {
+        Ok(responses) => responses.into_inner(),
+        Err(status) if [Code::NotFound, Code::FailedPrecondition].contains(&status.code()) => {
+            return ok(&previous);
+        }
+        Err(status) => return Err(status.into()),
+    };
+    let stopped = previous.clone();
+    // It ends with the container.
+    let measured = responses.map_ok(|mut response| response.containers.pop());
+    let measured = measured.try_take_while(|it| ready(Ok(it.is_some())));
+    let all = measured.map_ok(move |measured| {
+        previous = previous.next(&measured.unwrap_or_default());
+        previous.clone()
+    });
+    if is_followed {
+        return Ok(documents(all.map_err(io::Error::other)));
+    }
+    // The use of the processors is the difference between two measurements.
+    let mut first: Vec<_> = all
+        .take(if is_immediate { 1 } else { 2 })
+        .try_collect()
+        .await?;
+    ok(&first.pop().unwrap_or(stopped))
+}
+
+/// `docker run` starts the container when the headers arrive, so the request must be in effect by then.
+pub(crate) async fn wait(mut request: Request) -> Answer {
+    let (own, remote) = match request.query.get("condition") {
+        "" | "not-running" => (local::WaitCondition::NotRunning, WaitCondition::NotRunning),
+        "next-exit" => (local::WaitCondition::NextExit, WaitCondition::NextExit),
+        "removed" => (local::WaitCondition::Removed, WaitCondition::Removed),
+        other => {
+            let problem =
+                format!("invalid condition: {other:?}: use not-running, next-exit or removed");
+            return Err(Error::invalid(problem));
+        }
+    };
+    let target = Target::of(&mut request).await?;
+    let ended = async move {
+        if target.local.is_some() {
+            let exit = target.api.local()?.wait(target.id.as_str(), own).await?;
+            return Ok::<_, Error>(exit.code);
+        }
+        let request = target.request(WaitRequest {
+            condition: remote.into(),
+        });
+        Ok(target.client().wait(request).await?.into_inner().exit_code)
+    };
+    let mut ended = ended.boxed();
+    if let Some(code) = (&mut ended).now_or_never() {
+        return ok(&json!({"StatusCode": code?}));
+    }
+    Ok(documents(stream::once(ended).map(|code| {
+        Ok(match code {
+            Ok(code) => json!({"StatusCode": code}),
+            Err(error) => json!({"StatusCode": -1, "Error": {"Message": error.message}}),
+        })
+    })))
+}
+
+/// A response with one JSON document in each line.
+fn documents<T: Serialize>(values: impl Stream<Item = io::Result<T>> + Send + 'static) -> Response {
+    let lines = values.map(|value| {
+        let mut line = serde_json::to_vec(&value?)?;
+        line.push(b'\n');
+        Ok(line.into())
+    });
+    response::stream(Some(JSON), lines)
+}

@@ -1,0 +1,122 @@
+//! `GET /events`: those of this machine, and on a manager those of the objects of the cluster.
+
+use std::future::ready;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use serde::Serialize;
+use types::{Event, EventFilter, EventKind, EventQuery, Timestamp};
+use worker::events::Recorded;
+
+use crate::request::{Query, Request};
+use crate::response::{self, Answer};
+use crate::{Error, time};
+
+/// Maximum number of batches in one part of the response.
+const BATCHES_MAX: usize = 64;
+
+/// An event with the fields that old clients read.
+#[derive(Serialize)]
+struct WithOldFields<'a> {
+    #[serde(skip_serializing_if = "str::is_empty")]
+    status: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    id: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    from: &'a str,
+    #[serde(flatten)]
+    event: &'a Event,
+}
+
+pub(crate) async fn watch(request: Request) -> Answer {
+    let query = query(&request.query)?;
+    let here = request.api.events.watch(query.clone(), Timestamp::now());
+    let here = here.map_err(|deleted| Error::internal(deleted.to_string()))?;
+    let here = here.map(|batch| batch.events);
+    let with_tasks = query.filter.requests(EventKind::Task);
+    let cluster = request.api.daemon.cluster();
+    let cluster = cluster
+        .map(|cluster| cluster.watch_events(query))
+        .transpose()?;
+    // Clients expect to find each container of an event in their list, and Docker has no events of tasks.
+    let cluster = stream::iter(cluster).flatten().map(move |mut batch| {
+        batch
+            .events
+            .retain(|it| !it.is_local && (with_tasks || it.kind != EventKind::Task));
+        batch.events
+    });
+    let events = stream::select(here, cluster).filter(|events| ready(!events.is_empty()));
+    let parts = events
+        .ready_chunks(BATCHES_MAX)
+        .map(|batches| lines(batches.concat()));
+    Ok(response::stream(Some("application/json"), parts))
+}
+
+fn query(query: &Query) -> Result<EventQuery, Error> {
+    let time = |name: &str| {
+        let at = time::point(query.get(name)).map_err(|problem| Error::field(name, problem))?;
+        Ok::<_, Error>((!query.get(name).is_empty()).then_some(at))
+    };
+    let (since, until) = (time("since")?, time("until")?.filter(|at| at.is_set()));
+    if until.is_some() && since > until {
+        return Err(Error::invalid("`since` time cannot be after `until` time"));
+    }
+    let mut filters = query.filters()?.as_slice().to_vec();
+    // Docker ignores unknown keys here.
+    filters
+        .retain(|it| !EventFilter::new(vec![it.clone()]).is_err_and(|error| error.given == it.key));
+    Ok(EventQuery {
+        filter: EventFilter::new(filters).map_err(|error| Error::invalid(error.to_string()))?,
+        since: since.or(until.map(|_| Timestamp(0))),
+        until,
+        ..EventQuery::default()
+    })
+}
+
+fn lines(mut events: Vec<Arc<Recorded>>) -> io::Result<Bytes> {
+    events.sort_by_key(|event| event.time);
+    let mut lines = vec![];
+    for event in &events {
+        let (status, id, from) = match event.kind {
+            EventKind::Container => (&*event.action, &*event.id, event.attribute("image")),
+            EventKind::Image => (&*event.action, &*event.id, ""),
+            _ => ("", "", ""),
+        };
+        serde_json::to_writer(
+            &mut lines,
+            &WithOldFields {
+                status,
+                id,
+                from,
+                event,
+            },
+        )?;
+        lines.push(b'\n');
+    }
+    Ok(lines.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parameters_are_read_as_in_docker() {
+        let parse = |text| query(&Query::parse(text)).map_err(|error| error.message);
+        assert_eq!(
+            parse(r#"filters={"color":["red"]}"#),
+            Ok(EventQuery::default())
+        );
+        assert_eq!(parse("until=5").unwrap().since, Some(Timestamp(0)));
+        assert_eq!(parse("since=0").unwrap().since, Some(Timestamp(0)));
+        for (text, words) in [
+            ("since=6&until=5", "cannot be after"),
+            ("until=x", "until: "),
+            (r#"filters={"scope":["far"]}"#, "local, swarm"),
+        ] {
+            assert!(parse(text).unwrap_err().contains(words), "{text}");
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Connections that leave HTTP, and carry the input and output of a program.
+
+use std::io;
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
+use http::{HeaderValue, StatusCode, header};
+use http_body_util::BodyExt as _;
+use hyper::ext::ReasonPhrase;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use tokio_util::io::ReaderStream;
+
+use crate::frames;
+use crate::request::Request;
+use crate::response::{self, Response};
+use crate::sessions::Slot;
+use crate::version::Version;
+
+/// Maximum size of a part of the input or output.
+const BUFFER_BYTES: usize = 32 << 10;
+/// Time for a client to close its direction after the end of the output.
+const LINGER: Duration = Duration::from_secs(1);
+/// The first version whose content type says whether the output has frames.
+const TYPED: Version = Version(42);
+
+/// Both directions of a connection, each of which ends on its own.
+pub(crate) struct Connection {
+    pub(crate) input: BoxStream<'static, io::Result<Bytes>>,
+    pub(crate) output: Pin<Box<dyn AsyncWrite + Send>>,
+}
+
+impl Connection {
+    /// Ends the output. The client would receive an error instead of this end if input remained unread.
+    pub(crate) async fn close(mut self) {
+        let closed = async {
+            self.output.shutdown().await?;
+            self.input.try_for_each(|_| async { Ok(()) }).await
+        };
+        // The client may have disconnected.
+        drop(tokio::time::timeout(LINGER, closed).await);
+    }
+}
+
+/// Answers a request, and runs a session on its connection. Clients that request no upgrade use the bodies
+/// of the request and the response.
+pub(crate) fn hijack<F: Future<Output = ()> + Send>(
+    slot: Slot,
+    request: Request,
+    is_framed: bool,
+    session: impl FnOnce(Connection) -> F + Send + 'static,
+) -> Response {
+    let kind = match is_framed && request.version >= TYPED {
+        true => frames::MULTIPLEXED,
+        false => frames::RAW,
+    };
+    let Some(upgrade) = request.upgrade else {
+        let (output, body) = tokio::io::duplex(BUFFER_BYTES);
+        let input = request
+            .body
+            .into_data_stream()
+            .map_err(io::Error::other)
+            .boxed();
+        let output = Box::pin(output);
+        slot.spawn(async move { session(Connection { input, output }).await });
+        return response::stream(Some(kind), ReaderStream::with_capacity(body, BUFFER_BYTES));
+    };
+    slot.spawn(async move {
+        // Otherwise the client has disconnected.
+        if let Ok(upgraded) = upgrade.await {
+            let (input, output) = tokio::io::split(TokioIo::new(upgraded));
+            let input = ReaderStream::with_capacity(input, BUFFER_BYTES).boxed();
+            let output = Box::pin(output);
+            session(Connection { input, output }).await;
+        }
+    });
+    let mut response = response::empty(StatusCode::SWITCHING_PROTOCOLS);
+    response
+        .extensions_mut()
+        .insert(ReasonPhrase::from_static(b"UPGRADED"));
+    for (name, value) in [
+        (header::CONTENT_TYPE, kind),
+        (header::CONNECTION, "Upgrade"),
+        (header::UPGRADE, "tcp"),
+    ] {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    response
+}

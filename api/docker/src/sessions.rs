@@ -1,0 +1,84 @@
+//! The way to the containers of all nodes, and what outlives the requests of clients to them.
+
+pub(crate) mod execs;
+mod terminals;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use background::caught;
+use http::StatusCode;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::body::Body;
+use tower::util::BoxCloneSyncService;
+use worker::ContainersService;
+
+use crate::Error;
+
+/// Maximum number of sessions at the same time.
+const SESSIONS_MAX: usize = 2000;
+
+/// The gRPC service `Containers` for all nodes. Each request has the [`transport::authorize::Origin`] of its
+/// caller.
+pub type Router = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Infallible>;
+
+/// The containers that the daemon reaches, and the sessions of clients with them.
+pub struct Containers {
+    /// Those of this machine.
+    pub(crate) service: ContainersService,
+    pub(crate) router: Router,
+    pub(crate) execs: execs::Execs,
+    pub(crate) terminals: terminals::Terminals,
+    sessions: TaskTracker,
+    slots: Arc<Semaphore>,
+    stop: CancellationToken,
+}
+
+/// The permission for one session.
+pub(crate) struct Slot {
+    sessions: TaskTracker,
+    permit: OwnedSemaphorePermit,
+    stop: CancellationToken,
+}
+
+impl Containers {
+    /// All sessions end with `stop`.
+    #[must_use]
+    pub fn new(service: ContainersService, router: Router, stop: CancellationToken) -> Self {
+        Self {
+            service,
+            router,
+            execs: execs::Execs::default(),
+            terminals: terminals::Terminals::default(),
+            sessions: TaskTracker::new(),
+            slots: Arc::new(Semaphore::new(SESSIONS_MAX)),
+            stop,
+        }
+    }
+
+    pub(crate) fn reserve(&self) -> Result<Slot, Error> {
+        let permit = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
+            let text =
+                format!("{SESSIONS_MAX} clients are connected to containers: end one of them");
+            Error::new(StatusCode::SERVICE_UNAVAILABLE, text)
+        })?;
+        Ok(Slot {
+            sessions: self.sessions.clone(),
+            permit,
+            stop: self.stop.clone(),
+        })
+    }
+}
+
+impl Slot {
+    pub(crate) fn spawn(self, session: impl Future<Output = ()> + Send + 'static) {
+        let (permit, stop, session) = (self.permit, self.stop, Box::pin(session));
+        self.sessions.spawn(async move {
+            // The panic hook logs a panic, which only concerns this client.
+            stop.run_until_cancelled(caught(session)).await;
+            drop(permit);
+        });
+    }
+}

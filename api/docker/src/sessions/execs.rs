@@ -1,0 +1,64 @@
+//! The programs that clients have described for containers, and their results.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use proto::containers::TerminalSize;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use types::id::{OsRandom, RandomSource as _};
+
+use crate::wire::exec::NewExec;
+
+/// Maximum number of known programs. The oldest ones that do not run are forgotten.
+const EXECS_MAX: usize = 4096;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum State {
+    Created,
+    Running,
+    Exited(i32),
+}
+
+pub(crate) struct Exec {
+    pub(crate) created: Instant,
+    /// Docker's ID of its container.
+    pub(crate) container: String,
+    pub(crate) args: Vec<String>,
+    pub(crate) config: NewExec,
+    pub(crate) state: watch::Sender<State>,
+    pub(crate) size: watch::Sender<Option<TerminalSize>>,
+}
+
+/// The programs by ID. They exist until the daemon stops.
+#[derive(Default)]
+pub(crate) struct Execs(Mutex<HashMap<String, Arc<Exec>>>);
+
+impl Execs {
+    fn all(&self) -> MutexGuard<'_, HashMap<String, Arc<Exec>>> {
+        // No code panics while it holds the lock.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn get(&self, id: &str) -> Option<Arc<Exec>> {
+        self.all().get(id).cloned()
+    }
+
+    /// Returns its ID.
+    pub(crate) fn add(&self, exec: Exec) -> String {
+        let id = [(); 2].map(|()| format!("{:032x}", u128::from_be_bytes(OsRandom.bytes())));
+        let mut all = self.all();
+        if all.len() >= EXECS_MAX {
+            // Fewer sessions than this can run.
+            let idle = all
+                .iter()
+                .filter(|(_, it)| *it.state.borrow() != State::Running);
+            let oldest = idle
+                .min_by_key(|(_, it)| it.created)
+                .map(|(id, _)| id.clone());
+            all.remove(&oldest.unwrap_or_default());
+        }
+        all.insert(id.concat(), Arc::new(exec));
+        id.concat()
+    }
+}

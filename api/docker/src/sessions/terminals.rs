@@ -1,0 +1,38 @@
+//! The sizes of the terminals of containers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use proto::containers::TerminalSize;
+use tokio::sync::watch;
+use types::TaskId;
+use worker::local::LocalContainers;
+
+type Sizes = BTreeMap<TaskId, watch::Sender<Option<TerminalSize>>>;
+
+/// The sizes of terminals. Clients set them with other requests than the one that attaches.
+#[derive(Default)]
+pub(crate) struct Terminals(Mutex<Sizes>);
+
+impl Terminals {
+    fn sizes(&self) -> MutexGuard<'_, Sizes> {
+        // No code panics while it holds the lock.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The size of a terminal. Forgets those that neither a client nor a local container needs.
+    pub(crate) fn of(
+        &self,
+        id: TaskId,
+        local: Option<&LocalContainers>,
+    ) -> watch::Sender<Option<TerminalSize>> {
+        let existing: BTreeSet<TaskId> = local
+            .iter()
+            .flat_map(|it| it.list())
+            .map(|it| it.id)
+            .collect();
+        let mut sizes = self.sizes();
+        sizes.retain(|id, size| size.sender_count() > 1 || existing.contains(id));
+        sizes.entry(id).or_default().clone()
+    }
+}

@@ -1,0 +1,127 @@
+//! Tests for the specs that requests produce.
+
+use serde_json::Value;
+use types::resources::ResourceRequirements;
+
+use super::*;
+use crate::request::decode;
+use crate::wire::container_resources::Resources;
+
+fn try_spec(mut body: Value) -> Result<LocalSpec, Error> {
+    body["Image"] = json!("web");
+    decode::<NewContainer>(body.as_object().unwrap().clone())?.into_spec()
+}
+
+#[test]
+fn primary_network_is_the_first() {
+    for (mode, endpoints, expected_mode, expected) in [
+        ("", json!(null), "bridge", ""),
+        ("default", json!({"default": {}}), "bridge", ""),
+        ("host", json!({"host": {}}), "host", ""),
+        ("container:db", json!({}), "container:db", ""),
+        (
+            "bridge",
+            json!({"bridge": {"MacAddress": "02:00:00:00:00:01"}}),
+            "",
+            "bridge",
+        ),
+        ("b", json!(null), "", "b"),
+        ("c", json!({"a": {}, "b": null, "c": {}}), "", "c a b"),
+        ("", json!({"a": {}}), "", "a"),
+    ] {
+        let body = json!({"HostConfig": {"NetworkMode": mode}, "NetworkingConfig": {"EndpointsConfig": endpoints}});
+        let spec = try_spec(body).unwrap();
+        let names: Vec<&str> = spec.networks.iter().map(|it| &*it.network).collect();
+        assert_eq!(
+            (&*spec.network_mode, &*names.join(" ")),
+            (expected_mode, expected),
+            "{mode}"
+        );
+    }
+}
+
+#[test]
+fn ports_and_mounts_have_several_forms() {
+    let spec = try_spec(json!({
+        "Volumes": {"/data/": {}, "/own": {}},
+        "HostConfig": {
+            "Binds": ["data:/data:ro", "/srv:/srv"],
+            "Tmpfs": {"/run": ""},
+            "PortBindings": {
+                "53/udp": [{"HostIp": "::1", "HostPort": "0"}],
+                "80/tcp": [{"HostPort": "8000-8010"}],
+                "81": null,
+            },
+        },
+    }))
+    .unwrap();
+    let mounts = spec.task.container.mounts.iter();
+    let mounts: Vec<_> = mounts
+        .map(|it| format!("{} {}", it.kind, it.target))
+        .collect();
+    assert_eq!(
+        mounts,
+        ["volume /data", "bind /srv", "tmpfs /run", "volume /own"]
+    );
+    let ports: Vec<_> = spec
+        .ports
+        .iter()
+        .map(|it| (it.target_port, it.published_port, it.host_ip))
+        .collect();
+    assert_eq!(ports, [(53, 0, "::1".parse().ok()), (81, 0, None)]);
+    assert_eq!(spec.port_ranges[0].last, 8010);
+}
+
+#[test]
+fn values_without_an_equal_are_refused() {
+    for (field, value) in [
+        ("Binds", json!(["./here:/x"])),
+        ("CgroupnsMode", json!("host")),
+        ("DeviceRequests", json!([{"Driver": "amd", "Count": 1}])),
+        ("IpcMode", json!("none")),
+        ("MaskedPaths", json!([])),
+        ("PidMode", json!("container:")),
+        ("PortBindings", json!({"80": [{"HostPort": "70000"}]})),
+        ("Runtime", json!("runsc")),
+        ("SecurityOpt", json!(["apparmor=own"])),
+        ("ShmSize", json!(-1)),
+        ("StorageOpt", json!({"inodes": "5"})),
+    ] {
+        let error = try_spec(json!({"HostConfig": {field: value}})).unwrap_err();
+        assert!(
+            error.message.contains(&format!("HostConfig.{field}: ")),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn zero_keeps_a_limit() {
+    let mut stored = ResourceRequirements::default();
+    for body in [
+        json!({"Memory": 64 << 20, "CpuQuota": 50_000, "PidsLimit": 9, "MemorySwappiness": -1}),
+        json!({"Memory": 0, "MemorySwap": 96 << 20, "NanoCpus": 0, "PidsLimit": null}),
+    ] {
+        let new: Resources = decode(body.as_object().unwrap().clone()).unwrap();
+        new.apply(&mut stored).unwrap();
+    }
+    let limits = stored.limits;
+    assert_eq!(
+        (limits.memory_bytes, limits.nano_cpus, limits.pids),
+        (64 << 20, 500_000_000, 9)
+    );
+    assert_eq!(
+        (stored.swap_bytes, stored.memory_swappiness),
+        (Some(32 << 20), None)
+    );
+}
+
+#[test]
+fn settings_of_a_commit_are_instructions() {
+    let body = json!({"Cmd": "sh", "Env": ["A=b \"c\""], "User": "7"});
+    let config: NewContainer = decode(body.as_object().unwrap().clone()).unwrap();
+    assert_eq!(
+        config.into_instructions(),
+        [r#"CMD ["sh"]"#, r#"ENV A="b \"c\"""#, "USER 7"]
+    );
+}

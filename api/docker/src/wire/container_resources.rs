@@ -1,0 +1,172 @@
+//! The settings of a container that an update can change. Zero leaves a setting as it is.
+
+use serde::Deserialize;
+use types::local::RestartPolicy;
+use types::resources::{BlockIoKind, BlockIoLimit, MEMORY_LIMIT_MIN, ResourceRequirements};
+
+use super::is_default;
+use crate::Error;
+
+/// Period of a quota without its own, in microseconds.
+const CPU_PERIOD_DEFAULT: u64 = 100_000;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct Resources {
+    cpu_shares: u64,
+    memory: u64,
+    nano_cpus: u64,
+    blkio_weight: u16,
+    blkio_weight_device: Vec<DeviceLimit>,
+    blkio_device_read_bps: Vec<DeviceLimit>,
+    blkio_device_write_bps: Vec<DeviceLimit>,
+    #[serde(rename = "BlkioDeviceReadIOps")]
+    blkio_device_read_iops: Vec<DeviceLimit>,
+    #[serde(rename = "BlkioDeviceWriteIOps")]
+    blkio_device_write_iops: Vec<DeviceLimit>,
+    cpu_period: u64,
+    /// -1 for no limit, as in the fields below.
+    cpu_quota: i64,
+    cpuset_cpus: String,
+    cpuset_mems: String,
+    memory_reservation: u64,
+    /// With the memory.
+    memory_swap: i64,
+    memory_swappiness: Option<i64>,
+    pids_limit: Option<i64>,
+    restart_policy: Restart,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct DeviceLimit {
+    path: String,
+    rate: u64,
+    weight: u16,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Restart {
+    name: String,
+    maximum_retry_count: u32,
+}
+
+fn set<T: Default + PartialEq>(stored: &mut T, new: T) {
+    if !is_default(&new) {
+        *stored = new;
+    }
+}
+
+impl Resources {
+    pub(crate) fn restart_policy(&self) -> Result<Option<RestartPolicy>, Error> {
+        let text = match (
+            self.restart_policy.name.as_str(),
+            self.restart_policy.maximum_retry_count,
+        ) {
+            ("", _) => return Ok(None),
+            (name, 0) => name.to_owned(),
+            (name, count) => format!("{name}:{count}"),
+        };
+        let policy = syntax::restart::restart_policy(&text).map(Some);
+        policy.map_err(|problem| {
+            Error::invalid(format!("invalid restart policy '{text}': {problem}"))
+        })
+    }
+
+    pub(crate) fn apply(self, stored: &mut ResourceRequirements) -> Result<(), Error> {
+        if let Some(nano_cpus) = self.cpu_time()? {
+            stored.limits.nano_cpus = nano_cpus;
+        }
+        self.apply_to_memory(stored)?;
+        if let Some(pids) = self.pids_limit {
+            stored.limits.pids = u64::try_from(pids).unwrap_or_default();
+        }
+        set(&mut stored.cpu.shares, self.cpu_shares);
+        set(&mut stored.cpu.cpuset_cpus, self.cpuset_cpus);
+        set(&mut stored.cpu.cpuset_mems, self.cpuset_mems);
+        set(&mut stored.block_io.weight, self.blkio_weight);
+        for (kind, limits) in [
+            (BlockIoKind::Weight, self.blkio_weight_device),
+            (BlockIoKind::ReadBytes, self.blkio_device_read_bps),
+            (BlockIoKind::WriteBytes, self.blkio_device_write_bps),
+            (BlockIoKind::ReadOperations, self.blkio_device_read_iops),
+            (BlockIoKind::WriteOperations, self.blkio_device_write_iops),
+        ] {
+            let all = &mut stored.block_io.limits;
+            all.retain(|limit| limits.is_empty() || limit.kind != kind);
+            all.extend(
+                limits
+                    .into_iter()
+                    .map(|DeviceLimit { path, rate, weight }| BlockIoLimit {
+                        path,
+                        kind,
+                        rate: if kind == BlockIoKind::Weight {
+                            weight.into()
+                        } else {
+                            rate
+                        },
+                    }),
+            );
+        }
+        let checked = control_api::validate::resources(stored);
+        checked.map_err(|error| Error::invalid(error.to_string()))
+    }
+
+    /// The new limit in billionths of a CPU.
+    fn cpu_time(&self) -> Result<Option<u64>, Error> {
+        let period = match self.cpu_period {
+            0 => CPU_PERIOD_DEFAULT,
+            period @ 1000..=1_000_000 => period,
+            period => {
+                return Err(Error::field(
+                    "CpuPeriod",
+                    format!("{period} is not from 1000 to 1000000"),
+                ));
+            }
+        };
+        match (self.nano_cpus, u64::try_from(self.cpu_quota)) {
+            (0, Ok(0)) => Ok(None),
+            (0, Ok(quota)) => {
+                let nanos = u128::from(quota) * 1_000_000_000 / u128::from(period);
+                Ok(Some(u64::try_from(nanos).unwrap_or(u64::MAX)))
+            }
+            (_, Ok(1..)) => Err(Error::invalid(
+                "Conflicting options: Nano CPUs and CPU Quota cannot both be set",
+            )),
+            (nano_cpus, _) => Ok(Some(nano_cpus)),
+        }
+    }
+
+    fn apply_to_memory(&self, stored: &mut ResourceRequirements) -> Result<(), Error> {
+        if (1..MEMORY_LIMIT_MIN).contains(&self.memory) {
+            return Err(Error::invalid("Minimum memory limit allowed is 6MB"));
+        }
+        set(&mut stored.limits.memory_bytes, self.memory);
+        set(
+            &mut stored.reservations.memory_bytes,
+            self.memory_reservation,
+        );
+        let memory = i64::try_from(stored.limits.memory_bytes).unwrap_or(i64::MAX);
+        match self.memory_swap {
+            0 => {}
+            // Without a limit for the memory there is none for the swap.
+            ..0 => stored.swap_bytes = (memory > 0).then_some(-1),
+            total if memory > 0 && total >= memory => stored.swap_bytes = Some(total - memory),
+            total => {
+                let problem = format!("{total} includes the memory: set Memory to at most this");
+                return Err(Error::field("MemorySwap", problem));
+            }
+        }
+        if let Some(swappiness) = self.memory_swappiness.filter(|it| *it != -1) {
+            let invalid = |_| {
+                Error::field(
+                    "MemorySwappiness",
+                    format!("{swappiness} is not from 0 to 100"),
+                )
+            };
+            stored.memory_swappiness = Some(u8::try_from(swappiness).map_err(invalid)?);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,117 @@
+//! A container in a list.
+
+use std::collections::BTreeMap;
+
+use proto::local::Container;
+use proto::objects::{Protocol, PublishedPort};
+use serde::Serialize;
+use types::{Labels, Timestamp};
+use worker::inspect::{ContainerDocument, EndpointSettings, MountPoint};
+
+use super::is_default;
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ContainerSummary {
+    id: String,
+    names: [String; 1],
+    /// As requested.
+    image: String,
+    #[serde(rename = "ImageID")]
+    image_id: String,
+    command: String,
+    /// In seconds since 1970.
+    created: u64,
+    ports: Vec<Port>,
+    #[serde(skip_serializing_if = "is_default")]
+    size_rw: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    size_root_fs: Option<u64>,
+    labels: Labels,
+    state: &'static str,
+    status: String,
+    host_config: HostConfig,
+    network_settings: NetworkSettings,
+    mounts: Vec<MountPoint>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Port {
+    #[serde(rename = "IP", skip_serializing_if = "is_default")]
+    ip: String,
+    private_port: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    public_port: u32,
+    #[serde(rename = "Type")]
+    protocol: &'static str,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct HostConfig {
+    network_mode: String,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct NetworkSettings {
+    networks: BTreeMap<String, EndpointSettings>,
+}
+
+impl ContainerSummary {
+    pub(crate) fn new(
+        container: Container,
+        document: ContainerDocument,
+        with_size: bool,
+        now: Timestamp,
+    ) -> Self {
+        let words = container
+            .command
+            .iter()
+            .map(|word| match word.contains(' ') {
+                true => format!("'{word}'"),
+                false => word.clone(),
+            });
+        Self {
+            names: [format!("/{}", container.name)],
+            command: words.collect::<Vec<_>>().join(" "),
+            created: container.created / 1_000_000_000,
+            ports: container.ports.iter().flat_map(ports).collect(),
+            size_rw: with_size.then_some(container.size_bytes),
+            size_root_fs: with_size.then_some(container.total_size_bytes),
+            state: container_list::state(container.state()),
+            status: container_list::status(&container, now),
+            host_config: HostConfig {
+                network_mode: document.host_config.network_mode,
+            },
+            network_settings: NetworkSettings {
+                networks: document.network_settings.networks,
+            },
+            mounts: document.mounts,
+            id: container.id,
+            image: container.image,
+            image_id: container.image_id,
+            labels: container.labels,
+        }
+    }
+}
+
+/// A port on each of its addresses.
+fn ports(port: &PublishedPort) -> impl Iterator<Item = Port> {
+    let addresses = match (port.published_port, port.host_ip.as_str()) {
+        (0, _) => vec![""],
+        (_, "") => vec!["0.0.0.0", "::"],
+        (_, ip) => vec![ip],
+    };
+    addresses.into_iter().map(|ip| Port {
+        ip: ip.to_owned(),
+        private_port: port.target_port,
+        public_port: port.published_port,
+        protocol: match port.protocol() {
+            Protocol::Tcp => "tcp",
+            Protocol::Udp => "udp",
+            Protocol::Sctp => "sctp",
+        },
+    })
+}

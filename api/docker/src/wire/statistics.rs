@@ -1,0 +1,144 @@
+//! The resource usage of a container, in the form from which clients compute rates.
+
+use std::sync::LazyLock;
+
+use proto::containers::ContainerStatistics;
+use serde::Serialize;
+use serde_json::{Value, json};
+use types::Timestamp;
+
+use super::{Empty, time};
+
+const NANOS: u64 = 1_000_000_000;
+
+/// Start of this machine, in nanoseconds since 1970.
+static BOOTED: LazyLock<u64> = LazyLock::new(|| {
+    let uptime = u64::try_from(rustix::system::sysinfo().uptime).unwrap_or_default();
+    Timestamp::now()
+        .0
+        .saturating_sub(uptime.saturating_mul(NANOS))
+});
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Statistics {
+    name: String,
+    id: String,
+    #[serde(serialize_with = "time")]
+    read: Timestamp,
+    #[serde(serialize_with = "time")]
+    preread: Timestamp,
+    pids_stats: Pids,
+    blkio_stats: BlockIo,
+    num_procs: u32,
+    storage_stats: Empty,
+    cpu_stats: Cpu,
+    precpu_stats: Cpu,
+    memory_stats: Memory,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    networks: Value,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+struct Pids {
+    current: u64,
+}
+
+#[derive(Clone, Debug, Default, Serialize)]
+struct BlockIo {
+    io_service_bytes_recursive: Value,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+struct Cpu {
+    cpu_usage: CpuUsage,
+    /// Time that its processors have offered since the start of this machine.
+    system_cpu_usage: u64,
+    online_cpus: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+struct CpuUsage {
+    total_usage: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+struct Memory {
+    /// Without the cached files that clients would subtract.
+    usage: u64,
+    stats: Cache,
+    limit: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+struct Cache {
+    inactive_file: u64,
+}
+
+impl Statistics {
+    /// Those of a container that does not run, and the predecessor of the first measurement.
+    pub(crate) fn of_stopped(id: String, name: String) -> Self {
+        Self {
+            name,
+            id,
+            ..Self::default()
+        }
+    }
+
+    /// The statistics that follow these.
+    pub(crate) fn next(&self, new: &ContainerStatistics) -> Self {
+        let online_cpus = new.nano_cpus.div_ceil(NANOS);
+        let offered = new.time.saturating_sub(*BOOTED).saturating_mul(online_cpus);
+        Self {
+            read: Timestamp(new.time),
+            preread: self.read,
+            pids_stats: Pids {
+                current: new.processes,
+            },
+            blkio_stats: BlockIo {
+                io_service_bytes_recursive: json!([
+                    {"major": 0, "minor": 0, "op": "read", "value": new.read_bytes},
+                    {"major": 0, "minor": 0, "op": "write", "value": new.written_bytes},
+                ]),
+            },
+            cpu_stats: Cpu {
+                cpu_usage: CpuUsage {
+                    total_usage: new.cpu_nanos,
+                },
+                system_cpu_usage: offered,
+                online_cpus,
+            },
+            precpu_stats: self.cpu_stats,
+            memory_stats: Memory {
+                usage: new.memory_bytes,
+                stats: Cache::default(),
+                limit: new.memory_limit_bytes,
+            },
+            networks: json!({"eth0": {"rx_bytes": new.received_bytes, "tx_bytes": new.sent_bytes}}),
+            ..self.clone()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_compute_the_share_of_one_processor() {
+        let measured = |secs: u64, cpu_nanos| ContainerStatistics {
+            time: *BOOTED + secs * NANOS,
+            cpu_nanos,
+            nano_cpus: 128 * NANOS,
+            ..ContainerStatistics::default()
+        };
+        let first = Statistics::default().next(&measured(0, NANOS));
+        let Statistics {
+            cpu_stats: new,
+            precpu_stats: old,
+            ..
+        } = first.next(&measured(2, 4 * NANOS));
+        let used = new.cpu_usage.total_usage - old.cpu_usage.total_usage;
+        let offered = new.system_cpu_usage - old.system_cpu_usage;
+        assert_eq!(used * new.online_cpus * 100 / offered, 150);
+    }
+}

@@ -1,0 +1,173 @@
+//! Requests about containers that no well-behaved client sends.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::io::{Read as _, Write as _};
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+
+use harness::{Node, eventually};
+use serde_json::json;
+use swarm_e2e::docker::Docker;
+use swarm_e2e::docker::http::{Response, connect, request};
+
+use crate::containers::{check, machine};
+
+#[test]
+fn invalid_requests_and_clients_leave_nothing_behind() {
+    let Some(lab) = machine(&[]) else {
+        return;
+    };
+    let node = lab.node(0);
+    let docker = Docker::new(node).unwrap();
+    docker
+        .sh("docker run -d --name up box; docker create --name new box")
+        .unwrap();
+    invalid_requests_are_refused(node);
+    assert_eq!(docker.sh("docker ps -aq | wc -l").unwrap(), "2\n");
+    docker.sh("docker run --name ended box echo b").unwrap();
+    streams_have_several_forms(node);
+    clients_that_leave_release_their_connections(node, &docker);
+    check(&docker, include_str!("containers/archives.txt"));
+}
+
+fn invalid_requests_are_refused(node: &Node) {
+    let create = "POST /containers/create";
+    let host = |config: &str| format!(r#"{{"Image":"box","HostConfig":{config}}}"#);
+    let plain = |body: &str| body.to_owned();
+    #[rustfmt::skip]
+    let table = [
+        (create, plain(""), 400, "Config cannot be empty"),
+        (create, plain(r#"{"Image":"box","Cmd":5}"#), 400, "Cmd: it must be a text"),
+        (create, plain(r#"{"Image":"nothing"}"#), 404, "No such image: nothing"),
+        (create, plain(r#"{"Image":"box","Env":["=1"]}"#), 400, "Env"),
+        (create, plain(r#"{"Image":"box","StopSignal":"NOPE"}"#), 400, "NOPE"),
+        (create, host(r#"{"CapAdd":["NOPE"]}"#), 400, "NOPE"),
+        (create, host(r#"{"Binds":["a:/x","b:/x"]}"#), 400, "duplicate mount point"),
+        (create, host(r#"{"Binds":["a/b:/x"]}"#), 400, "a/b"),
+        (create, host(r#"{"LogConfig":{"Type":"nope"}}"#), 400, "nope"),
+        (create, host(r#"{"OomKillDisable":true}"#), 400, "HostConfig.OomKillDisable: not supported"),
+        ("POST /containers/create?name=up", host("{}"), 409, "already in use"),
+        ("POST /containers/create?name=../a", host("{}"), 400, "Invalid container name"),
+        ("POST /containers/create?platform=linux/mips", host("{}"), 404, "does not match"),
+        ("GET /containers/%00%0a./json", plain(""), 404, "No such container"),
+        ("GET /containers/json?limit=x", plain(""), 400, "limit"),
+        ("GET /containers/json?filters=%7B%22a%22:[%22b%22]%7D", plain(""), 400, "invalid filter"),
+        ("GET /containers/up/logs?stdout=1&since=x", plain(""), 400, "since"),
+        ("GET /containers/up/archive", plain(""), 400, "path"),
+        ("GET /containers/new/logs?stdout=1&tail=-1", plain(""), 200, ""),
+        ("GET /containers/new/stats?stream=0", plain(""), 200, "/new"),
+        ("GET /containers/new/top", plain(""), 409, "not running"),
+        ("PUT /containers/up/archive?path=/", "x".repeat(1024), 400, ""),
+        ("POST /containers/up/start", plain(""), 304, ""),
+        ("POST /containers/new/stop", plain(""), 304, ""),
+        ("POST /containers/up/stop?t=x", plain(""), 400, "invalid timeout"),
+        ("POST /containers/up/kill?signal=NOPE", plain(""), 400, "Invalid signal: NOPE"),
+        ("POST /containers/up/wait?condition=x", plain(""), 400, "invalid condition"),
+        ("POST /containers/up/resize?h=-1&w=1", plain(""), 400, "invalid resize height"),
+        ("POST /containers/up/attach?detachKeys=alt-a", plain(""), 400, "Invalid detach keys"),
+        ("POST /containers/up/update", plain(r#"{"MemorySwap":5}"#), 400, "MemorySwap"),
+        ("POST /containers/up/exec", plain("{}"), 400, "No exec command"),
+        ("POST /containers/new/exec", plain(r#"{"Cmd":"ls"}"#), 409, "not running"),
+        ("POST /exec/x/start", plain(""), 404, "No such exec instance"),
+        ("POST /commit?container=up&changes=FROM+x", plain(""), 400, "FROM x"),
+    ];
+    let failures = table.into_iter().filter_map(|(call, body, status, words)| {
+        let response = request(node, call, &body).unwrap();
+        let is_expected = response.status == status && response.text().contains(words);
+        (!is_expected).then(|| format!("{call} {body}: {} {}", response.status, response.text()))
+    });
+    assert_eq!(failures.collect::<String>(), "");
+}
+
+/// Sends a request for a hijacked connection, and `input` right behind it.
+fn upgrade(node: &Node, call: &str, input: &str) -> UnixStream {
+    let mut stream = node.inside(|| connect(node)).unwrap();
+    let head = "Host: docker\r\nConnection: Upgrade\r\nUpgrade: tcp";
+    let request = format!("POST {call} HTTP/1.1\r\n{head}\r\n\r\n{input}");
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut head = vec![];
+    while !head.ends_with(b"\r\n\r\n") {
+        let mut byte = [0];
+        stream.read_exact(&mut byte).unwrap();
+        head.extend(byte);
+    }
+    assert!(
+        head.starts_with(b"HTTP/1.1 101 UPGRADED"),
+        "{:?}",
+        Response::parse(&head)
+    );
+    stream
+}
+
+/// Returns the path of a new program.
+fn exec(node: &Node, script: &str) -> String {
+    let body = json!({"Cmd": ["sh", "-c", script], "AttachStdin": true, "AttachStdout": true});
+    let created = request(node, "POST /containers/up/exec", body.to_string()).unwrap();
+    format!("/exec/{}", created.json().unwrap()["Id"].as_str().unwrap())
+}
+
+fn exit_code(node: &Node, exec: &str) -> serde_json::Value {
+    let described = request(node, &format!("GET {exec}/json"), "").unwrap();
+    described.json().unwrap()["ExitCode"].clone()
+}
+
+fn streams_have_several_forms(node: &Node) {
+    let exec = exec(node, "wc -c; exit 2");
+    let mut stream = upgrade(node, &format!("{exec}/start"), "early");
+    stream.shutdown(Shutdown::Write).unwrap();
+    let mut output = vec![];
+    stream.read_to_end(&mut output).unwrap();
+    assert_eq!(output, b"\x01\0\0\0\0\0\0\x025\n");
+    assert_eq!(exit_code(node, &exec), 2);
+    let again = request(node, &format!("POST {exec}/start"), "").unwrap();
+    assert_eq!(again.status, 409);
+    let call = "/containers/ended/attach?stream=1&logs=1&stdout=1";
+    let mut earlier = vec![];
+    upgrade(node, call, "").read_to_end(&mut earlier).unwrap();
+    assert_eq!(earlier, b"\x01\0\0\0\0\0\0\x02b\n");
+    let exec = self::exec(node, "echo a");
+    let without_upgrade = request(node, &format!("POST {exec}/start"), "{}").unwrap();
+    assert_eq!(without_upgrade.body, b"\x01\0\0\0\0\0\0\x02a\n");
+}
+
+fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {
+    // The daemon's side has the name of its listener, and is in the network namespace of the client.
+    let connections = || {
+        let sockets = docker.sh("grep -c 'swarm/docker.sock' /proc/net/unix");
+        sockets.map(|count| count.trim().parse::<u32>().unwrap())
+    };
+    let unread = exec(node, "head -c 20000000 /dev/zero; exit 7");
+    let mut streams = vec![
+        upgrade(node, &format!("{unread}/start"), ""),
+        upgrade(node, "/containers/up/attach?stream=1&stdout=1", ""),
+        upgrade(
+            node,
+            "/containers/new/attach?stream=1&stdout=1&stdin=1",
+            "x",
+        ),
+    ];
+    for call in [
+        "GET /events",
+        "GET /containers/up/logs?stdout=1&follow=1",
+        "GET /containers/up/stats",
+        "POST /containers/up/wait",
+    ] {
+        let mut stream = node.inside(|| connect(node)).unwrap();
+        write!(stream, "{call} HTTP/1.1\r\nHost: docker\r\n\r\n").unwrap();
+        // The headers arrive before anything happens.
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200", "{call}");
+        streams.push(stream);
+    }
+    assert!(exit_code(node, &unread).is_null());
+    let with_clients = connections().unwrap();
+    drop(streams);
+    eventually(
+        "the program continues",
+        || Ok(exit_code(node, &unread) == 7),
+    )
+    .unwrap();
+    eventually("only the listener remains", || Ok(connections()? == 1)).unwrap();
+    assert!(with_clients > 7, "{with_clients}");
+}

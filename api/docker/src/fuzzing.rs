@@ -4,7 +4,7 @@ use http::Method;
 
 use crate::request::{Query, decode, parse_object};
 use crate::version::Version;
-use crate::wire::{content, network, node, service, swarm};
+use crate::wire::{container, container_resources, content, network, node, service, swarm};
 use crate::{Error, filters, logs, refused, server};
 
 /// Parses the target of a request, such as `/v1.41/tasks?filters={}`, as any call would.
@@ -38,6 +38,13 @@ pub fn parse_body(body: &[u8]) {
         drop(serde_json::to_vec(&service::ServiceSpec::from(&spec)));
     }
     drop(decode::<swarm::Init>(object.clone()).and_then(|it| it.spec()));
+    drop(decode(object.clone()).and_then(container::NewContainer::into_spec));
+    if let Ok(resources) = decode::<container_resources::Resources>(object.clone()) {
+        drop((
+            resources.restart_policy(),
+            resources.apply(&mut Default::default()),
+        ));
+    }
     drop(decode::<swarm::Join>(object.clone()));
     drop(decode::<node::NodeSpec>(object.clone()).and_then(types::NodeSpec::try_from));
     drop(decode::<content::Spec>(object.clone()).and_then(content::Spec::into_parts));

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 use tower::ServiceExt as _;
-use transport::authorize::{CallerIdentity, Origin};
+use transport::authorize::{Caller, CallerIdentity, Origin};
 use types::{ContainerRequest, TaskId};
 use worker::{ContainersService, TasksOnly};
 
@@ -35,6 +35,8 @@ pub(crate) struct ContainerRouter {
     /// Limits the requests to other nodes.
     forwarded: Arc<Semaphore>,
     stop: CancellationToken,
+    /// Whether operators also reach the containers without a service on this node.
+    is_open_to_operators: bool,
 }
 
 /// The container of a request; without a task, all containers of the node.
@@ -77,6 +79,7 @@ impl ContainerRouter {
             nodes: nodes.clone(),
             forwarded: Arc::new(Semaphore::new(CONTAINER_REQUESTS_MAX)),
             stop: tasks.stopping(),
+            is_open_to_operators: false,
         }
     }
 
@@ -85,9 +88,13 @@ impl ContainerRouter {
         &self.containers
     }
 
-    /// All containers, for Docker's API.
+    /// All containers, for Docker's API, with which operators also create containers on this node.
     pub(crate) fn for_docker(&self) -> api_docker::Containers {
-        let router = api_docker::Router::new(super::Server(self.clone()));
+        let router = Self {
+            is_open_to_operators: true,
+            ..self.clone()
+        };
+        let router = api_docker::Router::new(super::Server(router));
         api_docker::Containers::new(self.containers.service.clone(), router, self.stop.clone())
     }
 
@@ -214,7 +221,10 @@ impl ContainerRouter {
         mut described: ContainerRequest,
         request: http::Request<Body>,
     ) -> Result<http::Response<Body>, Status> {
-        let is_local = matches!(origin.peer, CallerIdentity::Local(_));
+        let is_local = match origin.peer.caller() {
+            Caller::Operator => self.is_open_to_operators,
+            caller => caller == Caller::Local,
+        };
         let target = self.target(request.headers(), is_local).await?;
         let (parts, body) = request.into_parts();
         let (subject, body) = subject(&described.method, body).await?;

@@ -7,7 +7,7 @@ use proto::containers::InspectRequest;
 use proto::containers::containers_client::ContainersClient;
 use serde::Deserialize;
 use tonic::metadata::MetadataValue;
-use transport::authorize::{CallerIdentity, Origin};
+use transport::authorize::{Caller, Origin};
 use types::TaskId;
 use worker::container_id;
 use worker::local::{self, LocalContainer};
@@ -94,8 +94,8 @@ impl Target {
     /// Unlike `swarmctl`, it accepts neither the name of a service nor the ID of a task, because `docker
     /// inspect` asks for a container first.
     pub(super) async fn find(api: Arc<Parts>, origin: Origin, key: String) -> Result<Self, Error> {
-        // As in the router, only users of this machine reach containers without a service.
-        let is_local = matches!(origin.peer, CallerIdentity::Local(_));
+        // As in the router, readers only reach the containers of tasks.
+        let is_local = matches!(origin.peer.caller(), Caller::Local | Caller::Operator);
         let local = api.engine.local.as_ref().filter(|_| is_local);
         let local = match local.map(|local| local.get(&key)) {
             Some(Ok(found)) => Some(found).filter(|it| is_named(it, &key)),

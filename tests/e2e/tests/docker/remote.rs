@@ -50,6 +50,7 @@ fn docker_clients_on_tcp_have_the_role_of_their_certificate() {
     assert!(token.unwrap().starts_with("SWMTKN"));
     refusals(manager, &docker);
     names(manager, &docker);
+    containers(manager, &docker);
 
     let logs = format!("{operator} service logs --raw --follow web");
     let mut follow = docker.program("sh");
@@ -105,6 +106,16 @@ fn refusals(node: &Node, docker: &Docker) {
         Ok(events.contains("DELETE /services/{id}"))
     })
     .unwrap();
+}
+
+/// Only operators reach containers without a service.
+fn containers(node: &Node, docker: &Docker) {
+    let (operator, reader) = (remote(node, "operator"), remote(node, "reader"));
+    let run = format!("echo in | {operator} run -i --name own busybox:1 /bin/busybox cat");
+    assert_eq!(docker.sh(&run).unwrap(), "in\n");
+    assert_eq!(docker.sh(&format!("{operator} logs own")).unwrap(), "in\n");
+    let (_, error) = docker.fails(&format!("{reader} logs own")).unwrap();
+    assert!(error.contains("No such container"), "{error}");
 }
 
 /// The certificate of the server has the names of the machine, and no others.

@@ -1,0 +1,95 @@
+//! Uses a swarm with the image busybox:1 through bollard, whose models refuse values of another type.
+
+use std::time::Duration;
+
+use bollard::Docker;
+use bollard::errors::Error;
+use bollard::models::{
+    NetworkAttachmentConfig, NetworkCreateRequest, SecretSpec, ServiceSpec, TaskSpec,
+    TaskSpecContainerSpec, TaskState,
+};
+use bollard::query_parameters as query;
+
+const IMAGE: &str = "busybox:1";
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Error> {
+    let host = std::env::var("DOCKER_HOST").expect("the test sets it");
+    let docker = Docker::connect_with_unix(&host, 180, bollard::API_DEFAULT_VERSION)?;
+    let docker = docker.negotiate_version().await?;
+    assert!(docker.info().await?.swarm.is_some());
+    assert!(docker.inspect_swarm().await?.join_tokens.is_some());
+    assert_eq!(
+        docker
+            .list_nodes(None::<query::ListNodesOptions>)
+            .await?
+            .len(),
+        1
+    );
+    services(&docker).await?;
+    docker.inspect_image(IMAGE).await?;
+    println!("done");
+    Ok(())
+}
+
+async fn services(docker: &Docker) -> Result<(), Error> {
+    let network = NetworkCreateRequest {
+        name: "front".into(),
+        driver: Some("overlay".into()),
+        ..Default::default()
+    };
+    docker.create_network(network).await?;
+    let secret = SecretSpec {
+        name: Some("word".into()),
+        data: Some("YQ==".into()),
+        ..Default::default()
+    };
+    docker.create_secret(secret).await?;
+    docker.inspect_secret("word").await?;
+    let spec = ServiceSpec {
+        name: Some("web".into()),
+        task_template: Some(TaskSpec {
+            container_spec: Some(TaskSpecContainerSpec {
+                image: Some(IMAGE.into()),
+                ..Default::default()
+            }),
+            networks: Some(vec![NetworkAttachmentConfig {
+                target: Some("front".into()),
+                ..Default::default()
+            }]),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    docker.create_service(spec, None).await?;
+    for attempt in 0.. {
+        let mut tasks = docker.list_tasks(None::<query::ListTasksOptions>).await?;
+        if tasks.pop().and_then(|task| task.status?.state) == Some(TaskState::RUNNING) {
+            break;
+        }
+        assert!(attempt < 1800, "the task does not run");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    let services = docker
+        .list_services(None::<query::ListServicesOptions>)
+        .await?;
+    let (spec, version) = (services[0].spec.clone(), services[0].version.clone());
+    let options = query::UpdateServiceOptions {
+        version: version.and_then(|it| it.index).expect("a version") as i32,
+        ..Default::default()
+    };
+    docker
+        .update_service("web", spec.expect("a spec"), options, None)
+        .await?;
+    assert!(
+        docker
+            .list_networks(None::<query::ListNetworksOptions>)
+            .await?
+            .len()
+            > 3
+    );
+    docker
+        .inspect_network("front", None::<query::InspectNetworkOptions>)
+        .await?;
+    Ok(())
+}

@@ -1,0 +1,126 @@
+//! Prometheus and Traefik find the services of a swarm through Docker's API.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeSet;
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::path::Path;
+
+use harness::image::ImageRecipe;
+use harness::{Lab, has_containers, wait_for};
+use serde_json::{Value, json};
+use swarm_e2e::clients::Client;
+use swarm_e2e::docker::Docker;
+use swarm_e2e::docker::http::Response;
+
+/// A swarm of two nodes with a service `web`, and a service of the client that has the socket.
+fn swarm(client: Client, name: &str) -> Option<(Lab, Docker)> {
+    let mut lab = has_containers().then(swarm_e2e::lab)??;
+    let program = client.install()?;
+    lab.form_swarm(1, 1).unwrap();
+    lab.load_example("1").unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let docker = Docker::new(lab.node(0))?;
+    let create = "docker network create -d overlay front
+        docker service create -d --name web --replicas 2 --network front -p 8001:8080 \
+            --label 'traefik.http.routers.web.rule=Path(`/`)' --label traefik.swarm.network=front \
+            --label traefik.http.services.web.loadbalancer.server.port=8080 web:1";
+    docker.sh(create).unwrap();
+    // The program is too large for a new image, and may need the C library of this host.
+    let libraries = ["/lib", "/lib64"]
+        .into_iter()
+        .filter(|dir| Path::new(dir).exists());
+    let libraries = libraries.map(|dir| format!("--mount type=bind,src={dir},dst={dir},ro"));
+    let libraries = libraries.collect::<Vec<_>>().join(" ");
+    let create = format!(
+        "docker service create -d --name {name} --replicas 0 --constraint node.role==manager \
+            --network front -p 8000:80 {libraries} --mount type=bind,src={},dst=/{name},ro \
+            --mount type=bind,src=/run/swarm/docker.sock,dst=/var/run/docker.sock \
+            --entrypoint /{name} busybox:1",
+        program.display()
+    );
+    docker.sh(&create).unwrap();
+    Some((lab, docker))
+}
+
+#[test]
+fn traefik_routes_to_services_by_their_labels() {
+    let Some((lab, docker)) = swarm(Client::Traefik, "traefik") else {
+        return;
+    };
+    let start = "docker service update -d --replicas 1 --args '--entrypoints.web.address=:80 \
+        --global.checknewversion=false --providers.swarm.refreshseconds=1' traefik";
+    docker.sh(start).unwrap();
+    let until_tasks_answer = |count: usize| {
+        let mut pages = BTreeSet::new();
+        let answered = wait_for("answers of all tasks", || {
+            pages.insert(lab.fetch(lab.node(1).address(), 8000, "/")?);
+            Ok((pages.len() == count)
+                .then_some(())
+                .ok_or(format!("{pages:?}")))
+        });
+        let logs =
+            || docker.sh("docker service logs traefik; docker service ps --no-trunc traefik");
+        answered.unwrap_or_else(|error| panic!("{error}: {:?}", logs()));
+    };
+    until_tasks_answer(2);
+    docker.sh("docker service scale -d web=3").unwrap();
+    until_tasks_answer(3);
+}
+
+#[test]
+fn prometheus_discovers_nodes_services_and_tasks() {
+    let Some((lab, docker)) = swarm(Client::Prometheus, "prometheus") else {
+        return;
+    };
+    let jobs = ["nodes", "services", "tasks"].map(|role| {
+        let discovery = json!({"host": "unix:///var/run/docker.sock", "role": role, "refresh_interval": "1s"});
+        // It only discovers the targets, and scrapes none.
+        let relabel = json!({"action": "drop", "source_labels": ["job"], "regex": ".*"});
+        json!({"job_name": role, "dockerswarm_sd_configs": [discovery], "relabel_configs": [relabel]})
+    });
+    // YAML includes JSON.
+    let config = json!({"scrape_configs": jobs}).to_string();
+    std::fs::write(docker.dir().join("config"), config).unwrap();
+    let start = "docker config create config config
+        docker service update -d --replicas 1 --config-add config \
+            --args '--config.file=/config --web.listen-address=:80' prometheus";
+    docker.sh(start).unwrap();
+    let node = lab.node(1).address().to_string();
+    let expected = [
+        (
+            "nodes",
+            "node_address",
+            node.as_str(),
+            "node_role",
+            "worker",
+        ),
+        ("services", "service_name", "web", "network_name", "front"),
+        ("tasks", "service_name", "web", "node_hostname", "n2"),
+        ("tasks", "task_state", "running", "network_name", "front"),
+    ];
+    wait_for("the targets", || {
+        let page = lab.outside(|| {
+            // Without chunks.
+            let mut stream = TcpStream::connect((lab.node(0).address(), 8000))?;
+            stream.set_read_timeout(Some(harness::TIMEOUT))?;
+            stream.write_all(b"GET /api/v1/targets HTTP/1.0\r\n\r\n")?;
+            Ok(std::io::read_to_string(stream)?)
+        })?;
+        let answer: Value = Response::parse(page.as_bytes())?.json()?;
+        let targets = answer["data"]["droppedTargets"]
+            .as_array()
+            .cloned()
+            .unwrap_or_default();
+        let is_found = expected.iter().all(|(job, first, a, second, b)| {
+            targets.iter().any(|target| {
+                let labels = &target["discoveredLabels"];
+                let has =
+                    |name: &str, value: &str| labels[format!("__meta_dockerswarm_{name}")] == value;
+                labels["job"] == *job && has(first, a) && has(second, b)
+            })
+        });
+        Ok(is_found.then_some(()).ok_or(page))
+    })
+    .unwrap();
+}

@@ -1,0 +1,69 @@
+//! Programs that use docker-py, dockerode and bollard.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use harness::{HostOptions, Lab, run, skip};
+use swarm_e2e::clients::{self, Client};
+use swarm_e2e::docker::Docker;
+
+fn source(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+}
+
+/// Runs a program, which checks the answers itself, against a new swarm.
+fn run_in_swarm(program: &Path, prepare: impl FnOnce(&mut Command)) -> Option<Lab> {
+    let lab = swarm_e2e::lab_with_busybox(HostOptions::default(), &[])?;
+    let docker = Docker::new(lab.node(0))?;
+    let mut command = docker.program(program);
+    prepare(&mut command);
+    assert_eq!(run(&mut command).unwrap(), "done\n");
+    Some(lab)
+}
+
+/// The interpreter itself: `python3` can be a script that needs the environment of the user.
+fn python() -> PathBuf {
+    let path = run(Command::new("python3").args(["-c", "import sys; print(sys.executable)"]));
+    path.unwrap().trim().into()
+}
+
+#[test]
+fn docker_py_manages_services() {
+    let Some(library) = Client::DockerPy.install() else {
+        return;
+    };
+    run_in_swarm(&python(), |command| {
+        let script = source("tests/docker/slow/programs/docker_py.py");
+        command.env("PYTHONPATH", library).arg(script);
+    });
+}
+
+#[test]
+fn dockerode_manages_services() {
+    let Some(library) = Client::Dockerode.install() else {
+        return;
+    };
+    run_in_swarm(Path::new("node"), |command| {
+        let script = source("tests/docker/slow/programs/dockerode.js");
+        command.env("NODE_PATH", library).arg(script);
+    });
+}
+
+#[test]
+fn bollard_decodes_services() {
+    let cargo = |words: &str| {
+        let mut command = Command::new(env!("CARGO"));
+        command
+            .current_dir(source("bollard"))
+            .args(words.split(' '));
+        command
+    };
+    if let Err(error) = run(&mut cargo("fetch --locked")) {
+        return skip(&format!("cannot download bollard: {error:#}").replace('\n', " "));
+    }
+    let dir = clients::directory().unwrap().join("bollard");
+    let mut install = cargo("install --locked --debug --force --path . --root");
+    run(install.arg(&dir).arg("--target-dir").arg(&dir)).unwrap();
+    run_in_swarm(&dir.join("bin/bollard-client"), |_| ());
+}

@@ -1,0 +1,137 @@
+//! The calls of Portainer's server and of its pages, with the fixed version that it used for years.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use harness::{HostOptions, Node, eventually};
+use serde_json::{Value, json};
+use swarm_e2e::docker::{http, unlisted_calls};
+
+/// Makes a call, which must succeed. Returns `null` for other answers than JSON.
+#[track_caller]
+fn call(node: &Node, call: &str, body: &Value) -> Value {
+    let body = if body.is_null() {
+        String::new()
+    } else {
+        body.to_string()
+    };
+    let response = http::request(node, &call.replacen(" /", " /v1.41/", 1), body).unwrap();
+    assert!(response.status < 300, "{call}: {}", response.text());
+    response.json().unwrap_or_default()
+}
+
+/// Makes calls without a body, each with a value that its answer must contain.
+#[track_caller]
+fn calls(node: &Node, calls: &[(&str, &str)]) {
+    for (name, pointer) in calls {
+        let answer = call(node, name, &Value::Null);
+        assert!(
+            answer.pointer(pointer).is_some(),
+            "{name}: no {pointer} in {answer}"
+        );
+    }
+}
+
+#[test]
+fn calls_of_portainer_are_answered() {
+    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+        return;
+    };
+    let node = lab.node(0);
+    create(node);
+    snapshot_and_pages(node);
+    buttons(node);
+    assert_eq!(unlisted_calls(&node.log_tail(10_000)), [""; 0]);
+}
+
+fn create(node: &Node) {
+    let task = json!({"ContainerSpec": {"Image": "busybox:1", "StopGracePeriod": 1000}});
+    for (name, body, key) in [
+        (
+            "networks/create",
+            json!({"Name": "front", "Driver": "overlay", "CheckDuplicate": true}),
+            "Id",
+        ),
+        (
+            "volumes/create",
+            json!({"Name": "data", "Driver": "local", "DriverOpts": {}}),
+            "Name",
+        ),
+        (
+            "secrets/create",
+            json!({"Name": "word", "Data": "YQ==", "Labels": {}}),
+            "ID",
+        ),
+        (
+            "configs/create",
+            json!({"Name": "site", "Data": "YQ==", "Labels": {}}),
+            "ID",
+        ),
+        (
+            "services/create",
+            json!({"Name": "web", "TaskTemplate": task, "Networks": [{"Target": "front"}]}),
+            "ID",
+        ),
+    ] {
+        let answer = call(node, &format!("POST /{name}"), &body);
+        assert!(answer[key].is_string(), "{name}: {answer}");
+    }
+    eventually("the task", || {
+        Ok(call(node, "GET /tasks", &Value::Null)[0]["Status"]["State"] == "running")
+    })
+    .unwrap();
+}
+
+fn snapshot_and_pages(node: &Node) {
+    calls(
+        node,
+        &[
+            ("GET /_ping", ""),
+            ("GET /info", "/Swarm/Cluster/ID"),
+            ("GET /version", "/ApiVersion"),
+            ("GET /swarm", "/ID"),
+            ("GET /nodes", "/0/Description/Resources/NanoCPUs"),
+            ("GET /services", "/0/Spec/TaskTemplate/Networks/0/Target"),
+            ("GET /services/web", "/Endpoint/VirtualIPs/0/Addr"),
+            (
+                "GET /services/web/logs?stdout=1&stderr=1&since=0&tail=100&timestamps=0",
+                "",
+            ),
+            (
+                "GET /tasks?filters=%7B%22service%22:[%22web%22]%7D",
+                "/0/Status/ContainerStatus/ContainerID",
+            ),
+            ("GET /secrets", "/0/Spec/Name"),
+            ("GET /configs", "/0/Spec/Data"),
+            ("GET /networks", "/0/IPAM"),
+            ("GET /networks/front", "/IPAM/Config/0/Subnet"),
+            ("GET /volumes", "/Volumes/0/Mountpoint"),
+            ("GET /volumes/data", "/Driver"),
+            ("GET /plugins", ""),
+            ("GET /images/json?all=0", "/0/RepoTags/0"),
+            ("GET /images/busybox:1/json", "/Config/Cmd"),
+            ("GET /images/busybox:1/history", ""),
+            ("GET /images/get?names=busybox:1", ""),
+        ],
+    );
+}
+
+fn buttons(node: &Node) {
+    let mut service = call(node, "GET /services/web", &Value::Null);
+    service["Spec"]["TaskTemplate"]["ForceUpdate"] = json!(1);
+    let update = format!(
+        "POST /services/web/update?version={}",
+        service["Version"]["Index"]
+    );
+    call(node, &update, &service["Spec"]);
+    calls(
+        node,
+        &[
+            ("POST /images/busybox:1/tag?repo=other&tag=1", ""),
+            ("DELETE /images/other:1", "/0/Untagged"),
+            ("DELETE /volumes/data", ""),
+            ("DELETE /services/web", ""),
+            ("DELETE /networks/front", ""),
+            ("DELETE /secrets/word", ""),
+            ("DELETE /configs/site", ""),
+        ],
+    );
+}

@@ -108,7 +108,7 @@ enum Command {
     },
     #[command(flatten)]
     Images(image::TopCommand),
-    Build(build::Build),
+    Build(Box<build::Build>),
     /// Manage the build cache
     Builder {
         #[command(subcommand)]

@@ -1,6 +1,7 @@
 //! `swarmctl compose`: applications of compose files as containers of this node, without a swarm.
 
 mod application;
+mod build;
 mod contents;
 mod dependency;
 mod down;
@@ -33,6 +34,7 @@ pub(crate) struct Compose {
 #[derive(Debug, Subcommand)]
 enum Command {
     Up(up::Up),
+    Build(build::Build),
     Down(down::Down),
     Ps(Box<ps::Ps>),
     Logs(logs::Logs),
@@ -46,6 +48,7 @@ impl Compose {
         let project = self.project;
         match self.command {
             Command::Up(command) => command.run(host, &project).await,
+            Command::Build(command) => command.run(host, &project).await,
             Command::Down(command) => command.run(host, &project).await,
             Command::Ps(command) => command.run(host, &project).await,
             Command::Logs(command) => command.run(host, &project).await,

@@ -109,9 +109,20 @@ impl Interceptor for Traced {
 /// A client for one container or node.
 pub(crate) type Containers = ContainersClient<InterceptedService<Channel, Target>>;
 
+/// A client for the builds of one node.
+pub(crate) type Builds = BuildsClient<InterceptedService<Channel, Target>>;
+
 /// Selects the container or the node of a request. Without a header, it is the node that receives it.
 #[derive(Clone, Debug)]
 pub(crate) struct Target(Option<(&'static str, MetadataValue<Ascii>)>);
+
+impl Target {
+    fn new(header: &'static str, key: &str) -> Result<Self, Error> {
+        let invalid = || Error::Usage(format!("{key:?} is not a name or an ID"));
+        let value = MetadataValue::try_from(key).ok().filter(|_| key.is_ascii());
+        Ok(Self(Some((header, value.ok_or_else(invalid)?))))
+    }
+}
 
 impl Interceptor for Target {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
@@ -200,10 +211,18 @@ impl Connection {
         Ok(ImagesClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
-    /// Client for image builds on the local node.
-    pub(crate) fn builds(&self) -> Result<BuildsClient<Channel>, Error> {
+    /// Client for image builds on a node; `None` for the one that receives the requests.
+    pub(crate) fn builds(&self, node: Option<&str>) -> Result<Builds, Error> {
+        let target = node.map(|node| Target::new(proto::NODE_KEY, node));
+        let target = target.unwrap_or(Ok(Target(None)))?;
+        let client = BuildsClient::with_interceptor(self.channel.clone(), target);
+        Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    /// Client for the build cache of the local node.
+    pub(crate) fn build_cache(&self) -> Result<Builds, Error> {
         self.local()?;
-        Ok(BuildsClient::new(self.channel.clone()))
+        self.builds(None)
     }
 
     /// Client for the volumes of the local node.
@@ -241,10 +260,7 @@ impl Connection {
     }
 
     fn containers(&self, header: &'static str, key: &str) -> Result<Containers, Error> {
-        let invalid = || Error::Usage(format!("{key:?} is not a name or an ID"));
-        let value = MetadataValue::try_from(key).ok().filter(|_| key.is_ascii());
-        let key = value.ok_or_else(invalid)?;
-        Ok(self.containers_at(Target(Some((header, key)))))
+        Ok(self.containers_at(Target::new(header, key)?))
     }
 
     /// Client for the containers of the node that receives the requests.

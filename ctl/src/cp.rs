@@ -61,18 +61,6 @@ pub(crate) struct Cp {
 }
 
 impl Cp {
-    /// Copies everything in a container to a directory.
-    pub(crate) fn all_files(container: &str, directory: &std::path::Path) -> Self {
-        Self {
-            source: format!("{container}:/.").into(),
-            // A path with a colon would be that of a container.
-            destination: std::path::Path::new("./").join(directory).into(),
-            archive: rustix::process::geteuid().is_root(),
-            follow_link: false,
-            quiet: true,
-        }
-    }
-
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let source = Location::parse(&self.source, "source")?;
         let destination = Location::parse(&self.destination, "destination")?;

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use crate::connect::Containers;
+use crate::connect::{Builds, Containers};
 use crate::error::Error;
 use crate::output::{self, Stream};
 pub(crate) use syntax::detach_keys::DetachKeys;
@@ -109,6 +109,25 @@ impl Session {
             with_logs: false,
         }));
         let responses = containers.attach(queue).await?;
+        Ok(Self::new(options, requests, responses.into_inner()))
+    }
+
+    /// Connects to the shell of a failed build.
+    pub(crate) async fn shell(
+        builds: &mut Builds,
+        key: &str,
+        options: SessionOptions,
+    ) -> Result<Self, Error> {
+        let (requests, queue) = begin(match options.has_terminal {
+            true => Request::Resize(size()),
+            false => Request::Input(Vec::new()),
+        });
+        let mut request = tonic::Request::new(queue);
+        let key = key
+            .parse()
+            .map_err(|_| Error::Failed("the node has sent an invalid key".to_owned()))?;
+        request.metadata_mut().insert(proto::SHELL_KEY, key);
+        let responses = builds.shell(request).await?;
         Ok(Self::new(options, requests, responses.into_inner()))
     }
 

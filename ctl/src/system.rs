@@ -3,6 +3,7 @@
 mod prune;
 
 use clap::{Args, Subcommand};
+use proto::builds::GetUsageRequest;
 use proto::daemon::{ListImagesRequest, ListVolumesRequest, Volume};
 use proto::local::{Container, ListRequest};
 
@@ -99,6 +100,12 @@ impl Df {
             volumes.iter().filter_map(|volume| volume.size_bytes).sum()
         };
         let reclaimable = bytes(&unused);
+        let cache = connection
+            .build_cache()?
+            .get_usage(GetUsageRequest {})
+            .await?
+            .into_inner();
+        let entries = usize::try_from(cache.entries).unwrap_or(usize::MAX);
         let rows = vec![
             usage(
                 "Images",
@@ -115,6 +122,7 @@ impl Df {
                 [volumes.len(), used.len()],
                 [bytes(&used) + reclaimable, reclaimable],
             ),
+            usage("Build Cache", [entries, 0], [cache.bytes, cache.bytes]),
         ];
         print_list(&COLUMNS, rows, self.format.as_ref(), false)
     }

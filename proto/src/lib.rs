@@ -21,6 +21,9 @@ pub const CONTAINER_KEY: &str = "swarm-container";
 /// Metadata key that selects the node of a request about several containers.
 pub const NODE_KEY: &str = "swarm-node";
 
+/// Metadata key that selects the shell of a failed build (see `builds.proto`).
+pub const SHELL_KEY: &str = "swarm-shell";
+
 /// Metadata key with the exit code of a command that starts a container, in errors: 126 or 127 if its
 /// program cannot be executed.
 pub const EXIT_CODE_KEY: &str = "swarm-exit-code";

@@ -186,7 +186,11 @@ pub const RULES: &[Rule] = &[
     ("/swarm.local.v1.LocalNetworks/Prune", LOCAL),
     ("/swarm.local.v1.LocalNetworks/ConnectNetwork", LOCAL),
     ("/swarm.local.v1.LocalNetworks/DisconnectNetwork", LOCAL),
-    ("/swarm.builds.v1.Builds/Build", LOCAL),
+    // Like the requests to containers, they need a permission of the leader on another node.
+    ("/swarm.builds.v1.Builds/Build", CHANGE_OR_FORWARDED),
+    ("/swarm.builds.v1.Builds/Shell", CHANGE_OR_FORWARDED),
+    ("/swarm.builds.v1.Builds/ReadStep", CHANGE_OR_FORWARDED),
+    ("/swarm.builds.v1.Builds/GetUsage", LOCAL),
     ("/swarm.builds.v1.Builds/Prune", LOCAL),
     ("/swarm.daemon.v1.Images/Load", LOCAL),
     ("/swarm.daemon.v1.Images/Import", LOCAL),

@@ -1,4 +1,5 @@
-//! Requests to containers on any node: the gRPC service `Containers`, whose messages pass unchanged.
+//! Requests to containers on any node: the gRPC services `Containers` and `Builds`, whose messages pass
+//! unchanged.
 //!
 //! Users call the [`ContainerRouter`]. If another node has the container, it sends the request there,
 //! where the [`PermittedContainers`] receive it. Each request has its own connection between the two
@@ -16,6 +17,7 @@ use std::task::{Context, Poll};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use proto::builds::builds_server::SERVICE_NAME as BUILDS;
 use proto::containers::containers_server::SERVICE_NAME;
 use tonic::Status;
 use tonic::body::Body;
@@ -34,15 +36,25 @@ pub(crate) trait Respond: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<http::Response<Body>, Status>> + Send;
 }
 
-/// The gRPC service.
+/// One of the gRPC services.
 #[derive(Clone)]
-pub(crate) struct Server<R>(pub(crate) R);
+pub(crate) struct Server<R, const IS_BUILDS: bool = false>(R);
 
-impl<R> NamedService for Server<R> {
-    const NAME: &'static str = SERVICE_NAME;
+impl<R> Server<R> {
+    pub(crate) fn containers(inner: R) -> Self {
+        Self(inner)
+    }
+
+    pub(crate) fn builds(inner: R) -> Server<R, true> {
+        Server(inner)
+    }
 }
 
-impl<R: Respond> Service<http::Request<Body>> for Server<R> {
+impl<R, const IS_BUILDS: bool> NamedService for Server<R, IS_BUILDS> {
+    const NAME: &'static str = if IS_BUILDS { BUILDS } else { SERVICE_NAME };
+}
+
+impl<R: Respond, const IS_BUILDS: bool> Service<http::Request<Body>> for Server<R, IS_BUILDS> {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
@@ -59,6 +71,11 @@ impl<R: Respond> Service<http::Request<Body>> for Server<R> {
         }
         .boxed()
     }
+}
+
+/// Whether a request is for the service `Builds`.
+fn is_for_builds(request: &http::Request<Body>) -> bool {
+    request.uri().path().split('/').nth(1) == Some(BUILDS)
 }
 
 /// The RPC of a request, such as `Exec`.

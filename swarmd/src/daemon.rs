@@ -66,7 +66,8 @@ impl Daemon {
         let containers = engine.service_for_users(Files::in_dir(state_dir.task_records()));
         let events = EventSource::new(&control, &journal);
         let nodes = (&control, &image_transfer);
-        let containers = ContainerRouter::new(containers, nodes, &events, &tasks);
+        let builds = engine.build_service(images.clone());
+        let containers = ContainerRouter::new((containers, builds), nodes, &events, &tasks);
         let environment = Arc::new(Environment {
             state_dir,
             files,

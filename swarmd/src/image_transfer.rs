@@ -136,7 +136,8 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
             caller,
         ))
         .add_service(AnnouncementService::server(services.announcements))
-        .add_service(ContainersServer(services.containers));
+        .add_service(ContainersServer::builds(services.containers.clone()))
+        .add_service(ContainersServer::containers(services.containers));
     let incoming = transport::tls::incoming(listener, tls, policy, stop.clone());
     router
         .serve_with_incoming_shutdown(incoming, stop.cancelled_owned())

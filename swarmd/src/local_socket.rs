@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
-use proto::builds::builds_server::BuildsServer;
 use proto::daemon::daemon_server::{Daemon as Rpc, DaemonServer};
 use proto::daemon::images_server::ImagesServer;
 use proto::daemon::volumes_server::VolumesServer;
@@ -97,7 +96,6 @@ pub(crate) fn serve(
     let containers = environment.engine.service_for_users(records);
     let local = environment.engine.local_service(containers);
     let networks = environment.engine.networks_for_users();
-    let builds = environment.engine.build_service();
     let router = Server::builder()
         .initial_connection_window_size(UNREAD_BYTES_MAX)
         .layer(layer)
@@ -108,8 +106,8 @@ pub(crate) fn serve(
         .add_service(VolumesServer::new(volumes))
         .add_service(LocalContainersServer::new(local))
         .add_service(LocalNetworksServer::new(networks))
-        .add_service(BuildsServer::new(builds))
-        .add_service(ContainersServer(environment.containers.clone()))
+        .add_service(ContainersServer::builds(environment.containers.clone()))
+        .add_service(ContainersServer::containers(environment.containers.clone()))
         .add_service(environment.events.clone().into_service())
         .add_service(environment.control.clone());
     let incoming = transport::unix::incoming(listener, Access::of_this_process(gid), stop.clone());

@@ -195,7 +195,8 @@ impl RunningManager {
                 self.manager.routes(),
                 self.api().clone(),
             ))
-            .add_service(ContainersServer(containers))
+            .add_service(ContainersServer::builds(containers.clone()))
+            .add_service(ContainersServer::containers(containers))
             .add_service(events.into_service());
         let admission = AcceptPolicy {
             connections: connections.clone(),

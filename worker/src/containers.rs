@@ -2,7 +2,7 @@
 
 mod attach;
 mod commit;
-mod exec;
+pub(crate) mod exec;
 mod exit_code;
 mod files;
 mod forward;
@@ -101,7 +101,7 @@ fn key<T>(request: &Request<T>) -> Result<String, Status> {
 }
 
 /// Sends responses from a task that ends with the request. It returns the last one.
-fn respond<T, F>(
+pub(crate) fn respond<T, F>(
     connections: &TaskTracker,
     send: impl FnOnce(mpsc::Sender<Result<T, Status>>) -> F,
 ) -> Responses<T>

@@ -22,6 +22,7 @@ use volume::VolumeStore;
 
 use crate::{
     BuildsService, ContainersService, Error, Images, LocalContainersService, NetworksService,
+    NodeImages,
 };
 
 /// ID of the installed system.
@@ -153,8 +154,8 @@ impl Engine {
     }
 
     /// Service for image builds.
-    pub fn build_service(&self) -> BuildsService {
-        BuildsService::new(self.builder.clone())
+    pub fn build_service(&self, images: NodeImages) -> BuildsService {
+        BuildsService::new(self.builder.clone(), images)
     }
 
     /// Configures the networks of a machine that is in no swarm.

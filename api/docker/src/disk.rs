@@ -58,12 +58,7 @@ pub(crate) async fn usage(request: Request) -> Answer {
 pub(crate) async fn prune_builds(request: Request) -> Answer {
     parameters::check(&request)?;
     let api = Arc::clone(&request.api);
-    let pruned = blocking(move || {
-        let used = || api.images.store().disk_usage(&|_| false).0;
-        let before = used();
-        let pruned = api.engine.builder.iter().try_for_each(|it| it.prune());
-        pruned.map(|()| before.saturating_sub(used()))
-    });
+    let pruned = blocking(move || api.engine.builder.as_ref().map_or(Ok(0), |it| it.prune()));
     let bytes = pruned.await;
     let bytes = bytes.map_err(|error| Error::internal(failure::chain(&error)))?;
     ok(&json!({"CachesDeleted": null, "SpaceReclaimed": bytes}))

@@ -168,7 +168,7 @@ impl Findings<'_> {
             Instruction::Env { pairs, .. } => pairs.iter().map(|(name, _)| name).collect(),
             _ => Vec::new(),
         };
-        for name in names.into_iter().filter(|name| is_secret(name)) {
+        for name in names.into_iter().filter(|name| is_sensitive(name)) {
             let message = format!(
                 "Do not use ARG or ENV instructions for sensitive data ({keyword} {name:?})"
             );
@@ -211,7 +211,8 @@ impl Findings<'_> {
 }
 
 /// Whether a variable probably contains a secret.
-fn is_secret(name: &str) -> bool {
+#[must_use]
+pub fn is_sensitive(name: &str) -> bool {
     const WORDS: [&str; 10] = [
         "apikey",
         "auth",

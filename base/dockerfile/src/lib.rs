@@ -20,7 +20,7 @@ mod scanner;
 mod similar;
 mod words;
 
-pub use check::{Warning, check};
+pub use check::{Warning, check, is_sensitive};
 pub use document::{Dockerfile, From, Located, Stage, parse, parse_trigger};
 pub use error::{Error, Lines};
 pub use excerpt::excerpt;

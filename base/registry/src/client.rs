@@ -7,6 +7,7 @@ mod connect;
 mod content;
 mod download;
 mod failure;
+mod file;
 mod hosts;
 mod login;
 mod proxy;
@@ -33,6 +34,7 @@ use types::image::Reference;
 #[doc(hidden)]
 pub use self::challenge::parse_challenge;
 pub use self::download::Download;
+pub use self::file::RemoteFile;
 pub use self::proxy::Proxies;
 pub use self::search::FoundRepository;
 pub use self::transport::Timeouts;

@@ -9,7 +9,9 @@ mod error;
 
 #[doc(hidden)]
 pub use client::parse_challenge;
-pub use client::{Client, Download, FoundRepository, Options, Proxies, Timeouts, Uploaded};
+pub use client::{
+    Client, Download, FoundRepository, Options, Proxies, RemoteFile, Timeouts, Uploaded,
+};
 pub use credentials::Credentials;
 pub use docker_config::{ConfigError, DockerConfig};
 pub use error::Error;

@@ -42,6 +42,7 @@ impl ContainerRequest {
             "Forward" => Some(("forward_start", "forward_end")),
             "ReadFiles" => Some(("copy_from_start", "copy_from_end")),
             "WriteFiles" => Some(("copy_to_start", "copy_to_end")),
+            "Build" => Some(("build_start", "build_end")),
             _ => None,
         }
     }

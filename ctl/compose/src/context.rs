@@ -19,7 +19,7 @@ const TEXT_BYTES_MAX: usize = 2 << 20;
 const FILES_MAX: usize = 1000;
 
 /// Name of the variable with the name of the project, which files can use.
-const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+pub(crate) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 
 pub(crate) struct Context<'a> {
     pub(crate) input: &'a Input,

@@ -8,6 +8,7 @@
 //! 4. `stack` converts the project to the objects of a cluster, `containers` to those of a single node.
 
 mod attachments;
+mod build;
 mod container;
 mod containers;
 mod context;
@@ -35,6 +36,7 @@ mod stack;
 mod unsupported;
 mod yaml;
 
+pub use build::Build;
 pub use containers::{
     Container, ContainerFile, NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL,
 };

@@ -17,6 +17,7 @@ pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, dialect: Dia
     let (base, over) = match rule {
         Rule::Pairs => (keyed(base, pair), keyed(over, pair)),
         Rule::Names => (keyed(base, name), keyed(over, name)),
+        Rule::Build => (with_context(base), with_context(over)),
         Rule::Texts => (listed(base), listed(over)),
         Rule::Replace | Rule::Append | Rule::Ports | Rule::Volumes | Rule::Sources => (base, over),
     };
@@ -42,6 +43,17 @@ pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, dialect: Dia
     })
 }
 
+fn with_context(node: Node) -> Node {
+    match node.value {
+        Value::Text(_) => Node {
+            position: node.position.clone(),
+            tag: Tag::Merge,
+            value: Value::Map(Map::from([("context".to_owned(), node)])),
+        },
+        Value::Null | Value::List(_) | Value::Map(_) => node,
+    }
+}
+
 /// How values at a path are merged. Maps are always merged by key, except for [`Rule::Replace`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
@@ -54,6 +66,8 @@ enum Rule {
     Pairs,
     /// A list of names is a map without values.
     Names,
+    /// A text is the value of the key `context`.
+    Build,
     Ports,
     /// By their path in the container.
     Volumes,
@@ -71,6 +85,8 @@ fn rule(path: &[&str], dialect: Dialect) -> Rule {
             }
             // A variable without a value has that of the user.
             ["environment" | "labels" | "sysctls" | "annotations", _] => Rule::Replace,
+            ["build"] => Rule::Build,
+            ["build", "args" | "labels" | "additional_contexts"] => Rule::Pairs,
             ["networks" | "depends_on"] => Rule::Names,
             ["networks", _, "aliases"] if is_stack => Rule::Replace,
             ["dns" | "dns_search" | "dns_opt" | "env_file" | "label_file" | "tmpfs"] => Rule::Texts,

@@ -1,9 +1,12 @@
 //! An application: all of its files, merged and checked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::attachments::DEFAULT_NETWORK;
+use types::SecretBytes;
+
+use crate::attachments::{ContentUse, DEFAULT_NETWORK};
+use crate::build::Build;
 use crate::context::Context;
 use crate::fields::{Fields, Item};
 use crate::files;
@@ -36,6 +39,22 @@ pub struct Project {
 }
 
 impl Project {
+    /// The secrets of a build, by the ID that its Dockerfile uses.
+    pub fn build_secrets(&self, build: &Build) -> BTreeMap<String, SecretBytes> {
+        let secrets = build.secrets.iter().filter_map(|used| {
+            let secret = self.secrets.iter().find(|it| it.key == used.source)?;
+            Some((used.file.name.clone(), secret.spec.as_ref()?.data.clone()?))
+        });
+        secrets.collect()
+    }
+
+    /// Whether only builds use a secret, so that the cluster does not need it.
+    pub(crate) fn is_build_secret(&self, key: &str) -> bool {
+        let has = |secrets: &[ContentUse]| secrets.iter().any(|it| it.source == key);
+        let mut builds = self.services.iter().filter_map(|it| it.build.as_ref());
+        builds.any(|build| has(&build.secrets)) && !self.services.iter().any(|it| has(&it.secrets))
+    }
+
     /// Whether the files have a service, also if its profiles are not enabled.
     pub fn has_service(&self, name: &str) -> bool {
         let services = self.tree.get("services");
@@ -93,7 +112,14 @@ fn read(context: &mut Context) -> Option<Project> {
     let used = |uses: fn(&Service) -> Vec<&str>| -> BTreeSet<String> {
         services.iter().flat_map(uses).map(str::to_owned).collect()
     };
-    let secrets = used(|it| it.secrets.iter().map(|it| it.source.as_str()).collect());
+    let secrets = used(|it| {
+        let all = it
+            .build
+            .iter()
+            .flat_map(|build| &build.secrets)
+            .chain(&it.secrets);
+        all.map(|it| it.source.as_str()).collect()
+    });
     let configs = used(|it| it.configs.iter().map(|it| it.source.as_str()).collect());
     // A stack contains all of them; containers only need those that they use.
     let is_stack = context.input.dialect == Dialect::Stack;
@@ -200,6 +226,10 @@ fn check_references(context: &Context, project: &Project) {
             if is_named && !mount.source.is_empty() && !has(&project.volumes, &mount.source) {
                 report(service, "volumes", "volume", &mount.source);
             }
+        }
+        let of_build = service.build.iter().flat_map(|build| &build.secrets);
+        for secret in of_build.filter(|it| !has(&project.secrets, &it.source)) {
+            report(service, "secrets", "secret", &secret.source);
         }
         for (contents, defined, kind) in [
             (&service.secrets, &project.secrets, "secret"),

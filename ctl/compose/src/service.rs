@@ -8,6 +8,8 @@ use types::network::PublishMode;
 use types::{ServiceSpec, TaskSpec};
 
 use crate::attachments::{self, Attachment, ContentUse};
+use crate::build::{self, Build};
+use crate::context::PROJECT_NAME;
 use crate::fields::{Fields, Item};
 use crate::source::Dialect;
 use crate::{container, deploy, ports, unsupported};
@@ -19,6 +21,8 @@ pub struct Service {
     pub name: String,
     /// When its image is downloaded before it starts.
     pub pull: Pull,
+    /// `None` if its image exists.
+    pub build: Option<Build>,
     /// Whether `compose up` shows its output.
     pub is_attached: bool,
     /// Settings in a cluster, without those that refer to other objects.
@@ -42,6 +46,11 @@ pub enum Pull {
 }
 
 impl Service {
+    /// The name of its image.
+    pub fn image(&self) -> &str {
+        &self.spec.task.container.image
+    }
+
     /// Services that must be up before it.
     pub fn dependencies(&self) -> &[Dependency] {
         &self.spec.depends_on
@@ -64,12 +73,12 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     let mut fields = item.fields()?;
     let is_stack = item.context.input.dialect == Dialect::Stack;
     unsupported::report(&mut fields, is_stack);
-    image(&mut fields);
     let mut spec = ServiceSpec::default();
     let mut task = TaskSpec {
         container: container::container(&mut fields),
         ..TaskSpec::default()
     };
+    let build = image(name, &mut fields, &mut task);
     task.log_driver = logging(&mut fields);
     let restart = deploy::deploy(&mut fields, &mut spec, &mut task);
     let mode = match is_stack {
@@ -115,7 +124,8 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     spec.task = Arc::new(task);
     let service = Service {
         name: name.to_owned(),
-        pull: pull(&mut fields),
+        pull: pull(&mut fields, build.is_some()),
+        build,
         is_attached: fields.flag("attach").unwrap_or(true),
         container_name: fields.text("container_name"),
         networks,
@@ -133,38 +143,27 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     Some(service)
 }
 
-/// Reports a service without an image.
-fn image(fields: &mut Fields) {
+/// Reads the build, and names its image as Docker Compose does if the files do not.
+fn image(name: &str, fields: &mut Fields, task: &mut TaskSpec) -> Option<Build> {
     let build = fields.get("build");
-    match (fields.get("image"), build) {
+    match (fields.get("image"), &build) {
         (None, None) => fields.item.error("the key \"image\" is required"),
         (None, Some(build)) => {
-            let context = build
-                .node
-                .text()
-                .or_else(|| build.node.get("context")?.text());
-            build.error(format_args!(
-                "images are built separately: run \"swarmctl build --tag NAME {}\", and set \"image\" to NAME",
-                context.unwrap_or(".")
-            ));
+            let project = build.context.variable(PROJECT_NAME).unwrap_or_default();
+            task.container.image = format!("{project}-{name}").to_lowercase().as_str().into();
         }
-        (Some(image), Some(build)) => {
-            let image = image.text().unwrap_or_default();
-            build.warning(format_args!(
-                "image {image:?} is used as it is: \"swarmctl build\" builds it"
-            ));
-        }
-        (Some(_), None) => {}
+        (Some(_), _) => {}
     }
+    build::build(&build?)
 }
 
-fn pull(fields: &mut Fields) -> Pull {
+fn pull(fields: &mut Fields, is_built: bool) -> Pull {
     match fields.choice(
         "pull_policy",
-        &["always", "missing", "if_not_present", "never"],
+        &["always", "missing", "if_not_present", "never", "build"],
     ) {
-        Some("always") => Pull::Always,
-        Some("never") => Pull::Never,
+        Some("always") if !is_built => Pull::Always,
+        Some("never" | "build") => Pull::Never,
         _ => Pull::Missing,
     }
 }

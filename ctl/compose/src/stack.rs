@@ -17,10 +17,12 @@ impl Project {
     /// The objects that the project consists of in a cluster, without external ones and volumes, which nodes
     /// create. Their names start with that of the project.
     pub fn stack(&self) -> StackSpec {
+        let mut secrets = self.secrets.clone();
+        secrets.retain(|secret| !self.is_build_secret(&secret.key));
         StackSpec {
             name: self.name.clone(),
             networks: self.cluster_networks(),
-            secrets: self.cluster_contents(&self.secrets),
+            secrets: self.cluster_contents(&secrets),
             configs: self.cluster_contents(&self.configs),
             services: self
                 .services
@@ -31,7 +33,7 @@ impl Project {
     }
 
     /// The name of an object that has none in the files.
-    pub(crate) fn full_name(&self, key: &str) -> String {
+    pub fn full_name(&self, key: &str) -> String {
         format!("{}_{key}", self.name)
     }
 

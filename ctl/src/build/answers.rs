@@ -2,54 +2,83 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::io::Read as _;
-use std::path::PathBuf;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dockerfile::Ignore;
 use proto::builds as wire;
 use proto::builds::build_request::Request;
 use proto::builds::build_response::Response;
+use rustix::fs::{Mode, OFlags};
 use tokio::sync::mpsc;
 
-use super::context::{self, BuildFiles, Listed};
-use super::options::{NamedContext, Secret};
+use super::caches::CacheSource;
+use super::context::{self, Archive, BuildFiles, Listed, Source};
+use super::options::Secret;
+use super::{Build, send};
+use crate::connect::{Builds, Connection};
+use crate::error::Error;
+use crate::output;
 
 /// Size of the files in a message in bytes, well below the default message limit of 4 MiB.
 const CONTENT_BYTES_MAX: usize = 1 << 20;
 /// Number of files in a part of a listing.
 const LISTED_FILES_MAX: usize = 2000;
 
-/// The files and secrets of the user.
+/// The files and secrets of the user. The node gets nothing that the command does not name.
 pub(super) struct Answers {
     requests: mpsc::Sender<wire::BuildRequest>,
     directories: BTreeMap<String, (PathBuf, Ignore)>,
+    archives: BTreeMap<String, Archive>,
     listed: BTreeMap<String, Arc<Listed>>,
     secrets: Vec<Secret>,
+    /// Other nodes whose cache is used.
+    nodes: Vec<(String, Builds)>,
 }
 
 impl Answers {
     pub(super) fn new(
         requests: mpsc::Sender<wire::BuildRequest>,
+        connection: &Connection,
         files: &BuildFiles,
-        contexts: &[NamedContext],
-        secrets: &[Secret],
-    ) -> Self {
-        let mut directories = BTreeMap::new();
-        if let Some(directory) = &files.directory {
-            let own = (directory.clone(), files.ignore.clone());
-            directories.insert(String::new(), own);
+        build: &Build,
+    ) -> Result<Self, Error> {
+        let (mut directories, mut archives, mut nodes) =
+            (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        match files.source.clone() {
+            Source::Directory(path) => {
+                drop(directories.insert(String::new(), (path, files.ignore.clone())))
+            }
+            Source::Archive(archive) => drop(archives.insert(String::new(), archive)),
+            Source::Empty | Source::Url(_) => {}
         }
-        for context in contexts {
-            let directory = (context.directory(), Ignore::default());
-            directories.insert(context.name.clone(), directory);
+        for named in &build.build_context {
+            if let Some(path) = named.directory() {
+                let (ignore, _) = context::read_ignore(&path.join(context::IGNORE))?;
+                directories.insert(named.name.clone(), (path, ignore));
+            }
         }
-        Self {
+        for source in &build.cache_from {
+            match source {
+                CacheSource::Archive(path) => {
+                    archives.insert(path.display().to_string(), Archive::File(path.clone()));
+                }
+                CacheSource::Node(name) => {
+                    nodes.push((name.clone(), connection.builds(Some(name))?))
+                }
+                CacheSource::Image(_) => {}
+            }
+        }
+        Ok(Self {
             requests,
             directories,
+            archives,
             listed: BTreeMap::new(),
-            secrets: secrets.to_vec(),
-        }
+            secrets: build.secret.clone(),
+            nodes,
+        })
     }
 
     /// Answers all questions.
@@ -59,6 +88,7 @@ impl Answers {
                 Response::List(context) => self.list(&context).await,
                 Response::Read(read) => self.read(read).await,
                 Response::Secret(id) => self.secret(&id).await,
+                Response::FindStep(key) => self.find_step(key).await,
                 _ => Ok(()),
             };
             if let Err(reason) = answered {
@@ -68,12 +98,46 @@ impl Answers {
         std::future::pending().await
     }
 
-    /// The daemon explains why it has ended the connection.
     async fn send(&self, request: Request) {
-        let request = wire::BuildRequest {
-            request: Some(request),
+        send(&self.requests, request).await;
+    }
+
+    /// Passes the result of a step on from the first node that has it.
+    async fn find_step(&mut self, key: String) -> Result<(), String> {
+        let content = |data, is_last| {
+            let parts = vec![wire::Part {
+                file: 0,
+                data,
+                is_last,
+            }];
+            Request::Content(wire::Content { parts })
         };
-        drop(self.requests.send(request).await);
+        for at in 0..self.nodes.len() {
+            let (name, mut node) = self.nodes[at].clone();
+            let mut is_found = false;
+            let copying = async {
+                let request = wire::ReadStepRequest { key: key.clone() };
+                let mut parts = node.read_step(request).await?.into_inner();
+                while let Some(part) = parts.message().await? {
+                    is_found = true;
+                    self.send(content(part.data, false)).await;
+                }
+                Ok::<_, tonic::Status>(())
+            };
+            if let Err(status) = copying.await {
+                output::note(format_args!(
+                    "warning: cache of node {name}: {}",
+                    status.message()
+                ));
+                self.nodes.remove(at);
+                return Err(status.message().to_owned());
+            }
+            if is_found {
+                break;
+            }
+        }
+        self.send(content(Vec::new(), true)).await;
+        Ok(())
     }
 
     async fn list(&mut self, context: &str) -> Result<(), String> {
@@ -108,11 +172,37 @@ impl Answers {
     }
 
     async fn read(&self, read: wire::ReadFiles) -> Result<(), String> {
-        let unknown = || "unknown context".to_owned();
-        let (directory, _) = self.directories.get(&read.context).ok_or_else(unknown)?;
-        let listed = Arc::clone(self.listed.get(&read.context).ok_or_else(unknown)?);
-        let (directory, requests) = (directory.clone(), self.requests.clone());
-        let sending = move || send_files(&directory, &listed, &read.files, &requests);
+        let mut parts = Parts {
+            requests: self.requests.clone(),
+            parts: Vec::new(),
+            bytes: 0,
+        };
+        let archive = self.archives.get(&read.context).cloned();
+        let directory = self
+            .directories
+            .get(&read.context)
+            .map(|(path, _)| path.clone());
+        let listed = directory.zip(self.listed.get(&read.context).cloned());
+        let sending = move || {
+            if let Some(archive) = archive {
+                let content = archive.open().map_err(|error| failure::chain(&error))?;
+                parts.add(0, content).map_err(|error| error.to_string())?;
+            } else {
+                let (directory, listed) = listed.ok_or("unknown context")?;
+                for number in read.files {
+                    let path = directory.join(
+                        &listed
+                            .files
+                            .get(number as usize)
+                            .ok_or("unknown file")?
+                            .path,
+                    );
+                    let added = open(&path).and_then(|file| parts.add(number, file));
+                    added.map_err(|error| format!("{}: {error}", path.display()))?;
+                }
+            }
+            parts.flush().map_err(|error| error.to_string())
+        };
         let sent = tokio::task::spawn_blocking(sending).await;
         sent.map_err(|error| error.to_string())?
     }
@@ -130,53 +220,53 @@ impl Answers {
     }
 }
 
+/// Opens a file of a context. A link could lead out of it.
+fn open(path: &Path) -> std::io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
+}
+
 /// Sends files in messages of similar size. Blocks.
-fn send_files(
-    directory: &std::path::Path,
-    listed: &Listed,
-    numbers: &[u32],
-    requests: &mpsc::Sender<wire::BuildRequest>,
-) -> Result<(), String> {
-    let (mut parts, mut size) = (Vec::new(), 0);
-    let send = |parts: &mut Vec<wire::Part>| {
-        let content = wire::Content {
-            parts: std::mem::take(parts),
-        };
-        let request = Some(Request::Content(content));
-        requests
-            .blocking_send(wire::BuildRequest { request })
-            .map_err(|_| "the daemon has ended the build".to_owned())
-    };
-    for &file in numbers {
-        let listed = usize::try_from(file)
-            .ok()
-            .and_then(|at| listed.files.get(at));
-        let path = directory.join(&listed.ok_or("unknown file")?.path);
-        let failed = |error: std::io::Error| format!("{}: {error}", path.display());
-        let mut content = std::fs::File::open(&path).map_err(failed)?;
+struct Parts {
+    requests: mpsc::Sender<wire::BuildRequest>,
+    parts: Vec<wire::Part>,
+    bytes: usize,
+}
+
+impl Parts {
+    fn add(&mut self, file: u32, mut content: impl Read) -> std::io::Result<()> {
         loop {
             let mut data = Vec::new();
-            let wanted = (CONTENT_BYTES_MAX - size) as u64;
-            let read = content.by_ref().take(wanted).read_to_end(&mut data);
+            let wanted = CONTENT_BYTES_MAX - self.bytes;
             // A full part can be followed by an empty one.
-            let is_last = (read.map_err(failed)? as u64) < wanted;
-            size += data.len();
-            parts.push(wire::Part {
+            let is_last = content
+                .by_ref()
+                .take(wanted as u64)
+                .read_to_end(&mut data)?
+                < wanted;
+            self.bytes += data.len();
+            self.parts.push(wire::Part {
                 file,
                 data,
                 is_last,
             });
-            if size >= CONTENT_BYTES_MAX || parts.len() >= LISTED_FILES_MAX {
-                send(&mut parts)?;
-                size = 0;
+            if self.bytes >= CONTENT_BYTES_MAX || self.parts.len() >= LISTED_FILES_MAX {
+                self.flush()?;
             }
             if is_last {
-                break;
+                return Ok(());
             }
         }
     }
-    match parts.is_empty() {
-        true => Ok(()),
-        false => send(&mut parts),
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        if self.parts.is_empty() {
+            return Ok(());
+        }
+        self.bytes = 0;
+        let parts = std::mem::take(&mut self.parts);
+        let request = Some(Request::Content(wire::Content { parts }));
+        let sent = self.requests.blocking_send(wire::BuildRequest { request });
+        sent.map_err(|_| std::io::Error::other("the daemon has ended the build"))
     }
 }

@@ -1,6 +1,7 @@
 //! The files of a build on the user's machine.
 
-use std::io::Read as _;
+use std::fs::File;
+use std::io::Read;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -10,21 +11,26 @@ use types::Timestamp;
 
 use crate::error::Error;
 
-/// Maximum size of a Dockerfile on standard input in bytes.
-const INPUT_BYTES_MAX: u64 = 8 << 20;
+/// Number of bytes that are read of a text file: more than the node accepts, which reports its limit.
+const FILE_BYTES_MAX: u64 = (4 << 20) + 1;
+/// Size of the first header of a tar archive.
+const HEADER_BYTES: u64 = 512;
+const DOCKERFILE: &str = "Dockerfile";
 /// File with the files that do not belong to a context.
-const IGNORE: &str = ".dockerignore";
+pub(super) const IGNORE: &str = ".dockerignore";
 
 /// First bytes of files of gzip, bzip2, xz and zstd.
 const COMPRESSED: [&[u8]; 4] = [b"\x1f\x8b", b"BZh", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd"];
 
-/// The Dockerfile, and the directory of the context.
+/// The Dockerfile, and the context.
 #[derive(Debug)]
 pub(crate) struct BuildFiles {
-    /// `None` if the context is empty.
-    pub(super) directory: Option<PathBuf>,
-    /// Name of the Dockerfile in messages.
+    pub(super) source: Source,
+    /// Whether standard input has been used.
+    pub(super) uses_input: bool,
+    /// Name of the Dockerfile in messages, and in a context that the node unpacks.
     pub(super) name: String,
+    /// Empty if the node finds it.
     pub(super) dockerfile: Vec<u8>,
     pub(super) ignore: Ignore,
     pub(super) ignore_text: String,
@@ -38,86 +44,154 @@ pub(super) struct Listed {
     pub(super) files: Vec<ContextFile>,
 }
 
-impl BuildFiles {
-    /// Reads the Dockerfile and the `.dockerignore` file.
-    pub(super) fn read(path: &Path, file: Option<&Path>) -> Result<Self, Error> {
-        let text = path.to_string_lossy();
-        if text.contains("://") || text.starts_with("git@") {
-            return Err(Error::Usage(format!(
-                "{text} is not a directory: download the files, and build their directory"
-            )));
-        }
-        let is_input = path == Path::new("-");
-        if is_input && file.is_some() {
-            let problem = "--file cannot be used with a Dockerfile on standard input";
-            return Err(Error::Usage(problem.to_owned()));
-        }
-        if !is_input && !path.is_dir() {
-            return Err(Error::Usage(format!("{text} is not a directory")));
-        }
-        let (dockerfile, name) = match file {
-            _ if is_input => (input()?, "Dockerfile".to_owned()),
-            Some(file) if file == Path::new("-") => (input()?, "Dockerfile".to_owned()),
-            Some(file) => {
-                // Docker's path is relative to the working directory.
-                (read(file)?, name(file))
-            }
-            None => {
-                let upper = path.join("Dockerfile");
-                let lower = path.join("dockerfile");
-                let file = if !upper.exists() && lower.exists() {
-                    lower
-                } else {
-                    upper
-                };
-                (read(&file)?, name(&file))
-            }
-        };
-        let is_compressed = COMPRESSED.iter().any(|start| dockerfile.starts_with(start));
-        if is_compressed || dockerfile.get(257..262) == Some(b"ustar") {
-            let problem = "the Dockerfile is an archive: unpack it, and build its directory";
-            return Err(Error::Usage(problem.to_owned()));
-        }
-        let own = file.map(|file| PathBuf::from(format!("{}{IGNORE}", file.display())));
-        let ignores = own.into_iter().chain([path.join(IGNORE)]);
-        let ignore = ignores
-            .filter(|_| !is_input)
-            .find(|ignore| ignore.is_file());
-        let ignore_text = match &ignore {
-            Some(ignore) => String::from_utf8_lossy(&read(ignore)?).into_owned(),
-            None => String::new(),
-        };
-        let ignore = Ignore::parse(&ignore_text).map_err(|problem| {
-            let ignore = ignore.unwrap_or_default();
-            Error::Usage(format!("{}: {problem}", ignore.display()))
-        })?;
-        Ok(Self {
-            directory: (!is_input).then(|| path.to_owned()),
-            name,
-            dockerfile,
-            ignore,
-            ignore_text,
+/// Where the files of a context are.
+#[derive(Clone, Debug)]
+pub(super) enum Source {
+    Empty,
+    Directory(PathBuf),
+    Archive(Archive),
+    Url(String),
+}
+
+/// A tar archive that the node unpacks.
+#[derive(Clone, Debug)]
+pub(super) enum Archive {
+    File(PathBuf),
+    /// Standard input, of which this was read.
+    Input(Vec<u8>),
+}
+
+impl Archive {
+    pub(super) fn open(&self) -> Result<Box<dyn Read + '_>, Error> {
+        Ok(match self {
+            Self::File(path) => Box::new(File::open(path).map_err(|source| failed(path, source))?),
+            Self::Input(start) => Box::new(start.as_slice().chain(std::io::stdin())),
         })
     }
 }
 
-fn name(file: &Path) -> String {
-    let name = file.file_name().unwrap_or(file.as_os_str());
-    name.to_string_lossy().into_owned()
+pub(super) fn is_url(text: &str) -> bool {
+    text.contains("://") || text.starts_with("git@")
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    std::fs::read(path).map_err(|source| failed(path, source))
+impl BuildFiles {
+    /// Reads the Dockerfile and the `.dockerignore` file, unless only the node can find them.
+    pub(super) fn read(path: &Path, file: Option<&Path>) -> Result<Self, Error> {
+        let (text, is_input) = (path.to_string_lossy(), path == Path::new("-"));
+        let is_file_input = file == Some(Path::new("-"));
+        if is_input && is_file_input {
+            let problem = "standard input cannot be both the context and the Dockerfile";
+            return Err(Error::Usage(problem.to_owned()));
+        }
+        let mut dockerfile = if is_file_input {
+            Some(input(FILE_BYTES_MAX)?)
+        } else {
+            None
+        };
+        let source = if is_input {
+            let mut start = input(HEADER_BYTES)?;
+            if is_archive(&start) {
+                Source::Archive(Archive::Input(start))
+            } else if file.is_some() {
+                let problem = "--file cannot be used with a Dockerfile on standard input";
+                return Err(Error::Usage(problem.to_owned()));
+            } else {
+                start.extend(input(FILE_BYTES_MAX)?);
+                dockerfile = Some(start);
+                Source::Empty
+            }
+        } else if is_url(&text) {
+            Source::Url(text.into_owned())
+        } else if path.is_dir() {
+            return Self::in_directory(path, file.filter(|_| !is_file_input), dockerfile);
+        } else if is_archive(&read(path, HEADER_BYTES)?) {
+            Source::Archive(Archive::File(path.to_owned()))
+        } else {
+            return Err(Error::Usage(format!(
+                "{text} is neither a directory nor an archive: select a Dockerfile with --file"
+            )));
+        };
+        let name = file.filter(|_| !is_file_input).map(Path::to_string_lossy);
+        Ok(Self {
+            source,
+            name: name.unwrap_or(DOCKERFILE.into()).into_owned(),
+            dockerfile: dockerfile.unwrap_or_default(),
+            ignore: Ignore::default(),
+            ignore_text: String::new(),
+            uses_input: is_input || is_file_input,
+        })
+    }
+
+    /// Uses a directory. The path of the Dockerfile is relative to the working directory, as in Docker.
+    pub(super) fn in_directory(
+        path: &Path,
+        file: Option<&Path>,
+        given: Option<Vec<u8>>,
+    ) -> Result<Self, Error> {
+        let (upper, lower) = (path.join(DOCKERFILE), path.join("dockerfile"));
+        let file = file.unwrap_or(if !upper.exists() && lower.exists() {
+            &lower
+        } else {
+            &upper
+        });
+        let uses_input = given.is_some();
+        let dockerfile = given.map_or_else(|| read(file, FILE_BYTES_MAX), Ok)?;
+        if is_archive(&dockerfile) {
+            let problem = "the Dockerfile is an archive: use it as the context, without --file";
+            return Err(Error::Usage(problem.to_owned()));
+        }
+        let own = PathBuf::from(format!("{}{IGNORE}", file.display()));
+        let (ignore, ignore_text) = read_ignore(&if own.is_file() {
+            own
+        } else {
+            path.join(IGNORE)
+        })?;
+        Ok(Self {
+            source: Source::Directory(path.to_owned()),
+            name: file
+                .file_name()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned(),
+            dockerfile,
+            ignore,
+            ignore_text,
+            uses_input,
+        })
+    }
 }
 
-fn input() -> Result<Vec<u8>, Error> {
-    let mut text = Vec::new();
-    let read = std::io::stdin()
-        .lock()
-        .take(INPUT_BYTES_MAX)
-        .read_to_end(&mut text);
+/// The patterns of a file that can be missing, and their text.
+pub(super) fn read_ignore(path: &Path) -> Result<(Ignore, String), Error> {
+    let bytes = if path.is_file() {
+        read(path, FILE_BYTES_MAX)?
+    } else {
+        Vec::new()
+    };
+    let text = String::from_utf8_lossy(&bytes).into_owned();
+    let ignore = Ignore::parse(&text);
+    let ignore =
+        ignore.map_err(|problem| Error::Usage(format!("{}: {problem}", path.display())))?;
+    Ok((ignore, text))
+}
+
+fn is_archive(start: &[u8]) -> bool {
+    COMPRESSED.iter().any(|magic| start.starts_with(magic)) || start.get(257..262) == Some(b"ustar")
+}
+
+/// Reads the start of a file.
+fn read(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(bytes_max).read_to_end(&mut bytes));
+    read.map_err(|source| failed(path, source))?;
+    Ok(bytes)
+}
+
+fn input(bytes_max: u64) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    let read = std::io::stdin().take(bytes_max).read_to_end(&mut bytes);
     read.map_err(|source| failed(Path::new("standard input"), source))?;
-    Ok(text)
+    Ok(bytes)
 }
 
 fn failed(path: &Path, source: std::io::Error) -> Error {

@@ -4,14 +4,32 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use types::image::Reference;
+use proto::builds::Start;
+use types::SecretBytes;
 use zeroize::Zeroizing;
 
+use super::context::is_url;
 use crate::error::Error;
-use crate::registry;
 
 /// Prefix of a context that is an image.
 const IMAGE: &str = "docker-image://";
+
+/// Parses `KEY=VALUE,KEY=VALUE` with these keys.
+pub(super) fn fields<'a>(
+    text: &'a str,
+    keys: &[&str],
+) -> Result<BTreeMap<&'a str, &'a str>, String> {
+    let fields = text.split(',').map(|field| {
+        let known = field.split_once('=').filter(|(key, _)| keys.contains(key));
+        known.ok_or_else(|| {
+            format!(
+                "invalid field {field:?}: use KEY=VALUE with {}",
+                keys.join(", ")
+            )
+        })
+    });
+    fields.collect()
+}
 
 /// A context with a name.
 #[derive(Clone, Debug)]
@@ -25,32 +43,32 @@ impl FromStr for NamedContext {
 
     fn from_str(text: &str) -> Result<Self, String> {
         match text.split_once('=') {
-            Some((name, value)) if !name.is_empty() && !value.is_empty() => {
-                let is_other = value.contains("://") && !value.starts_with(IMAGE);
-                if is_other {
-                    return Err(format!(
-                        "{value} is not supported: use a directory or {IMAGE}IMAGE"
-                    ));
-                }
-                Ok(Self {
-                    name: name.to_owned(),
-                    value: value.to_owned(),
-                })
-            }
+            Some((_, value)) if value.starts_with("oci-layout://") => Err(format!(
+                "OCI layouts are not supported: load it with `tar c -C DIRECTORY . | swarmctl image \
+                 load`, and use {IMAGE}IMAGE"
+            )),
+            Some((name, value)) if !name.is_empty() && !value.is_empty() => Ok(Self {
+                name: name.to_owned(),
+                value: value.to_owned(),
+            }),
             Some(_) | None => Err("it must be NAME=PATH".to_owned()),
         }
     }
 }
 
 impl NamedContext {
-    /// Its name, and the image that replaces it.
-    pub(super) fn for_daemon(&self) -> (String, String) {
-        let image = self.value.strip_prefix(IMAGE).unwrap_or_default();
-        (self.name.clone(), image.to_owned())
+    pub(super) fn describe(&self, start: &mut Start) {
+        let (name, value) = (self.name.clone(), &self.value);
+        match value.strip_prefix(IMAGE) {
+            None if is_url(value) => start.context_urls.insert(name, value.clone()),
+            image => start
+                .contexts
+                .insert(name, image.unwrap_or_default().to_owned()),
+        };
     }
 
-    pub(super) fn directory(&self) -> PathBuf {
-        PathBuf::from(&self.value)
+    pub(super) fn directory(&self) -> Option<PathBuf> {
+        (!is_url(&self.value)).then(|| PathBuf::from(&self.value))
     }
 }
 
@@ -58,6 +76,8 @@ impl NamedContext {
 #[derive(Clone, Debug)]
 pub(crate) struct Secret {
     pub(super) id: String,
+    /// Whether steps run again if it changes.
+    pub(super) is_keyed: bool,
     source: SecretSource,
 }
 
@@ -65,20 +85,26 @@ pub(crate) struct Secret {
 enum SecretSource {
     File(PathBuf),
     Variable(String),
+    Value(SecretBytes),
 }
 
 impl FromStr for Secret {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (mut id, mut source) = (String::new(), None);
+        let (mut id, mut source, mut is_keyed) = (String::new(), None, false);
         for field in text.split(',') {
             match field.split_once('=') {
                 Some(("id", value)) => value.clone_into(&mut id),
                 Some(("src" | "source", value)) => source = Some(SecretSource::File(value.into())),
                 Some(("env", value)) => source = Some(SecretSource::Variable(value.to_owned())),
+                Some(("cache", value @ ("true" | "false"))) => is_keyed = value == "true",
                 Some(("type", "file" | "env")) => {}
-                _ => return Err(format!("invalid field {field:?}: use id, src and env")),
+                _ => {
+                    return Err(format!(
+                        "invalid field {field:?}: use id, src, env and cache"
+                    ));
+                }
             }
         }
         if id.is_empty() {
@@ -89,11 +115,23 @@ impl FromStr for Secret {
             Some(_) => SecretSource::Variable(id.clone()),
             None => SecretSource::File(PathBuf::from(&id)),
         });
-        Ok(Self { id, source })
+        Ok(Self {
+            id,
+            is_keyed,
+            source,
+        })
     }
 }
 
 impl Secret {
+    pub(super) fn with_value(id: &str, value: SecretBytes) -> Self {
+        Self {
+            id: id.to_owned(),
+            is_keyed: false,
+            source: SecretSource::Value(value),
+        }
+    }
+
     pub(super) fn read(&self) -> Result<Zeroizing<Vec<u8>>, Error> {
         match &self.source {
             SecretSource::File(path) => {
@@ -103,6 +141,7 @@ impl Secret {
                 });
                 content.map(Zeroizing::new)
             }
+            SecretSource::Value(value) => Ok(Zeroizing::new(value.bytes().to_vec())),
             SecretSource::Variable(name) => {
                 let value = std::env::var(name);
                 let value = value.map_err(|_| {
@@ -112,23 +151,6 @@ impl Secret {
             }
         }
     }
-}
-
-/// The user's credentials for the registries that a Dockerfile names.
-pub(super) fn credentials(dockerfile: &[u8]) -> BTreeMap<String, Vec<u8>> {
-    // The daemon reports errors.
-    let Ok(file) = dockerfile::parse(dockerfile) else {
-        return BTreeMap::new();
-    };
-    let bases = file.stages.iter().map(|stage| &stage.from.value.base);
-    let images = bases.filter_map(|base| base.parse::<Reference>().ok());
-    let registries: std::collections::BTreeSet<String> =
-        images.map(|image| image.domain().to_owned()).collect();
-    let found = registries.into_iter().filter_map(|registry| {
-        let credentials = registry::credentials(&registry)?;
-        Some((registry, registry::json(&credentials)))
-    });
-    found.collect()
 }
 
 #[cfg(test)]
@@ -154,15 +176,15 @@ mod tests {
     }
 
     #[test]
-    fn contexts_are_directories_or_images() {
-        let context = |text: &str| text.parse::<NamedContext>().map(|it| it.for_daemon());
-        assert_eq!(context("a=b"), Ok(("a".to_owned(), String::new())));
-        assert_eq!(
-            context("a=docker-image://b:1"),
-            Ok(("a".to_owned(), "b:1".to_owned()))
-        );
-        for text in ["a", "=b", "a=https://b"] {
-            assert!(context(text).is_err(), "{text}");
+    fn contexts_are_directories_images_or_urls() {
+        let mut start = Start::default();
+        for text in ["a=b", "c=docker-image://d:1", "e=https://f.example/g.git"] {
+            text.parse::<NamedContext>().unwrap().describe(&mut start);
+        }
+        assert_eq!(Vec::from_iter(start.contexts.into_values()), ["", "d:1"]);
+        assert_eq!(Vec::from_iter(start.context_urls.into_keys()), ["e"]);
+        for text in ["a", "=b", "a=oci-layout://b"] {
+            assert!(text.parse::<NamedContext>().is_err(), "{text}");
         }
     }
 }

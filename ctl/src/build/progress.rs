@@ -8,16 +8,19 @@ use clap::ValueEnum;
 use dockerfile::{Lines, excerpt};
 use proto::builds as wire;
 use proto::builds::step_state::State;
-use types::escape;
+use types::{Timestamp, escape};
 
 use super::context::BuildFiles;
+use super::raw_json;
 use crate::error::Error;
 use crate::output::{self, Stream};
 
 /// Number of lines of each running step on a terminal.
 const SHOWN_LINES: usize = 6;
-/// Number of lines of a failed step that are shown again.
-const LAST_LINES: usize = 40;
+/// Maximum size of the output that is kept of a running step, to show it if the step fails.
+const KEPT_BYTES_MAX: usize = 64 << 20;
+/// Longer lines are divided.
+const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// Form of the progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -28,167 +31,212 @@ pub(crate) enum ProgressMode {
     Plain,
     /// Only the running steps, which are redrawn
     Tty,
+    /// One JSON object per event, as in BuildKit
+    Rawjson,
     /// Nothing
     Quiet,
 }
 
 /// The progress of a build.
 pub(super) struct Progress {
-    /// `None` for plain lines.
-    width: Option<usize>,
-    is_quiet: bool,
+    mode: ProgressMode,
+    only_checks: bool,
     name: String,
     dockerfile: String,
-    steps: BTreeMap<u32, ShownStep>,
+    /// By their number on the node.
+    running: BTreeMap<u32, ShownStep>,
+    /// Number of steps so far.
+    count: usize,
     warnings: Vec<wire::Warning>,
     drawn: usize,
 }
 
 struct ShownStep {
+    /// Steps are numbered in the order of their start.
+    number: usize,
     title: String,
     started: Instant,
+    started_at: Timestamp,
     /// The start of the next line.
     partial: Vec<u8>,
     lines: VecDeque<String>,
-    is_running: bool,
+    kept_bytes: usize,
+}
+
+impl ShownStep {
+    fn seconds(&self) -> f32 {
+        self.started.elapsed().as_secs_f32()
+    }
+
+    fn end_line(&mut self, mode: ProgressMode) {
+        let line = String::from_utf8_lossy(&std::mem::take(&mut self.partial)).into_owned();
+        // Programs redraw their own progress with carriage returns.
+        let line = line
+            .trim_end_matches(['\n', '\r'])
+            .rsplit('\r')
+            .next()
+            .unwrap_or_default();
+        if mode == ProgressMode::Plain {
+            return output::note(format!("#{} {:.3} {line}", self.number, self.seconds()));
+        }
+        self.kept_bytes += line.len() + size_of::<String>();
+        self.lines.push_back(line.to_owned());
+        while self.kept_bytes > KEPT_BYTES_MAX {
+            self.kept_bytes -=
+                self.lines.pop_front().unwrap_or_default().len() + size_of::<String>();
+        }
+    }
 }
 
 impl Progress {
-    pub(super) fn new(mode: ProgressMode, files: &BuildFiles) -> Self {
-        let size = terminal_size::terminal_size_of(std::io::stderr());
-        let width = size.map_or(80, |(width, _)| usize::from(width.0));
-        let redraws = match mode {
-            ProgressMode::Auto => std::io::stderr().is_terminal(),
-            ProgressMode::Tty => true,
-            ProgressMode::Plain | ProgressMode::Quiet => false,
-        };
-        let text = dockerfile::parse(&files.dockerfile).map(|file| file.text);
-        Self {
-            width: redraws.then_some(width),
-            is_quiet: mode == ProgressMode::Quiet,
+    pub(super) fn new(mode: ProgressMode, files: &BuildFiles, only_checks: bool) -> Self {
+        let mut progress = Self {
+            mode: match mode {
+                ProgressMode::Auto if std::io::stderr().is_terminal() => ProgressMode::Tty,
+                ProgressMode::Auto => ProgressMode::Plain,
+                mode => mode,
+            },
+            only_checks,
             name: files.name.clone(),
-            dockerfile: text
-                .unwrap_or_else(|_| String::from_utf8_lossy(&files.dockerfile).into_owned()),
-            steps: BTreeMap::new(),
+            dockerfile: String::new(),
+            running: BTreeMap::new(),
+            count: 0,
             warnings: Vec::new(),
             drawn: 0,
-        }
+        };
+        progress.set_dockerfile(&files.dockerfile);
+        progress
     }
 
-    pub(super) fn step(&mut self, state: wire::StepState) {
-        let step = self.steps.entry(state.number).or_insert_with(|| ShownStep {
-            title: state.title.clone(),
-            started: Instant::now(),
-            partial: Vec::new(),
-            lines: VecDeque::new(),
-            is_running: true,
+    pub(super) fn set_dockerfile(&mut self, bytes: &[u8]) {
+        let text = String::from_utf8_lossy(bytes);
+        self.dockerfile = types::text_file::without_mark(&text).replace("\r\n", "\n");
+    }
+
+    pub(super) fn step(&mut self, state: &wire::StepState) {
+        let mut step = self.running.remove(&state.number).unwrap_or_else(|| {
+            self.count += 1;
+            ShownStep {
+                number: self.count,
+                title: state.title.clone(),
+                started: Instant::now(),
+                started_at: Timestamp::now(),
+                partial: Vec::new(),
+                lines: VecDeque::new(),
+                kept_bytes: 0,
+            }
         });
-        let seconds = step.started.elapsed().as_secs_f32();
-        let (number, title) = (state.number + 1, &state.title);
-        let (result, plain) = match state.state() {
-            State::Started => (None, format!("#{number} {title}")),
-            State::Completed => {
-                let rest = std::mem::take(&mut step.partial);
-                if !rest.is_empty() && !self.is_quiet && self.width.is_none() {
-                    output::note(format!("#{number} {}", String::from_utf8_lossy(&rest)));
-                }
-                (
-                    Some(format!("{seconds:.1}s")),
-                    format!("#{number} DONE {seconds:.1}s"),
-                )
-            }
-            State::Cached => {
-                let plain = format!("#{number} {title}\n#{number} CACHED");
-                (Some("CACHED".to_owned()), plain)
-            }
-            State::Failed => {
-                let plain = format!("#{number} ERROR: {}", state.error);
-                (Some("ERROR".to_owned()), plain)
-            }
-        };
-        step.is_running = result.is_none();
-        if self.is_quiet {
-            return;
+        if !step.partial.is_empty() {
+            step.end_line(self.mode);
         }
-        match self.width {
-            None => output::note_text(plain),
-            Some(width) => {
-                let done = result.map(|result| row(title, &result, width));
-                self.draw(done);
-            }
+        let (number, title) = (step.number, &state.title);
+        let time = format!("{:.1}s", step.seconds());
+        let (result, plain) = match state.state() {
+            State::Started => (None, vec![title.clone()]),
+            State::Completed => (Some(&*time), vec![format!("DONE {time}")]),
+            State::Cached => (Some("CACHED"), vec![title.clone(), "CACHED".to_owned()]),
+            State::Failed => (Some("ERROR"), vec![format!("ERROR: {}", state.error)]),
+        };
+        match self.mode {
+            ProgressMode::Plain => plain
+                .iter()
+                .for_each(|line| output::note(format!("#{number} {line}"))),
+            ProgressMode::Rawjson => output::note(raw_json::step(number, step.started_at, state)),
+            ProgressMode::Tty => self.draw(result.map(|result| row(title, result, width()))),
+            ProgressMode::Auto | ProgressMode::Quiet => {}
+        }
+        if state.state() == State::Failed && !step.lines.is_empty() {
+            self.interrupt();
+            output::note_text("------");
+            output::note(format!(" > {title}:"));
+            step.lines.iter().for_each(output::note);
+            output::note_text("------");
+        } else if result.is_none() {
+            self.running.insert(state.number, step);
         }
     }
 
     pub(super) fn output(&mut self, output: &wire::Output) {
-        let Some(step) = self.steps.get_mut(&output.step) else {
+        let Some(step) = self.running.get_mut(&output.step) else {
             return;
         };
-        step.partial.extend_from_slice(&output.data);
-        while let Some(end) = step.partial.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = step.partial.drain(..=end).collect();
-            let line = String::from_utf8_lossy(&line);
-            // Programs redraw their own progress with carriage returns.
-            let line = line
-                .trim_end_matches(['\n', '\r'])
-                .rsplit('\r')
-                .next()
-                .unwrap_or_default();
-            if self.width.is_none() && !self.is_quiet {
-                let seconds = step.started.elapsed().as_secs_f32();
-                output::note(format!("#{} {seconds:.3} {line}", output.step + 1));
-            }
-            step.lines.push_back(line.to_owned());
-            if step.lines.len() > LAST_LINES {
-                step.lines.pop_front();
-            }
+        if self.mode == ProgressMode::Rawjson {
+            return output::note(raw_json::output(step.number, output));
         }
-        if self.width.is_some() {
-            self.draw(None);
+        for part in output.data.split_inclusive(|byte| *byte == b'\n') {
+            step.partial.extend_from_slice(part);
+            if part.ends_with(b"\n") || step.partial.len() > LINE_BYTES_MAX {
+                step.end_line(self.mode);
+            }
         }
     }
 
     /// Redraws the running steps below the completed ones.
-    fn draw(&mut self, done: Option<String>) {
-        let Some(width) = self.width else {
+    pub(super) fn draw(&mut self, done: Option<String>) {
+        if self.mode != ProgressMode::Tty {
             return;
-        };
+        }
         let mut lines: Vec<String> = done.into_iter().collect();
-        let completed = lines.len();
-        for step in self.steps.values().filter(|step| step.is_running) {
-            let seconds = step.started.elapsed().as_secs_f32();
-            lines.push(row(&step.title, &format!("{seconds:.1}s"), width));
+        let (completed, width) = (lines.len(), width());
+        for step in self.running.values() {
+            lines.push(row(&step.title, &format!("{:.1}s", step.seconds()), width));
             let skipped = step.lines.len().saturating_sub(SHOWN_LINES);
             lines.extend(
                 step.lines
-                    .iter()
-                    .skip(skipped)
+                    .range(skipped..)
                     .map(|line| format!("=> => {line}")),
             );
         }
-        output::redraw(Stream::Stderr, self.drawn, &lines, width);
+        if self.drawn > 0 || !lines.is_empty() {
+            output::redraw(Stream::Stderr, self.drawn, &lines, width);
+        }
         self.drawn = lines.len() - completed;
     }
 
-    pub(super) fn warning(&mut self, warning: wire::Warning) {
-        self.warnings.push(warning);
+    /// Removes the running steps from the terminal: another one has failed, or a shell starts.
+    pub(super) fn interrupt(&mut self) {
+        if self.mode == ProgressMode::Tty {
+            self.running.clear();
+            self.draw(None);
+        }
     }
 
-    /// Shows the warnings of a successful build.
-    pub(super) fn finish(&mut self) {
-        self.draw(None);
-        if !self.is_quiet {
-            for warning in &self.warnings {
-                let (rule, message) = (&warning.rule, &warning.message);
-                output::note(format!(
-                    "warning: {rule}: {message} (line {})",
-                    warning.first_line
-                ));
+    pub(super) fn warning(&mut self, warning: wire::Warning) {
+        if self.mode == ProgressMode::Rawjson {
+            output::note(raw_json::warning(&warning));
+        }
+        // The build of each platform has the same ones.
+        if !self.warnings.contains(&warning) {
+            self.warnings.push(warning);
+        }
+    }
+
+    fn show_warnings(&mut self) {
+        self.interrupt();
+        if matches!(self.mode, ProgressMode::Plain | ProgressMode::Tty) {
+            for wire::Warning {
+                rule,
+                message,
+                first_line,
+                ..
+            } in &self.warnings
+            {
+                output::note(format!("warning: {rule}: {message} (line {first_line})"));
             }
         }
     }
 
-    /// The result of `--check`, whose warnings are errors.
-    pub(super) fn checked(&self) -> Result<(), Error> {
+    /// Ends a successful build. For `--check`, warnings are errors.
+    pub(super) fn finish(&mut self) -> Result<(), Error> {
+        if !self.only_checks {
+            self.show_warnings();
+            return Ok(());
+        }
+        for warning in &self.warnings {
+            output::line(format!("WARNING: {} - {}", warning.rule, warning.url))?;
+            output::line(&warning.message)?;
+            output::text(self.excerpt(warning.first_line, warning.last_line))?;
+        }
         match self.warnings.len() {
             0 => Ok(output::line("Check complete, no warnings found.")?),
             1 => Err(Error::Failed("1 warning was found".to_owned())),
@@ -196,30 +244,24 @@ impl Progress {
         }
     }
 
-    /// Shows the last output of the failed step and its lines in the Dockerfile.
+    /// Shows the lines of the error in the Dockerfile.
     pub(super) fn failure(&mut self, failure: &wire::Failure) -> Error {
-        self.finish();
-        let failed = self
-            .steps
-            .values()
-            .find(|step| step.is_running || !step.partial.is_empty());
-        let failed = failed.or_else(|| self.steps.values().last());
-        if let Some(step) = failed.filter(|step| !step.lines.is_empty() && self.width.is_some()) {
-            let lines: Vec<&str> = step.lines.iter().map(String::as_str).collect();
-            let separator = "------";
-            let text = lines.join("\n");
-            output::note_text(format!(
-                "{separator}\n > {}:\n{text}\n{separator}",
-                step.title
-            ));
+        self.show_warnings();
+        if self.mode != ProgressMode::Rawjson {
+            output::prompt(self.excerpt(failure.first_line, failure.last_line));
         }
-        let lines = Lines {
-            first: failure.first_line as usize,
-            last: failure.last_line as usize,
-        };
-        output::prompt(excerpt(&self.name, &self.dockerfile, lines));
         Error::Failed(format!("failed to build: {}", failure.message))
     }
+
+    fn excerpt(&self, first: u32, last: u32) -> String {
+        let (first, last) = (first as usize, last as usize);
+        excerpt(&self.name, &self.dockerfile, Lines { first, last })
+    }
+}
+
+fn width() -> usize {
+    let size = terminal_size::terminal_size_of(std::io::stderr());
+    size.map_or(80, |(width, _)| usize::from(width.0))
 }
 
 /// A step on a terminal. A long title is cut, so that its time or result is visible.

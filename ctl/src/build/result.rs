@@ -1,14 +1,11 @@
-//! The result of a complete build for its user: names, files and metadata.
+//! The result of a complete build for its user: names and metadata.
 
 use std::path::Path;
 
 use proto::builds::Built;
-use proto::local::{ContainerSpec, CreateRequest, RemoveRequest};
-use proto::objects::TaskSpec;
 
-use super::Build;
-use crate::connect::{Connection, Host};
-use crate::cp::Cp;
+use super::exports::Output;
+use super::{Build, ProgressMode};
 use crate::error::Error;
 use crate::output;
 
@@ -16,12 +13,12 @@ use crate::output;
 const SHORT_LEN: usize = 12;
 
 impl Build {
-    pub(super) async fn done(
-        &self,
-        host: &Host,
-        connection: &Connection,
-        built: &Built,
-    ) -> Result<(), Error> {
+    /// Whether standard error is for people.
+    pub(super) fn shows_lines(&self) -> bool {
+        !self.quiet && !matches!(self.progress, ProgressMode::Quiet | ProgressMode::Rawjson)
+    }
+
+    pub(super) fn done(&self, built: &Built) -> Result<(), Error> {
         if let Some(path) = &self.iidfile {
             write(path, &built.id)?;
         }
@@ -33,8 +30,8 @@ impl Build {
             });
             write(path, &format!("{metadata:#}\n"))?;
         }
-        if let Some(directory) = &self.output {
-            copy_files(host, connection, &built.id, directory).await?;
+        if self.output.iter().any(Output::is_standard_output) {
+            return Ok(());
         }
         if self.quiet {
             return Ok(output::line(&built.id)?);
@@ -56,44 +53,4 @@ fn write(path: &Path, text: &str) -> Result<(), Error> {
         path: path.to_owned(),
         source,
     })
-}
-
-/// Copies all files of an image, through a container that never runs.
-async fn copy_files(
-    host: &Host,
-    connection: &Connection,
-    image: &str,
-    directory: &Path,
-) -> Result<(), Error> {
-    std::fs::create_dir_all(directory).map_err(|source| Error::File {
-        path: directory.to_owned(),
-        source,
-    })?;
-    let mut containers = connection.local_containers()?;
-    let mut task = TaskSpec::default();
-    let container = task.container.get_or_insert_default();
-    image.clone_into(&mut container.image);
-    // Images with only files have no command of their own.
-    container.args = vec!["/".to_owned()];
-    let spec = ContainerSpec {
-        task: Some(task),
-        network_mode: "none".to_owned(),
-        ..ContainerSpec::default()
-    };
-    let request = CreateRequest {
-        spec: Some(spec),
-        ..CreateRequest::default()
-    };
-    let key = containers.create(request).await?.into_inner().id;
-    let copied = Cp::all_files(&key, directory).run(host).await;
-    let request = RemoveRequest {
-        key,
-        force: true,
-        with_volumes: true,
-        ..RemoveRequest::default()
-    };
-    let removed = containers.remove(request).await;
-    copied?;
-    removed?;
-    Ok(())
 }

@@ -12,6 +12,7 @@ use types::local::RestartPolicy;
 use super::application::{Application, UpOptions};
 use super::contents;
 use super::project::{ProjectFlags, select};
+use crate::build::project::build;
 use crate::connect::Host;
 use crate::container::foreground;
 use crate::error::Error;
@@ -46,6 +47,9 @@ pub(super) struct Run {
     /// Assign a name to the container [default: a random name]
     #[arg(long)]
     name: Option<String>,
+    /// Use existing images instead of building them
+    #[arg(long)]
+    no_build: bool,
     /// Do not start the services that this one depends on
     #[arg(long)]
     no_deps: bool,
@@ -80,6 +84,13 @@ impl Run {
         };
         let (connection, project) = (&application.connection, &application.project);
         let service = select(project, &self.service)?;
+        let needed = project.with_dependencies(&services);
+        for other in needed
+            .iter()
+            .filter(|it| !self.no_build && (!self.no_deps || it.name == service.name))
+        {
+            build(connection, project, other, &[]).await?;
+        }
         application.prepare().await?;
         let options = UpOptions::default();
         if !self.no_deps {

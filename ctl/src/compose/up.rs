@@ -6,6 +6,7 @@ use types::Timestamp;
 use super::application::{Application, UpOptions};
 use super::follow;
 use super::project::ProjectFlags;
+use crate::build::project::build;
 use crate::connect::Host;
 use crate::error::Error;
 
@@ -33,6 +34,12 @@ pub(super) struct Up {
     /// Suppress the pull output
     #[arg(long)]
     quiet_pull: bool,
+    /// Build images before starting containers, which is the default
+    #[arg(long)]
+    build: bool,
+    /// Use existing images instead of building them
+    #[arg(long, conflicts_with = "build")]
+    no_build: bool,
 }
 
 impl Up {
@@ -43,6 +50,10 @@ impl Up {
             connection,
             project,
         };
+        let services = application.project.with_dependencies(&self.services);
+        for service in services.iter().filter(|_| !self.no_build) {
+            build(&application.connection, &application.project, service, &[]).await?;
+        }
         application.prepare().await?;
         application.remove_orphans(self.remove_orphans).await?;
         let options = UpOptions {
@@ -50,7 +61,6 @@ impl Up {
             is_quiet: self.quiet_pull,
         };
         let since = Timestamp::now();
-        let services = application.project.with_dependencies(&self.services);
         for service in &services {
             application.up(service, options).await?;
         }

@@ -1,10 +1,13 @@
 //! `swarmctl stack deploy`
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 
 use super::progress::WaitFlags;
 use super::report;
 use super::request::DeployFlags;
+use crate::build::project::build;
 use crate::connect::Host;
 use crate::error::Error;
 use crate::service::Operation;
@@ -20,13 +23,24 @@ pub(crate) struct Deploy {
     deploy: DeployFlags,
     #[command(flatten)]
     wait: WaitFlags,
+    /// Use existing images instead of building those of services with a section "build"
+    #[arg(long)]
+    no_build: bool,
 }
 
 impl Deploy {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let project = self.deploy.load()?;
         let connection = host.connect().await?;
-        let plan = self.deploy.send(&connection, &project, false).await?;
+        let mut built = BTreeMap::new();
+        for service in project.services.iter().filter(|_| !self.no_build) {
+            let digest = build(&connection, &project, service, &[]).await?;
+            built.extend(digest.map(|digest| (project.full_name(&service.name), digest)));
+        }
+        let plan = self
+            .deploy
+            .send(&connection, &project, &built, false)
+            .await?;
         let name = &project.name;
         report::changes(&connection, name, &plan).await?;
         let wait = self.wait.wait(&connection, name, &plan, Operation::Update);

@@ -1,5 +1,7 @@
 //! `swarmctl stack plan`
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 
 use super::request::DeployFlags;
@@ -25,7 +27,10 @@ impl Plan {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let project = self.deploy.load()?;
         let connection = host.connect().await?;
-        let plan = self.deploy.send(&connection, &project, true).await?;
+        let plan = self
+            .deploy
+            .send(&connection, &project, &BTreeMap::new(), true)
+            .await?;
         change_plan::print(&plan, self.format.as_ref())
     }
 }

@@ -1,13 +1,15 @@
 //! The request of `stack deploy` and `stack plan`, and its errors.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
 use compose::{Object, Project};
 use prost::Message as _;
 use proto::control::{DeployStackRequest, ObjectProblem, ResolveImages};
 use types::image::ImageName;
-use types::{ChangePlan, StackSpec};
+use types::stack::STACK_IMAGE_LABEL;
+use types::{ChangePlan, ServiceSpec, StackSpec};
 
 use super::files::FileFlags;
 use crate::connect::Connection;
@@ -51,14 +53,21 @@ impl DeployFlags {
         self.files.load(self.name.clone(), false)
     }
 
-    /// Sends the application to a manager. Errors name the position in the files.
+    /// Sends the application to a manager. Errors name the position in the files. `built` has the digests of
+    /// new images by service, which a registry with the same name must not replace.
     pub(super) async fn send(
         &self,
         connection: &Connection,
         project: &Project,
+        built: &BTreeMap<String, String>,
         dry_run: bool,
     ) -> Result<ChangePlan, Error> {
         let mut spec = project.stack();
+        for service in &mut spec.services {
+            if let Some(digest) = built.get(&service.name) {
+                self.pin(service, digest);
+            }
+        }
         let credentials = self.credentials(&spec)?;
         let mut sealed = BTreeMap::new();
         if !spec.secrets.is_empty() || !credentials.is_empty() {
@@ -102,6 +111,19 @@ impl DeployFlags {
             return Err(Error::Several(errors.collect()));
         }
         Ok(response.plan.unwrap_or_default().try_into()?)
+    }
+
+    fn pin(&self, service: &mut ServiceSpec, digest: &str) {
+        let image = &mut Arc::make_mut(&mut service.task).container.image;
+        let Ok(ImageName::Reference(name)) = image.value() else {
+            return;
+        };
+        let pinned = format!("{}@{digest}", name.clone().with_default_tag());
+        *image = pinned.as_str().into();
+        if matches!(self.resolve_image, ResolveImage::Changed) {
+            // The label shows whether the image has changed.
+            service.labels.insert(STACK_IMAGE_LABEL.to_owned(), pinned);
+        }
     }
 
     /// The user's credentials for the registries of the images.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use proto::builds;
 use proto::daemon::{
     ImageSummary, ListImagesRequest, ListVolumesRequest, PruneImagesRequest, PruneImagesResponse,
     PruneVolumesRequest, Volume,
@@ -19,7 +20,7 @@ use crate::error::Error;
 use crate::filter::Filters;
 use crate::prune::{PruneFlags, help, print_deleted, print_reclaimed};
 use crate::task_list::truncate;
-use crate::{output, volume};
+use crate::{human, output, volume};
 
 /// Maximum number of names of each kind before the confirmation.
 const NAMES_MAX: usize = 20;
@@ -75,6 +76,14 @@ impl Prune {
             let pruned = connection.volumes()?.prune(request).await?.into_inner();
             print_deleted("Volumes", &pruned.removed)?;
             reclaimed_bytes += pruned.reclaimed_bytes;
+        }
+        // Before the images, whose layers it keeps. It has no labels that a filter could select.
+        if self.flags.filters.is_empty() {
+            let pruned = connection
+                .build_cache()?
+                .prune(builds::PruneRequest {})
+                .await?;
+            reclaimed_bytes += pruned.into_inner().reclaimed_bytes;
         }
         let pruned = self.prune_images(&connection, &selection).await?;
         print_deleted("Images", &[pruned.untagged, pruned.deleted].concat())?;
@@ -136,6 +145,8 @@ struct Unused {
     networks: Vec<String>,
     images: Vec<String>,
     volumes: Vec<String>,
+    /// The size of the build cache, unless it stays.
+    cache: Vec<String>,
 }
 
 /// All objects of the node.
@@ -145,6 +156,7 @@ struct Objects {
     networks: Vec<LocalNetwork>,
     images: Vec<ImageSummary>,
     volumes: Vec<Volume>,
+    cache: builds::GetUsageResponse,
 }
 
 impl Unused {
@@ -165,7 +177,12 @@ impl Unused {
         let images = connection.images()?.list(ListImagesRequest {}).await?;
         let mut volumes = connection.volumes()?;
         let volumes = volumes.list(ListVolumesRequest::default()).await?;
+        let cache = connection
+            .build_cache()?
+            .get_usage(builds::GetUsageRequest {})
+            .await?;
         let objects = Objects {
+            cache: cache.into_inner(),
             containers: containers.into_inner().containers,
             networks: networks.into_inner().networks,
             images: images.into_inner().images,
@@ -207,7 +224,9 @@ impl Unused {
         };
         let images = objects.images.iter().filter(is_unused_image);
         let volumes = objects.volumes.iter().filter(is_unused_volume);
+        let has_cache = objects.cache.entries > 0 && prune.flags.filters.is_empty();
         Self {
+            cache: Vec::from_iter(has_cache.then(|| human::size(objects.cache.bytes))),
             networks: objects.networks.iter().filter_map(network).collect(),
             images: images.map(image_name).collect(),
             volumes: volumes.map(|volume| volume.name.clone()).collect(),
@@ -222,6 +241,7 @@ impl Unused {
             ("unused networks", &self.networks),
             ("unused images", &self.images),
             ("unused volumes, with their data", &self.volumes),
+            ("build cache", &self.cache),
         ];
         let lines = lines.into_iter().filter(|(_, names)| !names.is_empty());
         let lines = lines.map(|(what, names)| {
@@ -316,6 +336,7 @@ mod tests {
             networks,
             images,
             volumes,
+            ..Objects::default()
         };
         for (all, with_volumes, expected) in [
             (

@@ -4,6 +4,8 @@ use futures::StreamExt as _;
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::body::Frame;
 use prost::Message as _;
+use proto::builds::BuildRequest;
+use proto::builds::build_request::Request as Build;
 use proto::containers::exec_request::Request as Exec;
 use proto::containers::forward_request::Request as Forward;
 use proto::containers::write_files_request::Part;
@@ -17,9 +19,10 @@ const HEADER_BYTES: usize = 5;
 /// Maximum size of a message. The service rejects larger ones.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
-/// Returns the command, path or port of a request, and the body that still contains it.
+/// Returns the image names, command, path or port of a request, and the body that still contains it.
 pub(super) async fn subject(method: &str, body: Body) -> Result<(String, Body), Status> {
     let decode = match method {
+        "Build" => image_names,
         "Exec" => command,
         "Forward" => port,
         "ReadFiles" => source,
@@ -68,6 +71,13 @@ fn command(message: &[u8]) -> Option<String> {
     };
     let words: Vec<String> = start.args.iter().map(word).collect();
     Some(words.join(" "))
+}
+
+fn image_names(message: &[u8]) -> Option<String> {
+    let Build::Start(start) = BuildRequest::decode(message).ok()?.request? else {
+        return None;
+    };
+    Some(start.names.join(" "))
 }
 
 fn port(message: &[u8]) -> Option<String> {

@@ -2,6 +2,7 @@
 
 use http::HeaderValue;
 use http_body_util::BodyExt as _;
+use proto::builds::builds_server::BuildsServer;
 use proto::containers::containers_server::ContainersServer;
 use proto::{CONTAINER_KEY, NODE_KEY};
 use tokio_util::sync::CancellationToken;
@@ -10,16 +11,21 @@ use tonic::{Code, Status};
 use tower::Service as _;
 use types::ContainerRequest;
 use worker::events::Journal;
-use worker::{ContainersService, ExitCode, FoundContainer};
+use worker::{BuildsService, ContainersService, ExitCode, FoundContainer};
 
+use super::is_for_builds;
 use super::response::ResponseBody;
 use super::session::Session;
 use crate::audit::hostname;
+
+/// Maximum size of a message of a build. The first one has the Dockerfile.
+const BUILD_MESSAGE_BYTES_MAX: usize = 9 << 20;
 
 /// The containers of this node. Records the sessions of users.
 #[derive(Clone)]
 pub(crate) struct LocalContainers {
     pub(crate) service: ContainersService,
+    pub(crate) builds: BuildsService,
     pub(crate) journal: Journal,
 }
 
@@ -50,7 +56,12 @@ impl LocalContainers {
             None => None,
         };
         let session = Session::start(&self.journal, permitted, container, exit_code);
-        let response = ContainersServer::new(self.service.clone()).call(request);
+        let response = match is_for_builds(&request) {
+            true => BuildsServer::new(self.builds.clone())
+                .max_decoding_message_size(BUILD_MESSAGE_BYTES_MAX)
+                .call(request),
+            false => ContainersServer::new(self.service.clone()).call(request),
+        };
         let Ok(response) = response.await;
         ResponseBody::wrap(response, hostname(), stop, session)
     }

@@ -45,7 +45,9 @@ impl<G: Send + Unpin + 'static> ResponseBody<G> {
 
     fn end(&mut self, reason: &str) -> Frame<Bytes> {
         self.is_over = true;
-        let text = format!("{reason}: the container keeps running unless its node has failed");
+        let text = format!(
+            "{reason}: builds end, but containers keep running unless their node has failed"
+        );
         let mut trailers = HeaderMap::new();
         // The text is valid, because it is encoded.
         drop(Status::unavailable(text).add_header(&mut trailers));

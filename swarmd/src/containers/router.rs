@@ -15,7 +15,7 @@ use tonic::body::Body;
 use tower::ServiceExt as _;
 use transport::authorize::{Caller, CallerIdentity, Origin};
 use types::{ContainerRequest, TaskId};
-use worker::{ContainersService, TasksOnly};
+use worker::{BuildsService, ContainersService, TasksOnly};
 
 use super::first_message::subject;
 use super::response::ResponseBody;
@@ -64,7 +64,7 @@ impl ContainerRouter {
     /// Creates a router for the containers of this node, and those of others while `control` has a
     /// manager. All responses end with `tasks`.
     pub(crate) fn new(
-        service: ContainersService,
+        (service, builds): (ContainersService, BuildsService),
         (control, nodes): (&ControlProxy, &ImageTransfer),
         events: &EventSource,
         tasks: &TaskGroup,
@@ -72,6 +72,7 @@ impl ContainerRouter {
         Self {
             containers: LocalContainers {
                 service,
+                builds,
                 journal: events.journal.clone(),
             },
             audit: events.audit.clone(),

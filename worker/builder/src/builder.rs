@@ -1,39 +1,36 @@
 //! Builds of this node.
 
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
+use archive::{Descriptors, Ids, Node, Packer};
 use background::blocking;
-use dockerfile::{Dockerfile, Ignore, Lines, Warning};
+use dockerfile::Ignore;
 use futures::future::try_join_all;
-use image::{History, ImageParts, ImageStore, LayerPin};
+use image::{ImageId, ImageParts, ImageStore};
 use image_transfer::ImagePuller;
-use tokio::sync::OnceCell;
-use types::image::Reference;
+use oci::Digest;
+use rustix::fs::OFlags;
 use types::{Platform, Timestamp};
 
-use crate::cache::StepCache;
 use crate::client::{Client, Event};
-use crate::context::{self, Context};
 use crate::error::Error;
-use crate::plan::{Plan, Planned, plan};
-use crate::platform::parse_platform;
-use crate::program::{Caches, ProgramOptions, Programs};
+use crate::job::Job;
+use crate::plan::{EPOCH, Plan, Planned, plan};
+use crate::program::{self, ProgramOptions};
 use crate::request::{BuildRequest, Built};
-use crate::solve::{Solved, Solver, Workshop, sources};
-use crate::step::{ImageRequest, Operation, PlanOptions, Source};
-
-/// Comment of the entries in the image history, as BuildKit writes it.
-const COMMENT: &str = "buildkit.dockerfile.v0";
-/// Argument with the time of the image and its files, in seconds since the epoch.
-const EPOCH: &str = "SOURCE_DATE_EPOCH";
+use crate::solve::{Inputs, Solver};
+use crate::step::{ImageRequest, Operation, PlanOptions};
+use crate::view::Files;
+use crate::workshop::{CacheUsage, Workshop};
+use crate::{assemble, base_image, exchange, fetch};
 
 /// Builds images. Clones share all state.
 #[derive(Clone)]
 pub struct Builder {
     workshop: Arc<Workshop>,
-    puller: ImagePuller,
 }
 
 impl Builder {
@@ -47,171 +44,138 @@ impl Builder {
         puller: ImagePuller,
         programs: ProgramOptions,
     ) -> Result<Self, Error> {
-        let failed = |error| Error::file("use the directory", directory, error);
-        durable::create_private_dir(directory).map_err(failed)?;
-        let work = directory.join("work");
-        // Those of a daemon that has crashed.
-        removal::remove_tree(&work).map_err(failed)?;
-        for directory in [&work, &directory.join("contexts")] {
-            durable::create_private_dir(directory).map_err(failed)?;
-        }
-        Ok(Self {
-            workshop: Arc::new(Workshop {
-                cache: StepCache::open(directory, images),
-                programs: Programs::new(&directory.join("containers"), programs),
-                caches: Caches::new(directory.join("caches")),
-                directory: directory.to_owned(),
-            }),
-            puller,
-        })
+        let workshop = Workshop::open(directory, images, puller, programs)?;
+        Ok(Self { workshop })
     }
 
     /// Builds an image. Dropping the future cancels the build.
     ///
     /// # Errors
-    /// If the Dockerfile is invalid, or a step fails. No image is created then.
+    /// If the Dockerfile is invalid, a step fails, or the disk is nearly full. No image is created then.
     pub async fn build(&self, request: BuildRequest, client: &dyn Client) -> Result<Built, Error> {
-        let file = dockerfile::parse(&request.dockerfile)?;
-        let options = options(&request)?;
-        let epoch = epoch(&options.args)?;
-        let mut images = BTreeMap::new();
-        let mut warnings = Vec::new();
-        let plan = loop {
-            let planned = plan(&file, &options, &images, &mut warnings);
-            match planned {
-                Ok(Planned::Needs(missing)) => {
-                    let request = &request;
-                    let found = missing.into_iter().map(|(image, lines)| async move {
-                        let parts = self.base_image(&image, request).await;
-                        parts
-                            .map(|parts| (image, parts))
-                            .map_err(|error| error.at(lines))
-                    });
-                    images.extend(try_join_all(found).await?);
-                }
-                Ok(Planned::Complete(plan)) => break *plan,
-                Err(error) => {
-                    report(client, warnings).await;
-                    return Err(error.into());
-                }
-            }
+        let job = Job::new(&self.workshop, client, request);
+        let built = tokio::select! {
+            biased;
+            error = self.workshop.full_disk() => Err(error),
+            built = Box::pin(build(job)) => built,
         };
-        report(client, warnings).await;
-        if request.only_checks {
-            return Ok(Built {
-                image: None,
-                digest: String::new(),
-            });
+        // The steps before a failure are kept too.
+        let workshop = Arc::clone(&self.workshop);
+        if let Err(error) = blocking(move || workshop.cache.save()).await {
+            tracing::warn!(
+                error = failure::chain(&error),
+                "failed to save the build cache"
+            );
         }
-        self.run(&file, &plan, &images, &request, client, epoch)
-            .await
+        built
     }
 
-    async fn run(
-        &self,
-        file: &Dockerfile,
-        plan: &Plan,
-        images: &BTreeMap<ImageRequest, ImageParts>,
-        request: &BuildRequest,
-        client: &dyn Client,
-        epoch: Option<Timestamp>,
-    ) -> Result<Built, Error> {
-        if request.ignores_cache {
-            self.empty_caches(plan).await?;
-        }
-        let solver = Solver {
-            workshop: &self.workshop,
-            plan,
-            client,
-            images: { images.iter() }
-                .map(|(image, parts)| Ok((image.clone(), self.pin(parts)?)))
-                .collect::<Result<_, Error>>()?,
-            contexts: contexts(plan),
-            ignores_cache: request.ignores_cache,
-            uncached_stages: &request.uncached_stages,
-            epoch,
+    /// The size of the cache. Blocks.
+    #[must_use]
+    pub fn usage(&self) -> CacheUsage {
+        self.workshop.usage()
+    }
+
+    /// Removes all of the cache that no build uses. Returns the number of bytes that became free. Blocks.
+    pub fn prune(&self) -> Result<u64, Error> {
+        let before = self.usage().bytes;
+        self.workshop.reclaim(&|| false)?;
+        Ok(before.saturating_sub(self.usage().bytes))
+    }
+
+    /// Writes the result of a step for [`Client::find_step`] of a build on another node. Blocks.
+    pub fn write_step(&self, key: Digest, out: &mut dyn Write) -> Result<(), Error> {
+        exchange::write_step(&self.workshop, key, out)
+    }
+
+    /// Writes the files of an image as a tar archive. Blocks.
+    pub fn write_files(&self, image: ImageId, out: &mut dyn Write) -> Result<(), Error> {
+        let images = self.workshop.images();
+        let pins = images.parts(image)?.layers.into_iter().map(|layer| {
+            images
+                .pin_layer(layer)
+                .ok_or(image::Error::LostLayer { layer })
+        });
+        let files = Files::Layers(pins.collect::<Result<_, _>>()?);
+        let root = files.open(&self.workshop)?;
+        let write = || -> std::io::Result<()> {
+            let mut packer = Packer::new(out, Descriptors::open()?, Ids::default());
+            packer.content(&Node::new(root.open("", OFlags::PATH)?)?)?;
+            packer.finish()?.flush()
         };
-        let solved = solver
-            .run()
-            .await
-            .map_err(|error| hint(error, file, request))?;
-        let parts = assemble(plan, images, &solved, epoch, request.platform.clone());
-        let (workshop, names) = (Arc::clone(&self.workshop), request.names.clone());
-        let assembled = blocking(move || {
-            let images = workshop.cache.images();
-            let image = images.assemble(parts, names)?;
-            workshop.cache.save()?;
-            let listed = images.list().into_iter().find(|listed| listed.id == image);
-            let digest = listed.and_then(|listed| listed.digests.first().map(ToString::to_string));
-            Ok(Built {
-                image: Some(image),
-                digest: digest.unwrap_or_default(),
-            })
-        });
-        assembled.await
-    }
-
-    /// Finds a base image, and downloads it if necessary.
-    async fn base_image(
-        &self,
-        image: &ImageRequest,
-        request: &BuildRequest,
-    ) -> Result<ImageParts, Error> {
-        let name: Reference = { image.name.parse() }
-            .map_err(|error| Error::Refused(format!("{}: {error}", image.name)))?;
-        let images = self.workshop.cache.images().clone();
-        let platform = parse_platform(&image.platform).map_err(Error::Refused)?;
-        let known = name.clone();
-        let found = blocking(move || {
-            let id = images.find(&known)?;
-            let parts = images.parts(id).ok()?;
-            let is_usable = platform.can_run(&parts.platform) || parts.platform.os.is_empty();
-            is_usable.then_some(parts)
-        });
-        match found.await {
-            Some(parts) if !request.pulls => return Ok(parts),
-            Some(_) | None => {}
-        }
-        let credentials = request.credentials.get(name.domain());
-        let pulled = self.puller.pull(&name, credentials, Arc::new(|_| {})).await;
-        let id = pulled.map_err(|error| Error::Refused(failure::chain(&error)))?;
-        let images = self.workshop.cache.images().clone();
-        Ok(blocking(move || images.parts(id)).await?)
-    }
-
-    fn pin(&self, parts: &ImageParts) -> Result<Vec<LayerPin>, Error> {
-        let pinned = parts.layers.iter().map(|layer| {
-            let pin = self.workshop.cache.images().pin_layer(*layer);
-            pin.ok_or_else(|| Error::Refused(format!("layer {layer} of a base image was removed")))
-        });
-        pinned.collect()
-    }
-
-    /// Removes the content of all cache mounts of a plan.
-    async fn empty_caches(&self, plan: &Plan) -> Result<(), Error> {
-        for step in &plan.steps {
-            let Operation::Run(run) = &step.operation else {
-                continue;
-            };
-            for mount in run.mounts.iter().filter(|mount| mount.kind == "cache") {
-                let (caches, id) = (self.workshop.caches.clone(), mount.id.clone());
-                blocking(move || caches.remove(&id)).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Removes the results of all steps, and the copies of the users' files. Blocks.
-    pub fn prune(&self) -> Result<(), Error> {
-        self.workshop.cache.clear()?;
-        context::remove_unused(&self.workshop.directory.join("contexts"))
+        write().map_err(|error| Error::file("send the files of", "the image".as_ref(), error))
     }
 }
 
-async fn report(client: &dyn Client, warnings: Vec<Warning>) {
-    if !warnings.is_empty() {
-        client.report(Event::Warnings(warnings)).await;
+async fn build(mut job: Job<'_>) -> Result<Built, Error> {
+    program::check(&job.request)?;
+    let mut inputs = Inputs {
+        context: fetch::context(&mut job).await?,
+        ..Inputs::default()
+    };
+    let mut images = BTreeMap::new();
+    let plan = complete_plan(&job, &mut images, &mut inputs).await?;
+    if job.request.only_checks {
+        return Ok(Built::default());
     }
+    let epoch = epoch(&plan)?;
+    inputs.epoch = epoch;
+    match job.request.ignores_cache {
+        true => empty_caches(job.workshop, &plan).await?,
+        false => inputs.imported = exchange::import(&job).await,
+    }
+    let solved = Solver::new(&job, &plan, inputs).run().await?;
+    let image = assemble::parts(&plan, &images, &solved, epoch, job.request.platform.clone());
+    let (workshop, request) = (Arc::clone(job.workshop), job.request);
+    blocking(move || assemble::assemble(&workshop, request, &plan, image, &solved)).await
+}
+
+/// Plans the build, and gets the images that it needs.
+async fn complete_plan(
+    job: &Job<'_>,
+    images: &mut BTreeMap<ImageRequest, ImageParts>,
+    inputs: &mut Inputs,
+) -> Result<Plan, Error> {
+    let file = dockerfile::parse(&job.request.dockerfile)?;
+    let options = options(&job.request)?;
+    let mut warnings = Vec::new();
+    let planned = loop {
+        let missing: BTreeMap<_, _> = match plan(&file, &options, images, &mut warnings) {
+            Ok(Planned::Needs(missing)) => missing.into_iter().rev().collect(),
+            Ok(Planned::Complete(plan)) => break Ok(*plan),
+            Err(error) => break Err(error),
+        };
+        let found = missing.into_iter().map(|(image, lines)| async move {
+            let found = base_image::find(job, &image).await;
+            found
+                .map(|found| (image, found))
+                .map_err(|error| error.at(lines))
+        });
+        for (image, (parts, layers)) in try_join_all(found).await? {
+            inputs.images.insert(image.clone(), layers);
+            images.insert(image, parts);
+        }
+    };
+    if !warnings.is_empty() {
+        job.client.report(Event::Warnings(warnings)).await;
+    }
+    Ok(planned?)
+}
+
+/// Removes the content of all cache mounts of a plan.
+async fn empty_caches(workshop: &Arc<Workshop>, plan: &Plan) -> Result<(), Error> {
+    for step in &plan.steps {
+        let Operation::Run(run) = &step.operation else {
+            continue;
+        };
+        for mount in &run.mounts {
+            if mount.kind == "cache" {
+                let (workshop, id) = (Arc::clone(workshop), mount.id.clone());
+                blocking(move || workshop.caches.remove(&id)).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn options(request: &BuildRequest) -> Result<PlanOptions, Error> {
@@ -229,15 +193,20 @@ fn options(request: &BuildRequest) -> Result<PlanOptions, Error> {
         platform: request.platform.clone().unwrap_or_else(|| own.clone()),
         own_platform: own,
         contexts: request.contexts.clone(),
-        network: request.network.clone(),
+        // Both are the same, also for the cache.
+        network: request.network.replace("default", ""),
         hosts: request.hosts.clone(),
         ignore: Ignore::parse(&request.ignore).map_err(Error::Refused)?,
         checks_all: request.only_checks,
+        allows_insecure: request.allows_insecure || request.only_checks,
+        allows_host_network: request.allows_host_network
+            || request.network == "host"
+            || request.only_checks,
     })
 }
 
-fn epoch(args: &BTreeMap<String, String>) -> Result<Option<Timestamp>, Error> {
-    let text = args.get(EPOCH).filter(|text| !text.is_empty());
+fn epoch(plan: &Plan) -> Result<Option<Timestamp>, Error> {
+    let text = plan.epoch.as_ref().filter(|text| !text.is_empty());
     let parse = |text: &String| {
         let seconds = text.parse::<u64>().ok();
         let seconds = seconds.filter(|seconds| *seconds < 1 << 33);
@@ -248,91 +217,4 @@ fn epoch(args: &BTreeMap<String, String>) -> Result<Option<Timestamp>, Error> {
         })
     };
     text.map(parse).transpose()
-}
-
-/// The contexts that a plan uses.
-fn contexts(plan: &Plan) -> BTreeMap<String, OnceCell<Arc<Context>>> {
-    let steps = plan.steps.iter();
-    let used = steps.flat_map(|step| sources(&step.operation).into_iter().chain([&step.base]));
-    let names = used
-        .chain([&plan.result])
-        .filter_map(|source| match source {
-            Source::Context(name) => Some((name.clone(), OnceCell::new())),
-            Source::Scratch | Source::Image(_) | Source::Step(_) => None,
-        });
-    names.collect()
-}
-
-/// Puts the configuration of the new image together.
-fn assemble(
-    plan: &Plan,
-    images: &BTreeMap<ImageRequest, ImageParts>,
-    solved: &Solved,
-    epoch: Option<Timestamp>,
-    platform: Option<Platform>,
-) -> ImageParts {
-    let mut source = &plan.result;
-    while let Source::Step(step) = source {
-        source = &plan.steps[*step].base;
-    }
-    let base = match source {
-        Source::Image(image) => images.get(image).cloned().unwrap_or_default(),
-        Source::Scratch | Source::Context(_) | Source::Step(_) => ImageParts {
-            platform: platform.unwrap_or_else(Platform::current),
-            ..ImageParts::default()
-        },
-    };
-    let mut history = base.history;
-    // The history of an image is optional, but each layer needs an entry before the new ones.
-    let described = history.iter().filter(|entry| !entry.empty_layer).count();
-    let new = plan
-        .history
-        .iter()
-        .filter(|entry| entry.step.is_some())
-        .count();
-    let missing = solved.layers.len().saturating_sub(new + described);
-    history.extend(vec![History::default(); missing]);
-    // Without a new layer, the image is as old as its base, so that the same build has the same ID.
-    let mut created = epoch.unwrap_or(base.created);
-    for entry in &plan.history {
-        let result = entry.step.and_then(|step| solved.results.get(step));
-        created = result.map_or(created, |result| epoch.unwrap_or(result.created));
-        history.push(History {
-            created: Some(created.to_string()),
-            created_by: entry.created_by.clone(),
-            comment: COMMENT.to_owned(),
-            empty_layer: entry.step.is_none(),
-        });
-    }
-    ImageParts {
-        platform: base.platform,
-        author: plan.author.clone(),
-        created,
-        config: plan.config.clone(),
-        layers: solved.layers.iter().map(LayerPin::digest).collect(),
-        history,
-    }
-}
-
-/// Adds the line of the `.dockerignore` file that leaves a missing file out.
-fn hint(error: Error, file: &Dockerfile, request: &BuildRequest) -> Error {
-    let Error::Dockerfile(mut error) = error else {
-        return error;
-    };
-    let lines = error.lines.unwrap_or(Lines::at(0));
-    let missing = error.message.strip_suffix("\": not found");
-    let missing = missing.and_then(|text| text.strip_prefix("\"/"));
-    if let Some(path) = missing.map(str::to_owned) {
-        let ignore = Ignore::parse(&request.ignore).unwrap_or_default();
-        let is_from = { file.text.lines().nth(lines.first.saturating_sub(1)) }
-            .is_some_and(|line| line.contains("--from"));
-        error.message = match ignore.line(&path).filter(|_| !is_from) {
-            Some(line) => {
-                format!("{path} is not in the context: line {line} of .dockerignore excludes it")
-            }
-            None if is_from => format!("{path} is not in the source"),
-            None => format!("{path} is not in the context"),
-        };
-    }
-    Error::Dockerfile(error)
 }

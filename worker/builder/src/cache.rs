@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use image::{ImageStore, LayerPin};
 use oci::Digest;
@@ -13,6 +14,8 @@ use crate::error::Error;
 
 /// Maximum number of results. The oldest ones are removed.
 const STEPS_MAX: usize = 10_000;
+/// Results that no build has used for this time are removed.
+const UNUSED_MAX: Duration = Duration::from_hours(60 * 24);
 /// File with all results.
 const FILE: &str = "steps.json";
 
@@ -88,7 +91,8 @@ impl StepCache {
         let used = Timestamp::now();
         let mut steps = lock(&self.steps);
         steps.insert(key, CachedStep { result, used });
-        let mut removed = Vec::new();
+        let expired = steps.extract_if(.., |_, step| used.since(step.used) > UNUSED_MAX);
+        let mut removed: Vec<CachedStep> = expired.map(|(_, step)| step).collect();
         while steps.len() > STEPS_MAX {
             let oldest = steps
                 .iter()
@@ -142,10 +146,21 @@ impl StepCache {
         written.map_err(|error| Error::file("write", &self.path, error))
     }
 
-    /// Forgets all results. Layers that no image has are removed.
-    pub(crate) fn clear(&self) -> Result<(), Error> {
-        let removed = std::mem::take(&mut *lock(&self.steps));
-        drop(removed);
+    pub(crate) fn count(&self) -> usize {
+        lock(&self.steps).len()
+    }
+
+    /// Forgets the oldest results until there is enough space. Layers that no image has are removed.
+    pub(crate) fn reclaim(&self, is_enough: &dyn Fn() -> bool) -> Result<(), Error> {
+        let mut keys: Vec<_> = lock(&self.steps)
+            .iter()
+            .map(|(key, step)| (step.used, *key))
+            .collect();
+        keys.sort_unstable();
+        for (_, key) in keys.into_iter().take_while(|_| !is_enough()) {
+            let removed = lock(&self.steps).remove(&key);
+            drop(removed);
+        }
         self.save()
     }
 }

@@ -1,9 +1,14 @@
 //! Requests of a build to its client.
 
+use std::io;
+
 use async_trait::async_trait;
 use bytes::Bytes;
+use container::ExecProcess;
 use dockerfile::Warning;
+use oci::Digest;
 use serde::{Deserialize, Serialize};
+use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use zeroize::Zeroizing;
 
@@ -26,6 +31,26 @@ pub trait Client: Send + Sync + 'static {
 
     /// Receives an event. A slow client misses none.
     async fn report(&self, event: Event);
+
+    /// Receives the Dockerfile that the node has found in the context.
+    async fn dockerfile(&self, _text: &[u8]) {}
+
+    /// Whether the user has an SSH agent with this ID.
+    async fn has_agent(&self, _id: &str) -> bool {
+        false
+    }
+
+    /// Connects a program to an SSH agent, until one of them closes the connection.
+    async fn forward_agent(&self, _id: &str, _program: UnixStream) {}
+
+    /// Looks for the result of a step on other nodes. Sends what [`crate::Builder::write_step`] has written
+    /// there as a single file, which is empty if none has it.
+    async fn find_step(&self, _key: Digest) -> Option<mpsc::Receiver<Result<FileChunk, String>>> {
+        None
+    }
+
+    /// Connects the user to the shell in a failed step, until it ends.
+    async fn shell(&self, _shell: ExecProcess) {}
 }
 
 /// The files of a context.
@@ -71,10 +96,43 @@ pub struct FileChunk {
     pub is_last: bool,
 }
 
+/// Reads a single file of a client. Blocks.
+pub(crate) struct FileReader {
+    chunks: mpsc::Receiver<Result<FileChunk, String>>,
+    rest: Bytes,
+    is_complete: bool,
+}
+
+impl FileReader {
+    pub(crate) fn new(chunks: mpsc::Receiver<Result<FileChunk, String>>) -> Self {
+        Self {
+            chunks,
+            rest: Bytes::new(),
+            is_complete: false,
+        }
+    }
+}
+
+impl io::Read for FileReader {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while self.rest.is_empty() && !self.is_complete {
+            let chunk = self
+                .chunks
+                .blocking_recv()
+                .ok_or(io::ErrorKind::ConnectionAborted)?;
+            let chunk = chunk.map_err(io::Error::other)?;
+            (self.rest, self.is_complete) = (chunk.data, chunk.is_last);
+        }
+        let length = self.rest.len().min(into.len());
+        into[..length].copy_from_slice(&self.rest.split_to(length));
+        Ok(length)
+    }
+}
+
 /// Progress of a build.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A step has started or ended.
+    /// A step has started or ended. The numbers are unique in a build, but have gaps.
     Step {
         number: u32,
         title: String,

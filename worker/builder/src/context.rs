@@ -1,5 +1,6 @@
 //! Copies of the users' files on this node.
 
+use std::any::Any;
 use std::fs::{File, Permissions};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, symlink};
@@ -9,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use background::blocking;
 use oci::{Digest, Hasher};
-use removal::remove_tree;
+use removal::{RemoveOnDrop, remove_tree};
 use tokio::sync::mpsc;
 
 use crate::client::{Client, ContextFile, FileChunk, FileKind, Listing};
@@ -28,7 +29,18 @@ pub(crate) struct Context {
     pub(crate) files: PathBuf,
     /// Digest of everything in it.
     pub(crate) identity: Digest,
-    _lock: File,
+    _owner: Box<dyn Any + Send + Sync>,
+}
+
+impl Context {
+    /// A context in a directory that only exists for this build.
+    pub(crate) fn temporary(files: PathBuf, identity: Digest, owner: RemoveOnDrop) -> Self {
+        Self {
+            files,
+            identity,
+            _owner: Box::new(owner),
+        }
+    }
 }
 
 /// Transfers the files of a context that have changed since the last build.
@@ -68,6 +80,14 @@ pub(crate) fn remove_unused(directory: &Path) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Number of copies. Blocks.
+pub(crate) fn count(directory: &Path) -> usize {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries
+        .filter(|entry| entry.path().join(FILES).exists())
+        .count()
 }
 
 /// The directory of a copy that this build has locked.
@@ -128,7 +148,11 @@ impl Slot {
             for path in &changes.removed {
                 remove_tree(&files.join(path)).map_err(failed)?;
             }
-            self.write(listing, changes, chunks, &files)?;
+            if let Err(error) = self.write(listing, changes, chunks, &files) {
+                // Without an index, the files are useless.
+                drop(remove_tree(&files));
+                return Err(error);
+            }
             let text = serde_json::to_vec(&self.copy).map_err(|e| failed(e.into()))?;
             std::fs::write(&index, text).map_err(failed)?;
         }
@@ -141,7 +165,7 @@ impl Slot {
         Ok(Context {
             identity: Digest::of(&identity),
             files,
-            _lock: self.lock,
+            _owner: Box::new(self.lock),
         })
     }
 

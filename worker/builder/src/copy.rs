@@ -1,6 +1,6 @@
 //! Copies files to an image.
 
-mod unpack;
+pub(crate) mod unpack;
 
 use std::collections::BTreeMap;
 use std::fs::File;

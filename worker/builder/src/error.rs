@@ -13,6 +13,9 @@ pub enum Error {
     /// The reason is complete.
     #[error("{0}")]
     Refused(String),
+    /// The source of a copy does not have a file.
+    #[error("{path} was not found{proposal}")]
+    Missing { path: String, proposal: String },
     #[error("failed to {doing} {}", path.display())]
     File {
         doing: &'static str,

@@ -8,42 +8,57 @@
 //! | `plan` | from the stages of a Dockerfile to steps; no I/O |
 //! | `solve` | runs steps as soon as those that they need are complete |
 //! | `context` | copies of the users' files, of which only changed ones are transferred |
+//! | `remote`, `fetch` | downloads and git repositories, for `ADD` and as contexts |
 //! | `selection`, `copy`, `layer` | `COPY`, `ADD` and `WORKDIR` |
 //! | `program` | `RUN`, as a container of a runtime of its own |
-//! | `cache` | results of earlier steps, by their content |
+//! | `cache`, `exchange` | results of earlier steps, by their content, and those of other nodes |
+//! | `assemble`, `squash` | the new image |
+//! | `workshop` | what all builds share, and its disk space |
 //!
 //! The result of a step is a layer of the image store, so that a complete image needs no export. Files in the
 //! directory of [`Builder::open`]:
 //!
 //! ```text
 //! steps.json      results of steps
+//! salt            random bytes for keys that depend on secrets
 //! contexts/       copies of the users' files, one directory per context
 //! caches/         contents of cache mounts, by the hash of their ID
-//! work/           layers in progress; emptied by the first build
-//! containers/     programs in progress; emptied as well
+//! work/           layers in progress; emptied at the start
+//! containers/     programs in progress; emptied by the first build
 //! ```
 
+mod assemble;
+mod base_image;
 mod builder;
 mod cache;
 mod client;
 mod context;
 mod copy;
 mod error;
+mod exchange;
+mod fetch;
+mod job;
 mod layer;
 mod mode;
 mod plan;
 mod platform;
 mod program;
+mod remote;
 mod request;
 mod selection;
 mod solve;
+mod squash;
 mod step;
 mod sync;
+mod view;
+mod workshop;
 
 pub use builder::Builder;
 pub use client::{Client, ContextFile, Event, FileChunk, FileKind, Listing, StepState};
 pub use error::Error;
 pub use platform::parse_platform;
 pub use program::ProgramOptions;
-pub use request::{BuildRequest, Built};
+pub use request::{BuildRequest, Built, CacheSource, CacheTarget, ContextSource, ShellOptions};
 pub use step::NamedContext;
+pub use sync::FILES_MAX;
+pub use workshop::CacheUsage;

@@ -16,6 +16,10 @@ use image::{ImageConfig, ImageParts};
 
 use crate::step::{HistoryText, ImageRequest, PlanOptions, Source, Step};
 use evaluate::Planner;
+pub(crate) use scope::proxies;
+
+/// Argument with the time of the image and its files, in seconds since the epoch.
+pub(crate) const EPOCH: &str = "SOURCE_DATE_EPOCH";
 
 /// A complete plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +31,8 @@ pub(crate) struct Plan {
     pub(crate) author: String,
     /// Entries after those of the base image.
     pub(crate) history: Vec<HistoryText>,
+    /// Value of [`EPOCH`].
+    pub(crate) epoch: Option<String>,
 }
 
 /// The next state of planning.
@@ -71,6 +77,7 @@ pub(crate) fn plan(
     let mut config = stage.config.clone();
     config.labels.extend(options.labels.clone());
     Ok(Planned::Complete(Box::new(Plan {
+        epoch: options.args.get(EPOCH).or(planner.args.get(EPOCH)).cloned(),
         steps: planner.steps,
         result: stage.files.clone(),
         config,

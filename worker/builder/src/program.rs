@@ -1,30 +1,39 @@
 //! Runs the programs of `RUN` instructions in containers.
 
+mod agent;
+mod caches;
+mod mask;
 mod mounts;
+mod owners;
+mod spec;
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use background::blocking;
-use container::spec::{Dns, HostEntry, LogOptions, Namespace};
+use container::spec::Dns;
 use container::user_namespace::IdRange;
-use container::{Container, ExecEvent, ProgramSource, Runtime, RuntimeOptions, RuntimeSpec};
+use container::{
+    Container, ExecEvent, ExecProcess, ProgramSource, Runtime, RuntimeOptions, RuntimeSpec,
+};
 use network_services::{ContainerNetworks, Networks, reachable_resolv_conf};
 use tokio::sync::OnceCell;
 use tokio_util::task::TaskTracker;
-use types::TaskId;
 use types::container_spec::DnsConfig;
 use types::id::OsRandom;
 use types::local::LocalSpec;
+use types::{Platform, TaskId};
 
-use crate::client::Client;
+use crate::client::{Client, Event};
 use crate::error::Error;
-use crate::step::RunStep;
-pub(crate) use mounts::{Caches, MountedFiles, Mounts, make_work_directories};
-
-/// Name of the machine in a build, as in Docker.
-const HOSTNAME: &str = "buildkitsandbox";
+use crate::job::Job;
+use crate::request::ShellOptions;
+use crate::step::{RunStep, StepMount};
+use agent::AgentSocket;
+pub(crate) use caches::Caches;
+use mask::Mask;
+pub(crate) use mounts::{Mounts, make_work_directories};
+pub(crate) use spec::check;
 
 /// Resources of the programs of builds.
 #[derive(Clone)]
@@ -43,15 +52,36 @@ pub(crate) struct Programs {
     options: ProgramOptions,
     directory: PathBuf,
     runtime: OnceCell<Runtime>,
-    /// Removals of containers whose builds were canceled.
+    /// Creations and removals of containers, which continue if their build is canceled.
     removals: TaskTracker,
+}
+
+/// A program with its files.
+pub(crate) struct Program {
+    pub(crate) step: RunStep,
+    /// Topmost first.
+    pub(crate) layers: Vec<PathBuf>,
+    pub(crate) mounts: Mounts,
 }
 
 /// A program that has ended. Dropping it removes its container.
 pub(crate) struct Ended {
     /// The files that it has changed, as a layer.
     pub(crate) layer: PathBuf,
+    /// Why it was not successful.
+    pub(crate) failure: Option<Error>,
+    ids: Option<IdRange>,
     _running: Running,
+}
+
+impl Ended {
+    /// Gives the files of the layer the owners that they had in the container. Blocks.
+    pub(crate) fn restore_owners(&self) -> Result<(), Error> {
+        let restored = self
+            .ids
+            .map_or(Ok(()), |ids| owners::restore(&self.layer, ids.into()));
+        restored.map_err(|error| Error::file("set the owners in", &self.layer, error))
+    }
 }
 
 /// The container of a step.
@@ -59,13 +89,15 @@ struct Running {
     id: TaskId,
     container: Option<Container>,
     networks: Option<Arc<Networks>>,
+    /// They are removed after the container.
+    mounts: Arc<Mounts>,
     removals: TaskTracker,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
         let (id, container) = (self.id, self.container.take());
-        let networks = self.networks.take();
+        let (networks, mounts) = (self.networks.take(), Arc::clone(&self.mounts));
         self.removals.spawn(async move {
             if let Some(container) = container
                 && let Err(error) = container.remove().await
@@ -78,6 +110,7 @@ impl Drop for Running {
                     tracing::warn!(%error, "failed to release the network of a build");
                 }
             }
+            blocking(move || drop(mounts)).await;
         });
     }
 }
@@ -117,42 +150,105 @@ impl Programs {
         Ok(runtime)
     }
 
-    /// Runs a program until its end.
-    pub(crate) async fn run(
-        &self,
-        step: &RunStep,
-        layers: Vec<PathBuf>,
-        mounts: Mounts,
-        client: &dyn Client,
-        number: u32,
-    ) -> Result<Ended, Error> {
-        if self.options.userns_remap.is_some() {
-            let problem =
-                "RUN is not supported on a node with --userns-remap: build on another node";
+    pub(crate) fn has_user_namespace(&self) -> bool {
+        self.options.userns_remap.is_some()
+    }
+}
+
+impl Mounts {
+    /// Adds the socket of an SSH agent, if the client has it.
+    pub(crate) async fn add_agent(
+        &mut self,
+        job: &Job<'_>,
+        mount: &StepMount,
+    ) -> Result<(), Error> {
+        let id = &mount.id;
+        if job.client.has_agent(id).await {
+            let ids = job.workshop.programs.options.userns_remap;
+            let socket = AgentSocket::open(self.scratch(), self.agents.len(), mount, ids)?;
+            self.agents.push(socket);
+        } else if mount.is_required {
+            return Err(Error::Refused(format!(
+                "SSH agent {id}: not found: use `--ssh {id}`"
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl Program {
+    /// Runs the program until its end, and sends its output to the client.
+    pub(crate) async fn run(self, job: &Job<'_>, number: u32) -> Result<Ended, Error> {
+        let spec = spec::spec(&self.step, &job.request)?;
+        let step = self.step.clone();
+        let (running, container, process) = Box::pin(self.start(job, spec)).await?;
+        tokio::select! {
+            followed = follow(process, &running.mounts, job.client, number) => followed?,
+            never = agent::serve(&running.mounts.agents, job.client) => match never {},
+        }
+        let (status, layer) = container.finish_layer().await?;
+        let reason = if status.oom_killed {
+            " (out of memory)"
+        } else {
+            ""
+        };
+        let failure = (status.code != 0 || status.oom_killed)
+            .then(|| unsuccessful(&step, &format!("exit code: {}{reason}", status.code)));
+        Ok(Ended {
+            layer,
+            failure,
+            ids: job.workshop.programs.options.userns_remap,
+            _running: running,
+        })
+    }
+
+    /// Runs a shell for the user instead.
+    pub(crate) async fn shell(mut self, job: &Job<'_>, options: ShellOptions) -> Result<(), Error> {
+        self.step.args = vec!["/bin/sh".to_owned()];
+        let spec = RuntimeSpec {
+            tty: options.has_terminal,
+            open_stdin: true,
+            ..spec::spec(&self.step, &job.request)?
+        };
+        let (running, _, process) = Box::pin(self.start(job, spec)).await?;
+        tokio::select! {
+            () = job.client.shell(process) => Ok(()),
+            never = agent::serve(&running.mounts.agents, job.client) => match never {},
+        }
+    }
+
+    async fn start(
+        self,
+        job: &Job<'_>,
+        mut spec: RuntimeSpec,
+    ) -> Result<(Running, Container, ExecProcess), Error> {
+        let (programs, step) = (&job.workshop.programs, self.step);
+        if step.is_insecure && programs.has_user_namespace() {
+            let problem = "--security=insecure is not possible on a node with --userns-remap";
             return Err(Error::Refused(problem.to_owned()));
         }
-        let runtime = self.runtime.get_or_try_init(|| self.open()).await?;
-        let id = TaskId::generate(&mut OsRandom);
-        let mut spec = spec(step, layers)?;
-        let (secrets, volumes) = mounts.open(runtime)?;
-        spec.volumes = volumes.volumes;
-        spec.mounts = volumes.mounts;
+        let runtime = programs.runtime.get_or_try_init(|| programs.open()).await?;
+        let (secrets, mounts) = self.mounts.open(runtime)?;
+        (spec.layers, spec.volumes, spec.mounts) = (self.layers, mounts.volumes, mounts.mounts);
+        let agent = self.mounts.agents.first();
+        spec.env
+            .extend(agent.map(|agent| format!("SSH_AUTH_SOCK={}", agent.target)));
+        let (id, has_input) = (TaskId::generate(&mut OsRandom), spec.open_stdin);
+        let has_network = !["none", "host"].contains(&step.network.as_str());
         let mut running = Running {
             id,
             container: None,
-            networks: None,
-            removals: self.removals.clone(),
+            networks: programs.options.networks.clone().filter(|_| has_network),
+            mounts: Arc::new(self.mounts),
+            removals: programs.removals.clone(),
         };
-        let networks = self.options.networks.clone().filter(|_| has_network(step));
         let mut sandbox = None;
-        if let Some(networks) = networks {
-            let failed = |error: String| Error::Network(error);
+        if let Some(networks) = &running.networks {
             let names = vec![format!("build-{id}")];
             let own = ContainerNetworks::new(names, &LocalSpec::default(), &[]);
-            networks.set_container(id, own.map_err(|e| failed(e.to_string()))?);
-            running.networks = Some(Arc::clone(&networks));
+            networks.set_container(id, own.map_err(|e| Error::Network(e.to_string()))?);
             let reserved = networks.reserve_defined(id).await;
-            sandbox = reserved.map_err(|e| failed(e.to_string()))?;
+            sandbox = reserved.map_err(|e| Error::Network(e.to_string()))?;
             let resolver = blocking(reachable_resolv_conf).await;
             spec.dns = Some(Dns {
                 nameservers: resolver.servers,
@@ -160,109 +256,80 @@ impl Programs {
                 options: resolver.options,
             });
         }
-        let created = runtime.create_with(id.as_str(), &spec, secrets).await;
-        let container = created.map_err(|error| failed_program(step, &error))?;
-        running.container = Some(container.clone());
+        // If the build is canceled meanwhile, the task drops its result, which removes the container.
+        let runtime = runtime.clone();
+        let creating = programs.removals.spawn(async move {
+            let created = runtime.create_with(id.as_str(), &spec, secrets).await;
+            running.container = created.as_ref().ok().cloned();
+            (running, created)
+        });
+        let stopping = || Error::Refused("the daemon is stopping".to_owned());
+        let (running, created) = background::joined(creating.await).ok_or_else(stopping)?;
+        let container = created.map_err(|error| not_executed(&step, &error))?;
         if let (Some(networks), Some(sandbox)) = (&running.networks, &sandbox) {
             let dns = DnsConfig::default();
             let attached = networks.attach(sandbox, container.pid(), &dns).await;
             attached.map_err(|error| Error::Network(error.to_string()))?;
         }
-        let code = follow(&container, client, number, step).await?;
-        let (status, layer) = container.finish_layer().await?;
-        if code != 0 || status.oom_killed {
-            let reason = if status.oom_killed {
-                " (out of memory)"
-            } else {
-                ""
-            };
-            return Err(unsuccessful(step, &format!("exit code: {code}{reason}")));
-        }
-        Ok(Ended {
-            layer,
-            _running: running,
-        })
+        let process = container.attach(has_input).await?;
+        container
+            .start()
+            .await
+            .map_err(|error| not_executed(&step, &error))?;
+        Ok((running, container, process))
     }
 }
 
-/// Starts the program, and sends its output to the client until it has ended. Returns its exit code.
+/// Sends the output of a program to the client until it has ended.
 async fn follow(
-    container: &Container,
+    mut process: ExecProcess,
+    mounts: &Mounts,
     client: &dyn Client,
-    number: u32,
-    step: &RunStep,
-) -> Result<i32, Error> {
-    let mut process = container.attach(false).await?;
-    container
-        .start()
-        .await
-        .map_err(|error| failed_program(step, &error))?;
+    step: u32,
+) -> Result<(), Error> {
+    let mask = Mask::new(mounts.secrets.iter().map(|(_, value)| value.as_slice()));
+    let mut masks = [mask.clone(), mask];
     loop {
         let event = process.next().await;
         let event =
             event.map_err(|e| Error::file("read the output of", "the program".as_ref(), e))?;
-        let (is_error, bytes) = match event {
-            ExecEvent::Output(bytes) => (false, bytes),
-            ExecEvent::Errors(bytes) => (true, bytes),
+        let (parts, is_last) = match event {
+            ExecEvent::Output(bytes) => (vec![(false, bytes)], false),
+            ExecEvent::Errors(bytes) => (vec![(true, bytes)], false),
             ExecEvent::InputWritten => continue,
-            ExecEvent::Exited(code) => return Ok(code),
-            // A slow client has delayed the output.
-            ExecEvent::Disconnected => return Ok(container.wait().await?.code),
+            ExecEvent::Exited(_) | ExecEvent::Disconnected => {
+                (vec![(false, vec![]), (true, vec![])], true)
+            }
         };
-        let step = number;
-        client
-            .report(crate::client::Event::Output {
-                step,
-                is_error,
-                bytes,
-            })
-            .await;
+        for (is_error, bytes) in parts {
+            let bytes = masks[usize::from(is_error)].apply(bytes, is_last);
+            if !bytes.is_empty() {
+                client
+                    .report(Event::Output {
+                        step,
+                        is_error,
+                        bytes,
+                    })
+                    .await;
+            }
+        }
+        if is_last {
+            return Ok(());
+        }
     }
 }
 
-fn has_network(step: &RunStep) -> bool {
-    !["none", "host"].contains(&step.network.as_str())
-}
-
-fn spec(step: &RunStep, layers: Vec<PathBuf>) -> Result<RuntimeSpec, Error> {
-    let hosts = step.hosts.iter().map(|text| {
-        let entry = text.split_once([':', '=']).and_then(|(name, address)| {
-            let address: IpAddr = address.trim_matches(['[', ']']).parse().ok()?;
-            Some(HostEntry {
-                address,
-                names: vec![name.to_owned()],
-            })
-        });
-        entry.ok_or_else(|| Error::Refused(format!("invalid host {text:?}: use NAME:IP")))
-    });
-    Ok(RuntimeSpec {
-        layers,
-        args: step.args.clone(),
-        env: step.env.iter().chain(&step.proxies).cloned().collect(),
-        cwd: step.cwd.clone(),
-        user: step.user.clone(),
-        hostname: HOSTNAME.to_owned(),
-        makes_layer: true,
-        network: match step.network.as_str() {
-            "host" => Namespace::Host,
-            _ => Namespace::Own,
-        },
-        extra_hosts: hosts.collect::<Result<_, _>>()?,
-        // The client receives the output.
-        log: LogOptions {
-            files_max: 0,
-            ..LogOptions::default()
-        },
-        ..RuntimeSpec::default()
-    })
-}
-
-/// The program was not executed.
-fn failed_program(step: &RunStep, error: &container::Error) -> Error {
-    let reason = match error.fault() {
-        Some(fault) => fault.to_string(),
-        None => failure::chain(error),
-    };
+fn not_executed(step: &RunStep, error: &container::Error) -> Error {
+    let mut reason = error
+        .fault()
+        .map_or_else(|| failure::chain(error), ToString::to_string);
+    if !Platform::current().can_run(&step.platform) {
+        reason.push_str(&format!(
+            "; this node needs an emulator for programs of {}: install the package qemu-user-static, or \
+             use FROM --platform=$BUILDPLATFORM and a cross compiler",
+            step.platform
+        ));
+    }
     unsuccessful(step, &reason)
 }
 

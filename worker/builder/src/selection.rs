@@ -79,12 +79,32 @@ pub(crate) fn select(
             }),
             Err(Errno::NOENT | Errno::NOTDIR) if is_any => {}
             Err(Errno::NOENT | Errno::NOTDIR) => {
-                return Err(Error::Refused(format!("\"/{path}\": not found")));
+                return Err(missing(source, path));
             }
             Err(error) => return Err(failed(error.into())),
         }
     }
     Ok(selected)
+}
+
+/// Proposes a similar name for the first part of a path that does not exist.
+fn missing(source: &LayerMount, path: String) -> Error {
+    let mut parent = String::new();
+    let mut similar = None;
+    for name in path.split('/') {
+        let known = children(source, &parent).unwrap_or_default();
+        if !known.iter().any(|known| known == name) {
+            let found = dockerfile::similar(name, known.iter().map(String::as_str));
+            similar = found.map(|found| joined(&parent, found));
+            break;
+        }
+        parent = joined(&parent, name);
+    }
+    let proposal = similar.map(|similar| format!(" (did you mean {similar}?)"));
+    Error::Missing {
+        path,
+        proposal: proposal.unwrap_or_default(),
+    }
 }
 
 fn invalid(pattern: &str) -> Error {
@@ -193,8 +213,8 @@ pub(crate) fn digest(
     for one in selected {
         let mut add = || -> io::Result<()> {
             let start = Node::new(source.open(&one.path, OFlags::PATH)?)?;
-            let name = one.path.rsplit('/').next().unwrap_or_default();
-            add_file(&mut hasher, name.as_bytes(), &start, &descriptors)?;
+            // `--parents` copies the directories in the path, too.
+            add_file(&mut hasher, one.path.as_bytes(), &start, &descriptors)?;
             walk(&start, &mut |path, node| {
                 if is_excluded(excluded, path) {
                     return Ok(node.is_directory());

@@ -1,194 +1,200 @@
 //! Runs the steps of a plan, each as soon as those that it needs are complete.
 
+mod keys;
+mod run;
+
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use background::blocking;
 use container::LayerMount;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use image::LayerPin;
-use oci::{Digest, Hasher};
-use removal::RemoveOnDrop;
-use serde::Serialize;
+use oci::Digest;
 use tokio::sync::OnceCell;
 use types::Timestamp;
 
-use crate::cache::{StepCache, StepResult};
-use crate::client::{Client, Event, StepState};
+use crate::cache::StepResult;
+use crate::client::StepState;
 use crate::context::{self, Context};
 use crate::error::Error;
+use crate::job::Job;
 use crate::layer::Completion;
-use crate::program::{Caches, MountedFiles, Mounts, Programs, make_work_directories};
-use crate::selection::{self, exclusions};
-use crate::step::{CopyStep, ImageRequest, Operation, RunStep, Source, Step};
-use crate::{copy, plan::Plan};
+use crate::program::make_work_directories;
+use crate::step::{CopyStep, ImageRequest, Operation, Source, Step};
+use crate::view::Files;
+use crate::{copy, exchange, fetch, plan::Plan};
 
 /// Maximum number of steps that run at the same time.
 const PARALLEL_MAX: usize = 8;
-/// Maximum size of a secret in bytes, as in BuildKit.
-const SECRET_BYTES_MAX: usize = 500 << 10;
 
-/// Resources that all builds of a node share.
-pub(crate) struct Workshop {
-    pub(crate) directory: PathBuf,
-    pub(crate) cache: StepCache,
-    pub(crate) programs: Programs,
-    pub(crate) caches: Caches,
-}
-
-/// A running build.
-pub(crate) struct Solver<'a> {
-    pub(crate) workshop: &'a Workshop,
-    pub(crate) plan: &'a Plan,
-    pub(crate) client: &'a dyn Client,
+/// The inputs of a build besides its plan.
+#[derive(Default)]
+pub(crate) struct Inputs {
     /// Layers of the base images.
     pub(crate) images: BTreeMap<ImageRequest, Vec<LayerPin>>,
-    pub(crate) contexts: BTreeMap<String, OnceCell<Arc<Context>>>,
-    /// Whether the steps of all stages run again, or only those with these names.
-    pub(crate) ignores_cache: bool,
-    pub(crate) uncached_stages: &'a [String],
+    /// The context, unless the client has its files.
+    pub(crate) context: Option<Arc<Context>>,
+    /// Results of other builds, which only this one trusts.
+    pub(crate) imported: BTreeMap<Digest, StepResult>,
     /// Time of all files that are newer.
     pub(crate) epoch: Option<Timestamp>,
 }
 
-/// Files that a step uses.
-#[derive(Clone)]
-enum Files {
-    /// Starting with the lowest layer.
-    Layers(Vec<LayerPin>),
-    Context(Arc<Context>),
+/// The steps of a running build.
+pub(crate) struct Solver<'a> {
+    job: &'a Job<'a>,
+    plan: &'a Plan,
+    inputs: Inputs,
+    contexts: BTreeMap<String, OnceCell<Arc<Context>>>,
+    /// The key and result of each complete step.
+    results: Vec<OnceLock<(Digest, StepResult)>>,
+    /// The first program that has failed, if the user wants a shell.
+    failed: OnceLock<run::Failed>,
 }
 
-/// The layers and times of all steps.
+/// The layers of the image, and the keys and results of all steps.
 pub(crate) struct Solved {
     pub(crate) layers: Vec<LayerPin>,
-    pub(crate) results: Vec<StepResult>,
+    pub(crate) results: Vec<(Digest, StepResult)>,
 }
 
-impl Solver<'_> {
+impl<'a> Solver<'a> {
+    pub(crate) fn new(job: &'a Job<'a>, plan: &'a Plan, inputs: Inputs) -> Self {
+        let used = plan.steps.iter().flat_map(sources).chain([&plan.result]);
+        let contexts = used.filter_map(|source| match source {
+            Source::Context(name) => {
+                let known = inputs.context.clone().filter(|_| name.is_empty());
+                Some((name.clone(), OnceCell::new_with(known)))
+            }
+            Source::Scratch | Source::Image(_) | Source::Step(_) => None,
+        });
+        Self {
+            contexts: contexts.collect(),
+            results: vec![OnceLock::new(); plan.steps.len()],
+            failed: OnceLock::new(),
+            job,
+            plan,
+            inputs,
+        }
+    }
+
     /// Runs all steps. If this is dropped, running programs are killed.
-    pub(crate) async fn run(&self) -> Result<Solved, Error> {
+    pub(crate) async fn run(self) -> Result<Solved, Error> {
+        if let Err(error) = self.run_steps().await {
+            Box::pin(self.open_shell()).await;
+            return Err(error);
+        }
+        let layers = self.layers(&self.plan.result).await?;
+        let results = self.results.into_iter().filter_map(OnceLock::into_inner);
+        Ok(Solved {
+            layers,
+            results: results.collect(),
+        })
+    }
+
+    async fn run_steps(&self) -> Result<(), Error> {
         let steps = &self.plan.steps;
-        let mut results: Vec<Option<StepResult>> = vec![None; steps.len()];
+        let is_complete = |source: &Source| match source {
+            Source::Step(step) => self.results[*step].get().is_some(),
+            Source::Scratch | Source::Context(_) | Source::Image(_) => true,
+        };
         let mut waiting: Vec<usize> = (0..steps.len()).collect();
         let mut running = FuturesUnordered::new();
         loop {
-            let is_ready = |step: usize| {
-                let mut needed = needed(&steps[step]).into_iter();
-                needed.all(|step| results[step].is_some())
-            };
-            let ready: Vec<usize> = { waiting.iter().copied() }
-                .filter(|step| is_ready(*step))
-                .take(PARALLEL_MAX.saturating_sub(running.len()))
-                .collect();
-            waiting.retain(|step| !ready.contains(step));
-            for step in ready {
-                let known = results.clone();
-                running.push(async move { (step, self.step(step, &known).await) });
-            }
+            waiting.retain(|&step| {
+                let starts = running.len() < PARALLEL_MAX && sources(&steps[step]).all(is_complete);
+                if starts {
+                    running.push(Box::pin(async move { (step, self.step(step).await) }));
+                }
+                !starts
+            });
             let Some((step, result)) = running.next().await else {
-                break;
+                return Ok(());
             };
-            results[step] = Some(result.map_err(|error| error.at(steps[step].lines))?);
+            let result = result.map_err(|error| error.at(steps[step].lines))?;
+            self.results[step].get_or_init(|| result);
         }
-        let layers = match self.files(&self.plan.result, &results).await? {
-            Files::Layers(layers) => layers,
-            Files::Context(_) => {
-                let problem =
-                    "a stage that starts with a context needs an instruction that copies files";
-                return Err(Error::Refused(problem.to_owned()));
-            }
-        };
-        let results = results.into_iter().flatten().collect();
-        Ok(Solved { layers, results })
     }
 
     /// Runs a step, or uses an earlier result.
-    async fn step(
-        &self,
-        number: usize,
-        results: &[Option<StepResult>],
-    ) -> Result<StepResult, Error> {
-        let step = &self.plan.steps[number];
-        let id = u32::try_from(number).unwrap_or(u32::MAX);
-        let report = async |state| {
-            let title = step.title.clone();
-            let event = Event::Step {
-                number: id,
-                title,
-                state,
-            };
-            self.client.report(event).await;
-        };
-        let base = match self.files(&step.base, results).await? {
-            Files::Layers(layers) => layers,
-            Files::Context(context) => vec![self.context_layer(&context).await?],
-        };
-        let inputs = self.inputs(step, results).await?;
-        let key = self.key(step, &base, &inputs).await?;
-        let _turn = self.workshop.cache.turn(key).await;
-        let is_uncached = self.ignores_cache || { self.uncached_stages.iter() }
-            .any(|name| name.eq_ignore_ascii_case(&step.stage_name));
-        let always_runs = is_uncached && !matches!(step.operation, Operation::WorkDir { .. });
-        if let Some(known) = self.workshop.cache.get(key).filter(|_| !always_runs) {
-            report(StepState::Cached).await;
-            return Ok(known);
-        }
-        report(StepState::Started).await;
-        match self.execute(step, base, inputs, id).await {
-            Ok(layer) => {
-                let created = self.epoch.unwrap_or_else(Timestamp::now);
-                let result = StepResult { layer, created };
-                self.workshop.cache.put(key, result.clone());
-                report(StepState::Completed).await;
-                Ok(result)
-            }
-            Err(error) => {
-                report(StepState::Failed(failure::chain(&error))).await;
-                Err(error)
-            }
-        }
-    }
-
-    /// The files of all sources of a step except its base, in the order of [`sources`].
-    async fn inputs(
-        &self,
-        step: &Step,
-        results: &[Option<StepResult>],
-    ) -> Result<Vec<Files>, Error> {
+    async fn step(&self, number: usize) -> Result<(Digest, StepResult), Error> {
+        let (step, cache) = (&self.plan.steps[number], &self.job.workshop.cache);
+        let number = u32::try_from(number).unwrap_or(u32::MAX);
+        let base = self.layers(&step.base).await?;
         let mut inputs = Vec::new();
-        for source in sources(&step.operation) {
-            inputs.push(self.files(source, results).await?);
+        for source in step.operation.sources() {
+            inputs.push(self.files(source).await?);
         }
-        Ok(inputs)
+        let key = self.key(step, &base, &inputs).await?;
+        let _turn = cache.turn(key).await;
+        if !self.always_runs(step)
+            && let Some(known) = self.known(key).await
+        {
+            self.job
+                .report(number, &step.title, StepState::Cached)
+                .await;
+            return Ok((key, known));
+        }
+        let executing = Box::pin(self.execute(step, base, inputs, number));
+        let layer = self.job.step(number, &step.title, executing).await?;
+        let created = self.inputs.epoch.unwrap_or_else(Timestamp::now);
+        let result = StepResult { layer, created };
+        cache.put(key, result.clone());
+        Ok((key, result))
     }
 
-    async fn files(&self, source: &Source, results: &[Option<StepResult>]) -> Result<Files, Error> {
-        let mut layers = Vec::new();
-        let mut source = source;
+    fn always_runs(&self, step: &Step) -> bool {
+        let request = &self.job.request;
+        let mut uncached = request.uncached_stages.iter();
+        match &step.operation {
+            Operation::WorkDir { .. } => false,
+            Operation::Fetch(remote) => !remote.is_pinned(),
+            Operation::Run(_) | Operation::Copy(_) => {
+                request.ignores_cache
+                    || uncached.any(|it| it.eq_ignore_ascii_case(&step.stage_name))
+            }
+        }
+    }
+
+    /// The result of an earlier build, here or elsewhere.
+    async fn known(&self, key: Digest) -> Option<StepResult> {
+        let own = self.job.workshop.cache.get(key);
+        match own.or_else(|| self.inputs.imported.get(&key).cloned()) {
+            Some(known) => Some(known),
+            None => exchange::receive_step(self.job, key).await,
+        }
+    }
+
+    /// The files of a source whose steps are complete.
+    async fn files(&self, source: &Source) -> Result<Files, Error> {
+        match source {
+            Source::Context(name) => Ok(Files::Context(self.context(name).await?)),
+            Source::Scratch | Source::Image(_) | Source::Step(_) => {
+                Ok(Files::Layers(self.layers(source).await?))
+            }
+        }
+    }
+
+    /// The same as layers, starting with the lowest one.
+    async fn layers(&self, source: &Source) -> Result<Vec<LayerPin>, Error> {
+        let (mut layers, mut source) = (Vec::new(), source);
         while let Source::Step(step) = source {
-            let result = results[*step].as_ref();
-            layers.extend(result.map(|result| result.layer.clone()));
+            let result = self.results[*step].get();
+            layers.extend(result.map(|(_, result)| result.layer.clone()));
             source = &self.plan.steps[*step].base;
         }
         match source {
-            Source::Context(name) => {
-                let context = self.context(name).await?;
-                if layers.is_empty() {
-                    return Ok(Files::Context(context));
-                }
-                layers.push(self.context_layer(&context).await?);
-            }
+            Source::Context(name) => layers.push(self.context_layer(name).await?),
             Source::Image(image) => {
-                let image = self.images.get(image);
+                let image = self.inputs.images.get(image);
                 layers.extend(image.into_iter().flatten().rev().cloned());
             }
             Source::Scratch | Source::Step(_) => {}
         }
         layers.reverse();
-        Ok(Files::Layers(layers))
+        Ok(layers)
     }
 
     /// Receives a context when the first step needs it.
@@ -196,73 +202,30 @@ impl Solver<'_> {
         let cell = self.contexts.get(name);
         let cell = cell.ok_or_else(|| Error::Refused(format!("there is no context {name:?}")))?;
         let receive = || async {
-            let directory = self.workshop.directory.join("contexts");
-            context::receive(&directory, self.client, name)
-                .await
-                .map(Arc::new)
+            let directory = self.job.workshop.contexts();
+            let received = context::receive(&directory, self.job.client, name).await;
+            received.map(Arc::new)
         };
         cell.get_or_try_init(receive).await.cloned()
     }
 
     /// A layer with all files of a context, for a stage that starts with it.
-    async fn context_layer(&self, context: &Arc<Context>) -> Result<LayerPin, Error> {
-        let key = Digest::of(format!("context {}", context.identity).as_bytes());
-        let _turn = self.workshop.cache.turn(key).await;
-        if let Some(known) = self.workshop.cache.get(key) {
+    async fn context_layer(&self, name: &str) -> Result<LayerPin, Error> {
+        let (context, cache) = (self.context(name).await?, &self.job.workshop.cache);
+        let key = crate::view::digest(&("context", context.identity, self.inputs.epoch));
+        let _turn = cache.turn(key).await;
+        if let Some(known) = cache.get(key) {
             return Ok(known.layer);
         }
-        let step = CopyStep {
-            from: Source::Scratch,
-            sources: vec![".".to_owned()],
-            documents: Vec::new(),
-            destination: "/".to_owned(),
-            owner: String::new(),
-            mode: String::new(),
-            excluded: Vec::new(),
-            keeps_parents: false,
-            unpacks: false,
-            checksum: String::new(),
-        };
-        let operation = Operation::Copy(Box::new(step));
-        let files = Files::Context(Arc::clone(context));
+        let operation = Operation::Copy(vec![CopyStep::content_of(".")]);
+        let files = vec![Files::Context(context)];
         let layer = self.change_files(operation, Vec::new(), files).await?;
         let result = StepResult {
             layer: layer.clone(),
             created: Timestamp::default(),
         };
-        self.workshop.cache.put(key, result);
+        cache.put(key, result);
         Ok(layer)
-    }
-
-    /// Identifies the result of a step by everything that determines it.
-    async fn key(&self, step: &Step, base: &[LayerPin], inputs: &[Files]) -> Result<Digest, Error> {
-        let mut contents: Vec<Digest> = inputs.iter().map(identity).collect();
-        if let (Operation::Copy(copy), Some(files)) = (&step.operation, inputs.first()) {
-            contents = vec![self.selection(copy, files).await?];
-        }
-        let base: Vec<Digest> = base.iter().map(LayerPin::digest).collect();
-        Ok(digest(&(&step.operation, base, contents, self.epoch)))
-    }
-
-    /// Digest of the files that a copy selects. Others in the same place do not matter.
-    async fn selection(&self, copy: &CopyStep, files: &Files) -> Result<Digest, Error> {
-        let selectors = (&copy.sources, &copy.excluded, copy.keeps_parents);
-        let key = digest(&(identity(files), selectors));
-        if let Some(known) = self.workshop.cache.selection(key) {
-            return Ok(known);
-        }
-        let (copy, view) = (copy.clone(), self.view(files));
-        let selected = blocking(move || {
-            let view = view.open()?;
-            let mut selected = Vec::new();
-            for text in &copy.sources {
-                selected.extend(selection::select(&view, text, copy.keeps_parents)?);
-            }
-            selection::digest(&view, &selected, &exclusions(&copy.excluded)?)
-        });
-        let selected = selected.await?;
-        self.workshop.cache.put_selection(key, selected);
-        Ok(selected)
     }
 
     async fn execute(
@@ -272,12 +235,18 @@ impl Solver<'_> {
         inputs: Vec<Files>,
         number: u32,
     ) -> Result<LayerPin, Error> {
+        if let Some(note) = step.note {
+            self.job.note(number, note).await;
+        }
         match &step.operation {
             Operation::Run(run) => self.run_program(run, base, inputs, number).await,
+            Operation::Fetch(remote) => {
+                let fetched = fetch::fetch(self.job, remote, number).await?;
+                let workshop = Arc::clone(self.job.workshop);
+                blocking(move || fetched.into_layer(&workshop)).await
+            }
             operation @ (Operation::Copy(_) | Operation::WorkDir { .. }) => {
-                let files = inputs.into_iter().next();
-                let files = files.unwrap_or(Files::Layers(Vec::new()));
-                self.change_files(operation.clone(), base, files).await
+                self.change_files(operation.clone(), base, inputs).await
             }
         }
     }
@@ -287,195 +256,44 @@ impl Solver<'_> {
         &self,
         operation: Operation,
         base: Vec<LayerPin>,
-        files: Files,
+        inputs: Vec<Files>,
     ) -> Result<LayerPin, Error> {
-        let (target, source) = (self.view(&Files::Layers(base)), self.view(&files));
-        let images = self.workshop.cache.images().clone();
+        let (workshop, base) = (Arc::clone(self.job.workshop), Files::Layers(base));
         let completion = Completion {
             keeps_times: true,
-            epoch: self.epoch.map(seconds),
-            ..Completion::default()
+            ..self.completion()
         };
         let created = blocking(move || {
-            let work = target.work()?;
+            let work = workshop.work()?;
             make_work_directories(work.path())?;
-            let merged = LayerMount::writable(&target.layers()?, work.path())?;
+            let merged = LayerMount::writable(&base.directories(&workshop)?, work.path())?;
             match &operation {
-                Operation::Copy(step) => copy::copy(step, &source.open()?, &merged)?,
+                Operation::Copy(copies) => {
+                    for (step, source) in copies.iter().zip(&inputs) {
+                        copy::copy(step, &source.open(&workshop)?, &merged)?;
+                    }
+                }
                 Operation::WorkDir { path, user } => copy::make_directory(&merged, path, user)?,
-                Operation::Run(_) => {}
+                Operation::Run(_) | Operation::Fetch(_) => {}
             }
             drop(merged);
             let upper = work.path().join("upper");
-            completion.run(&upper, &target.open()?)?;
-            Ok(images.add_layer(&upper)?)
+            completion.run(&upper, &base.open(&workshop)?)?;
+            Ok(workshop.images().add_layer(&upper)?)
         });
         created.await
     }
 
-    async fn run_program(
-        &self,
-        step: &RunStep,
-        base: Vec<LayerPin>,
-        inputs: Vec<Files>,
-        number: u32,
-    ) -> Result<LayerPin, Error> {
-        let base = self.view(&Files::Layers(base));
-        let work = base.work()?;
-        let mounts = self.mounts(step, inputs, work.path().to_owned()).await?;
-        let targets: Vec<String> = mounts.targets().map(str::to_owned).collect();
-        let programs = &self.workshop.programs;
-        let running = programs.run(step, base.layers()?, mounts, self.client, number);
-        let ended = running.await?;
-        let images = self.workshop.cache.images().clone();
-        let completion = Completion {
-            epoch: self.epoch.map(seconds),
+    fn completion(&self) -> Completion {
+        let seconds = |time: Timestamp| i64::try_from(time.0 / 1_000_000_000).unwrap_or(i64::MAX);
+        Completion {
+            epoch: self.inputs.epoch.map(seconds),
             ..Completion::default()
-        };
-        let completion = completion.without_mounts(targets.iter().map(String::as_str));
-        let added = blocking(move || {
-            completion.run(&ended.layer, &base.open()?)?;
-            let layer = images.add_layer(&ended.layer)?;
-            Ok::<_, Error>((layer, ended))
-        });
-        let (layer, _ended) = added.await?;
-        Ok(layer)
-    }
-
-    async fn mounts(
-        &self,
-        step: &RunStep,
-        inputs: Vec<Files>,
-        scratch: PathBuf,
-    ) -> Result<Mounts, Error> {
-        let mut mounts = Mounts {
-            script: step.script.clone(),
-            scratch,
-            ..Mounts::default()
-        };
-        let mut inputs = inputs.into_iter();
-        for mount in &step.mounts {
-            match mount.kind {
-                "bind" => {
-                    let files = match inputs.next() {
-                        Some(Files::Context(context)) => {
-                            MountedFiles::Directory(context.files.clone())
-                        }
-                        Some(files) => MountedFiles::Layers(self.view(&files).layers()?),
-                        None => continue,
-                    };
-                    mounts.files.push((mount.clone(), files));
-                }
-                "cache" => {
-                    mounts.locks.extend(self.workshop.caches.lock(mount).await);
-                    let (caches, created) = (self.workshop.caches.clone(), mount.clone());
-                    let path = blocking(move || caches.create(&created)).await?;
-                    mounts.caches.push((mount.clone(), path));
-                }
-                "tmpfs" => mounts.memory.push(mount.clone()),
-                _secret => {
-                    let secret = self.client.secret(&mount.id).await.map_err(Error::Client)?;
-                    match secret {
-                        Some(value) if value.len() > SECRET_BYTES_MAX => {
-                            return Err(Error::Refused(format!(
-                                "secret {} has more than {SECRET_BYTES_MAX} bytes",
-                                mount.id
-                            )));
-                        }
-                        Some(value) => mounts.secrets.push((mount.clone(), value)),
-                        None if mount.is_required => {
-                            return Err(Error::Refused(format!("secret {}: not found", mount.id)));
-                        }
-                        None => {}
-                    }
-                }
-            }
-        }
-        Ok(mounts)
-    }
-
-    fn view(&self, files: &Files) -> View {
-        View {
-            files: files.clone(),
-            images: self.workshop.cache.images().clone(),
-            work: self.workshop.directory.join("work"),
         }
     }
 }
 
-/// Files of a step for blocking code.
-struct View {
-    files: Files,
-    images: image::ImageStore,
-    work: PathBuf,
-}
-
-impl View {
-    /// Directories of the layers, topmost first.
-    fn layers(&self) -> Result<Vec<PathBuf>, Error> {
-        match &self.files {
-            Files::Layers(layers) => {
-                let digests: Vec<Digest> = layers.iter().map(LayerPin::digest).collect();
-                Ok(self.images.layer_directories(&digests)?)
-            }
-            Files::Context(context) => Ok(vec![context.files.clone()]),
-        }
-    }
-
-    fn open(&self) -> Result<LayerMount, Error> {
-        let work = self.work()?;
-        make_work_directories(work.path())?;
-        Ok(LayerMount::read_only(&self.layers()?, work.path())?)
-    }
-
-    /// A new directory, which is removed with the result.
-    fn work(&self) -> Result<RemoveOnDrop, Error> {
-        let failed = |error| Error::file("create a directory in", &self.work, error);
-        let made = tempfile::Builder::new()
-            .prefix("step-")
-            .tempdir_in(&self.work);
-        Ok(RemoveOnDrop::new(made.map_err(failed)?.keep()))
-    }
-}
-
-/// The steps that must be complete before a step.
-fn needed(step: &Step) -> Vec<usize> {
-    let sources = sources(&step.operation);
-    let all = sources.into_iter().chain([&step.base]);
-    all.filter_map(|source| match source {
-        Source::Step(step) => Some(*step),
-        Source::Scratch | Source::Context(_) | Source::Image(_) => None,
-    })
-    .collect()
-}
-
-/// The files that an operation reads, besides those that it changes.
-pub(crate) fn sources(operation: &Operation) -> Vec<&Source> {
-    match operation {
-        Operation::Copy(copy) => vec![&copy.from],
-        Operation::Run(run) => run
-            .mounts
-            .iter()
-            .filter_map(|mount| mount.from.as_ref())
-            .collect(),
-        Operation::WorkDir { .. } => Vec::new(),
-    }
-}
-
-fn identity(files: &Files) -> Digest {
-    match files {
-        Files::Layers(layers) => digest(&layers.iter().map(LayerPin::digest).collect::<Vec<_>>()),
-        Files::Context(context) => context.identity,
-    }
-}
-
-fn digest(value: &impl Serialize) -> Digest {
-    let text = serde_json::to_vec(value).expect("texts, lists and numbers become JSON");
-    let mut hasher = Hasher::default();
-    hasher.update(&text);
-    hasher.finish().0
-}
-
-fn seconds(time: Timestamp) -> i64 {
-    i64::try_from(time.0 / 1_000_000_000).unwrap_or(i64::MAX)
+/// Everything that a step needs.
+fn sources(step: &Step) -> impl Iterator<Item = &Source> {
+    step.operation.sources().into_iter().chain([&step.base])
 }

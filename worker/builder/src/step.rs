@@ -6,6 +6,11 @@ use dockerfile::{Ignore, Lines};
 use serde::Serialize;
 use types::Platform;
 
+use crate::remote::Remote;
+
+/// Label of an image that describes its layers as results of steps.
+pub(crate) const CACHE_LABEL: &str = "swarm.build.cache";
+
 /// Settings of the user that determine the steps.
 #[derive(Clone, Debug)]
 pub(crate) struct PlanOptions {
@@ -27,6 +32,8 @@ pub(crate) struct PlanOptions {
     pub(crate) ignore: Ignore,
     /// Whether stages that the target does not need are checked, too.
     pub(crate) checks_all: bool,
+    pub(crate) allows_insecure: bool,
+    pub(crate) allows_host_network: bool,
 }
 
 /// The content of a named context.
@@ -35,6 +42,8 @@ pub enum NamedContext {
     /// Files of the client.
     Files,
     Image(String),
+    /// A git repository, or the download of an archive.
+    Url(String),
 }
 
 /// An image that a stage or a copy needs.
@@ -46,8 +55,9 @@ pub(crate) struct ImageRequest {
 }
 
 /// The origin of files.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Source {
+    #[default]
     Scratch,
     /// Files of the client. The context of the build has no name.
     Context(String),
@@ -69,13 +79,18 @@ pub(crate) struct Step {
     pub(crate) stage: usize,
     /// Name of the stage, or its number.
     pub(crate) stage_name: String,
+    /// Advice for the user if it runs.
+    pub(crate) note: Option<&'static str>,
 }
 
 /// The work of a step. Serialized, it is a part of the key of its result; the sources are others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) enum Operation {
     Run(Box<RunStep>),
-    Copy(Box<CopyStep>),
+    /// One for the local files, and one for each URL.
+    Copy(Vec<CopyStep>),
+    /// Downloads files to a layer of their own, which other steps read.
+    Fetch(Box<Remote>),
     /// Creates a directory for a user.
     WorkDir {
         path: String,
@@ -83,7 +98,22 @@ pub(crate) enum Operation {
     },
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+impl Operation {
+    /// The files that it reads, besides those that it changes.
+    pub(crate) fn sources(&self) -> Vec<&Source> {
+        match self {
+            Self::Copy(copies) => copies.iter().map(|copy| &copy.from).collect(),
+            Self::Run(run) => run
+                .mounts
+                .iter()
+                .filter_map(|it| it.from.as_ref())
+                .collect(),
+            Self::Fetch(_) | Self::WorkDir { .. } => Vec::new(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct RunStep {
     pub(crate) args: Vec<String>,
     /// A program in a document, with its path.
@@ -98,9 +128,10 @@ pub(crate) struct RunStep {
     pub(crate) network: String,
     pub(crate) hosts: Vec<String>,
     pub(crate) platform: Platform,
+    pub(crate) is_insecure: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct StepMount {
     pub(crate) kind: &'static str,
     pub(crate) target: String,
@@ -119,7 +150,7 @@ pub(crate) struct StepMount {
     pub(crate) gid: u32,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct CopyStep {
     #[serde(skip)]
     pub(crate) from: Source,
@@ -134,7 +165,17 @@ pub(crate) struct CopyStep {
     pub(crate) keeps_parents: bool,
     /// Whether archives are unpacked.
     pub(crate) unpacks: bool,
-    pub(crate) checksum: String,
+}
+
+impl CopyStep {
+    /// Copies the content of a directory to the root.
+    pub(crate) fn content_of(directory: &str) -> Self {
+        Self {
+            sources: vec![directory.to_owned()],
+            destination: "/".to_owned(),
+            ..Self::default()
+        }
+    }
 }
 
 /// An entry of the image history.

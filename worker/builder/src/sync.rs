@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::client::{ContextFile, FileKind, Listing};
 
 /// Maximum number of files of a context.
-const FILES_MAX: usize = 1_000_000;
+pub const FILES_MAX: usize = 1_000_000;
 /// Longest path in bytes: the kernel's limit.
 const PATH_BYTES_MAX: usize = 4095;
 /// Precision of the kernel's times in nanoseconds. A file that was changed within this time before its listing

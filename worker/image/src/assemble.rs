@@ -3,6 +3,7 @@
 //! A layer of a build takes the files over as they are. Its archive only exists as a digest until another
 //! node or a registry needs it, so a build writes each file once.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +19,10 @@ use crate::record::{ArchiveRecord, Compression, LayerRecord};
 use crate::staging::{FILES, StagedLayer, Staging};
 use crate::store::taggable;
 use crate::store_dir::{Pins, StoreDir};
-use crate::{Error, ImageStore};
+use crate::{Error, ImageStore, Options};
+
+/// Removes the oldest parts of the cache of builds until the argument is true.
+pub(crate) type ReclaimCache = dyn Fn(&dyn Fn() -> bool) + Send + Sync;
 
 /// Everything in the configuration of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,6 +83,21 @@ impl ImageStore {
             path,
             record,
         };
+        self.commit_layer(layer)
+    }
+
+    /// Adds a layer from its archive.
+    ///
+    /// # Errors
+    /// If the archive is damaged or malicious, or the file system returns an error.
+    pub fn add_layer_archive(&self, archive: impl io::Read) -> Result<LayerPin, Error> {
+        let staging = Staging::new(&self.dir.tmp())?;
+        let limits = &self.options.limits;
+        self.commit_layer(staging.unpack_new(archive, "the layer", limits, &mut |_| {})?)
+    }
+
+    fn commit_layer(&self, layer: StagedLayer) -> Result<LayerPin, Error> {
+        let digest = layer.digest;
         let mut pins = Pins::new(Arc::clone(&self.dir));
         pins.reserve(digest);
         self.dir.commit(vec![layer], Vec::new())?;
@@ -86,6 +105,37 @@ impl ImageStore {
             digest,
             _pins: Arc::new(pins),
         })
+    }
+
+    /// Disk space in bytes of the layers that no image has.
+    pub fn pinned_bytes(&self) -> u64 {
+        let state = self.dir.state();
+        let listed = state.database.images.values();
+        let listed: BTreeSet<&Digest> = listed.flat_map(|image| &image.layers).collect();
+        let layers = state.database.layers.iter();
+        let others = layers.filter(|(layer, _)| !listed.contains(layer));
+        others.map(|(_, record)| record.disk_bytes()).sum()
+    }
+
+    /// Sets what [`Self::reclaim`] calls before it removes an image. Only the first call has an effect.
+    pub fn set_cache(&self, reclaim: impl Fn(&dyn Fn() -> bool) + Send + Sync + 'static) {
+        drop(self.cache.set(Box::new(reclaim)));
+    }
+
+    /// The same store, which accepts the images of another platform instead.
+    #[must_use]
+    pub fn for_platform(&self, platform: Platform) -> Self {
+        let mut store = self.clone();
+        store.options = Arc::new(Options {
+            platform,
+            ..Options::clone(&self.options)
+        });
+        store
+    }
+
+    /// Maximum number of layers of an image.
+    pub fn layers_max(&self) -> usize {
+        self.options.limits.layers_max
     }
 
     /// The directories of layers for overlayfs, topmost first. `layers` start with the lowest one.

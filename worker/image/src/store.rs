@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use events::Journal;
@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use types::{Event, EventKind, Timestamp};
 
 use crate::Error;
+use crate::assemble::ReclaimCache;
 use crate::config::{ConfigDocument, History, ImageConfig, RootFs};
 use crate::database::{Database, Removed};
 use crate::details::{ImageDetails, ImageSummary, LayerDigests};
@@ -32,6 +33,7 @@ pub struct ImageStore {
     pub(crate) dir: Arc<StoreDir>,
     pub(crate) options: Arc<Options>,
     events: Journal,
+    pub(crate) cache: Arc<OnceLock<Box<ReclaimCache>>>,
 }
 
 /// An image in a loaded archive.
@@ -65,6 +67,7 @@ impl ImageStore {
             dir: Arc::new(StoreDir::open(dir)?),
             options: Arc::new(options),
             events: Journal::default(),
+            cache: Arc::default(),
         })
     }
 
@@ -377,13 +380,16 @@ impl ImageStore {
         names.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Disk space of all layers, and of those that only images need which are not in use, in bytes.
+    /// Disk space of the layers of all images, and of those that only images need which are not in use, in bytes.
     pub fn disk_usage(&self, in_use: &dyn Fn(&ImageId) -> bool) -> (u64, u64) {
         let state = self.dir.state();
         let used = state.database.images.iter().filter(|(id, _)| in_use(id));
         let used: BTreeSet<&Digest> = used.flat_map(|(_, image)| &image.layers).collect();
         let (mut all, mut reclaimable) = (0, 0);
-        for (layer, record) in &state.database.layers {
+        let listed = state.database.images.values();
+        let listed: BTreeSet<&Digest> = listed.flat_map(|image| &image.layers).collect();
+        let layers = state.database.layers.iter();
+        for (layer, record) in layers.filter(|(layer, _)| listed.contains(layer)) {
             all += record.disk_bytes();
             if !used.contains(layer) {
                 reclaimable += record.disk_bytes();
@@ -417,7 +423,7 @@ impl ImageStore {
         images.into_iter().map(|(_, image)| image).collect()
     }
 
-    /// Removes images in this order until there is enough space.
+    /// Removes the cache of builds, and then images in this order, until there is enough space.
     ///
     /// `in_use` is called as in [`ImageStore::remove`].
     pub fn reclaim(
@@ -426,6 +432,9 @@ impl ImageStore {
         in_use: &dyn Fn(&ImageId) -> bool,
         is_enough: &dyn Fn() -> bool,
     ) -> Result<(), Error> {
+        if let Some(reclaim_cache) = self.cache.get() {
+            reclaim_cache(is_enough);
+        }
         for id in images {
             if is_enough() {
                 return Ok(());

@@ -1,11 +1,14 @@
 //! Converts the messages of builds.
 
 use builder::{
-    BuildRequest, Built, ContextFile, Error, Event, FileKind, NamedContext, StepState,
-    parse_platform,
+    BuildRequest, Built, CacheSource, CacheTarget, ContextFile, ContextSource, Error, Event,
+    FileKind, NamedContext, ShellOptions, StepState,
 };
+use container::spec::Resources;
 use proto::builds as wire;
 use proto::builds::build_response::Response;
+use proto::builds::start::{CacheTo, Source};
+use types::container_spec::Ulimit;
 use types::image::Reference;
 
 const TYPE_MASK: u32 = 0o170_000;
@@ -13,10 +16,16 @@ const DIRECTORY: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 const SYMLINK: u32 = 0o120_000;
 
+/// The request without its platform.
 pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
-    let names = start.names.iter().map(|name| {
-        let parsed = name.parse::<Reference>();
-        parsed.map_err(|error| format!("{name:?} is not an image name: {error}"))
+    let (cache_from, cache_to) = caches(&start)?;
+    let names = start.names.iter().map(|name| reference(name));
+    let urls = start.context_urls.into_iter();
+    let urls = urls.map(|(name, url)| (name, NamedContext::Url(url)));
+    let ulimits = start.ulimits.iter().map(|limit| Ulimit {
+        name: limit.name.as_str().into(),
+        soft: limit.soft,
+        hard: limit.hard,
     });
     let credentials = start.credentials.into_iter().map(|(registry, json)| {
         let credentials = serde_json::from_slice(&json);
@@ -38,11 +47,8 @@ pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
         names: names.collect::<Result<_, _>>()?,
         args: start.args,
         labels: start.labels,
-        platform: match start.platform.as_str() {
-            "" => None,
-            text => Some(parse_platform(text)?),
-        },
-        contexts: contexts.collect(),
+        platform: None,
+        contexts: contexts.chain(urls).collect(),
         network: start.network,
         hosts: start.hosts,
         ignores_cache: start.ignores_cache,
@@ -50,7 +56,55 @@ pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
         pulls: start.pulls,
         credentials: credentials.collect::<Result<_, String>>()?,
         only_checks: start.only_checks,
+        dockerfile_path: start.dockerfile_path,
+        context: match start.source {
+            Some(Source::Url(url)) => ContextSource::Url(url),
+            Some(Source::IsArchive(_)) => ContextSource::Archive,
+            None => ContextSource::Files,
+        },
+        shm_bytes: Some(start.shm_bytes).filter(|bytes| *bytes > 0),
+        ulimits: ulimits.collect(),
+        resources: Resources {
+            memory_bytes: Some(start.memory_bytes).filter(|bytes| *bytes > 0),
+            ..Resources::default()
+        },
+        allows_insecure: start.allows_insecure,
+        allows_host_network: start.allows_host_network,
+        squashes: start.squashes,
+        keyed_secrets: start.keyed_secrets,
+        cache_from,
+        cache_to,
+        shell: start.shell.map(|it| ShellOptions {
+            has_terminal: it.has_terminal,
+        }),
     })
+}
+
+fn caches(start: &wire::Start) -> Result<(Vec<CacheSource>, Option<CacheTarget>), String> {
+    let images = start
+        .cache_images
+        .iter()
+        .map(|name| reference(name).map(CacheSource::Image));
+    let archives = start
+        .cache_archives
+        .iter()
+        .cloned()
+        .map(CacheSource::Archive);
+    let target = match &start.cache_to {
+        Some(CacheTo::CacheToImage(_)) => Some(CacheTarget::Inline),
+        Some(CacheTo::CacheToRegistry(name)) => Some(CacheTarget::Image(Some(reference(name)?))),
+        Some(CacheTo::CacheToClient(_)) => Some(CacheTarget::Image(None)),
+        None => None,
+    };
+    Ok((
+        images.chain(archives.map(Ok)).collect::<Result<_, _>>()?,
+        target,
+    ))
+}
+
+fn reference(name: &str) -> Result<Reference, String> {
+    name.parse()
+        .map_err(|error| format!("{name:?} is not an image name: {error}"))
 }
 
 pub(super) fn file(file: wire::ContextFile) -> Result<ContextFile, String> {

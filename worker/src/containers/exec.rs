@@ -102,7 +102,7 @@ async fn execute(
 }
 
 /// Connects a program to a client until it exits or is detached.
-pub(super) async fn connect(
+pub(crate) async fn connect(
     mut process: ExecProcess,
     mut requests: Streaming<ExecRequest>,
     responses: &mpsc::Sender<Result<ExecResponse, Status>>,
@@ -168,7 +168,7 @@ pub(super) async fn connect(
     }
 }
 
-pub(super) fn response(event: Event) -> ExecResponse {
+pub(crate) fn response(event: Event) -> ExecResponse {
     ExecResponse {
         response: Some(event),
     }

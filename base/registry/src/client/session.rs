@@ -15,7 +15,7 @@ use super::url::{Origin, Url};
 use crate::Error;
 
 /// Maximum number of redirects of one request.
-const REDIRECTS_MAX: usize = 10;
+pub(super) const REDIRECTS_MAX: usize = 10;
 
 /// The state that requests share.
 pub(crate) struct Session {
@@ -161,7 +161,7 @@ pub(crate) fn is_registry(host: &Host, origin: &Origin) -> bool {
 }
 
 /// The target of a redirect, or the reason why it is not followed.
-fn redirect(
+pub(super) fn redirect(
     method: &Method,
     response: &Response,
     may_be_plain: bool,

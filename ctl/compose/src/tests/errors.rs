@@ -176,17 +176,20 @@ fn only_local_containers_use_the_file_of_a_parent_directory() {
 }
 
 #[test]
-fn images_that_must_be_built_name_the_command() {
-    let errors = Machine::new("services: {a: {build: ./web}}").errors(Dialect::Compose);
-    assert!(
-        errors.contains("services.a.build")
-            && errors.contains("\"swarmctl build --tag NAME ./web\""),
-        "{errors}"
+fn builds_have_the_flags_of_the_command() {
+    let text =
+        "services: {A: {build: {context: web, dockerfile: D, args: [V=1, UNSET], pull: true}}}";
+    let project = Machine::new(text).load(Dialect::Stack).unwrap();
+    let service = &project.services[0];
+    let build = service.build.as_ref().unwrap();
+    assert_eq!(service.image(), format!("{}-a", project.name));
+    assert_eq!(build.context, "/app/web");
+    assert_eq!(
+        build.flags,
+        ["--build-arg=V=1", "--pull", "--file=/app/web/D"]
     );
-    let project = Machine::new(&with("build: ."))
-        .load(Dialect::Compose)
-        .unwrap();
-    assert!(project.warnings[0].message.contains("is used as it is"));
+    let errors = Machine::new(&with("build: {taget: a}")).errors(Dialect::Compose);
+    assert!(errors.contains("did you mean \"target\"?"), "{errors}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
+use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 use archive::{Ids, Kind, Replaced, TarReader, Tree, confined};
@@ -17,9 +18,11 @@ const MAGIC: std::ops::Range<usize> = 257..262;
 const BYTES_MAX: u64 = 64 << 30;
 /// Maximum number of files in an archive.
 const FILES_MAX: u64 = 2_000_000;
+/// Number of bytes after which the free space is checked again.
+const CHECK_BYTES: u64 = 8 << 20;
 
 /// Whether the content of a file is a tar archive, also a compressed one.
-pub(super) fn is_archive(mut file: &File) -> bool {
+pub(crate) fn is_archive(mut file: &File) -> bool {
     let mut header = [0; 512];
     let read = decompress(file).and_then(|mut content| content.read_exact(&mut header));
     let is_archive = read.is_ok() && header[MAGIC] == *b"ustar";
@@ -27,7 +30,7 @@ pub(super) fn is_archive(mut file: &File) -> bool {
 }
 
 /// Unpacks an archive to a directory of the image, which its files and links cannot leave.
-pub(super) fn unpack(
+pub(crate) fn unpack(
     file: File,
     target: &LayerMount,
     destination: &str,
@@ -41,13 +44,10 @@ pub(super) fn unpack(
     let mut tree = Tree::at(root, place, name, ids, Replaced::Kept);
     let mut tar = TarReader::new(decompress(file).map_err(failed)?, name);
     let (mut buffer, mut bytes, mut files) = (vec![0; 128 << 10], 0, 0);
+    let mut next_check = CHECK_BYTES;
     while let Some(mut entry) = tar.next_entry()? {
         files += 1;
-        if files > FILES_MAX || bytes > BYTES_MAX {
-            return Err(Error::Refused(format!(
-                "the archive {name} has more than {BYTES_MAX} bytes or {FILES_MAX} files"
-            )));
-        }
+        check_size(name, bytes, files)?;
         if let Some((uid, gid)) = owner {
             (entry.uid, entry.gid) = (uid, gid);
         }
@@ -80,11 +80,32 @@ pub(super) fn unpack(
             let count = tar.read_part(&mut buffer)?;
             new.write_all(&buffer[..count]).map_err(failed)?;
             bytes += count as u64;
-            if bytes > BYTES_MAX {
-                break;
+            check_size(name, bytes, files)?;
+            if bytes >= next_check {
+                next_check = bytes + CHECK_BYTES;
+                check_disk(&new, name)?;
             }
         }
         tree.finish_file(&new, &entry)?;
     }
     Ok(tree.finish()?)
+}
+
+fn check_size(name: &str, bytes: u64, files: u64) -> Result<(), Error> {
+    match files > FILES_MAX || bytes > BYTES_MAX {
+        true => Err(Error::Refused(format!(
+            "the archive {name} has more than {BYTES_MAX} bytes or {FILES_MAX} files"
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// A small archive can fill the disk, and the end of its build does not interrupt this thread.
+fn check_disk(file: &File, name: &str) -> Result<(), Error> {
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    host_check::disk::shortage(path.as_ref()).map_or(Ok(()), |what| {
+        Err(Error::Refused(format!(
+            "the node's disk is too full for the archive {name}: {what}"
+        )))
+    })
 }

@@ -1,6 +1,7 @@
 //! Evaluates stages: their base, their variables and their steps.
 
 mod files;
+mod limits;
 mod settings;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,8 @@ use types::image::Reference;
 use super::names::{self, Found};
 use super::scope::{self, Scope};
 use crate::platform::parse_platform;
-use crate::step::{HistoryText, ImageRequest, Operation, PlanOptions, Source, Step};
+use crate::remote::split_login;
+use crate::step::{CACHE_LABEL, HistoryText, ImageRequest, Operation, PlanOptions, Source, Step};
 
 /// Directories with programs, if the base image has no variable with them.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -28,7 +30,7 @@ pub(super) struct Planner<'a> {
     options: &'a PlanOptions,
     images: &'a BTreeMap<ImageRequest, ImageParts>,
     /// Arguments before the first stage.
-    args: Scope,
+    pub(super) args: Scope,
     /// The same without the values of the user.
     default_args: Scope,
     stages: BTreeMap<usize, Rc<StageState>>,
@@ -36,12 +38,14 @@ pub(super) struct Planner<'a> {
     /// Images that must be known, with the lines that need them.
     pub(super) missing: Vec<(ImageRequest, Lines)>,
     pub(super) warnings: Vec<Warning>,
+    limits: limits::Limits,
 }
 
 /// A stage after an instruction.
 #[derive(Clone, Debug)]
 pub(super) struct StageState {
     number: usize,
+    platform: Platform,
     pub(super) files: Source,
     pub(super) config: ImageConfig,
     pub(super) author: String,
@@ -68,6 +72,7 @@ impl<'a> Planner<'a> {
             steps: Vec::new(),
             missing: Vec::new(),
             warnings: Vec::new(),
+            limits: limits::Limits::default(),
         }
     }
 
@@ -80,6 +85,7 @@ impl<'a> Planner<'a> {
                 let Instruction::Arg(definitions) = &at.value else {
                     continue;
                 };
+                limits::check_variables(scope.count() + definitions.len(), at.lines)?;
                 for (name, default) in definitions {
                     let value = match (given.get(name), default) {
                         (Some(value), _) => Some(value.clone()),
@@ -92,6 +98,8 @@ impl<'a> Planner<'a> {
                         }
                         (None, None) => platforms.get(name).cloned(),
                     };
+                    self.limits
+                        .add_text(value.as_ref().map_or(0, String::len), at.lines)?;
                     scope.declare(name, value);
                 }
             }
@@ -106,14 +114,23 @@ impl<'a> Planner<'a> {
             return Ok(Rc::clone(known));
         }
         let stage = &self.file.stages[number];
+        self.limits.enter_stage(stage.from.lines)?;
         let mut state = self.base(number)?;
+        let inherited = state.history.iter().map(|entry| entry.created_by.len());
+        self.limits.add_text(inherited.sum(), stage.from.lines)?;
         for trigger in std::mem::take(&mut state.config.on_build) {
             let trigger = parse_trigger(&trigger, stage.from.lines)?;
             self.instruction(&mut state, &trigger)?;
         }
         for instruction in &stage.instructions {
             self.instruction(&mut state, instruction)?;
+            let bytes = state
+                .history
+                .last()
+                .map_or(0, |entry| entry.created_by.len());
+            self.limits.add_text(bytes, instruction.lines)?;
         }
+        self.limits.leave_stage();
         let state = Rc::new(state);
         self.stages.insert(number, Rc::clone(&state));
         Ok(state)
@@ -134,6 +151,7 @@ impl<'a> Planner<'a> {
         };
         let mut state = StageState {
             number,
+            platform: platform.clone(),
             files: Source::Scratch,
             config: ImageConfig::default(),
             author: String::new(),
@@ -155,10 +173,15 @@ impl<'a> Planner<'a> {
                 "/".clone_into(&mut state.config.working_dir);
                 state.files = Source::Context(name);
             }
+            Found::Url(url) => {
+                "/".clone_into(&mut state.config.working_dir);
+                state.files = self.remote_context(&url, from.lines)?;
+            }
             Found::Image(name) => {
                 let request = self.image(name, &platform, from.lines)?;
                 if let Some(parts) = self.images.get(&request) {
                     state.config = parts.config.clone();
+                    state.config.labels.remove(CACHE_LABEL);
                     state.author.clone_from(&parts.author);
                 }
                 state.files = Source::Image(request);
@@ -252,7 +275,7 @@ impl<'a> Planner<'a> {
         let result = expansion(&mut expander);
         for unset in expander.unset {
             let name = unset.0;
-            if !state.scope.is_declared(&name) {
+            if self.warnings.len() < limits::WARNINGS_MAX && !state.scope.is_declared(&name) {
                 let known = dockerfile::similar(&name, state.scope.names());
                 let known = known.map(|known| format!(" (did you mean ${known}?)"));
                 let known = known.unwrap_or_default();
@@ -260,7 +283,9 @@ impl<'a> Planner<'a> {
                 self.warn(Rule::UndefinedVar, at, message);
             }
         }
-        result.map_err(|problem| Error::new(at.lines, problem))
+        let result = result.map_err(|problem| Error::new(at.lines, problem))?;
+        self.limits.add_text(result.len(), at.lines)?;
+        Ok(result)
     }
 
     fn word(
@@ -294,8 +319,11 @@ impl<'a> Planner<'a> {
     ) {
         let number = self.steps.len();
         let name = self.file.stages[state.number].from.value.name.clone();
+        let title = at.title();
+        let words: Vec<String> = title.split(' ').map(|word| split_login(word).0).collect();
         self.steps.push(Step {
-            title: at.title(),
+            title: words.join(" "),
+            note: files::note(&at.value),
             lines: at.lines,
             base: std::mem::replace(&mut state.files, Source::Step(number)),
             operation,
@@ -311,11 +339,12 @@ impl<'a> Planner<'a> {
     /// Completes the titles of the steps with their numbers, as in `[build 2/3] RUN make`.
     pub(super) fn number_steps(&mut self) {
         let mut counts: BTreeMap<usize, usize> = BTreeMap::new();
-        for step in &self.steps {
+        let is_own = |step: &Step| !matches!(step.operation, Operation::Fetch(_));
+        for step in self.steps.iter().filter(|step| is_own(step)) {
             *counts.entry(step.stage).or_insert(1) += 1;
         }
         let mut numbers: BTreeMap<usize, usize> = BTreeMap::new();
-        for step in &mut self.steps {
+        for step in self.steps.iter_mut().filter(|step| is_own(step)) {
             let number = numbers.entry(step.stage).or_insert(1);
             *number += 1;
             let (total, title) = (counts[&step.stage], &step.title);

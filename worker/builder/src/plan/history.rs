@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use types::container_spec::Healthcheck;
 
+use crate::remote::split_login;
 use crate::step::{CopyStep, RunStep};
 
 /// End of the entries with a layer.
@@ -29,7 +30,7 @@ pub(super) fn copy(name: &str, step: &CopyStep, destination: &str) -> String {
         }
     }
     for source in &step.sources {
-        text.push_str(&format!(" {source}"));
+        text.push_str(&format!(" {}", split_login(source).0));
     }
     for (name, _) in &step.documents {
         text.push_str(&format!(" <<{name}"));
@@ -40,7 +41,7 @@ pub(super) fn copy(name: &str, step: &CopyStep, destination: &str) -> String {
 /// `ENV a=b c=d`
 pub(super) fn pairs<'a>(
     name: &str,
-    pairs: impl IntoIterator<Item = (&'a String, Option<&'a String>)>,
+    pairs: impl IntoIterator<Item = (&'a String, Option<&'a str>)>,
 ) -> String {
     let mut text = name.to_owned();
     for (key, value) in pairs {

@@ -8,6 +8,7 @@ use crate::step::{NamedContext, PlanOptions};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Found {
     Context(String),
+    Url(String),
     Stage(usize),
     Scratch,
     /// Anything else is the name of an image.
@@ -77,6 +78,7 @@ fn earlier(file: &Dockerfile, stage: usize, name: &str) -> Option<usize> {
 fn context(options: &PlanOptions, name: &str) -> Option<Found> {
     match options.contexts.get(name)? {
         NamedContext::Files => Some(Found::Context(name.to_owned())),
+        NamedContext::Url(url) => Some(Found::Url(url.clone())),
         NamedContext::Image(image) => Some(Found::Image(image.clone())),
     }
 }

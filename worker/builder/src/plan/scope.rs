@@ -49,6 +49,20 @@ impl Scope {
         self.declared.iter().any(|declared| declared == name)
     }
 
+    /// Number of values and declarations.
+    pub(super) fn count(&self) -> usize {
+        self.order.len().max(self.declared.len())
+    }
+
+    /// Size of all names and values.
+    pub(super) fn bytes(&self) -> usize {
+        let values = self
+            .values
+            .iter()
+            .map(|(name, value)| name.len() + value.len());
+        values.chain(self.declared.iter().map(String::len)).sum()
+    }
+
     /// Names of all variables, for proposals.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.order.iter().map(String::as_str)
@@ -64,7 +78,7 @@ impl Scope {
 
     /// Declared names with their present values, as the history shows them.
     pub(super) fn arguments(&self) -> Vec<String> {
-        let value = |name: &String| self.values.get(name).map_or("", String::as_str);
+        let value = |name: &String| self.values.get(name).map_or("", |it| shown(name, it));
         let names = self.declared.iter();
         names
             .map(|name| format!("{name}={}", value(name)))
@@ -88,6 +102,19 @@ impl Scope {
         }
         proxies
     }
+}
+
+/// The value of an argument in the history, which every user of the image can read.
+pub(super) fn shown<'a>(name: &str, value: &'a str) -> &'a str {
+    match dockerfile::is_sensitive(name) && !value.is_empty() {
+        true => "****",
+        false => value,
+    }
+}
+
+/// The proxy settings of the user as variables.
+pub(crate) fn proxies(args: &BTreeMap<String, String>) -> Vec<String> {
+    Scope::default().proxies(args)
 }
 
 /// The variables that describe the platforms. Stages must declare them.

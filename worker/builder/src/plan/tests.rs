@@ -19,6 +19,8 @@ fn options() -> PlanOptions {
         hosts: Vec::new(),
         ignore: dockerfile::Ignore::default(),
         checks_all: false,
+        allows_insecure: false,
+        allows_host_network: false,
     }
 }
 
@@ -128,9 +130,9 @@ fn invalid_plans_name_their_lines() {
             "platform \"windows/amd64\" is not supported",
         ),
         (
-            "FROM a\nADD https://example.com/a /b",
+            "FROM a\nADD ftp://example.com/a /b",
             2,
-            "ADD https://example.com/a",
+            "URLs with \"ftp\" are not supported",
         ),
     ] {
         let error = planned(text.as_bytes(), &options()).unwrap_err();

@@ -1,18 +1,17 @@
-//! Mounts that only the program of a step sees: files of other stages, caches and secrets.
+//! Mounts that only the program of a step sees: files of other stages, caches, secrets and agents.
 
-use std::collections::BTreeMap;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use container::secrets::{ContainerSecrets, MountTarget, SecretMount};
 use container::spec::{MountSource, Propagation, Relabel, RuntimeMount};
 use container::volume::{VolumeData, VolumeMount};
 use container::{ContentFile, LayerMount, Runtime};
-use oci::Digest;
-use tokio::sync::OwnedMutexGuard;
+use removal::RemoveOnDrop;
 use zeroize::Zeroizing;
 
+use super::agent::AgentSocket;
+use super::caches::CacheLock;
 use crate::error::Error;
 use crate::step::StepMount;
 
@@ -20,30 +19,23 @@ use crate::step::StepMount;
 const SECRET_MODE: u32 = 0o400;
 /// Mode of a program in a document.
 const SCRIPT_MODE: u32 = 0o755;
-/// Mode of a cache without its own.
-const CACHE_MODE: u32 = 0o755;
-
-/// Files from elsewhere.
-#[derive(Clone, Debug)]
-pub(crate) enum MountedFiles {
-    /// Directories of layers, topmost first.
-    Layers(Vec<PathBuf>),
-    Directory(PathBuf),
-}
 
 /// The mounts of a step.
-#[derive(Default)]
 pub(crate) struct Mounts {
-    pub(crate) files: Vec<(StepMount, MountedFiles)>,
-    pub(crate) caches: Vec<(StepMount, PathBuf)>,
+    /// With the directories of layers, topmost first.
+    pub(crate) files: Vec<(StepMount, Vec<PathBuf>)>,
+    /// Directories in which the program writes.
+    pub(crate) directories: Vec<(StepMount, PathBuf)>,
     pub(crate) memory: Vec<StepMount>,
     pub(crate) secrets: Vec<(StepMount, Zeroizing<Vec<u8>>)>,
+    pub(super) agents: Vec<AgentSocket>,
+    /// Read-only files of the node.
+    pub(crate) of_node: Vec<&'static str>,
     /// A program with its path.
     pub(crate) script: Option<(String, String)>,
-    /// Directory for changes that are thrown away.
-    pub(crate) scratch: PathBuf,
-    /// Caches that only this step uses.
-    pub(crate) locks: Vec<OwnedMutexGuard<()>>,
+    /// Caches that the step uses.
+    pub(crate) locks: Vec<CacheLock>,
+    scratch: RemoveOnDrop,
 }
 
 /// The mounts in the specification of a container.
@@ -54,6 +46,25 @@ pub(super) struct SpecMounts {
 }
 
 impl Mounts {
+    /// `scratch` is a directory for files that are thrown away.
+    pub(crate) fn new(scratch: RemoveOnDrop) -> Self {
+        Self {
+            files: Vec::new(),
+            directories: Vec::new(),
+            memory: Vec::new(),
+            secrets: Vec::new(),
+            agents: Vec::new(),
+            of_node: Vec::new(),
+            script: None,
+            locks: Vec::new(),
+            scratch,
+        }
+    }
+
+    pub(crate) fn scratch(&self) -> &Path {
+        self.scratch.path()
+    }
+
     /// Converts the mounts for the runtime. Secrets are only in memory.
     pub(super) fn open(&self, runtime: &Runtime) -> Result<(ContainerSecrets, SpecMounts), Error> {
         let (mut secrets, mut spec) = (ContainerSecrets::default(), SpecMounts::default());
@@ -64,24 +75,21 @@ impl Mounts {
             readonly: mount.is_read_only,
             copy: false,
         };
-        for (number, (mount, files)) in self.files.iter().enumerate() {
-            let layers = match files {
-                MountedFiles::Layers(layers) => layers.clone(),
-                MountedFiles::Directory(path) => vec![path.clone()],
-            };
+        for (number, (mount, layers)) in self.files.iter().enumerate() {
             if mount.is_read_only {
-                spec.volumes.push(volume(mount, VolumeData::Image(layers)));
+                spec.volumes
+                    .push(volume(mount, VolumeData::Image(layers.clone())));
                 continue;
             }
-            let scratch = self.scratch.join(number.to_string());
+            let scratch = self.scratch().join(number.to_string());
             make_work_directories(&scratch)?;
-            let part = LayerMount::writable_part(&layers, &scratch, &mount.path)?;
+            let part = LayerMount::writable_part(layers, &scratch, &mount.path)?;
             secrets.mounts.push(SecretMount {
                 mount: part,
                 target: MountTarget::Directory(mount.target.clone()),
             });
         }
-        for (mount, path) in &self.caches {
+        for (mount, path) in &self.directories {
             spec.volumes
                 .push(volume(mount, VolumeData::Directory(path.clone())));
         }
@@ -97,18 +105,14 @@ impl Mounts {
         }
         if let Some((target, text)) = &self.script {
             // Not with the secrets, whose file system executes no programs.
-            spec.mounts.push(RuntimeMount {
-                target: target.clone(),
-                source: MountSource::Bind {
-                    path: self.write_script(text)?,
-                    propagation: Propagation::default(),
-                    recursive: false,
-                    writable_below: false,
-                    relabel: Relabel::default(),
-                },
-                readonly: true,
-            });
+            spec.mounts.push(bind(self.write_script(text)?, target));
         }
+        let agents = self
+            .agents
+            .iter()
+            .map(|it| bind(it.path.clone(), &it.target));
+        let of_node = self.of_node.iter().map(|path| bind(path.into(), path));
+        spec.mounts.extend(agents.chain(of_node));
         self.add_contents(runtime, &mut secrets)?;
         Ok((secrets, spec))
     }
@@ -158,7 +162,7 @@ impl Mounts {
     }
 
     fn write_script(&self, text: &str) -> Result<PathBuf, Error> {
-        let path = self.scratch.join("script");
+        let path = self.scratch().join("script");
         let written = std::fs::write(&path, text).and_then(|()| {
             let mode = std::fs::Permissions::from_mode(SCRIPT_MODE);
             std::fs::set_permissions(&path, mode)
@@ -170,10 +174,26 @@ impl Mounts {
     /// Paths that the runtime creates for the mounts.
     pub(crate) fn targets(&self) -> impl Iterator<Item = &str> {
         let files = self.files.iter().map(|(mount, _)| mount);
-        let caches = self.caches.iter().map(|(mount, _)| mount);
+        let caches = self.directories.iter().map(|(mount, _)| mount);
         let secrets = self.secrets.iter().map(|(mount, _)| mount);
         let all = files.chain(caches).chain(secrets).chain(&self.memory);
-        all.map(|mount| mount.target.as_str())
+        let agents = self.agents.iter().map(|agent| agent.target.as_str());
+        all.map(|mount| mount.target.as_str()).chain(agents)
+    }
+}
+
+/// A read-only mount of a file or directory.
+fn bind(path: PathBuf, target: &str) -> RuntimeMount {
+    RuntimeMount {
+        target: target.to_owned(),
+        source: MountSource::Bind {
+            path,
+            propagation: Propagation::default(),
+            recursive: true,
+            writable_below: false,
+            relabel: Relabel::default(),
+        },
+        readonly: true,
     }
 }
 
@@ -188,60 +208,4 @@ pub(crate) fn make_work_directories(directory: &Path) -> Result<(), Error> {
         created.map_err(|error| Error::file("create", &path, error))?;
     }
     Ok(())
-}
-
-/// Directories that stay between builds, by the hash of their ID.
-#[derive(Clone)]
-pub(crate) struct Caches {
-    directory: PathBuf,
-    locks: Arc<Mutex<BTreeMap<PathBuf, Arc<tokio::sync::Mutex<()>>>>>,
-}
-
-impl Caches {
-    pub(crate) fn new(directory: PathBuf) -> Self {
-        Self {
-            directory,
-            locks: Arc::default(),
-        }
-    }
-
-    /// IDs are no paths: they can contain `..`.
-    fn path(&self, id: &str) -> PathBuf {
-        self.directory.join(Digest::of(id.as_bytes()).hex())
-    }
-
-    /// Creates the directory of a cache, unless it exists. Blocks.
-    pub(crate) fn create(&self, mount: &StepMount) -> Result<PathBuf, Error> {
-        let path = self.path(&mount.id);
-        let create = || -> std::io::Result<()> {
-            durable::create_private_dir(&self.directory)?;
-            match std::fs::create_dir(&path) {
-                Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => return Ok(()),
-                created => created?,
-            }
-            std::os::unix::fs::chown(&path, Some(mount.uid), Some(mount.gid))?;
-            let mode = mount.mode.unwrap_or(CACHE_MODE);
-            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode))
-        };
-        create().map_err(|error| Error::file("create the cache", &path, error))?;
-        Ok(path)
-    }
-
-    /// Waits until no other step uses a cache that cannot be shared.
-    pub(crate) async fn lock(&self, mount: &StepMount) -> Option<OwnedMutexGuard<()>> {
-        if !["locked", "private"].contains(&mount.sharing.as_str()) {
-            return None;
-        }
-        let lock = {
-            let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
-            Arc::clone(locks.entry(self.path(&mount.id)).or_default())
-        };
-        Some(lock.lock_owned().await)
-    }
-
-    /// Empties a cache. Blocks.
-    pub(crate) fn remove(&self, id: &str) -> Result<(), Error> {
-        let path = self.path(id);
-        removal::remove_tree(&path).map_err(|error| Error::file("empty the cache", &path, error))
-    }
 }

@@ -59,7 +59,11 @@ impl Case {
         }
         let mut problems = Vec::new();
         let mut check = |part: &str, found: Vec<String>| {
-            if !is_intended(&self.name, part) {
+            if is_intended(&self.name, part) {
+                if found.is_empty() {
+                    problems.push(format!("{part}: the intended difference does not occur"));
+                }
+            } else {
                 problems.extend(
                     found
                         .into_iter()

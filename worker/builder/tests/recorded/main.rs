@@ -1,17 +1,23 @@
 //! Builds that were recorded with BuildKit: each must have the same files, configuration, history, warnings
-//! and errors here. `tests/builds` has their Dockerfiles, contexts and results.
+//! and errors here. `tests/builds` has their Dockerfiles, contexts and results. The modules with tests
+//! cover what was not recorded.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod case;
 mod client;
 mod differences;
 mod files;
+mod limits;
+mod programs;
+mod remote;
+mod trial;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use container::ProgramSource;
+use container::user_namespace::IdRange;
 use image::{ImageStore, ImportChanges};
 use image_transfer::ImagePuller;
 use swarm_builder::{Builder, ProgramOptions};
@@ -22,15 +28,25 @@ use case::Case;
 /// Number of history entries and layers of the base image.
 const BASE_LAYERS: usize = 1;
 
+/// Number of recorded builds.
+const CASES: usize = 116;
+
 /// A node that builds images.
 struct Node {
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
     images: ImageStore,
     builder: Builder,
 }
 
 impl Node {
-    fn new() -> Self {
+    /// `None` if this machine cannot run containers.
+    fn new() -> Option<Self> {
+        has_containers().then(|| Self::with(None))
+    }
+
+    fn with(userns_remap: Option<IdRange>) -> Self {
+        static COUNT: AtomicUsize = AtomicUsize::new(0);
+        let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let dir = tempfile::tempdir().unwrap();
         let images = ImageStore::open(&dir.path().join("images"), image::Options::default());
         let images = images.unwrap();
@@ -46,11 +62,14 @@ impl Node {
         let name = Some("busybox".parse().unwrap());
         let archive = std::fs::File::open(&base).unwrap();
         images.import(archive, name, changes, &mut |_| {}).unwrap();
-        let registry = registry::Client::new(registry::Options::default());
+        let registry = registry::Client::new(registry::Options {
+            proxies: registry::Proxies::default(),
+            ..registry::Options::default()
+        });
         let programs = ProgramOptions {
             shim: ProgramSource::Path(shim()),
-            cgroup_parent: format!("swarm-builder-test-{}", std::process::id()),
-            userns_remap: None,
+            cgroup_parent: format!("swarm-builder-test-{}-{number}", std::process::id()),
+            userns_remap,
             selinux_enabled: false,
             networks: None,
         };
@@ -58,7 +77,7 @@ impl Node {
         let builds = dir.path().join("builds");
         let builder = Builder::open(&builds, images.clone(), puller, programs).unwrap();
         Self {
-            _dir: dir,
+            dir,
             images,
             builder,
         }
@@ -81,10 +100,7 @@ fn shim() -> PathBuf {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recorded_builds_have_the_same_result() {
-    if !has_containers() {
-        return;
-    }
-    let node = Arc::new(Node::new());
+    let Some(node) = Node::new() else { return };
     let selected = std::env::var("BUILD_CASE").unwrap_or_default();
     let mut names: Vec<String> = std::fs::read_dir(cases())
         .unwrap()
@@ -95,6 +111,7 @@ async fn recorded_builds_have_the_same_result() {
         .collect();
     names.sort_unstable();
     assert!(!names.is_empty(), "no case has a name with {selected}");
+    assert!(!selected.is_empty() || names.len() == CASES);
     let mut problems = Vec::new();
     for name in &names {
         let case = Case::read(&cases().join(name));

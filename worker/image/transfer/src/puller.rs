@@ -138,6 +138,12 @@ impl ImagePuller {
         }
     }
 
+    /// Its client of registries.
+    #[must_use]
+    pub fn registry(&self) -> &Client {
+        &self.shared.registry
+    }
+
     /// Sets who selects the sources of images. Downloads for tasks wait for it.
     pub fn set_sources(&self, sources: Arc<dyn ImageSources>) {
         self.shared.sources.send_replace(Some(sources));

@@ -1,12 +1,13 @@
 //! Instructions that change the files of the image.
 
-use dockerfile::{Copy, Error, Instruction, Located, Mount, MountKind, Rule, Run};
+use dockerfile::{Copy, Error, Instruction, Lines, Located, Mount, MountKind, Rule, Run};
 
 use super::{Planner, StageState};
 use crate::mode::FileMode;
 use crate::plan::history;
 use crate::plan::names::{self, Found};
-use crate::step::{CopyStep, Operation, RunStep, Source, StepMount};
+use crate::remote::{Remote, RemoteKind};
+use crate::step::{CopyStep, Operation, RunStep, Source, Step, StepMount};
 
 /// Directory of secrets without a target.
 const SECRETS: &str = "/run/secrets";
@@ -23,6 +24,7 @@ impl Planner<'_> {
         Ok(
             match found.map_err(|problem| Error::new(at.lines, problem))? {
                 Found::Context(name) => Source::Context(name),
+                Found::Url(url) => self.remote_context(&url, at.lines)?,
                 Found::Stage(stage) => self.stage(stage)?.files.clone(),
                 Found::Scratch => Source::Scratch,
                 Found::Image(name) => {
@@ -42,16 +44,6 @@ impl Planner<'_> {
     ) -> Result<(), Error> {
         let from = self.source(state, at, &copy.from)?;
         let sources = self.words(state, at, &copy.sources)?;
-        let is_remote = |source: &&String| {
-            source.contains("://") || source.starts_with("git@") || source.ends_with(".git")
-        };
-        if let Some(source) = sources.iter().find(|it| name == "ADD" && is_remote(it)) {
-            let message = format!(
-                "ADD {source}: downloads are not supported: use RUN with a program of the image, or \
-                 download the file to the context"
-            );
-            return Err(Error::new(at.lines, message));
-        }
         if from == Source::Context(String::new()) {
             self.check_ignored(at, &sources);
         }
@@ -79,11 +71,89 @@ impl Planner<'_> {
             excluded: copy.excluded.clone(),
             keeps_parents: copy.keeps_parents,
             unpacks: name == "ADD" && copy.unpacks.unwrap_or(true),
-            checksum: copy.checksum.clone(),
         };
         let created_by = history::copy(name, &step, &destination);
-        self.step(state, at, Operation::Copy(Box::new(step)), created_by);
+        let mut copies = vec![step];
+        if name == "ADD" {
+            let checksum = self.word(state, at, &copy.checksum)?;
+            let remote = self.remote_copies(&mut copies[0], copy, &checksum, at.lines)?;
+            copies.extend(remote);
+        }
+        if copies[0].sources.is_empty() {
+            // The context is not transferred for it.
+            copies[0].from = Source::Scratch;
+        }
+        self.step(state, at, Operation::Copy(copies), created_by);
         Ok(())
+    }
+
+    /// Removes the URLs from the sources of an `ADD`, and returns a copy of their downloads for each.
+    fn remote_copies(
+        &mut self,
+        local: &mut CopyStep,
+        copy: &Copy,
+        checksum: &str,
+        lines: Lines,
+    ) -> Result<Vec<CopyStep>, Error> {
+        let fail = |problem: &str| Error::new(lines, problem);
+        let sources = std::mem::take(&mut local.sources);
+        let count = sources.len() + local.documents.len();
+        let mut copies = Vec::new();
+        for source in sources {
+            let Some(mut remote) = Remote::parse(&source, checksum).map_err(|it| fail(&it))? else {
+                local.sources.push(source);
+                continue;
+            };
+            let mut selected = "*";
+            if let RemoteKind::Git(checkout) = &mut remote.kind {
+                checkout.keeps_git_directory |= copy.keeps_git_directory;
+                selected = ".";
+            }
+            copies.push(CopyStep {
+                from: self.fetch(remote, lines)?,
+                sources: vec![selected.to_owned()],
+                destination: local.destination.clone(),
+                owner: local.owner.clone(),
+                mode: local.mode.clone(),
+                excluded: local.excluded.clone(),
+                unpacks: copy.unpacks.unwrap_or(false),
+                ..CopyStep::default()
+            });
+        }
+        if !checksum.is_empty() && (count != 1 || copies.is_empty()) {
+            return Err(fail("--checksum needs a single source, which is a URL"));
+        }
+        if count > 1 && !copies.is_empty() && !local.destination.ends_with('/') {
+            return Err(fail(
+                "with several sources, the destination must end with a slash",
+            ));
+        }
+        Ok(copies)
+    }
+
+    pub(super) fn remote_context(&mut self, url: &str, lines: Lines) -> Result<Source, Error> {
+        let remote = Remote::context(url).map_err(|problem| Error::new(lines, problem))?;
+        self.fetch(remote, lines)
+    }
+
+    /// Adds a step that downloads files, unless there is one.
+    fn fetch(&mut self, remote: Remote, lines: Lines) -> Result<Source, Error> {
+        let title = format!("[internal] download {}", remote.url);
+        let operation = Operation::Fetch(Box::new(remote));
+        if let Some(known) = self.steps.iter().position(|it| it.operation == operation) {
+            return Ok(Source::Step(known));
+        }
+        self.limits.add_download(lines)?;
+        self.steps.push(Step {
+            title,
+            lines,
+            base: Source::Scratch,
+            operation,
+            stage: 0,
+            stage_name: String::new(),
+            note: None,
+        });
+        Ok(Source::Step(self.steps.len() - 1))
     }
 
     /// Warns about files that the context does not have.
@@ -105,17 +175,17 @@ impl Planner<'_> {
         at: &Located<Instruction>,
         run: &Run,
     ) -> Result<(), Error> {
-        if run.is_insecure {
-            let message = "security.insecure is not allowed: programs of a build never get the rights \
-                           of the host's root";
+        if run.is_insecure && !self.options.allows_insecure {
+            let message =
+                "security.insecure is not allowed: allow it with `--allow security.insecure`";
             return Err(Error::new(at.lines, message));
         }
         let network = match run.network.as_str() {
             "" | "default" => &self.options.network,
             network => network,
         };
-        if network == "host" && self.options.network != "host" {
-            let message = "network.host is not allowed: allow it with `build --network host`";
+        if network == "host" && !self.options.allows_host_network {
+            let message = "network.host is not allowed: allow it with `--allow network.host`";
             return Err(Error::new(at.lines, message));
         }
         let network = network.to_owned();
@@ -133,8 +203,10 @@ impl Planner<'_> {
             mounts,
             network,
             hosts: self.options.hosts.clone(),
-            platform: self.options.platform.clone(),
+            platform: state.platform.clone(),
+            is_insecure: run.is_insecure,
         };
+        self.limits.add_text(state.scope.bytes(), at.lines)?;
         let created_by = history::run(&step, &state.scope.arguments());
         self.step(state, at, Operation::Run(Box::new(step)), created_by);
         Ok(())
@@ -174,11 +246,8 @@ impl Planner<'_> {
                     target = format!("{SECRETS}/{}", base_name(&id));
                 }
             }
-            MountKind::Ssh => {
-                let message = "ssh mounts are not supported: use a secret with the key";
-                return Err(Error::new(at.lines, message));
-            }
-            MountKind::Bind | MountKind::Cache | MountKind::Tmpfs => {}
+            MountKind::Ssh if id.is_empty() => "default".clone_into(&mut id),
+            MountKind::Bind | MountKind::Cache | MountKind::Tmpfs | MountKind::Ssh => {}
         }
         let has_files = match mount.kind {
             MountKind::Bind => true,
@@ -202,6 +271,20 @@ impl Planner<'_> {
             gid: mount.gid,
         })
     }
+}
+
+/// Advice about an instruction that is valid, but often a mistake.
+pub(super) fn note(instruction: &Instruction) -> Option<&'static str> {
+    let Instruction::Run(run) = instruction else {
+        return None;
+    };
+    let (args, script) = run.program(&[]);
+    let text = args.last()?;
+    let is_script = matches!(&run.documents[..], [only] if only.content() == *text);
+    let ignores_errors = script.is_none() && text.lines().count() > 1 && !text.contains("set -");
+    (is_script && ignores_errors).then_some(
+        "note: without `set -e`, only the last command of this script can fail the build",
+    )
 }
 
 /// Resolves a path from a directory, without `.` and `..`.

@@ -3,7 +3,7 @@
 use dockerfile::{Error, Expander, Instruction, Located, Rule};
 use types::container_spec::Signal;
 
-use super::{Planner, StageState};
+use super::{Planner, StageState, limits};
 use crate::plan::{history, ports, scope};
 use crate::step::{HistoryText, Operation};
 
@@ -51,20 +51,21 @@ impl Planner<'_> {
             Instruction::WorkDir(path) => self.work_dir(state, at, path)?,
             Instruction::Arg(definitions) => self.arg(state, at, definitions)?,
             Instruction::Env { pairs, .. } => {
+                limits::check_variables(state.scope.count() + pairs.len(), at.lines)?;
                 let pairs = self.pairs(state, at, pairs)?;
                 for (name, value) in &pairs {
                     state.set_env(name, value);
                 }
                 state.note(history::pairs(
                     "ENV",
-                    pairs.iter().map(|(k, v)| (k, Some(v))),
+                    pairs.iter().map(|(k, v)| (k, Some(&**v))),
                 ));
             }
             Instruction::Label { pairs, .. } => {
                 let pairs = self.pairs(state, at, pairs)?;
                 state.note(history::pairs(
                     "LABEL",
-                    pairs.iter().map(|(k, v)| (k, Some(v))),
+                    pairs.iter().map(|(k, v)| (k, Some(&**v))),
                 ));
                 state.config.labels.extend(pairs);
             }
@@ -137,6 +138,7 @@ impl Planner<'_> {
     ) -> Result<(), Error> {
         let name = self.file.stages[state.number].from.value.name.clone();
         let platforms = scope::platforms(self.options, name.as_deref().unwrap_or_default());
+        limits::check_variables(state.scope.count() + definitions.len(), at.lines)?;
         let mut values = Vec::new();
         for (name, default) in definitions {
             let value = match (self.options.args.get(name), default) {
@@ -151,7 +153,9 @@ impl Planner<'_> {
         }
         state.note(history::pairs(
             "ARG",
-            values.iter().map(|(k, v)| (k, v.as_ref())),
+            values
+                .iter()
+                .map(|(k, v)| (k, v.as_ref().map(|v| scope::shown(k, v)))),
         ));
         for (name, value) in values {
             state.scope.declare(&name, value);

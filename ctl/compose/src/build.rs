@@ -1,0 +1,154 @@
+//! The section `build` of a service.
+
+use std::path::Path;
+
+use crate::attachments::{self, ContentUse};
+use crate::fields::{Fields, Item};
+
+/// Lists whose items are values of a flag of `swarmctl build`.
+const LISTS: [(&str, &str); 5] = [
+    ("tags", "tag"),
+    ("platforms", "platform"),
+    ("cache_from", "cache-from"),
+    ("cache_to", "cache-to"),
+    ("entitlements", "allow"),
+];
+/// The same for texts.
+const TEXTS: [(&str, &str); 3] = [
+    ("target", "target"),
+    ("network", "network"),
+    ("shm_size", "shm-size"),
+];
+/// The same for switches.
+const SWITCHES: [(&str, &str); 3] = [
+    ("no_cache", "--no-cache"),
+    ("pull", "--pull"),
+    ("privileged", "--allow=security.insecure"),
+];
+
+/// How the image of a service is built.
+#[derive(Clone, Debug, Default)]
+pub struct Build {
+    /// An absolute path or a URL.
+    pub context: String,
+    /// Flags of `swarmctl build`, such as `--target=test`.
+    pub flags: Vec<String>,
+    /// The text of the Dockerfile, instead of a file.
+    pub dockerfile: Option<String>,
+    pub(crate) secrets: Vec<ContentUse>,
+}
+
+/// Reads the section, which can be only the context.
+pub(crate) fn build(item: &Item) -> Option<Build> {
+    if let Some(context) = item.node.text() {
+        return Some(Build {
+            context: place(item, context),
+            ..Build::default()
+        });
+    }
+    let mut fields = item.fields()?;
+    let context = match fields.get("context") {
+        Some(context) => place(&context, context.text()?),
+        None => place(item, "."),
+    };
+    let mut flags = flags(&mut fields);
+    let dockerfile = fields.get("dockerfile_inline").and_then(|it| it.text());
+    if let Some(file) = fields.get("dockerfile") {
+        if dockerfile.is_some() {
+            file.error("it cannot be combined with \"dockerfile_inline\"");
+        }
+        let start = if is_url(&context) { "" } else { &context };
+        flags.push(format!(
+            "--file={}",
+            Path::new(start).join(file.text()?).display()
+        ));
+    }
+    let secrets = attachments::contents(&mut fields, "secrets");
+    fields.finish();
+    Some(Build {
+        context,
+        flags,
+        dockerfile: dockerfile.map(str::to_owned),
+        secrets,
+    })
+}
+
+fn flags(fields: &mut Fields) -> Vec<String> {
+    let mut flags = Vec::new();
+    let mut add = |flag: &str, value: String| flags.push(format!("--{flag}={value}"));
+    for (key, flag) in LISTS {
+        fields
+            .texts(key)
+            .into_iter()
+            .for_each(|value| add(flag, value));
+    }
+    for (key, flag) in TEXTS {
+        if let Some(value) = fields.get(key).and_then(|item| item.text()) {
+            add(flag, value.to_owned());
+        }
+    }
+    for (key, value) in fields.labels("labels") {
+        add("label", format!("{key}={value}"));
+    }
+    for key in ["args", "extra_hosts", "additional_contexts", "ssh"] {
+        let Some(item) = fields.get(key) else {
+            continue;
+        };
+        for (name, value) in item.pairs() {
+            match (key, value) {
+                ("args", value) => {
+                    // Without a value, it has that of the user.
+                    if let Some(value) = value.or_else(|| item.context.variable(&name)) {
+                        add("build-arg", format!("{name}={value}"));
+                    }
+                }
+                ("extra_hosts", Some(address)) => add("add-host", format!("{name}={address}")),
+                ("extra_hosts", None) => add("add-host", name),
+                ("ssh", None) => add("ssh", name),
+                ("ssh", Some(path)) => add("ssh", format!("{name}={}", place(&item, &path))),
+                (_, Some(path)) if !path.starts_with("service:") => {
+                    add("build-context", format!("{name}={}", place(&item, &path)));
+                }
+                _ => item.error(format_args!(
+                    "{name} needs a directory, a URL or docker-image://IMAGE"
+                )),
+            }
+        }
+    }
+    for (name, item) in fields
+        .get("ulimits")
+        .map_or_else(Vec::new, |it| it.entries())
+    {
+        let limit = |key| {
+            item.node
+                .text()
+                .or_else(|| item.node.get(key)?.text())
+                .unwrap_or_default()
+        };
+        add(
+            "ulimit",
+            format!("{name}={}:{}", limit("soft"), limit("hard")),
+        );
+    }
+    let set = SWITCHES
+        .into_iter()
+        .filter(|(key, _)| fields.flag(key) == Some(true));
+    flags.extend(set.map(|(_, flag)| flag.to_owned()));
+    flags
+}
+
+fn is_url(text: &str) -> bool {
+    text.contains("://") || text.starts_with("git@")
+}
+
+/// A URL, or the absolute path for one in a file.
+fn place(item: &Item, text: &str) -> String {
+    match is_url(text) {
+        true => text.to_owned(),
+        false => item
+            .context
+            .resolve(&item.node.position.file, text)
+            .display()
+            .to_string(),
+    }
+}

@@ -1,0 +1,95 @@
+//! Values of `--cache-from` and `--cache-to`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use proto::builds::Start;
+use proto::builds::start::CacheTo;
+
+use super::options::fields;
+
+/// Name of the archive in the directory of a local cache.
+const ARCHIVE: &str = "cache.tar";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum CacheSource {
+    Image(String),
+    Archive(PathBuf),
+    Node(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum CacheTarget {
+    Inline,
+    Image(String),
+    Archive(PathBuf),
+}
+
+impl FromStr for CacheSource {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if !text.contains('=') {
+            return Ok(Self::Image(text.to_owned()));
+        }
+        let fields = fields(text, &["type", "ref", "src", "name"])?;
+        match required(&fields, "type")? {
+            "registry" => Ok(Self::Image(required(&fields, "ref")?.to_owned())),
+            "local" => Ok(Self::Archive(
+                Path::new(required(&fields, "src")?).join(ARCHIVE),
+            )),
+            "node" => Ok(Self::Node(required(&fields, "name")?.to_owned())),
+            other => Err(format!(
+                "type {other:?} is not supported: use registry, local or node"
+            )),
+        }
+    }
+}
+
+impl CacheSource {
+    pub(super) fn describe(&self, start: &mut Start) {
+        match self {
+            Self::Image(name) => start.cache_images.push(name.clone()),
+            Self::Archive(path) => start.cache_archives.push(path.display().to_string()),
+            Self::Node(_) => start.asks_for_steps = true,
+        }
+    }
+}
+
+impl FromStr for CacheTarget {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if !text.contains('=') {
+            return Ok(Self::Image(text.to_owned()));
+        }
+        // A cache always has all stages, which is the most that `mode` can ask for.
+        let fields = fields(text, &["type", "ref", "dest", "mode"])?;
+        match required(&fields, "type")? {
+            "inline" => Ok(Self::Inline),
+            "registry" => Ok(Self::Image(required(&fields, "ref")?.to_owned())),
+            "local" => Ok(Self::Archive(
+                Path::new(required(&fields, "dest")?).join(ARCHIVE),
+            )),
+            other => Err(format!(
+                "type {other:?} is not supported: use inline, registry or local"
+            )),
+        }
+    }
+}
+
+impl CacheTarget {
+    pub(super) fn for_daemon(&self) -> CacheTo {
+        match self {
+            Self::Inline => CacheTo::CacheToImage(true),
+            Self::Image(name) => CacheTo::CacheToRegistry(name.clone()),
+            Self::Archive(_) => CacheTo::CacheToClient(true),
+        }
+    }
+}
+
+pub(super) fn required<'a>(fields: &BTreeMap<&str, &'a str>, key: &str) -> Result<&'a str, String> {
+    let value = fields.get(key).filter(|value| !value.is_empty());
+    value.copied().ok_or_else(|| format!("it needs {key}=…"))
+}

@@ -1,0 +1,196 @@
+//! Results of a build on the user's machine: `--output`, and a local cache.
+
+use std::io::{self, IsTerminal as _};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use archive::{Replaced, TarReader, Tree};
+use proto::builds::export::Kind;
+use proto::builds::{Export, Start};
+use tokio::io::AsyncWriteExt as _;
+use tokio::task::JoinHandle;
+
+use super::caches::{CacheTarget, required};
+use super::options::fields;
+use crate::error::Error;
+
+/// Name of the files in messages.
+const FILES: &str = "the files of the image";
+
+/// A value of `--output`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Output {
+    destination: Option<Destination>,
+    name: Option<String>,
+    pushes: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Destination {
+    kind: Kind,
+    /// `-` for standard output.
+    path: PathBuf,
+    is_unpacked: bool,
+}
+
+impl FromStr for Output {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let fields = match text {
+            "-" => [("type", "tar"), ("dest", text)].into(),
+            _ if !text.contains('=') => [("type", "local"), ("dest", text)].into(),
+            _ => fields(text, &["type", "dest", "name", "push", "rewrite-timestamp"])?,
+        };
+        let name = required(&fields, "type")?;
+        let kind = match name {
+            "local" | "tar" => Some(Kind::Files),
+            "oci" => Some(Kind::Image),
+            "docker" => fields.contains_key("dest").then_some(Kind::Image),
+            "image" | "registry" | "cacheonly" => None,
+            other => {
+                return Err(format!(
+                    "type {other:?} is not supported: use local, tar, oci, docker, image or registry"
+                ));
+            }
+        };
+        let path = match name {
+            "local" => required(&fields, "dest")?,
+            _ => fields.get("dest").unwrap_or(&"-"),
+        };
+        Ok(Self {
+            destination: kind.map(|kind| Destination {
+                kind,
+                path: path.into(),
+                is_unpacked: name == "local",
+            }),
+            name: fields.get("name").map(|name| (*name).to_owned()),
+            pushes: name == "registry" || fields.get("push") == Some(&"true"),
+        })
+    }
+}
+
+impl Output {
+    pub(super) fn describe(&self, start: &mut Start) {
+        start
+            .exports
+            .extend(self.destination.as_ref().map(|it| i32::from(it.kind)));
+        start.names.extend(self.name.clone());
+        start.pushes |= self.pushes;
+    }
+
+    pub(super) fn is_standard_output(&self) -> bool {
+        self.destination
+            .as_ref()
+            .is_some_and(Destination::is_standard_output)
+    }
+}
+
+/// Receives the archives of a build.
+pub(super) struct Exports {
+    /// In the order in which the node sends those of a kind.
+    waiting: Vec<Destination>,
+    open: Option<Open>,
+}
+
+struct Open {
+    path: PathBuf,
+    file: tokio::fs::File,
+    /// Reads the other end of the file.
+    unpacking: Option<JoinHandle<Result<(), archive::Error>>>,
+}
+
+impl Exports {
+    pub(super) fn new(outputs: &[Output], cache: Option<&CacheTarget>) -> Result<Self, Error> {
+        if outputs.iter().any(Output::is_standard_output) && io::stdout().is_terminal() {
+            let problem = "the archive is not shown on a terminal: add dest=FILE or redirect it";
+            return Err(Error::Usage(problem.to_owned()));
+        }
+        let mut waiting: Vec<_> = outputs
+            .iter()
+            .filter_map(|it| it.destination.clone())
+            .collect();
+        if let Some(CacheTarget::Archive(path)) = cache {
+            waiting.push(Destination {
+                kind: Kind::Cache,
+                path: path.clone(),
+                is_unpacked: false,
+            });
+        }
+        Ok(Self {
+            waiting,
+            open: None,
+        })
+    }
+
+    pub(super) async fn write(&mut self, export: Export) -> Result<(), Error> {
+        let mut open = match self.open.take() {
+            Some(open) => open,
+            None => {
+                let at = self.waiting.iter().position(|it| it.kind == export.kind());
+                let unexpected =
+                    || Error::Failed("the node has sent files that were not requested".to_owned());
+                let destination = self.waiting.remove(at.ok_or_else(unexpected)?);
+                let path = destination.path.clone();
+                destination
+                    .open()
+                    .map_err(|source| Error::File { path, source })?
+            }
+        };
+        let written = match export.data.is_empty() {
+            true => open.file.flush().await,
+            false => open.file.write_all(&export.data).await,
+        };
+        if written.is_ok() && !export.data.is_empty() {
+            self.open = Some(open);
+            return Ok(());
+        }
+        drop(open.file);
+        if let Some(unpacking) = open.unpacking {
+            let unpacked = unpacking
+                .await
+                .map_err(|error| Error::Failed(error.to_string()))?;
+            unpacked.map_err(|error| Error::Failed(failure::chain(&error)))?;
+        }
+        written.map_err(|source| Error::File {
+            path: open.path,
+            source,
+        })
+    }
+}
+
+impl Destination {
+    fn is_standard_output(&self) -> bool {
+        !self.is_unpacked && self.path == Path::new("-")
+    }
+
+    fn open(self) -> io::Result<Open> {
+        let mut unpacking = None;
+        let file: OwnedFd = if self.is_standard_output() {
+            io::stdout().as_fd().try_clone_to_owned()?
+        } else if self.is_unpacked {
+            std::fs::create_dir_all(&self.path)?;
+            let root = std::fs::File::open(&self.path)?.into();
+            // The files belong to the user, as in Docker.
+            let tree = Tree::at(root, &self.path, FILES, None, Replaced::Kept);
+            let (reader, writer) = io::pipe()?;
+            unpacking = Some(tokio::task::spawn_blocking(move || {
+                let mut tar = TarReader::new(&reader, FILES).with_all_holes();
+                archive::extract(&mut tar, tree, FILES)?;
+                // Padding after the end.
+                drop(io::copy(&mut &reader, &mut io::sink()));
+                Ok(())
+            }));
+            writer.into()
+        } else {
+            self.path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+            std::fs::File::create(&self.path)?.into()
+        };
+        Ok(Open {
+            path: self.path,
+            file: std::fs::File::from(file).into(),
+            unpacking,
+        })
+    }
+}

@@ -1,0 +1,50 @@
+//! Progress in the JSON of BuildKit, for programs.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use oci::Digest;
+use proto::builds as wire;
+use proto::builds::step_state::State;
+use serde_json::{Value, json};
+use types::Timestamp;
+
+/// Identifies the step with this number in the progress.
+fn digest(number: usize) -> String {
+    Digest::of(number.to_string().as_bytes()).to_string()
+}
+
+pub(super) fn step(number: usize, started: Timestamp, step: &wire::StepState) -> Value {
+    let mut vertex =
+        json!({"digest": digest(number), "name": step.title, "started": started.to_string()});
+    if step.state() != State::Started {
+        vertex["completed"] = Timestamp::now().to_string().into();
+    }
+    match step.state() {
+        State::Cached => vertex["cached"] = true.into(),
+        State::Failed => vertex["error"] = step.error.clone().into(),
+        State::Started | State::Completed => {}
+    }
+    json!({"vertexes": [vertex]})
+}
+
+pub(super) fn output(number: usize, output: &wire::Output) -> Value {
+    json!({"logs": [{
+        "vertex": digest(number),
+        "stream": if output.is_error { 2 } else { 1 },
+        "data": BASE64_STANDARD.encode(&output.data),
+        "timestamp": Timestamp::now().to_string(),
+    }]})
+}
+
+pub(super) fn warning(warning: &wire::Warning) -> Value {
+    let short = format!(
+        "{}: {} (line {})",
+        warning.rule, warning.message, warning.first_line
+    );
+    json!({"warnings": [{
+        "level": 1,
+        "short": BASE64_STANDARD.encode(short),
+        "url": warning.url,
+        "range": [{"start": {"line": warning.first_line}, "end": {"line": warning.last_line}}],
+    }]})
+}

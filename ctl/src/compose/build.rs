@@ -1,0 +1,56 @@
+//! `swarmctl compose build`
+
+use clap::Args;
+
+use super::project::{ProjectFlags, select};
+use crate::build::project::build;
+use crate::connect::Host;
+use crate::error::Error;
+
+/// Build the images of services
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl compose build
+  swarmctl compose build --no-cache web")]
+pub(super) struct Build {
+    /// Services to build [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Do not use cache when building the image
+    #[arg(long)]
+    no_cache: bool,
+    /// Always attempt to pull a newer version of the image
+    #[arg(long)]
+    pull: bool,
+    /// Push service images
+    #[arg(long)]
+    push: bool,
+}
+
+impl Build {
+    pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
+        let project = flags.load(&self.services)?;
+        let services = match self.services.is_empty() {
+            true => project.services.iter().collect(),
+            false => self
+                .services
+                .iter()
+                .map(|name| select(&project, name))
+                .collect::<Result<Vec<_>, _>>()?,
+        };
+        let flags = [
+            (self.no_cache, "--no-cache"),
+            (self.pull, "--pull"),
+            (self.push, "--push"),
+        ];
+        let flags: Vec<&str> = flags
+            .into_iter()
+            .filter_map(|(is_set, flag)| is_set.then_some(flag))
+            .collect();
+        let connection = host.connect().await?;
+        for service in services {
+            build(&connection, &project, service, &flags).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,204 @@
+//! The sources, destinations and nodes of `swarmctl build`, and builds of compose files.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::path::PathBuf;
+
+use harness::registry::{LabRegistry, Settings};
+use harness::{Lab, wait_for};
+
+/// The user of a manager with one worker, in a directory with a context.
+struct User<'a> {
+    lab: &'a Lab,
+    directory: PathBuf,
+}
+
+impl User<'_> {
+    /// Runs a script in which `ctl` is `swarmctl`. Returns whether it has succeeded, and all output.
+    fn try_run(&self, script: &str) -> (bool, String) {
+        let node = self.lab.node(0);
+        let mut command = std::process::Command::new("sh");
+        let start = "exec 2>&1; ctl() { \"$CTL\" -H \"unix://$SOCKET\" \"$@\"; }";
+        command.args(["-ec", &format!("{start}\ncd \"$WORK\"\n{script}")]);
+        command
+            .env("CTL", &self.lab.programs().swarmctl)
+            .env("SOCKET", node.socket());
+        command
+            .env("WORK", &self.directory)
+            .env("DOCKER_CONFIG", &self.directory);
+        let output = command
+            .env("WORKER", self.lab.node(1).name())
+            .output()
+            .unwrap();
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&output.stdout).into_owned(),
+        )
+    }
+
+    #[track_caller]
+    fn run(&self, script: &str, expected: &[&str]) -> String {
+        let (is_success, output) = self.try_run(script);
+        let is_expected = is_success && expected.iter().all(|text| output.contains(text));
+        assert!(is_expected, "{script}\nexpected {expected:?} in:\n{output}");
+        output
+    }
+}
+
+#[test]
+fn builds_use_other_nodes_caches_and_outputs() {
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    lab.form_swarm(1, 1).unwrap();
+    let base = lab.dir().join("busybox.tar");
+    std::fs::write(&base, harness::busybox::archive(&[]).unwrap()).unwrap();
+    for node in lab.nodes() {
+        node.ctl(&["image", "import", &base.to_string_lossy(), "busybox"])
+            .unwrap();
+    }
+    let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
+    let user = User {
+        directory: lab.dir().join("user"),
+        lab: &lab,
+    };
+    std::fs::create_dir_all(user.directory.join("app")).unwrap();
+    // Each run of the program has another result.
+    let text = "FROM busybox AS first\nRUN cat /proc/sys/kernel/random/uuid >/id\n\
+                FROM busybox\nCOPY --from=first /id /\nCOPY f /\nCMD [\"sleep\", \"1000\"]\n";
+    std::fs::write(user.directory.join("app/Dockerfile"), text).unwrap();
+    user.run(
+        "echo one >app/f; ctl build -t app:1 --iidfile first app",
+        &["Successfully tagged app:1"],
+    );
+    contexts_and_outputs(&user);
+    other_nodes(&user);
+    caches_and_registries(&user, &registry.host());
+    failures(&user);
+    agents(&user);
+    compose_files(&user);
+}
+
+fn contexts_and_outputs(user: &User) {
+    user.run(
+        "tar czf app.tgz -C app .; test $(ctl build -q - <app.tgz) = $(cat first)",
+        &[],
+    );
+    user.run("ctl build -o out -o type=oci,dest=image.tar app.tgz; cat out/f; ctl image load -i image.tar", &["one"]);
+    user.run("ctl build -q -o - app | tar xO f", &["one"]);
+    user.run(
+        "ctl build --progress rawjson app",
+        &[r#"{"vertexes":[{"digest":"sha256:"#, r#""cached":true"#],
+    );
+    let script = "! echo 'FROM busybox AS B' | ctl build --check -";
+    user.run(
+        script,
+        &["WARNING: StageNameCasing", "1 | >>> FROM busybox AS B"],
+    );
+}
+
+fn other_nodes(user: &User) {
+    let manager = user.lab.node(0).name();
+    let script = format!(
+        "ctl build --node $WORKER --cache-from type=node,name={manager} -t app:2 -o same app; cmp same/id out/id"
+    );
+    user.run(&script, &[]);
+    user.lab
+        .node(1)
+        .ctl(&["image", "inspect", "app:2"])
+        .unwrap();
+    let script =
+        "ctl build --constraint node.role==worker --no-cache -o other app; ! cmp other/id out/id";
+    user.run(
+        script,
+        &[&format!("Building on node {}", user.lab.node(1).name())],
+    );
+    user.run(
+        "! ctl build --constraint node.labels.a==b app",
+        &["no active node"],
+    );
+    user.run(
+        "! ctl build --node $WORKER --allow security.insecure app",
+        &["only allowed on the socket"],
+    );
+}
+
+fn caches_and_registries(user: &User, registry: &str) {
+    let (image, cache) = (format!("{registry}/app:1"), format!("{registry}/cache:1"));
+    for (to, from) in [
+        ("type=local,dest=cache", "type=local,src=cache"),
+        (&cache, &cache),
+    ] {
+        let script = format!(
+            "ctl build --iidfile before --cache-from {from} --cache-to {to} app; ctl builder prune -f
+            ctl build --iidfile after --cache-from {from} app; cmp before after"
+        );
+        user.run(&script, &["warning: ", "Total reclaimed space"]);
+    }
+    let script = format!(
+        "ctl system df --format '{{{{.Type}}}}'; ctl build --push --cache-to type=inline -t {image} app
+        ctl build --node $WORKER --cache-from {image} app"
+    );
+    user.run(&script, &["Build Cache", "push ", "import the cache"]);
+    // The second build finds its base for both platforms in the registry.
+    let script = format!(
+        "printf 'FROM scratch\\nARG TARGETARCH\\nCOPY f /$TARGETARCH' |
+            ctl build -f - --platform linux/amd64,linux/riscv64 --push -t {registry}/both:1 app
+        echo 'FROM {registry}/both:1' | ctl build --platform linux/riscv64 -o foreign -; cat foreign/riscv64"
+    );
+    user.run(&script, &["one"]);
+}
+
+fn failures(user: &User) {
+    let text = "FROM busybox\nENV A=variable\nRUN echo file >/left && echo reason && false\n";
+    std::fs::write(user.directory.join("failing"), text).unwrap();
+    user.run(
+        "! ctl build -q -f failing app",
+        &["reason", "failing:3", "exit code: 1"],
+    );
+    let script = "! echo 'echo $A $(cat /left)' | ctl build --node $WORKER --shell -f failing app";
+    user.run(script, &["variable file", "exit code: 1"]);
+}
+
+fn agents(user: &User) {
+    if !harness::has_program("ssh-agent") {
+        return harness::skip("SSH agents need OpenSSH");
+    }
+    let script = "ssh-keygen -q -t ed25519 -N '' -C key-of-the-user -f key
+        mkdir ssh; add=$(command -v ssh-add); cp $add $(ldd $add | grep -o '/[^ ]*') ssh
+        printf 'FROM busybox\\nRUN --mount=type=ssh,required --mount=target=/c ' >ssh/Dockerfile
+        echo '/c/ld-* --library-path /c /c/ssh-add -l' >>ssh/Dockerfile
+        ! ctl build ssh; ctl build --node $WORKER --ssh default=key ssh";
+    user.run(script, &["use `--ssh default`", "key-of-the-user"]);
+}
+
+fn compose_files(user: &User) {
+    let text = "name: shop
+services:
+  web:
+    build: {context: app, secrets: [token]}
+    network_mode: none
+    stop_signal: SIGKILL
+    deploy: {placement: {constraints: [node.role==worker]}}
+secrets:
+  token: {file: first}
+";
+    std::fs::write(user.directory.join("compose.yaml"), text).unwrap();
+    for version in ["two", "three"] {
+        user.run(
+            &format!("echo {version} >app/f; ctl stack deploy --detach"),
+            &["Building shop-web"],
+        );
+        let runs = || {
+            let (_, output) = user.try_run("ctl exec shop_web cat /f");
+            Ok(if output.trim() == version {
+                Ok(())
+            } else {
+                Err(output)
+            })
+        };
+        wait_for("the new image runs", runs).unwrap();
+    }
+    assert_eq!(user.run("ctl secret ls -q", &[]), "");
+    let script = "sed -i /deploy/d compose.yaml; echo four >app/f; ctl compose up -d; ctl compose exec web cat /f";
+    user.run(script, &["four"]);
+}

@@ -1,0 +1,113 @@
+//! Creates the image from the results of the steps.
+
+use std::collections::BTreeMap;
+
+use image::{History, ImageParts};
+use types::{Platform, Timestamp};
+
+use crate::error::Error;
+use crate::exchange;
+use crate::plan::Plan;
+use crate::request::{BuildRequest, Built, CacheTarget};
+use crate::solve::Solved;
+use crate::squash::squash;
+use crate::step::{ImageRequest, Source};
+use crate::view::digests;
+use crate::workshop::Workshop;
+
+/// Comment of the entries in the image history, as BuildKit writes it.
+const COMMENT: &str = "buildkit.dockerfile.v0";
+
+/// Adds the image to the store. Blocks.
+pub(crate) fn assemble(
+    workshop: &Workshop,
+    request: BuildRequest,
+    plan: &Plan,
+    mut image: ImageParts,
+    solved: &Solved,
+) -> Result<Built, Error> {
+    let images = workshop.images();
+    let new = plan.history.iter().filter(|it| it.step.is_some()).count();
+    let (base, new) = solved.layers.split_at(solved.layers.len() - new);
+    let squashed = (request.squashes && new.len() > 1).then(|| squash(workshop, new));
+    let squashed = squashed.transpose()?;
+    if let Some(squashed) = &squashed {
+        image.layers = digests(base);
+        image.layers.push(squashed.digest());
+        let entries = image.history.iter_mut().rev().filter(|it| !it.empty_layer);
+        entries
+            .take(new.len())
+            .skip(1)
+            .for_each(|entry| entry.empty_layer = true);
+    }
+    let is_inline = request
+        .args
+        .get("BUILDKIT_INLINE_CACHE")
+        .is_some_and(|it| it == "1");
+    if is_inline || request.cache_to == Some(CacheTarget::Inline) {
+        exchange::describe(&mut image, &solved.results);
+    }
+    let id = images.assemble(image, request.names)?;
+    let cache = match request.cache_to {
+        Some(CacheTarget::Image(name)) => Some(exchange::export(images, &solved.results, name)?),
+        Some(CacheTarget::Inline) | None => None,
+    };
+    let listed = images.list().into_iter().find(|listed| listed.id == id);
+    let digest = listed.and_then(|listed| listed.digests.first().map(ToString::to_string));
+    Ok(Built {
+        image: Some(id),
+        digest: digest.unwrap_or_default(),
+        cache,
+    })
+}
+
+/// Puts the configuration of the new image together.
+pub(crate) fn parts(
+    plan: &Plan,
+    images: &BTreeMap<ImageRequest, ImageParts>,
+    solved: &Solved,
+    epoch: Option<Timestamp>,
+    platform: Option<Platform>,
+) -> ImageParts {
+    let mut source = &plan.result;
+    while let Source::Step(step) = source {
+        source = &plan.steps[*step].base;
+    }
+    let base = match source {
+        Source::Image(image) => images.get(image).cloned().unwrap_or_default(),
+        Source::Scratch | Source::Context(_) | Source::Step(_) => ImageParts {
+            platform: platform.unwrap_or_else(Platform::current),
+            ..ImageParts::default()
+        },
+    };
+    let mut history = base.history;
+    // The history of an image is optional, but each layer needs an entry before the new ones.
+    let described = history.iter().filter(|entry| !entry.empty_layer).count();
+    let new = plan
+        .history
+        .iter()
+        .filter(|entry| entry.step.is_some())
+        .count();
+    let missing = solved.layers.len().saturating_sub(new + described);
+    history.extend(vec![History::default(); missing]);
+    // Without a new layer, the image is as old as its base, so that the same build has the same ID.
+    let mut created = epoch.unwrap_or(base.created);
+    for entry in &plan.history {
+        let result = entry.step.and_then(|step| solved.results.get(step));
+        created = result.map_or(created, |(_, result)| epoch.unwrap_or(result.created));
+        history.push(History {
+            created: Some(created.to_string()),
+            created_by: entry.created_by.clone(),
+            comment: COMMENT.to_owned(),
+            empty_layer: entry.step.is_none(),
+        });
+    }
+    ImageParts {
+        platform: base.platform,
+        author: plan.author.clone(),
+        created,
+        config: plan.config.clone(),
+        layers: digests(&solved.layers),
+        history,
+    }
+}

@@ -1,0 +1,87 @@
+//! Finds the images that stages start with, and downloads missing ones.
+
+use std::sync::Arc;
+
+use background::blocking;
+use image::{ImageId, ImageParts, LayerPin};
+use image_transfer::ImagePuller;
+use oci::manifest::Document;
+use types::Platform;
+use types::image::Reference;
+
+use crate::error::Error;
+use crate::job::Job;
+use crate::platform::parse_platform;
+use crate::step::ImageRequest;
+
+/// Returns the configuration of an image, and its layers.
+pub(crate) async fn find(
+    job: &Job<'_>,
+    image: &ImageRequest,
+) -> Result<(ImageParts, Vec<LayerPin>), Error> {
+    let name = image.name.parse::<Reference>();
+    let name = name.map_err(|error| Error::Refused(format!("{}: {error}", image.name)))?;
+    let platform = parse_platform(&image.platform).map_err(Error::Refused)?;
+    let images = job.workshop.images();
+    let read = |id| {
+        let images = images.clone();
+        blocking(move || images.parts(id))
+    };
+    let mut parts = None;
+    if let Some(id) = images.find(&name).filter(|_| !job.request.pulls) {
+        parts = read(id)
+            .await
+            .ok()
+            .filter(|parts| platform.can_run(&parts.platform));
+    }
+    let parts = match parts {
+        Some(parts) => parts,
+        None => {
+            let title = format!("[internal] pull {name}");
+            let pulling = Box::pin(pull(job, &name, &platform));
+            read(job.step(job.internal(), &title, pulling).await?).await?
+        }
+    };
+    let pinned = parts.layers.iter().map(|layer| {
+        let removed = || Error::Refused(format!("layer {layer} of {name} was removed"));
+        images.pin_layer(*layer).ok_or_else(removed)
+    });
+    let layers = pinned.collect::<Result<_, _>>()?;
+    Ok((parts, layers))
+}
+
+/// Downloads an image. That of another platform gets no name, so that no container of this node uses it.
+pub(crate) async fn pull(
+    job: &Job<'_>,
+    name: &Reference,
+    platform: &Platform,
+) -> Result<ImageId, Error> {
+    fn refused(error: impl std::error::Error + 'static) -> Error {
+        Error::Refused(failure::chain(&error))
+    }
+    let (puller, own) = (&job.workshop.puller, Platform::current());
+    let credentials = job.request.credentials.get(name.domain());
+    if own.can_run(platform) && platform.can_run(&own) {
+        return puller
+            .pull(name, credentials, Arc::new(|_| {}))
+            .await
+            .map_err(refused);
+    }
+    let (client, name) = (puller.registry(), name.clone().with_default_tag());
+    let descriptor = client.resolve(&name, credentials).await.map_err(refused)?;
+    let bytes = client
+        .manifest(&name, &descriptor, credentials)
+        .await
+        .map_err(refused)?;
+    let digest = match Document::parse(&bytes, "", "the manifest").map_err(refused)? {
+        Document::Index(index) => index.best(platform).map_err(refused)?.digest,
+        Document::Manifest(_) => descriptor.digest,
+    };
+    let name = name.with_digest(&digest.to_string()).map_err(refused)?;
+    let images = job.workshop.images().for_platform(platform.clone());
+    let puller = ImagePuller::new(images, client.clone(), None);
+    puller
+        .pull(&name, credentials, Arc::new(|_| {}))
+        .await
+        .map_err(refused)
+}

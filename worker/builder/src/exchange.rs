@@ -1,0 +1,179 @@
+//! Results of steps in other places than the cache of this node: in images, and on other nodes.
+//!
+//! An image has them in a label, as JSON. Another node sends the time of a result in nanoseconds (8 bytes,
+//! big-endian), and then the archive of its layer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read as _, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use background::on_thread;
+use image::{ImageId, ImageParts, ImageStore};
+use oci::Digest;
+use serde::{Deserialize, Serialize};
+use types::image::Reference;
+use types::{Platform, Timestamp};
+
+use crate::cache::StepResult;
+use crate::client::FileReader;
+use crate::error::Error;
+use crate::job::Job;
+use crate::request::CacheSource;
+use crate::step::CACHE_LABEL;
+use crate::workshop::Workshop;
+
+/// A result in the label of an image, by its key.
+#[derive(Serialize, Deserialize)]
+struct Entry {
+    layer: Digest,
+    created: Timestamp,
+}
+
+/// Adds the label for those results whose layers an image has.
+pub(crate) fn describe(image: &mut ImageParts, results: &[(Digest, StepResult)]) {
+    let entries = results.iter().filter_map(|(key, result)| {
+        let (layer, created) = (result.layer.digest(), result.created);
+        image
+            .layers
+            .contains(&layer)
+            .then_some((*key, Entry { layer, created }))
+    });
+    let entries: BTreeMap<Digest, Entry> = entries.collect();
+    let text = serde_json::to_string(&entries).expect("digests and numbers become JSON");
+    image.config.labels.insert(CACHE_LABEL.to_owned(), text);
+}
+
+/// Creates an image with the results of all stages, as far as it can have their layers. Blocks.
+pub(crate) fn export(
+    images: &ImageStore,
+    results: &[(Digest, StepResult)],
+    name: Option<Reference>,
+) -> Result<ImageId, Error> {
+    let mut known = BTreeSet::new();
+    let layers = results.iter().map(|(_, result)| result.layer.digest());
+    let layers = layers.filter(|layer| known.insert(*layer));
+    let mut image = ImageParts {
+        platform: Platform::current(),
+        layers: layers.take(images.layers_max()).collect(),
+        ..ImageParts::default()
+    };
+    describe(&mut image, results);
+    Ok(images.assemble(image, name.into_iter().collect())?)
+}
+
+/// The results in all sources of the request.
+pub(crate) async fn import(job: &Job<'_>) -> BTreeMap<Digest, StepResult> {
+    let mut results = BTreeMap::new();
+    for source in &job.request.cache_from {
+        let title = match source {
+            CacheSource::Image(name) => format!("[internal] import the cache of {name}"),
+            CacheSource::Archive(name) => format!("[internal] import the cache {name}"),
+        };
+        let number = job.internal();
+        let importing = async {
+            // The first build has none.
+            match Box::pin(read(job, source)).await {
+                Ok(found) => results.extend(found),
+                Err(error) => {
+                    job.note(number, &format!("warning: {}", failure::chain(&error)))
+                        .await
+                }
+            }
+            Ok(())
+        };
+        drop(job.step(number, &title, importing).await);
+    }
+    results
+}
+
+async fn read(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepResult)>, Error> {
+    let images = job.workshop.images().clone();
+    match source {
+        CacheSource::Image(name) => {
+            let own = images.find(name).filter(|_| !job.request.pulls);
+            let id = match own {
+                Some(id) => id,
+                None => crate::base_image::pull(job, name, &Platform::current()).await?,
+            };
+            entries(&images, id)
+        }
+        CacheSource::Archive(name) => {
+            let chunks = job
+                .client
+                .read(name, vec![0])
+                .await
+                .map_err(Error::Client)?;
+            let loading = on_thread(move || {
+                let mut results = Vec::new();
+                for loaded in images.load(FileReader::new(chunks), &mut |_| {})? {
+                    results.extend(entries(&images, loaded.id)?);
+                    if loaded.names.is_empty() {
+                        // Another build may have removed it.
+                        drop(images.remove(&loaded.id.to_string(), false, &|_| false));
+                    }
+                }
+                Ok(results)
+            });
+            loading.await
+        }
+    }
+}
+
+fn entries(images: &ImageStore, id: ImageId) -> Result<Vec<(Digest, StepResult)>, Error> {
+    let image = images.parts(id)?;
+    let entries = image.config.labels.get(CACHE_LABEL);
+    let entries =
+        entries.and_then(|text| serde_json::from_str::<BTreeMap<Digest, Entry>>(text).ok());
+    let entries = entries
+        .ok_or_else(|| Error::Refused("the image was not built with --cache-to".to_owned()))?;
+    // A label must not give access to the layers of other images.
+    let own = entries
+        .into_iter()
+        .filter(|(_, entry)| image.layers.contains(&entry.layer));
+    let results = own.filter_map(|(key, Entry { layer, created })| {
+        let layer = images.pin_layer(layer)?;
+        Some((key, StepResult { layer, created }))
+    });
+    Ok(results.collect())
+}
+
+/// Writes the result of a step for another node, or nothing. Blocks.
+pub(crate) fn write_step(
+    workshop: &Workshop,
+    key: Digest,
+    out: &mut dyn Write,
+) -> Result<(), Error> {
+    let Some(result) = workshop.cache.get(key) else {
+        return Ok(());
+    };
+    let archive = workshop
+        .images()
+        .open_layer(result.layer.digest(), Duration::ZERO)?;
+    let Some(archive) = archive else {
+        return Ok(());
+    };
+    let time = result.created.0.to_be_bytes();
+    let sent = io::copy(&mut time.as_slice().chain(archive), out);
+    sent.map(drop)
+        .map_err(|error| Error::file("send", "the layer".as_ref(), error))
+}
+
+/// Asks the client for the result of a step on another node. After an error, the step runs here.
+pub(crate) async fn receive_step(job: &Job<'_>, key: Digest) -> Option<StepResult> {
+    let mut content = FileReader::new(job.client.find_step(key).await?);
+    let workshop = Arc::clone(job.workshop);
+    let receiving = on_thread(move || {
+        let mut time = [0; 8];
+        content.read_exact(&mut time).ok()?;
+        let layer = workshop.images().add_layer_archive(content);
+        let layer = layer.inspect_err(|error| tracing::info!(%error, "failed to receive a step"));
+        let result = StepResult {
+            layer: layer.ok()?,
+            created: Timestamp(u64::from_be_bytes(time)),
+        };
+        workshop.cache.put(key, result.clone());
+        Some(result)
+    });
+    receiving.await
+}

@@ -1,0 +1,210 @@
+//! Gets files that are not in a directory of the client: downloads, repositories and archives.
+
+mod context;
+mod git;
+
+use std::fs::{File, Permissions};
+use std::io::{self, Read, Seek as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use background::on_thread;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use container::LayerMount;
+use image::LayerPin;
+use oci::{Digest, Hasher};
+use removal::RemoveOnDrop;
+use types::Timestamp;
+use zeroize::Zeroizing;
+
+use crate::copy::unpack;
+use crate::error::Error;
+use crate::job::Job;
+use crate::layer::Completion;
+use crate::remote::{Remote, RemoteKind};
+use crate::workshop::Workshop;
+pub(crate) use context::context;
+
+/// Mode of a download, as in Docker.
+const DOWNLOAD_MODE: u32 = 0o600;
+/// Name of the directory with the files.
+const FILES: &str = "files";
+
+/// Files in a temporary directory.
+pub(crate) struct Fetched {
+    files: PathBuf,
+    /// Latest time of a file in seconds since the epoch, so that the same source has the same layer.
+    latest: Option<i64>,
+    work: RemoveOnDrop,
+}
+
+impl Fetched {
+    fn new(workshop: &Workshop) -> Result<Self, Error> {
+        let work = workshop.work()?;
+        let files = work.path().join(FILES);
+        let made = std::fs::create_dir(&files)
+            .and_then(|()| std::fs::set_permissions(&files, Permissions::from_mode(0o755)));
+        made.map_err(|error| Error::file("create", &files, error))?;
+        Ok(Self {
+            files,
+            latest: None,
+            work,
+        })
+    }
+
+    /// Blocks.
+    pub(crate) fn into_layer(self, workshop: &Workshop) -> Result<LayerPin, Error> {
+        self.complete(workshop)?;
+        Ok(workshop.images().add_layer(&self.files)?)
+    }
+
+    fn complete(&self, workshop: &Workshop) -> Result<(), Error> {
+        let completion = Completion {
+            epoch: self.latest,
+            ..Completion::default()
+        };
+        completion.run(
+            &self.files,
+            &LayerMount::directory(workshop.work()?.path())?,
+        )
+    }
+
+    /// Unpacks an archive. Anything else is a Dockerfile. Blocks.
+    fn unpack(&self, content: impl Read) -> Result<(), Error> {
+        let path = self.work.path().join("archive");
+        let (file, _) = store(content, &path)?;
+        if unpack::is_archive(&file) {
+            let target = LayerMount::directory(&self.files)?;
+            unpack::unpack(file, &target, "/", Some((0, 0)), "of the context")?;
+            return std::fs::remove_file(&path).map_err(|e| Error::file("remove", &path, e));
+        }
+        let moved = std::fs::rename(&path, self.files.join(context::DOCKERFILE));
+        moved.map_err(|error| Error::file("move", &path, error))
+    }
+}
+
+/// Gets remote files. `number` is the step that shows the progress.
+pub(crate) async fn fetch(job: &Job<'_>, remote: &Remote, number: u32) -> Result<Fetched, Error> {
+    let fetched = Fetched::new(job.workshop)?;
+    let fetched = match &remote.kind {
+        RemoteKind::Git(checkout) => {
+            Box::pin(git::check_out(job, remote, checkout, fetched, number)).await
+        }
+        RemoteKind::File { .. } | RemoteKind::Context => {
+            Box::pin(download(job, remote, fetched)).await
+        }
+    };
+    fetched.map_err(|error| Error::Refused(format!("{}: {}", remote.url, failure::chain(&error))))
+}
+
+async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fetched, Error> {
+    let host = remote.host();
+    let authorization = match secret_text(job, &[format!("HTTP_AUTH_HEADER_{host}")]).await? {
+        Some(header) => Some(header),
+        None => {
+            let token = secret_text(job, &[format!("HTTP_AUTH_TOKEN_{host}")]).await?;
+            let bearer = token.map(|token| Zeroizing::new(format!("Bearer {}", *token)));
+            bearer.or_else(|| remote.login.as_deref().map(basic))
+        }
+    };
+    let (client, allows_host) = (
+        job.workshop.puller.registry(),
+        job.request.network == "host",
+    );
+    let file = client.file(
+        &remote.url,
+        authorization.as_deref().map(String::as_str),
+        allows_host,
+    );
+    let mut file = file
+        .await
+        .map_err(|reason| match reason.ends_with("internal address") {
+            true => Error::Refused(format!(
+                "{reason}: only builds with `--network host` reach it"
+            )),
+            false => Error::Refused(reason),
+        })?;
+    let modified = file.last_modified().and_then(http_time).unwrap_or_default();
+    let (chunks, content) = image_transfer::chunk_channel();
+    let (name, kind) = (remote.file_name(), remote.kind.clone());
+    let storing = on_thread(move || {
+        match kind {
+            RemoteKind::File { checksum } => {
+                store_file(content, &fetched.files.join(name), checksum, modified)?
+            }
+            RemoteKind::Context | RemoteKind::Git(_) => fetched.unpack(content)?,
+        }
+        Ok(fetched)
+    });
+    while let Some(chunk) = file.chunk().await.map_err(Error::Refused)? {
+        if chunks.send(Ok(chunk)).await.is_err() {
+            break;
+        }
+    }
+    drop(chunks);
+    storing.await
+}
+
+fn store_file(
+    content: impl Read,
+    path: &Path,
+    checksum: Option<Digest>,
+    modified: Timestamp,
+) -> Result<(), Error> {
+    let (file, digest) = store(content, path)?;
+    if let Some(expected) = checksum.filter(|expected| *expected != digest) {
+        return Err(Error::Refused(format!(
+            "digest mismatch: expected {expected}, got {digest}"
+        )));
+    }
+    let set = file.set_permissions(Permissions::from_mode(DOWNLOAD_MODE));
+    let set = set.and_then(|()| file.set_modified(UNIX_EPOCH + Duration::from_nanos(modified.0)));
+    set.map_err(|error| Error::file("write", path, error))
+}
+
+/// Writes a new file. Returns it for reading, with the digest of its content.
+fn store(mut content: impl Read, path: &Path) -> Result<(File, Digest), Error> {
+    let mut write = || -> io::Result<(File, Digest)> {
+        let (mut file, mut hasher) = (File::create_new(path)?, Hasher::default());
+        let mut buffer = vec![0; 256 << 10];
+        while let count @ 1.. = content.read(&mut buffer)? {
+            hasher.update(&buffer[..count]);
+            file.write_all(&buffer[..count])?;
+        }
+        file.rewind()?;
+        Ok((file, hasher.finish().0))
+    };
+    write().map_err(|error| Error::file("receive", path, error))
+}
+
+/// The first of these secrets that the client has.
+async fn secret_text(job: &Job<'_>, ids: &[String]) -> Result<Option<Zeroizing<String>>, Error> {
+    for id in ids {
+        if let Some(value) = job.secret(id).await? {
+            return Ok(Some(Zeroizing::new(
+                String::from_utf8_lossy(&value).trim().to_owned(),
+            )));
+        }
+    }
+    Ok(None)
+}
+
+/// The authorization for `user:password`.
+fn basic(login: &str) -> Zeroizing<String> {
+    Zeroizing::new(format!("Basic {}", BASE64_STANDARD.encode(login)))
+}
+
+/// Parses `Wed, 21 Oct 2015 07:28:00 GMT`.
+fn http_time(text: &str) -> Option<Timestamp> {
+    const MONTHS: [&str; 12] = [
+        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
+    ];
+    let [_, day, month, year, time, "GMT"] = text.split(' ').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let month = MONTHS.iter().position(|name| *name == month)? + 1;
+    let text = format!("{year}-{month:02}-{day}T{time}Z");
+    types::timestamp::point(&text, Timestamp::default()).ok()
+}

@@ -1,0 +1,137 @@
+//! Contexts that are archives or URLs, and contain their Dockerfile.
+
+use std::ffi::OsStr;
+use std::io::{self, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::sync::Arc;
+
+use archive::{Descriptors, Node};
+use background::{blocking, on_thread};
+use container::LayerMount;
+use dockerfile::Ignore;
+use rustix::fs::{FileType, OFlags};
+
+use super::{Fetched, fetch};
+use crate::client::FileReader;
+use crate::context::Context;
+use crate::error::Error;
+use crate::job::Job;
+use crate::remote::{Remote, RemoteKind};
+use crate::request::ContextSource;
+use crate::selection::{self, walk};
+use crate::workshop::Workshop;
+
+pub(super) const DOCKERFILE: &str = "Dockerfile";
+const IGNORE: &str = ".dockerignore";
+/// More than the parsers accept, which report the limit.
+const TEXT_BYTES_MAX: u64 = 5 << 20;
+
+/// Gets the context, and completes the request with its Dockerfile and its `.dockerignore` file. `None` if the
+/// client has the files.
+pub(crate) async fn context(job: &mut Job<'_>) -> Result<Option<Arc<Context>>, Error> {
+    let Some(fetched) = receive(job).await? else {
+        return Ok(None);
+    };
+    let (workshop, path) = (
+        Arc::clone(job.workshop),
+        job.request.dockerfile_path.clone(),
+    );
+    let needs_file = job.request.dockerfile.is_empty();
+    let opened = blocking(move || open(fetched, &workshop, &path, needs_file));
+    let (context, dockerfile, ignore) = opened.await?;
+    if let Some(dockerfile) = dockerfile {
+        job.client.dockerfile(&dockerfile).await;
+        job.request.dockerfile = dockerfile;
+    }
+    job.request.ignore = ignore;
+    Ok(Some(Arc::new(context)))
+}
+
+async fn receive(job: &Job<'_>) -> Result<Option<Fetched>, Error> {
+    let number = job.internal();
+    let fetched = match &job.request.context {
+        ContextSource::Files => return Ok(None),
+        ContextSource::Archive => {
+            let unpacking = async {
+                let chunks = job.client.read("", vec![0]).await.map_err(Error::Client)?;
+                let fetched = Fetched::new(job.workshop)?;
+                on_thread(move || fetched.unpack(FileReader::new(chunks)).map(|()| fetched)).await
+            };
+            job.step(number, "[internal] unpack the context", unpacking)
+                .await
+        }
+        ContextSource::Url(url) => {
+            let mut remote = Remote::context(url).map_err(Error::Refused)?;
+            if let RemoteKind::Git(checkout) = &mut remote.kind {
+                let keeps = job.request.args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR");
+                checkout.keeps_git_directory |= keeps.is_some_and(|it| it == "1" || it == "true");
+            }
+            let title = format!("[internal] download {}", remote.url);
+            job.step(number, &title, fetch(job, &remote, number)).await
+        }
+    };
+    fetched.map(Some)
+}
+
+/// Returns the context without its ignored files, the Dockerfile if it is needed, and the patterns.
+fn open(
+    fetched: Fetched,
+    workshop: &Workshop,
+    path: &str,
+    needs_file: bool,
+) -> Result<(Context, Option<Vec<u8>>, String), Error> {
+    let root = LayerMount::directory(&fetched.files)?;
+    let path = if path.is_empty() { DOCKERFILE } else { path };
+    let dockerfile = needs_file.then(|| {
+        let lower = || read(&root, "dockerfile").filter(|_| path == DOCKERFILE);
+        let found = read(&root, path).or_else(lower);
+        found.ok_or_else(|| Error::Refused(format!("the context has no file {path}")))
+    });
+    let dockerfile = dockerfile.transpose()?;
+    let text = read(&root, &format!("{path}{IGNORE}")).or_else(|| read(&root, IGNORE));
+    let text = String::from_utf8_lossy(&text.unwrap_or_default()).into_owned();
+    let ignore = Ignore::parse(&text).map_err(|it| Error::Refused(format!("{IGNORE}: {it}")))?;
+    let removed = remove_ignored(&fetched, &ignore);
+    removed.map_err(|error| Error::file("remove ignored files in", &fetched.files, error))?;
+    fetched.complete(workshop)?;
+    let identity = selection::digest(&root, &selection::select(&root, ".", false)?, &[])?;
+    Ok((
+        Context::temporary(fetched.files, identity, fetched.work),
+        dockerfile,
+        text,
+    ))
+}
+
+/// Reads a regular file. Links stay in the context.
+fn read(root: &LayerMount, path: &str) -> Option<Vec<u8>> {
+    let node = Node::new(root.open(path, OFlags::PATH).ok()?).ok();
+    let node = node.filter(|node| node.kind() == FileType::RegularFile)?;
+    let file = node.open_file(&Descriptors::open().ok()?).ok()?;
+    let mut bytes = Vec::new();
+    file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    Some(bytes)
+}
+
+fn remove_ignored(fetched: &Fetched, ignore: &Ignore) -> io::Result<()> {
+    let mut ignored = Vec::new();
+    walk(
+        &Node::at(rustix::fs::CWD, &fetched.files)?,
+        &mut |path, node| {
+            if ignore.line(&String::from_utf8_lossy(path)).is_some() {
+                ignored.push((
+                    fetched.files.join(OsStr::from_bytes(path)),
+                    node.is_directory(),
+                ));
+            }
+            Ok(true)
+        },
+    )?;
+    for (path, is_directory) in ignored.into_iter().rev() {
+        match is_directory {
+            // Fails if it has a file that is not ignored.
+            true => drop(std::fs::remove_dir(path)),
+            false => std::fs::remove_file(path)?,
+        }
+    }
+    Ok(())
+}

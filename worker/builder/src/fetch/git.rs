@@ -1,0 +1,176 @@
+//! Checks out git repositories.
+//!
+//! The node's git runs in a container with the network of the build, where it sees the node's programs and
+//! certificates, but neither its configuration nor its data.
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use container::LayerMount;
+use rustix::fs::OFlags;
+use types::Platform;
+use zeroize::Zeroizing;
+
+use super::{Fetched, basic, secret_text};
+use crate::error::Error;
+use crate::job::Job;
+use crate::plan::proxies;
+use crate::program::{Mounts, Program};
+use crate::remote::{Checkout, Remote};
+use crate::step::{RunStep, StepMount};
+
+const SCRIPT: &str = include_str!("checkout.sh");
+/// Files of the node that git and ssh need, if they exist.
+const OF_NODE: [&str; 14] = [
+    "/usr",
+    "/bin",
+    "/lib",
+    "/lib64",
+    "/etc/alternatives",
+    "/etc/ca-certificates",
+    "/etc/crypto-policies",
+    "/etc/ld.so.cache",
+    "/etc/passwd",
+    "/etc/pki/ca-trust",
+    "/etc/pki/tls/certs",
+    "/etc/ssh/ssh_known_hosts",
+    "/etc/ssl/cert.pem",
+    "/etc/ssl/certs",
+];
+const ENV: [&str; 4] = [
+    "GIT_ALLOW_PROTOCOL=https:http:ssh:git",
+    "GIT_CONFIG_NOSYSTEM=1",
+    "GIT_SSH_COMMAND=ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=accept-new -o UserKnownHostsFile=/dev/null",
+    "GIT_TERMINAL_PROMPT=0",
+];
+
+pub(super) async fn check_out(
+    job: &Job<'_>,
+    remote: &Remote,
+    checkout: &Checkout,
+    mut fetched: Fetched,
+    number: u32,
+) -> Result<Fetched, Error> {
+    let program = program(job, remote, checkout, fetched.work.path()).await?;
+    if program.run(job, number).await?.failure.is_some() {
+        return Err(Error::Refused("git has failed: see its output".to_owned()));
+    }
+    let (commit, time) = commit(fetched.work.path())?;
+    let expected = checkout.checksum.to_lowercase();
+    if !commit.starts_with(&expected) {
+        return Err(Error::Refused(format!(
+            "expected checksum to match {expected}, got {commit}"
+        )));
+    }
+    fetched.files = directory(fetched.work.path(), &checkout.directory)?;
+    fetched.latest = Some(time);
+    Ok(fetched)
+}
+
+async fn program(
+    job: &Job<'_>,
+    remote: &Remote,
+    checkout: &Checkout,
+    work: &Path,
+) -> Result<Program, Error> {
+    let reference = Some(&*checkout.reference).filter(|it| !it.is_empty());
+    let args = [
+        "/bin/sh",
+        "-c",
+        SCRIPT,
+        "git",
+        &remote.url,
+        reference.unwrap_or("HEAD"),
+        &(!checkout.without_submodules).to_string(),
+        &checkout.keeps_git_directory.to_string(),
+    ]
+    .map(str::to_owned);
+    let mut step = RunStep {
+        args: args.to_vec(),
+        env: ENV.map(str::to_owned).to_vec(),
+        proxies: proxies(&job.request.args),
+        // `none` is about the programs of the Dockerfile.
+        network: job.request.network.replace("none", ""),
+        hosts: job.request.hosts.clone(),
+        platform: Platform::current(),
+        ..RunStep::default()
+    };
+    let mut mounts = Mounts::new(job.workshop.work()?);
+    mounts
+        .of_node
+        .extend(OF_NODE.into_iter().filter(|path| Path::new(path).exists()));
+    let at = |target: &str| StepMount {
+        target: target.to_owned(),
+        id: "default".to_owned(),
+        ..StepMount::default()
+    };
+    mounts.directories.push((at("/work"), work.to_owned()));
+    mounts.memory.push(at("/tmp"));
+    match remote.url.split_once("://") {
+        Some((scheme @ ("http" | "https"), _)) => {
+            if let Some(authorization) = authorization(job, remote).await? {
+                let key = format!(
+                    "GIT_CONFIG_KEY_0=http.{scheme}://{}/.extraHeader",
+                    remote.authority()
+                );
+                step.env.extend(["GIT_CONFIG_COUNT=1".to_owned(), key]);
+                let mount = StepMount {
+                    env: "GIT_CONFIG_VALUE_0".to_owned(),
+                    ..StepMount::default()
+                };
+                let header = format!("Authorization: {}", *authorization);
+                mounts
+                    .secrets
+                    .push((mount, Zeroizing::new(header.into_bytes())));
+            }
+        }
+        Some(_) | None => mounts.add_agent(job, &at("")).await?,
+    }
+    let layers = job.workshop.images().layer_directories(&[])?;
+    Ok(Program {
+        step,
+        layers,
+        mounts,
+    })
+}
+
+/// The authorization from the URL, or from the secrets with BuildKit's names.
+async fn authorization(job: &Job<'_>, remote: &Remote) -> Result<Option<Zeroizing<String>>, Error> {
+    if let Some(login) = &remote.login {
+        return Ok(Some(basic(login)));
+    }
+    let ids = |name: &str| [format!("{name}.{}", remote.host()), name.to_owned()];
+    if let Some(header) = secret_text(job, &ids("GIT_AUTH_HEADER")).await? {
+        return Ok(Some(header));
+    }
+    let token = secret_text(job, &ids("GIT_AUTH_TOKEN")).await?;
+    Ok(token.map(|token| basic(&format!("x-access-token:{}", *token))))
+}
+
+/// The commit that was checked out, with its time in seconds since the epoch.
+fn commit(work: &Path) -> Result<(String, i64), Error> {
+    let failed = |error| Error::file("read the commit in", work, error);
+    let file = LayerMount::directory(work)?.open("commit", OFlags::RDONLY | OFlags::NONBLOCK);
+    let file = std::fs::File::from(file.map_err(|errno| failed(errno.into()))?);
+    let mut text = String::new();
+    file.take(100).read_to_string(&mut text).map_err(failed)?;
+    let (commit, time) = text.trim().split_once(' ').unwrap_or_default();
+    Ok((commit.to_owned(), time.parse().unwrap_or_default()))
+}
+
+/// The path of a directory of the repository. Links could lead out of it.
+fn directory(work: &Path, directory: &str) -> Result<PathBuf, Error> {
+    let mut path = work.to_owned();
+    let names = directory
+        .split('/')
+        .filter(|name| !matches!(*name, "" | "."));
+    for name in [super::FILES].into_iter().chain(names) {
+        path.push(name);
+        if !path.symlink_metadata().is_ok_and(|it| it.is_dir()) {
+            return Err(Error::Refused(format!(
+                "the repository has no directory {directory:?}"
+            )));
+        }
+    }
+    Ok(path)
+}

@@ -1,0 +1,92 @@
+//! A running build, as all its parts see it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use zeroize::Zeroizing;
+
+use crate::client::{Client, Event, StepState};
+use crate::error::Error;
+use crate::request::BuildRequest;
+use crate::workshop::Workshop;
+
+/// Number of the first step that is not in the plan.
+const FIRST_INTERNAL: u32 = 100_000;
+/// Maximum size of a secret in bytes, as in BuildKit.
+const SECRET_BYTES_MAX: usize = 500 << 10;
+
+pub(crate) struct Job<'a> {
+    pub(crate) workshop: &'a Arc<Workshop>,
+    pub(crate) client: &'a dyn Client,
+    pub(crate) request: BuildRequest,
+    next_internal: AtomicU32,
+}
+
+impl<'a> Job<'a> {
+    pub(crate) fn new(
+        workshop: &'a Arc<Workshop>,
+        client: &'a dyn Client,
+        request: BuildRequest,
+    ) -> Self {
+        Self {
+            workshop,
+            client,
+            request,
+            next_internal: AtomicU32::new(FIRST_INTERNAL),
+        }
+    }
+
+    /// A number for a step that is not in the plan.
+    pub(crate) fn internal(&self) -> u32 {
+        self.next_internal.fetch_add(1, Ordering::Relaxed)
+    }
+
+    pub(crate) async fn report(&self, number: u32, title: &str, state: StepState) {
+        let title = title.to_owned();
+        self.client
+            .report(Event::Step {
+                number,
+                title,
+                state,
+            })
+            .await;
+    }
+
+    /// Adds a line to the output of a step.
+    pub(crate) async fn note(&self, step: u32, line: &str) {
+        let bytes = format!("{line}\n").into_bytes();
+        self.client
+            .report(Event::Output {
+                step,
+                is_error: true,
+                bytes,
+            })
+            .await;
+    }
+
+    /// Reports the start and the end of a step.
+    pub(crate) async fn step<T>(
+        &self,
+        number: u32,
+        title: &str,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        self.report(number, title, StepState::Started).await;
+        let result = work.await;
+        let state = match &result {
+            Ok(_) => StepState::Completed,
+            Err(error) => StepState::Failed(failure::chain(error)),
+        };
+        self.report(number, title, state).await;
+        result
+    }
+
+    pub(crate) async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, Error> {
+        match self.client.secret(id).await.map_err(Error::Client)? {
+            Some(value) if value.len() > SECRET_BYTES_MAX => Err(Error::Refused(format!(
+                "secret {id} has more than {SECRET_BYTES_MAX} bytes"
+            ))),
+            value => Ok(value),
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Limits of plans: variables and stages let a small file describe a huge one.
+
+use dockerfile::{Error, Lines};
+
+/// Maximum number of warnings about variables.
+pub(super) const WARNINGS_MAX: usize = 100;
+/// Maximum size of all texts after the replacement of variables.
+const TEXT_BYTES_MAX: usize = 64 << 20;
+/// Maximum number of variables of a stage.
+const VARIABLES_MAX: usize = 4096;
+/// Maximum length of a chain of stages that need each other.
+const DEPTH_MAX: usize = 100;
+/// Maximum number of different URLs.
+const DOWNLOADS_MAX: usize = 1000;
+
+/// The amounts that a plan has used.
+#[derive(Default)]
+pub(super) struct Limits {
+    text_bytes: usize,
+    depth: usize,
+    downloads: usize,
+}
+
+impl Limits {
+    pub(super) fn add_text(&mut self, bytes: usize, lines: Lines) -> Result<(), Error> {
+        self.text_bytes += bytes;
+        let what = "MiB of text after the replacement of variables";
+        check(self.text_bytes >> 20, TEXT_BYTES_MAX >> 20, what, lines)
+    }
+
+    pub(super) fn add_download(&mut self, lines: Lines) -> Result<(), Error> {
+        self.downloads += 1;
+        check(self.downloads, DOWNLOADS_MAX, "downloads", lines)
+    }
+
+    pub(super) fn enter_stage(&mut self, lines: Lines) -> Result<(), Error> {
+        self.depth += 1;
+        check(self.depth, DEPTH_MAX, "stages in a chain", lines)
+    }
+
+    pub(super) fn leave_stage(&mut self) {
+        self.depth -= 1;
+    }
+}
+
+pub(super) fn check_variables(count: usize, lines: Lines) -> Result<(), Error> {
+    check(count, VARIABLES_MAX, "variables", lines)
+}
+
+fn check(count: usize, max: usize, what: &str, lines: Lines) -> Result<(), Error> {
+    match count > max {
+        true => Err(Error::new(
+            lines,
+            format!("the build has more than {max} {what}"),
+        )),
+        false => Ok(()),
+    }
+}

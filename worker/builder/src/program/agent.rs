@@ -1,0 +1,81 @@
+//! Sockets through which programs use the SSH agents of the user, whose keys never reach the node.
+
+use std::convert::Infallible;
+use std::fs::{File, Permissions};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use container::user_namespace::{IdRange, host_id};
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use tokio::net::UnixListener;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::step::StepMount;
+
+/// Mode of a socket without its own.
+const SOCKET_MODE: u32 = 0o600;
+/// Maximum number of connections to a socket. Further ones wait.
+const CONNECTIONS_MAX: usize = 32;
+
+/// The socket of an agent.
+pub(super) struct AgentSocket {
+    id: String,
+    listener: UnixListener,
+    pub(super) path: PathBuf,
+    /// Path in the container.
+    pub(super) target: String,
+}
+
+impl AgentSocket {
+    /// Creates the socket with this number in a directory.
+    pub(super) fn open(
+        directory: &Path,
+        number: usize,
+        mount: &StepMount,
+        ids: Option<IdRange>,
+    ) -> Result<Self, Error> {
+        let name = format!("ssh_agent.{number}");
+        let path = directory.join(&name);
+        let failed = |error| Error::file("create the socket", &path, error);
+        // The address of a socket is too short for the complete path.
+        let parent = File::open(directory).map_err(failed)?;
+        let address = format!("/proc/self/fd/{}/{name}", parent.as_raw_fd());
+        let listener = UnixListener::bind(address).map_err(failed)?;
+        let (uid, gid) = (host_id(ids, mount.uid)?, host_id(ids, mount.gid)?);
+        std::os::unix::fs::chown(&path, Some(uid), Some(gid)).map_err(failed)?;
+        let mode = Permissions::from_mode(mount.mode.unwrap_or(SOCKET_MODE));
+        std::fs::set_permissions(&path, mode).map_err(failed)?;
+        Ok(Self {
+            id: mount.id.clone(),
+            target: match mount.target.as_str() {
+                "" => format!("/run/buildkit/{name}"),
+                target => target.to_owned(),
+            },
+            listener,
+            path,
+        })
+    }
+
+    async fn serve(&self, client: &dyn Client) {
+        let mut connections = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                accepted = self.listener.accept(), if connections.len() < CONNECTIONS_MAX => {
+                    let Ok((program, _)) = accepted else { return };
+                    connections.push(client.forward_agent(&self.id, program));
+                }
+                Some(()) = connections.next() => {}
+            }
+        }
+    }
+}
+
+/// Connects programs to the client until this is dropped.
+pub(super) async fn serve(sockets: &[AgentSocket], client: &dyn Client) -> Infallible {
+    join_all(sockets.iter().map(|socket| socket.serve(client))).await;
+    std::future::pending().await
+}

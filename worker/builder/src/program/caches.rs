@@ -1,0 +1,122 @@
+//! Cache mounts: directories that stay between builds.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::fs::{File, Permissions};
+use std::io::ErrorKind;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
+
+use oci::Digest;
+use tokio::sync::RwLock;
+use types::Timestamp;
+
+use crate::error::Error;
+use crate::step::StepMount;
+
+/// Mode of a cache without its own.
+const CACHE_MODE: u32 = 0o755;
+
+/// Keeps a cache from being removed, and other steps out of one that is not shared.
+pub(crate) type CacheLock = Box<dyn Any + Send + Sync>;
+
+/// The caches, by the hash of their ID.
+pub(crate) struct Caches {
+    directory: PathBuf,
+    locks: Mutex<BTreeMap<PathBuf, Arc<RwLock<()>>>>,
+}
+
+impl Caches {
+    pub(crate) fn new(directory: PathBuf) -> Self {
+        Self {
+            directory,
+            locks: Mutex::default(),
+        }
+    }
+
+    /// IDs are no paths: they can contain `..`.
+    fn path(&self, id: &str) -> PathBuf {
+        self.directory.join(Digest::of(id.as_bytes()).hex())
+    }
+
+    fn lock_of(&self, path: PathBuf) -> Arc<RwLock<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        Arc::clone(locks.entry(path).or_default())
+    }
+
+    /// Waits until a step can use its caches. All steps lock them in the same order, so none waits forever.
+    pub(crate) async fn lock(&self, mounts: &[StepMount]) -> Vec<CacheLock> {
+        let mut wanted: BTreeMap<PathBuf, bool> = BTreeMap::new();
+        for mount in mounts.iter().filter(|mount| mount.kind == "cache") {
+            let is_exclusive = ["locked", "private"].contains(&mount.sharing.as_str());
+            *wanted.entry(self.path(&mount.id)).or_default() |= is_exclusive;
+        }
+        let mut locks = Vec::new();
+        for (path, is_exclusive) in wanted {
+            let lock = self.lock_of(path);
+            let lock: CacheLock = match is_exclusive {
+                true => Box::new(lock.write_owned().await),
+                false => Box::new(lock.read_owned().await),
+            };
+            locks.push(lock);
+        }
+        locks
+    }
+
+    /// Returns the directory of a cache. A missing one is created in `work`, so that other steps only see it
+    /// after `fill`. Blocks.
+    pub(crate) fn create(
+        &self,
+        mount: &StepMount,
+        work: &Path,
+        fill: &dyn Fn(&Path) -> Result<(), Error>,
+    ) -> Result<PathBuf, Error> {
+        let (path, new) = (self.path(&mount.id), work.join("cache"));
+        let failed = |error| Error::file("create the cache", &path, error);
+        if let Ok(existing) = File::open(&path) {
+            // The time selects the caches that are removed first.
+            drop(existing.set_modified(UNIX_EPOCH + Duration::from_nanos(Timestamp::now().0)));
+            return Ok(path);
+        }
+        durable::create_private_dir(&self.directory).map_err(failed)?;
+        std::fs::create_dir(&new).map_err(failed)?;
+        fill(&new)?;
+        std::os::unix::fs::chown(&new, Some(mount.uid), Some(mount.gid)).map_err(failed)?;
+        let mode = Permissions::from_mode(mount.mode.unwrap_or(CACHE_MODE));
+        std::fs::set_permissions(&new, mode).map_err(failed)?;
+        let (here, flags) = (rustix::fs::CWD, rustix::fs::RenameFlags::NOREPLACE);
+        match rustix::fs::renameat_with(here, &new, here, &path, flags) {
+            Err(errno) if errno.kind() != ErrorKind::AlreadyExists => Err(failed(errno.into())),
+            Ok(()) | Err(_) => Ok(path),
+        }
+    }
+
+    /// The directories of all caches, starting with the one that was unused for longest. Blocks.
+    pub(crate) fn list(&self) -> Vec<PathBuf> {
+        let entries = std::fs::read_dir(&self.directory).into_iter().flatten();
+        let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+        paths.sort_by_cached_key(|path| path.metadata().and_then(|it| it.modified()).ok());
+        paths
+    }
+
+    /// Empties a cache, unless a step uses it. Blocks.
+    pub(crate) fn remove(&self, id: &str) -> Result<(), Error> {
+        self.remove_unused(&self.path(id))
+    }
+
+    /// Removes unused caches until there is enough space. Blocks.
+    pub(crate) fn reclaim(&self, is_enough: &dyn Fn() -> bool) -> Result<(), Error> {
+        let mut paths = self.list().into_iter().take_while(|_| !is_enough());
+        paths.try_for_each(|path| self.remove_unused(&path))
+    }
+
+    fn remove_unused(&self, path: &Path) -> Result<(), Error> {
+        let Ok(_lock) = self.lock_of(path.to_owned()).try_write_owned() else {
+            return Ok(());
+        };
+        removal::remove_tree(path).map_err(|error| Error::file("empty the cache", path, error))
+    }
+}

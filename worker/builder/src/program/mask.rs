@@ -1,0 +1,85 @@
+//! Removes secrets from the output of programs. No I/O.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+/// Shorter texts are too common to hide them.
+const LEN_MIN: usize = 4;
+const REPLACEMENT: &[u8] = b"****";
+
+/// Replaces each line of the secrets in a stream.
+#[derive(Clone, Default)]
+pub(super) struct Mask<'a> {
+    /// The lines by their start, longest first.
+    lines: BTreeMap<Vec<u8>, Vec<&'a [u8]>>,
+    /// Output that can be the start of a secret.
+    held: Vec<u8>,
+}
+
+impl<'a> Mask<'a> {
+    pub(super) fn new(secrets: impl IntoIterator<Item = &'a [u8]>) -> Self {
+        let lines = secrets
+            .into_iter()
+            .flat_map(|it| it.split(|byte| *byte == b'\n'));
+        let mut lines: Vec<&[u8]> = lines.map(<[u8]>::trim_ascii).collect();
+        lines.sort_unstable_by_key(|line| std::cmp::Reverse(line.len()));
+        let mut mask = Self::default();
+        for line in lines.into_iter().filter(|line| line.len() >= LEN_MIN) {
+            mask.lines
+                .entry(line[..LEN_MIN].to_vec())
+                .or_default()
+                .push(line);
+        }
+        mask
+    }
+
+    /// Returns what can be shown of the stream up to these bytes.
+    pub(super) fn apply(&mut self, bytes: Vec<u8>, is_last: bool) -> Vec<u8> {
+        if self.lines.is_empty() {
+            return bytes;
+        }
+        let all = [std::mem::take(&mut self.held), bytes].concat();
+        let (mut shown, mut rest) = (Vec::new(), &all[..]);
+        while let Some((&first, others)) = rest.split_first() {
+            let start = &rest[..rest.len().min(LEN_MIN)];
+            let similar = self
+                .lines
+                .range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+            let similar = similar.take_while(|(key, _)| key.starts_with(start));
+            let mut similar = similar.flat_map(|(_, lines)| lines);
+            match similar.find(|line| rest.starts_with(line) || !is_last && line.starts_with(rest))
+            {
+                Some(line) if line.len() > rest.len() => break,
+                Some(line) => {
+                    shown.extend_from_slice(REPLACEMENT);
+                    rest = &rest[line.len()..];
+                }
+                None => {
+                    shown.push(first);
+                    rest = others;
+                }
+            }
+        }
+        self.held = rest.to_vec();
+        shown
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_are_hidden_however_the_output_is_split() {
+        let output = b"a password1 pass second line ab passw";
+        for size in 1..output.len() {
+            let mut mask = Mask::new([&b"password1\n"[..], b"ab\r\nsecond line", b"password"]);
+            let parts = output
+                .chunks(size)
+                .map(|part| mask.apply(part.to_vec(), false));
+            let mut shown: Vec<u8> = parts.flatten().collect();
+            shown.extend(mask.apply(Vec::new(), true));
+            assert_eq!(shown, b"a **** pass **** ab passw", "{size}");
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Owners of the files that a program in a user namespace has written.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+use archive::{Descriptors, Ids, Node};
+use rustix::fs::{
+    AtFlags, FileType, Gid, Mode, Uid, XattrFlags, chownat, fchmod, fgetxattr, fsetxattr,
+};
+
+use crate::selection::walk;
+
+/// The extended attribute with the capabilities of a program.
+const CAPABILITY: &str = "security.capability";
+/// Its size in revision 2. Revision 3 adds the root of the user namespace in which it is valid.
+const CAPABILITY_BYTES: usize = 20;
+
+/// Replaces the IDs of the host by those in the container, which images have.
+pub(super) fn restore(layer: &Path, ids: Ids) -> io::Result<()> {
+    let (root, descriptors) = (Node::at(rustix::fs::CWD, layer)?, Descriptors::open()?);
+    restore_file(&root, ids, &descriptors)?;
+    let mut linked = BTreeSet::new();
+    walk(&root, &mut |_, node| {
+        let stat = node.stat();
+        if node.is_directory() || stat.st_nlink < 2 || linked.insert(stat.st_ino) {
+            restore_file(node, ids, &descriptors)?;
+        }
+        Ok(true)
+    })
+}
+
+fn restore_file(node: &Node, ids: Ids, descriptors: &Descriptors) -> io::Result<()> {
+    let stat = node.stat();
+    // The kernel creates whiteouts for root of the host.
+    let inner = |id: u32| {
+        id.checked_sub(ids.first)
+            .filter(|id| *id < ids.count)
+            .unwrap_or(0)
+    };
+    let (uid, gid) = (
+        Uid::from_raw(inner(stat.st_uid)),
+        Gid::from_raw(inner(stat.st_gid)),
+    );
+    let change = || chownat(node, c"", Some(uid), Some(gid), AtFlags::EMPTY_PATH);
+    if node.kind() != FileType::RegularFile {
+        return Ok(change()?);
+    }
+    // A new owner removes capabilities and set-ID bits.
+    let file = node.open_file(descriptors)?;
+    let mut capability = [0; 2 * CAPABILITY_BYTES];
+    let has_capability = fgetxattr(&file, CAPABILITY, &mut capability).is_ok();
+    change()?;
+    fchmod(&file, Mode::from_raw_mode(stat.st_mode))?;
+    if has_capability {
+        capability[3] = 2;
+        fsetxattr(
+            &file,
+            CAPABILITY,
+            &capability[..CAPABILITY_BYTES],
+            XattrFlags::empty(),
+        )?;
+    }
+    Ok(())
+}

@@ -1,0 +1,111 @@
+//! The container of a program. No I/O.
+
+use std::borrow::Cow;
+use std::net::IpAddr;
+
+use container::RuntimeSpec;
+use container::spec::{
+    DeviceKind, DeviceRule, HostEntry, LogOptions, Namespace, Rlimit, SHM_SIZE_BYTES, Seccomp,
+};
+use types::container_spec::Ulimit;
+
+use crate::error::Error;
+use crate::request::BuildRequest;
+use crate::step::RunStep;
+
+/// Name of the machine in a build, as in Docker.
+const HOSTNAME: &str = "buildkitsandbox";
+/// If the node has no memory left, the kernel kills a build before a service.
+const OOM_SCORE_ADJ: i32 = 800;
+
+/// The specification without layers and mounts.
+pub(super) fn spec(step: &RunStep, request: &BuildRequest) -> Result<RuntimeSpec, Error> {
+    let hostname = request.args.get("BUILDKIT_SANDBOX_HOSTNAME");
+    let mut spec = RuntimeSpec {
+        args: step.args.clone(),
+        env: step.env.iter().chain(&step.proxies).cloned().collect(),
+        cwd: step.cwd.clone(),
+        user: step.user.clone(),
+        hostname: hostname.map_or(HOSTNAME, String::as_str).to_owned(),
+        makes_layer: true,
+        network: match step.network.as_str() {
+            "host" => Namespace::Host,
+            _ => Namespace::Own,
+        },
+        extra_hosts: step
+            .hosts
+            .iter()
+            .map(|text| host(text))
+            .collect::<Result<_, _>>()?,
+        shm_size_bytes: request.shm_bytes.unwrap_or(SHM_SIZE_BYTES),
+        rlimits: request
+            .ulimits
+            .iter()
+            .map(rlimit)
+            .collect::<Result<_, _>>()?,
+        resources: request.resources.clone(),
+        oom_score_adj: OOM_SCORE_ADJ,
+        // The client receives the output.
+        log: LogOptions {
+            files_max: 0,
+            ..LogOptions::default()
+        },
+        ..RuntimeSpec::default()
+    };
+    if step.is_insecure {
+        remove_protection(&mut spec);
+    }
+    Ok(spec)
+}
+
+/// Rejects invalid settings before the first step runs.
+pub(crate) fn check(request: &BuildRequest) -> Result<(), Error> {
+    request
+        .hosts
+        .iter()
+        .try_for_each(|text| host(text).map(drop))?;
+    request
+        .ulimits
+        .iter()
+        .try_for_each(|limit| rlimit(limit).map(drop))
+}
+
+fn remove_protection(spec: &mut RuntimeSpec) {
+    spec.capabilities.add = vec!["ALL".to_owned()];
+    spec.seccomp = Seccomp::Unconfined;
+    spec.without_apparmor = true;
+    spec.selinux.disable = true;
+    spec.writable_sys = true;
+    spec.masked_paths.clear();
+    spec.readonly_paths.clear();
+    let all = |kind| DeviceRule {
+        kind,
+        major: None,
+        minor: None,
+        access: Cow::Borrowed("rwm"),
+    };
+    spec.resources.devices = [DeviceKind::Character, DeviceKind::Block].map(all).to_vec();
+}
+
+fn host(text: &str) -> Result<HostEntry, Error> {
+    let entry = text.split_once([':', '=']).and_then(|(name, address)| {
+        let address: IpAddr = address.trim_matches(['[', ']']).parse().ok()?;
+        let is_name = !name.is_empty() && name.chars().all(|it| it.is_ascii_graphic());
+        is_name.then(|| HostEntry {
+            address,
+            names: vec![name.to_owned()],
+        })
+    });
+    entry.ok_or_else(|| Error::Refused(format!("invalid host {text:?}: use NAME:IP")))
+}
+
+fn rlimit(limit: &Ulimit) -> Result<Rlimit, Error> {
+    let name = limit.name.to_string();
+    let invalid = |problem: String| Error::Refused(format!("invalid ulimit {name:?}: {problem}"));
+    limit
+        .name
+        .value()
+        .map_err(|error| invalid(error.to_string()))?;
+    let (soft, hard) = limit.limits().map_err(|error| invalid(error.to_string()))?;
+    Ok(Rlimit { name, soft, hard })
+}

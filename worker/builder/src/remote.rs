@@ -1,0 +1,295 @@
+//! URLs of downloads and git repositories. No I/O.
+
+use oci::Digest;
+use serde::Serialize;
+
+/// Schemes that only git has.
+const GIT_SCHEMES: [&str; 2] = ["git", "ssh"];
+/// Number of digits of a commit with SHA-1.
+const COMMIT_LEN: usize = 40;
+
+/// Files on another machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Remote {
+    /// Without the login.
+    pub(crate) url: String,
+    /// `user:password` of the URL.
+    #[serde(skip)]
+    pub(crate) login: Option<String>,
+    pub(crate) kind: RemoteKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) enum RemoteKind {
+    File {
+        checksum: Option<Digest>,
+    },
+    /// An archive that is unpacked, or else a Dockerfile.
+    Context,
+    Git(Checkout),
+}
+
+/// The files of a repository.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct Checkout {
+    /// Branch, tag or commit.
+    pub(crate) reference: String,
+    pub(crate) directory: String,
+    /// Start of the expected commit.
+    pub(crate) checksum: String,
+    pub(crate) without_submodules: bool,
+    pub(crate) keeps_git_directory: bool,
+}
+
+impl Remote {
+    /// Parses a source of `ADD`. `None` for a path.
+    pub(crate) fn parse(text: &str, checksum: &str) -> Result<Option<Self>, String> {
+        let scheme = text.split_once("://").map(|(scheme, _)| scheme);
+        let is_web = matches!(scheme, Some("http" | "https"));
+        let is_git = match scheme {
+            Some(scheme) => GIT_SCHEMES.contains(&scheme),
+            None => text.starts_with("git@") && text.contains(':'),
+        };
+        if !is_web && !is_git {
+            return match scheme {
+                Some(scheme) => Err(format!(
+                    "URLs with {scheme:?} are not supported: use https, http, ssh or git"
+                )),
+                None => Ok(None),
+            };
+        }
+        let (url, login) = split_login(text);
+        if url.contains(|it: char| it.is_control() || it.is_whitespace()) {
+            return Err(format!(
+                "the URL {url:?} has a space or a control character"
+            ));
+        }
+        let (address, options) = url.split_at(url.find(['?', '#']).unwrap_or(url.len()));
+        let (url, kind) = if is_git || address.ends_with(".git") {
+            let checkout = Checkout::parse(options, checksum)?;
+            (address.to_owned(), RemoteKind::Git(checkout))
+        } else {
+            let checksum = (!checksum.is_empty()).then(|| checksum.parse::<Digest>());
+            let checksum = checksum.transpose();
+            let checksum = checksum.map_err(|error| format!("invalid checksum: {error}"))?;
+            (url.clone(), RemoteKind::File { checksum })
+        };
+        let remote = Self { url, login, kind };
+        match remote.host().is_empty()
+            || remote.authority().starts_with('-')
+            || remote.host().starts_with('-')
+        {
+            true => Err(format!("the URL {} has no valid host", remote.url)),
+            false => Ok(Some(remote)),
+        }
+    }
+
+    /// Parses the URL of a context.
+    pub(crate) fn context(text: &str) -> Result<Self, String> {
+        let mut remote = Self::parse(text, "")?.ok_or_else(|| format!("{text} is not a URL"))?;
+        if matches!(remote.kind, RemoteKind::File { .. }) {
+            remote.kind = RemoteKind::Context;
+        }
+        Ok(remote)
+    }
+
+    /// Whether its files never change.
+    pub(crate) fn is_pinned(&self) -> bool {
+        let is_commit = |text: &str| text.len() >= COMMIT_LEN && is_hex(text);
+        match &self.kind {
+            RemoteKind::File { checksum } => checksum.is_some(),
+            RemoteKind::Context => false,
+            RemoteKind::Git(git) => is_commit(&git.reference) || is_commit(&git.checksum),
+        }
+    }
+
+    /// User, host and port.
+    pub(crate) fn authority(&self) -> &str {
+        let rest = self
+            .url
+            .split_once("://")
+            .map_or(&*self.url, |(_, rest)| rest);
+        rest.split(['/', '?', '#']).next().unwrap_or_default()
+    }
+
+    pub(crate) fn host(&self) -> &str {
+        let host = self.authority().rsplit('@').next().unwrap_or_default();
+        match host.strip_prefix('[') {
+            Some(address) => address.split(']').next().unwrap_or_default(),
+            None => host.split(':').next().unwrap_or_default(),
+        }
+    }
+
+    /// The name of a downloaded file.
+    pub(crate) fn file_name(&self) -> String {
+        let address = self.url.split(['?', '#']).next().unwrap_or_default();
+        let name = decoded(address.split('/').skip(3).last().unwrap_or_default());
+        match matches!(name.as_str(), "" | "." | "..") || name.contains(['/', '\0']) {
+            true => "download".to_owned(),
+            false => name,
+        }
+    }
+}
+
+impl Checkout {
+    /// Parses `#REF:DIRECTORY` or `?ref=REF&subdir=DIRECTORY`.
+    fn parse(options: &str, checksum: &str) -> Result<Self, String> {
+        let (query, fragment) = options.split_once('#').unwrap_or((options, ""));
+        let (reference, directory) = fragment.split_once(':').unwrap_or((fragment, ""));
+        let mut checkout = Self {
+            reference: reference.to_owned(),
+            directory: directory.to_owned(),
+            checksum: checksum.to_owned(),
+            ..Self::default()
+        };
+        for pair in query.split(['?', '&']).filter(|pair| !pair.is_empty()) {
+            let (key, value) = pair.split_once('=').unwrap_or((pair, "true"));
+            match (key, decoded(value)) {
+                ("ref", value) => checkout.reference = value,
+                ("branch", value) => checkout.reference = format!("refs/heads/{value}"),
+                ("tag", value) => checkout.reference = format!("refs/tags/{value}"),
+                ("subdir", value) => checkout.directory = value,
+                ("checksum" | "commit", value) => checkout.checksum = value,
+                ("submodules", value) => checkout.without_submodules = value == "false",
+                ("keep-git-dir", value) => checkout.keeps_git_directory = value != "false",
+                _ => {
+                    return Err(format!(
+                        "unknown option {key:?} of a git URL: use ref, branch, tag, subdir, checksum, \
+                         submodules or keep-git-dir"
+                    ));
+                }
+            }
+        }
+        checkout.check()?;
+        Ok(checkout)
+    }
+
+    /// Rejects what git would take for an option, and directories outside of the repository.
+    fn check(&self) -> Result<(), String> {
+        let is_special = |it: char| it.is_control() || " :*?[\\^~".contains(it);
+        if self.reference.starts_with(['-', '+']) || self.reference.contains(is_special) {
+            return Err(format!(
+                "{:?} is not a branch, tag or commit",
+                self.reference
+            ));
+        }
+        if self.directory.split('/').any(|name| name == "..") {
+            return Err(format!(
+                "the directory {:?} is not in the repository",
+                self.directory
+            ));
+        }
+        match is_hex(&self.checksum) {
+            true => Ok(()),
+            false => Err(format!("the checksum {:?} is not a commit", self.checksum)),
+        }
+    }
+}
+
+fn is_hex(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Removes the login from the URL of a web server.
+pub(crate) fn split_login(text: &str) -> (String, Option<String>) {
+    let parts = text.split_once("://");
+    let found = parts.filter(|(scheme, _)| scheme.ends_with("http") || scheme.ends_with("https"));
+    let found = found.and_then(|(scheme, rest)| {
+        let at = rest.split(['/', '?', '#']).next()?.rfind('@')?;
+        let login = decoded(&rest[..at]);
+        let colon = if login.contains(':') { "" } else { ":" };
+        Some((
+            format!("{scheme}://{}", &rest[at + 1..]),
+            Some(login + colon),
+        ))
+    });
+    found.unwrap_or_else(|| (text.to_owned(), None))
+}
+
+/// Replaces `%20`.
+fn decoded(text: &str) -> String {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+    for part in parts {
+        let digits = part.get(..2).filter(|digits| is_hex(digits));
+        match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+            Some(byte) => bytes.extend([&[byte], &part.as_bytes()[2..]].concat()),
+            None => bytes.extend([b"%", part.as_bytes()].concat()),
+        }
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(text: &str) -> Remote {
+        Remote::parse(text, "").unwrap().unwrap()
+    }
+
+    #[test]
+    fn repositories_have_a_reference_and_a_directory() {
+        for (text, url, reference, directory) in [
+            ("https://a.example/b.git", "https://a.example/b.git", "", ""),
+            (
+                "https://u:p@a.example/b.git#v1:c/d",
+                "https://a.example/b.git",
+                "v1",
+                "c/d",
+            ),
+            ("git@a.example:b#:c", "git@a.example:b", "", "c"),
+            (
+                "ssh://u@a.example:2/b?tag=v%31&subdir=c",
+                "ssh://u@a.example:2/b",
+                "refs/tags/v1",
+                "c",
+            ),
+        ] {
+            let remote = parsed(text);
+            let RemoteKind::Git(git) = &remote.kind else {
+                panic!("{text} is a file");
+            };
+            assert_eq!((&*remote.url, remote.host()), (url, "a.example"));
+            assert_eq!((&*git.reference, &*git.directory), (reference, directory));
+        }
+        assert_eq!(Remote::parse("vendor/a.git", ""), Ok(None));
+    }
+
+    #[test]
+    fn downloads_have_a_plain_name() {
+        for (path, name) in [
+            ("/b/c%20d.txt?e=/f", "c d.txt"),
+            ("", "download"),
+            ("/b/", "download"),
+            ("/%2e%2e", "download"),
+            ("/..%2fb", "download"),
+            ("/100%", "100%"),
+        ] {
+            assert_eq!(parsed(&format!("http://a.example{path}")).file_name(), name);
+        }
+        assert_eq!(
+            parsed("http://u:p%40@a.example/b@c").login.as_deref(),
+            Some("u:p@")
+        );
+    }
+
+    #[test]
+    fn urls_cannot_select_options_or_other_files() {
+        for text in [
+            "file:///srv/a.git",
+            "ssh://-option/a",
+            "git@-option:a",
+            "https://a.example/b.git#--option",
+            "https://a.example/b.git?ref=a:b",
+            "https://a.example/b.git#main:../..",
+            "https://a.example/b.git?subdir=%2e%2e",
+            "https://a.example/b.git?checksum=main",
+            "https://a.example/b.git?depth=1",
+            "https://a.example/b\nc",
+            "https:///b",
+        ] {
+            assert!(Remote::parse(text, "").is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Keys of steps: digests of everything that determines their results.
+
+use std::sync::Arc;
+
+use background::blocking;
+use dockerfile::Ignore;
+use image::LayerPin;
+use oci::{Digest, Hasher};
+
+use super::Solver;
+use crate::error::Error;
+use crate::selection::{self, exclusions};
+use crate::step::{CopyStep, Operation, RunStep, Source, Step};
+use crate::view::{Files, digest, digests};
+
+impl Solver<'_> {
+    pub(super) async fn key(
+        &self,
+        step: &Step,
+        base: &[LayerPin],
+        inputs: &[Files],
+    ) -> Result<Digest, Error> {
+        let mut contents = Vec::new();
+        match &step.operation {
+            Operation::Copy(copies) => {
+                for (copy, files) in copies.iter().zip(inputs) {
+                    let selected = self.selection(copy, files).await;
+                    contents.push(selected.map_err(|error| self.explain(copy, error))?);
+                }
+            }
+            Operation::Run(run) => {
+                contents.extend(inputs.iter().map(Files::identity));
+                contents.extend(self.keyed_secrets(run).await?);
+            }
+            Operation::Fetch(_) | Operation::WorkDir { .. } => {}
+        }
+        Ok(digest(&(
+            &step.operation,
+            digests(base),
+            contents,
+            self.inputs.epoch,
+        )))
+    }
+
+    /// Digest of the files that a copy selects. Others in the same place do not matter.
+    async fn selection(&self, copy: &CopyStep, files: &Files) -> Result<Digest, Error> {
+        let cache = &self.job.workshop.cache;
+        let selectors = (&copy.sources, &copy.excluded, copy.keeps_parents);
+        let key = digest(&(files.identity(), selectors));
+        if let Some(known) = cache.selection(key) {
+            return Ok(known);
+        }
+        let (copy, files, workshop) = (copy.clone(), files.clone(), Arc::clone(self.job.workshop));
+        let selected = blocking(move || {
+            let view = files.open(&workshop)?;
+            let mut selected = Vec::new();
+            for text in &copy.sources {
+                selected.extend(selection::select(&view, text, copy.keeps_parents)?);
+            }
+            selection::digest(&view, &selected, &exclusions(&copy.excluded)?)
+        });
+        let selected = selected.await?;
+        cache.put_selection(key, selected);
+        Ok(selected)
+    }
+
+    /// Says where a missing file was looked for, and which line of `.dockerignore` leaves it out.
+    fn explain(&self, copy: &CopyStep, error: Error) -> Error {
+        let Error::Missing { path, proposal } = error else {
+            return error;
+        };
+        let ignore = Ignore::parse(&self.job.request.ignore).unwrap_or_default();
+        let place = match &copy.from {
+            Source::Context(name) if name.is_empty() => match ignore.line(&path) {
+                Some(line) => format!("the context: line {line} of .dockerignore excludes it"),
+                None => format!("the context{proposal}"),
+            },
+            Source::Context(name) => format!("the context {name}{proposal}"),
+            Source::Image(image) => format!("the image {}{proposal}", image.name),
+            Source::Step(step) => match self.plan.steps[*step].stage_name.as_str() {
+                "" => format!("the download{proposal}"),
+                name => format!("the stage {name}{proposal}"),
+            },
+            Source::Scratch => "the empty stage".to_owned(),
+        };
+        Error::Refused(format!("{path} is not in {place}"))
+    }
+
+    /// Digests of the secrets whose change makes the step run again.
+    async fn keyed_secrets(&self, run: &RunStep) -> Result<Vec<Digest>, Error> {
+        let mut digests = Vec::new();
+        for mount in &run.mounts {
+            if mount.kind == "secret" && self.job.request.keyed_secrets.contains(&mount.id) {
+                let mut hasher = Hasher::default();
+                hasher.update(&self.job.workshop.salt);
+                hasher.update(&self.job.secret(&mount.id).await?.unwrap_or_default());
+                digests.push(hasher.finish().0);
+            }
+        }
+        Ok(digests)
+    }
+}

@@ -1,0 +1,183 @@
+//! Steps with a program: their mounts, their layer, and the shell after a failure.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use background::blocking;
+use container::LayerMount;
+use image::LayerPin;
+
+use super::Solver;
+use crate::copy;
+use crate::error::Error;
+use crate::program::{Mounts, Program};
+use crate::step::{CopyStep, RunStep, StepMount};
+use crate::view::Files;
+
+/// A program that has failed.
+pub(super) struct Failed {
+    step: RunStep,
+    /// The files at its end.
+    files: Files,
+    inputs: Vec<Files>,
+}
+
+impl Solver<'_> {
+    pub(super) async fn run_program(
+        &self,
+        step: &RunStep,
+        mut layers: Vec<LayerPin>,
+        inputs: Vec<Files>,
+        number: u32,
+    ) -> Result<LayerPin, Error> {
+        let base = Files::Layers(layers.clone());
+        let program = self.program(step, &base, &inputs).await?;
+        let completion = self.completion().without_mounts(program.mounts.targets());
+        let mut ended = program.run(self.job, number).await?;
+        let failure = match ended.failure.take() {
+            Some(error) if self.job.request.shell.is_none() => return Err(error),
+            failure => failure,
+        };
+        let workshop = Arc::clone(self.job.workshop);
+        let added = blocking(move || {
+            ended.restore_owners()?;
+            completion.run(&ended.layer, &base.open(&workshop)?)?;
+            let layer = workshop.images().add_layer(&ended.layer)?;
+            // Its container is removed by a task of the runtime.
+            Ok::<_, Error>((layer, ended))
+        });
+        let (layer, _ended) = added.await?;
+        let Some(error) = failure else {
+            return Ok(layer);
+        };
+        layers.push(layer);
+        self.failed.get_or_init(|| Failed {
+            step: step.clone(),
+            files: Files::Layers(layers),
+            inputs,
+        });
+        Err(error)
+    }
+
+    /// Gives the user a shell with the files, variables and mounts of the program that has failed.
+    pub(super) async fn open_shell(&self) {
+        let (Some(failed), Some(options)) = (self.failed.get(), self.job.request.shell) else {
+            return;
+        };
+        let shell = async {
+            let program = self
+                .program(&failed.step, &failed.files, &failed.inputs)
+                .await?;
+            program.shell(self.job, options).await
+        };
+        // The step shows its error, and the build has that of the program.
+        drop(
+            self.job
+                .step(self.job.internal(), "[internal] shell", shell)
+                .await,
+        );
+    }
+
+    async fn program(
+        &self,
+        step: &RunStep,
+        base: &Files,
+        inputs: &[Files],
+    ) -> Result<Program, Error> {
+        let workshop = self.job.workshop;
+        let mut mounts = Mounts::new(workshop.work()?);
+        mounts.script.clone_from(&step.script);
+        mounts.locks = workshop.caches.lock(&step.mounts).await;
+        let mut inputs = inputs.iter();
+        for mount in &step.mounts {
+            let files = mount.from.as_ref().and_then(|_| inputs.next());
+            match (mount.kind, files) {
+                ("bind", Some(files))
+                    if !mount.is_read_only && workshop.programs.has_user_namespace() =>
+                {
+                    self.add_copy(&mut mounts, mount, files).await?;
+                }
+                ("bind", Some(files)) => mounts
+                    .files
+                    .push((mount.clone(), files.directories(workshop)?)),
+                ("cache", files) => self.add_cache(&mut mounts, mount, files).await?,
+                ("tmpfs", _) => mounts.memory.push(mount.clone()),
+                ("ssh", _) => mounts.add_agent(self.job, mount).await?,
+                _secret => match self.job.secret(&mount.id).await? {
+                    Some(value) => mounts.secrets.push((mount.clone(), value)),
+                    None if mount.is_required => {
+                        return Err(Error::Refused(format!("secret {}: not found", mount.id)));
+                    }
+                    None => {}
+                },
+            }
+        }
+        Ok(Program {
+            step: step.clone(),
+            layers: base.directories(workshop)?,
+            mounts,
+        })
+    }
+
+    /// Mounts a cache. A new one starts with `files`.
+    async fn add_cache(
+        &self,
+        mounts: &mut Mounts,
+        mount: &StepMount,
+        files: Option<&Files>,
+    ) -> Result<(), Error> {
+        let (workshop, files, mut mount) =
+            (Arc::clone(self.job.workshop), files.cloned(), mount.clone());
+        let created = blocking(move || {
+            let source = std::mem::take(&mut mount.path);
+            let fill = |directory: &Path| {
+                let Some(files) = &files else { return Ok(()) };
+                let target = LayerMount::directory(directory)?;
+                copy::copy(
+                    &CopyStep::content_of(&source),
+                    &files.open(&workshop)?,
+                    &target,
+                )
+            };
+            let path = workshop
+                .caches
+                .create(&mount, workshop.work()?.path(), &fill)?;
+            Ok::<_, Error>((mount, path))
+        });
+        mounts.directories.push(created.await?);
+        Ok(())
+    }
+
+    /// Mounts a copy of files. Unlike an overlay, the runtime can give it to the users of a user namespace.
+    async fn add_copy(
+        &self,
+        mounts: &mut Mounts,
+        mount: &StepMount,
+        files: &Files,
+    ) -> Result<(), Error> {
+        const NAME: &str = "copy";
+        let (workshop, files) = (Arc::clone(self.job.workshop), files.clone());
+        let directory = mounts
+            .scratch()
+            .join(format!("{NAME}-{}", mounts.directories.len()));
+        let step = CopyStep {
+            destination: format!("/{NAME}"),
+            ..CopyStep::content_of(&mount.path)
+        };
+        let copied = blocking(move || {
+            std::fs::create_dir(&directory).map_err(|e| Error::file("create", &directory, e))?;
+            copy::copy(
+                &step,
+                &files.open(&workshop)?,
+                &LayerMount::directory(&directory)?,
+            )?;
+            Ok::<_, Error>(directory)
+        });
+        let mount = StepMount {
+            path: NAME.to_owned(),
+            ..mount.clone()
+        };
+        mounts.directories.push((mount, copied.await?));
+        Ok(())
+    }
+}

@@ -1,0 +1,61 @@
+//! Merges layers into one, with hard links to their files.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::Path;
+
+use image::LayerPin;
+use rustix::fs::{XattrFlags, getxattr, setxattr};
+
+use crate::error::Error;
+use crate::workshop::Workshop;
+
+/// Marks a directory that hides those of lower layers.
+const OPAQUE: &str = "trusted.overlay.opaque";
+
+/// Returns a layer with the effect of these, which start with the lowest one. Blocks.
+pub(crate) fn squash(workshop: &Workshop, layers: &[LayerPin]) -> Result<LayerPin, Error> {
+    let (images, work) = (workshop.images(), workshop.work()?);
+    let merged = work.path().join("merged");
+    for directory in images.layer_directories(&crate::view::digests(layers))? {
+        add_below(&directory, &merged).map_err(|error| Error::file("merge", &directory, error))?;
+    }
+    Ok(images.add_layer(&merged)?)
+}
+
+/// Adds what the higher layers in `merged` do not hide of a lower one. Follows no links.
+fn add_below(lower: &Path, merged: &Path) -> io::Result<()> {
+    let source = lower.symlink_metadata()?;
+    let modified = match merged.symlink_metadata() {
+        Ok(higher) if !higher.is_dir() || is_opaque(merged) => return Ok(()),
+        // The directory has replaced a file or a whiteout, which hid everything below.
+        Ok(_) if !source.is_dir() => return make_opaque(merged),
+        Ok(higher) => higher.modified()?,
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        Err(_) if !source.is_dir() => return fs::hard_link(lower, merged),
+        Err(_) => {
+            fs::create_dir(merged)?;
+            chown(merged, Some(source.uid()), Some(source.gid()))?;
+            fs::set_permissions(merged, source.permissions())?;
+            source.modified()?
+        }
+    };
+    for entry in fs::read_dir(lower)? {
+        let name = entry?.file_name();
+        add_below(&lower.join(&name), &merged.join(&name))?;
+    }
+    if is_opaque(lower) {
+        make_opaque(merged)?;
+    }
+    File::open(merged)?.set_modified(modified)
+}
+
+fn is_opaque(directory: &Path) -> bool {
+    let mut value = [0];
+    getxattr(directory, OPAQUE, &mut value).is_ok() && value == *b"y"
+}
+
+fn make_opaque(directory: &Path) -> io::Result<()> {
+    Ok(setxattr(directory, OPAQUE, b"y", XattrFlags::empty())?)
+}

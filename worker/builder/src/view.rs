@@ -1,0 +1,58 @@
+//! The files that a step reads.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use container::LayerMount;
+use image::LayerPin;
+use oci::Digest;
+use serde::Serialize;
+
+use crate::context::Context;
+use crate::error::Error;
+use crate::program::make_work_directories;
+use crate::workshop::Workshop;
+
+/// Files that stay as they are while this exists.
+#[derive(Clone)]
+pub(crate) enum Files {
+    /// Starting with the lowest layer.
+    Layers(Vec<LayerPin>),
+    Context(Arc<Context>),
+}
+
+impl Files {
+    pub(crate) fn identity(&self) -> Digest {
+        match self {
+            Self::Layers(layers) => digest(&digests(layers)),
+            Self::Context(context) => context.identity,
+        }
+    }
+
+    /// Directories of the layers, topmost first.
+    pub(crate) fn directories(&self, workshop: &Workshop) -> Result<Vec<PathBuf>, Error> {
+        match self {
+            Self::Layers(layers) => Ok(workshop.images().layer_directories(&digests(layers))?),
+            Self::Context(context) => Ok(vec![context.files.clone()]),
+        }
+    }
+
+    /// Blocks.
+    pub(crate) fn open(&self, workshop: &Workshop) -> Result<LayerMount, Error> {
+        let directories = self.directories(workshop)?;
+        if let [only] = &directories[..] {
+            return Ok(LayerMount::directory(only)?);
+        }
+        let work = workshop.work()?;
+        make_work_directories(work.path())?;
+        Ok(LayerMount::read_only(&directories, work.path())?)
+    }
+}
+
+pub(crate) fn digests(layers: &[LayerPin]) -> Vec<Digest> {
+    layers.iter().map(LayerPin::digest).collect()
+}
+
+pub(crate) fn digest(value: &impl Serialize) -> Digest {
+    Digest::of(&serde_json::to_vec(value).expect("texts, lists and numbers become JSON"))
+}

@@ -1,0 +1,161 @@
+//! Resources that all builds of a node share, and their disk space.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use background::blocking;
+use host_check::disk::shortage;
+use image::ImageStore;
+use image_transfer::ImagePuller;
+use removal::RemoveOnDrop;
+use types::id::{OsRandom, RandomSource as _};
+
+use crate::cache::StepCache;
+use crate::context;
+use crate::error::Error;
+use crate::program::{Caches, ProgramOptions, Programs};
+
+/// Time between two checks of the free space during a build.
+const DISK_INTERVAL: Duration = Duration::from_millis(200);
+const CACHES: &str = "caches";
+
+/// Resources that all builds of a node share.
+pub(crate) struct Workshop {
+    directory: PathBuf,
+    pub(crate) cache: StepCache,
+    pub(crate) programs: Programs,
+    pub(crate) caches: Caches,
+    pub(crate) puller: ImagePuller,
+    /// Part of keys that depend on secrets, so that others cannot try values.
+    pub(crate) salt: Vec<u8>,
+}
+
+/// The size of the build cache.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CacheUsage {
+    /// Results of steps, cache mounts and copies of contexts.
+    pub entries: usize,
+    /// Without the layers that images have.
+    pub bytes: u64,
+}
+
+impl Workshop {
+    pub(crate) fn open(
+        directory: &Path,
+        images: ImageStore,
+        puller: ImagePuller,
+        programs: ProgramOptions,
+    ) -> Result<Arc<Self>, Error> {
+        let failed = |error| Error::file("use the directory", directory, error);
+        durable::create_private_dir(directory).map_err(failed)?;
+        let work = directory.join("work");
+        // Those of a daemon that has crashed.
+        removal::remove_tree(&work).map_err(failed)?;
+        for directory in [&work, &directory.join("contexts")] {
+            durable::create_private_dir(directory).map_err(failed)?;
+        }
+        let workshop = Arc::new(Self {
+            cache: StepCache::open(directory, images),
+            programs: Programs::new(&directory.join("containers"), programs),
+            caches: Caches::new(directory.join(CACHES)),
+            puller,
+            salt: salt(&directory.join("salt")),
+            directory: directory.to_owned(),
+        });
+        let weak = Arc::downgrade(&workshop);
+        workshop.images().set_cache(move |is_enough| {
+            if let Some(Err(error)) = weak.upgrade().map(|it| it.reclaim(is_enough)) {
+                tracing::warn!(%error, "failed to remove the build cache from a full disk");
+            }
+        });
+        Ok(workshop)
+    }
+
+    pub(crate) fn images(&self) -> &ImageStore {
+        self.cache.images()
+    }
+
+    pub(crate) fn contexts(&self) -> PathBuf {
+        self.directory.join("contexts")
+    }
+
+    /// A new directory, which is removed with the result.
+    pub(crate) fn work(&self) -> Result<RemoveOnDrop, Error> {
+        let work = self.directory.join("work");
+        let made = tempfile::Builder::new().prefix("step-").tempdir_in(&work);
+        let made = made.map_err(|error| Error::file("create a directory in", &work, error))?;
+        Ok(RemoveOnDrop::new(made.keep()))
+    }
+
+    /// Blocks.
+    pub(crate) fn usage(&self) -> CacheUsage {
+        let (contexts, caches) = (self.contexts(), self.directory.join(CACHES));
+        CacheUsage {
+            entries: self.cache.count() + context::count(&contexts) + self.caches.list().len(),
+            bytes: self.images().pinned_bytes() + size(&contexts) + size(&caches),
+        }
+    }
+
+    /// Removes what no build uses until there is enough space, starting with what is cheapest to get again.
+    /// Blocks.
+    pub(crate) fn reclaim(&self, is_enough: &dyn Fn() -> bool) -> Result<(), Error> {
+        if is_enough() {
+            return Ok(());
+        }
+        context::remove_unused(&self.contexts())?;
+        // Without space for the list of results, the mounts are removed too.
+        let steps = self.cache.reclaim(is_enough);
+        self.caches.reclaim(is_enough).and(steps)
+    }
+
+    /// Returns when the disk is nearly full even without the cache. A build must not use the rest, which
+    /// services and the daemon need.
+    pub(crate) async fn full_disk(self: &Arc<Self>) -> Error {
+        loop {
+            if shortage(&self.directory).is_some() {
+                let workshop = Arc::clone(self);
+                let left = blocking(move || {
+                    // The shortage is the error for the user.
+                    drop(workshop.reclaim(&|| shortage(&workshop.directory).is_none()));
+                    shortage(&workshop.directory)
+                });
+                if let Some(what) = left.await {
+                    return Error::Refused(format!(
+                        "the node's disk is nearly full: {what}: remove unused images, or build on \
+                         another node"
+                    ));
+                }
+            }
+            tokio::time::sleep(DISK_INTERVAL).await;
+        }
+    }
+}
+
+/// Reads or creates the salt. If it cannot be written, steps with secrets run again after a restart.
+fn salt(path: &Path) -> Vec<u8> {
+    let new: [u8; 16] = OsRandom.bytes();
+    let stored = std::fs::read(path)
+        .ok()
+        .filter(|salt| salt.len() == new.len());
+    stored.unwrap_or_else(|| {
+        drop(durable::replace_volatile(path, &new));
+        new.to_vec()
+    })
+}
+
+/// Size of all files below a directory. Follows no links.
+fn size(directory: &Path) -> u64 {
+    let (mut bytes, mut directories) = (0, vec![directory.to_owned()]);
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+            match entry.metadata() {
+                Ok(metadata) if metadata.is_dir() => directories.push(entry.path()),
+                Ok(metadata) => bytes += metadata.blocks() * 512,
+                Err(_) => {}
+            }
+        }
+    }
+    bytes
+}

@@ -1,0 +1,115 @@
+//! Secrets, mounts, privileges and layers of programs.
+
+use container::user_namespace::IdRange;
+use swarm_builder::BuildRequest;
+
+use crate::Node;
+use crate::client::CaseClient;
+use crate::trial::{request, shell};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn secrets_are_in_no_layer_history_log_or_cache_file() {
+    const SECRET: &str = "first-secret-value";
+    let Some(node) = Node::new() else { return };
+    let text = "FROM busybox
+        ARG API_TOKEN
+        RUN --mount=type=secret,id=a --mount=type=secret,id=a,env=A --mount=type=cache,target=/c \\
+            cat /run/secrets/a && echo \"$A\" >&2 && echo ${#A} | tr -d x >/c/length && cp /c/length /";
+    let build = async |value: &str, keyed: &[&str]| {
+        let mut client = CaseClient::default();
+        client.secrets.insert("a".to_owned(), value.into());
+        let request = BuildRequest {
+            args: [("API_TOKEN".to_owned(), SECRET.to_owned())].into(),
+            keyed_secrets: keyed.iter().map(|id| (*id).to_owned()).collect(),
+            ..request(text)
+        };
+        let image = node.build(request, &client).await.unwrap();
+        (node.files(image), client.text())
+    };
+    let (files, log) = build(SECRET, &["a"]).await;
+    assert_eq!(files, ["length 644 0:0 18"]);
+    assert_eq!(log.trim(), "********");
+    // The container has the argument until it is removed.
+    let search = format!("grep -rlsF -D skip {SECRET} . || true");
+    let is_nowhere = || Ok(shell(node.dir.path(), &search).is_empty());
+    test_machine::eventually("the secret is in no file", is_nowhere).unwrap();
+    assert_eq!(build("second", &["a"]).await.0, ["length 644 0:0 6"]);
+    assert_eq!(build("third", &[]).await.0, build("another", &[]).await.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn user_namespaces_do_not_change_the_image() {
+    let Some(plain) = Node::new() else { return };
+    let text = "FROM busybox AS seed
+        RUN mkdir /s && echo seed >/s/f
+        FROM busybox
+        RUN --mount=type=cache,target=/c,from=seed,source=/s --mount=from=seed,source=/s,target=/b,rw \\
+            echo more >>/b/f && cp /b/f /bound && cp /c/f /cached && rm /bin/od
+        RUN echo a >/a && chown app:staff /a && chmod 4750 /a && ln /a /linked
+        USER app
+        RUN echo own >/tmp/own";
+    let mut images = Vec::new();
+    for node in [plain, Node::with(Some(IdRange::default()))] {
+        let request = BuildRequest {
+            args: [("SOURCE_DATE_EPOCH".to_owned(), "1000".to_owned())].into(),
+            ..request(text)
+        };
+        let image = node.build(request, &CaseClient::default()).await.unwrap();
+        let expected = [
+            "a 4750 1000:50 a",
+            "bound 644 0:0 seed\nmore",
+            "cached 644 0:0 seed",
+            "tmp/own 644 1000:1001 own",
+        ];
+        assert_eq!(node.files(image), expected);
+        images.push(node.images.parts(image).unwrap().layers);
+    }
+    assert_eq!(images[0], images[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn options_reach_programs_and_layers() {
+    let Some(node) = Node::new() else { return };
+    let client = CaseClient::default();
+    let text = "FROM busybox
+        RUN mkdir -p /d/old /e && echo 1 >/d/old/f && echo 1 >/e/f && echo 1 >/gone && echo 1 >/home/x
+        RUN rm -r /d /gone /home && mkdir /d && ulimit -n >/d/files && echo 2 >/e/g
+        RUN mkdir /home && grep -c 'shm.*size=1024k' /proc/mounts >/home/shm
+        RUN --security=insecure mount -t tmpfs none /tmp";
+    let options = BuildRequest {
+        shm_bytes: Some(1 << 20),
+        ulimits: vec![types::container_spec::Ulimit {
+            name: "nofile".into(),
+            soft: 77,
+            hard: 77,
+        }],
+        allows_insecure: true,
+        squashes: true,
+        ..request(text)
+    };
+    let image = node.build(options, &client).await.unwrap();
+    let expected = [
+        "d/files 644 0:0 77",
+        "e/f 644 0:0 1",
+        "e/g 644 0:0 2",
+        "home/shm 644 0:0 1",
+    ];
+    assert_eq!(node.files(image), expected);
+    let parts = node.images.parts(image).unwrap();
+    let described = parts.history.iter().filter(|entry| !entry.empty_layer);
+    assert_eq!((parts.layers.len(), described.count()), (2, 2));
+    let error = node.build(request(text), &client).await.unwrap_err();
+    assert!(error.contains("--allow security.insecure"), "{error}");
+
+    assert!(
+        node.builder.usage().bytes > 0,
+        "only the cache has the merged layers"
+    );
+    node.images.reclaim(&[], &|_| true, &|| false).unwrap();
+    assert_eq!(
+        node.images.pinned_bytes(),
+        0,
+        "a full disk removes the cache first"
+    );
+    assert_eq!(node.files(image), expected);
+}

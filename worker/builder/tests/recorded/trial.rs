@@ -1,0 +1,73 @@
+//! Builds that a test describes itself.
+
+use std::path::Path;
+
+use archive::{Kind, TarReader};
+use image::ImageId;
+use swarm_builder::BuildRequest;
+
+use crate::Node;
+use crate::client::CaseClient;
+
+/// A request with a Dockerfile.
+pub(crate) fn request(dockerfile: &str) -> BuildRequest {
+    BuildRequest {
+        dockerfile: dockerfile.into(),
+        ..BuildRequest::default()
+    }
+}
+
+impl CaseClient {
+    pub(crate) fn text(&self) -> String {
+        String::from_utf8_lossy(&self.output.lock().unwrap()).into_owned()
+    }
+}
+
+impl Node {
+    /// An error has the output of the programs.
+    pub(crate) async fn build(
+        &self,
+        request: BuildRequest,
+        client: &CaseClient,
+    ) -> Result<ImageId, String> {
+        match self.builder.build(request, client).await {
+            Ok(built) => Ok(built.image.unwrap()),
+            Err(error) => Err(format!("{}\n{}", failure::chain(&error), client.text())),
+        }
+    }
+
+    /// The files of an image as `PATH MODE UID:GID TEXT`, without those in `/bin`.
+    pub(crate) fn files(&self, image: ImageId) -> Vec<String> {
+        let (mut archive, mut files) = (Vec::new(), Vec::new());
+        self.builder.write_files(image, &mut archive).unwrap();
+        let mut tar = TarReader::new(&archive[..], "the image");
+        while let Some(entry) = tar.next_entry().unwrap() {
+            let path = String::from_utf8(entry.path).unwrap();
+            if entry.kind == Kind::File && !path.starts_with("bin/") {
+                let mut text = [0; 100];
+                let length = tar.read_part(&mut text).unwrap();
+                let text = String::from_utf8_lossy(&text[..length]);
+                files.push(format!(
+                    "{path} {:o} {}:{} {}",
+                    entry.mode,
+                    entry.uid,
+                    entry.gid,
+                    text.trim()
+                ));
+            }
+        }
+        files.retain(|file| !file.starts_with("etc/"));
+        files.sort_unstable();
+        files
+    }
+}
+
+/// Runs a script in a directory, and returns its output.
+pub(crate) fn shell(directory: &Path, script: &str) -> String {
+    let mut command = std::process::Command::new("sh");
+    command.args(["-ec", script]).current_dir(directory);
+    test_machine::run(command.env("GIT_CONFIG_GLOBAL", "/dev/null"))
+        .unwrap()
+        .trim()
+        .to_owned()
+}

@@ -1,0 +1,49 @@
+//! Shells of failed steps that wait for their client, which connects with a request of its own.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use container::ExecProcess;
+use tokio::sync::oneshot;
+use types::id::{OsRandom, RandomSource as _};
+
+/// A shell, and what its user drops at the end.
+type Shell = (ExecProcess, oneshot::Sender<()>);
+
+/// The shells by a random key. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Shells(Arc<Mutex<BTreeMap<String, Shell>>>);
+
+/// Removes a shell if its build ends before the client connects.
+struct Offer<'a>(&'a Shells, String);
+
+impl Drop for Offer<'_> {
+    fn drop(&mut self) {
+        self.0.take(&self.1);
+    }
+}
+
+impl Shells {
+    fn waiting(&self) -> MutexGuard<'_, BTreeMap<String, Shell>> {
+        // Each change is a single call.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Announces the key of a shell, and waits until it has been used.
+    pub(super) async fn offer<F: Future>(
+        &self,
+        process: ExecProcess,
+        announce: impl FnOnce(String) -> F,
+    ) {
+        let key = format!("{:032x}", u128::from_be_bytes(OsRandom.bytes()));
+        let (used, ended) = oneshot::channel();
+        self.waiting().insert(key.clone(), (process, used));
+        let _offer = Offer(self, key.clone());
+        announce(key).await;
+        drop(ended.await);
+    }
+
+    pub(super) fn take(&self, key: &str) -> Option<Shell> {
+        self.waiting().remove(key)
+    }
+}

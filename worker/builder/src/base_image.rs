@@ -51,23 +51,27 @@ pub(crate) async fn find(
 }
 
 /// Downloads an image. That of another platform gets no name, so that no container of this node uses it.
-pub(crate) async fn pull(
+async fn pull(job: &Job<'_>, name: &Reference, platform: &Platform) -> Result<ImageId, Error> {
+    let (puller, own) = (&job.workshop.puller, Platform::current());
+    if !own.can_run(platform) || !platform.can_run(&own) {
+        return Box::pin(pull_unnamed(job, puller.registry(), name, platform)).await;
+    }
+    let credentials = job.request.credentials.get(name.domain());
+    puller
+        .pull(name, credentials, Arc::new(|_| {}))
+        .await
+        .map_err(refused)
+}
+
+/// Downloads an image without changing the names on this node.
+pub(crate) async fn pull_unnamed(
     job: &Job<'_>,
+    client: &registry::Client,
     name: &Reference,
     platform: &Platform,
 ) -> Result<ImageId, Error> {
-    fn refused(error: impl std::error::Error + 'static) -> Error {
-        Error::Refused(failure::chain(&error))
-    }
-    let (puller, own) = (&job.workshop.puller, Platform::current());
     let credentials = job.request.credentials.get(name.domain());
-    if own.can_run(platform) && platform.can_run(&own) {
-        return puller
-            .pull(name, credentials, Arc::new(|_| {}))
-            .await
-            .map_err(refused);
-    }
-    let (client, name) = (puller.registry(), name.clone().with_default_tag());
+    let name = name.clone().with_default_tag();
     let descriptor = client.resolve(&name, credentials).await.map_err(refused)?;
     let bytes = client
         .manifest(&name, &descriptor, credentials)
@@ -84,4 +88,8 @@ pub(crate) async fn pull(
         .pull(&name, credentials, Arc::new(|_| {}))
         .await
         .map_err(refused)
+}
+
+fn refused(error: impl std::error::Error + 'static) -> Error {
+    Error::Refused(failure::chain(&error))
 }

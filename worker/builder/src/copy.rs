@@ -9,7 +9,7 @@ use std::path::Path;
 
 use archive::{Descriptors, Entry, Ids, Kind, ModifiedAt, Node, Replaced, Tree};
 use container::LayerMount;
-use dockerfile::PathPattern;
+use dockerfile::{PathPattern, is_pattern};
 use rustix::fs::{FileType, OFlags, fgetxattr, major, minor, readlinkat};
 
 use crate::error::Error;
@@ -81,6 +81,14 @@ pub(crate) fn copy(step: &CopyStep, source: &LayerMount, target: &LayerMount) ->
         copier.document(destination, name, text, is_directory)?;
     }
     Ok(copier.tree.finish()?)
+}
+
+/// Whether a pattern selects a directory, whose files are then copied without it.
+pub(crate) fn flattens(step: &CopyStep, source: &LayerMount) -> bool {
+    let patterns = step.sources.iter().filter(|text| is_pattern(text));
+    let mut selected = patterns.flat_map(|text| select(source, text, false).unwrap_or_default());
+    let flags = OFlags::PATH | OFlags::DIRECTORY;
+    !step.keeps_parents && selected.any(|one| source.open(&one.path, flags).is_ok())
 }
 
 impl<'a> Copier<'a> {

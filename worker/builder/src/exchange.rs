@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use types::image::Reference;
 use types::{Platform, Timestamp};
 
+use crate::base_image::pull_unnamed;
 use crate::cache::StepResult;
 use crate::client::FileReader;
 use crate::error::Error;
@@ -91,12 +92,14 @@ async fn read(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepRe
     let images = job.workshop.images().clone();
     match source {
         CacheSource::Image(name) => {
-            let own = images.find(name).filter(|_| !job.request.pulls);
-            let id = match own {
-                Some(id) => id,
-                None => crate::base_image::pull(job, name, &Platform::current()).await?,
-            };
-            entries(&images, id)
+            // The registry comes first, because other nodes add their results there.
+            let client = job.workshop.puller.registry().clone().with_single_attempt();
+            let platform = Platform::current();
+            let pulled = pull_unnamed(job, &client, name, &platform).await;
+            entries(
+                &images,
+                pulled.or_else(|error| images.find(name).ok_or(error))?,
+            )
         }
         CacheSource::Archive(name) => {
             let chunks = job

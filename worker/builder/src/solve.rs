@@ -219,7 +219,7 @@ impl<'a> Solver<'a> {
         }
         let operation = Operation::Copy(vec![CopyStep::content_of(".")]);
         let files = vec![Files::Context(context)];
-        let layer = self.change_files(operation, Vec::new(), files).await?;
+        let (layer, _) = self.change_files(operation, Vec::new(), files).await?;
         let result = StepResult {
             layer: layer.clone(),
             created: Timestamp::default(),
@@ -246,18 +246,24 @@ impl<'a> Solver<'a> {
                 blocking(move || fetched.into_layer(&workshop)).await
             }
             operation @ (Operation::Copy(_) | Operation::WorkDir { .. }) => {
-                self.change_files(operation.clone(), base, inputs).await
+                let (layer, flattens) = self.change_files(operation.clone(), base, inputs).await?;
+                if flattens {
+                    let note = "note: of a directory that matches a pattern, only the content is copied: \
+                                COPY --parents keeps the directory";
+                    self.job.note(number, note).await;
+                }
+                Ok(layer)
             }
         }
     }
 
-    /// Creates a layer without a program.
+    /// Creates a layer without a program. Also returns whether a pattern has selected a directory.
     async fn change_files(
         &self,
         operation: Operation,
         base: Vec<LayerPin>,
         inputs: Vec<Files>,
-    ) -> Result<LayerPin, Error> {
+    ) -> Result<(LayerPin, bool), Error> {
         let (workshop, base) = (Arc::clone(self.job.workshop), Files::Layers(base));
         let completion = Completion {
             keeps_times: true,
@@ -267,10 +273,13 @@ impl<'a> Solver<'a> {
             let work = workshop.work()?;
             make_work_directories(work.path())?;
             let merged = LayerMount::writable(&base.directories(&workshop)?, work.path())?;
+            let mut flattens = false;
             match &operation {
                 Operation::Copy(copies) => {
                     for (step, source) in copies.iter().zip(&inputs) {
-                        copy::copy(step, &source.open(&workshop)?, &merged)?;
+                        let source = source.open(&workshop)?;
+                        copy::copy(step, &source, &merged)?;
+                        flattens |= copy::flattens(step, &source);
                     }
                 }
                 Operation::WorkDir { path, user } => copy::make_directory(&merged, path, user)?,
@@ -279,7 +288,7 @@ impl<'a> Solver<'a> {
             drop(merged);
             let upper = work.path().join("upper");
             completion.run(&upper, &base.open(&workshop)?)?;
-            Ok(workshop.images().add_layer(&upper)?)
+            Ok((workshop.images().add_layer(&upper)?, flattens))
         });
         created.await
     }

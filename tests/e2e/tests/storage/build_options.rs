@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use harness::registry::{LabRegistry, Settings};
-use harness::{Lab, wait_for};
+use harness::{HostOptions, Lab, wait_for};
 
 /// The user of a manager with one worker, in a directory with a context.
 struct User<'a> {
@@ -78,6 +78,39 @@ fn builds_use_other_nodes_caches_and_outputs() {
     compose_files(&user);
 }
 
+#[test]
+fn builds_do_not_fill_the_disk() {
+    let host = HostOptions {
+        state_disk_mib: Some(256),
+        ..HostOptions::default()
+    };
+    let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
+        return;
+    };
+    lab.form_swarm(1, 0).unwrap();
+    let (node, path) = (lab.node(0), lab.dir().join("context"));
+    std::fs::create_dir(&path).unwrap();
+    std::fs::write(
+        path.join("base.tar"),
+        harness::busybox::archive(&[]).unwrap(),
+    )
+    .unwrap();
+    let build = |program: &str| {
+        let text = format!("FROM scratch\nADD base.tar /\nRUN {program}");
+        std::fs::write(path.join("Dockerfile"), text).unwrap();
+        node.ctl(&["build", &path.to_string_lossy()])
+    };
+    let error = build("cat /dev/zero >/large; sleep 1000").unwrap_err();
+    assert!(
+        format!("{error:#}").contains("disk is nearly full"),
+        "{error:#}"
+    );
+    wait_for("the next build", || {
+        Ok(build("true").map_err(|it| it.to_string()))
+    })
+    .unwrap();
+}
+
 fn contexts_and_outputs(user: &User) {
     user.run(
         "tar czf app.tgz -C app .; test $(ctl build -q - <app.tgz) = $(cat first)",
@@ -89,6 +122,8 @@ fn contexts_and_outputs(user: &User) {
         "ctl build --progress rawjson app",
         &[r#"{"vertexes":[{"digest":"sha256:"#, r#""cached":true"#],
     );
+    let script = "mkdir app/d; printf 'FROM scratch\\nCOPY d* /' | ctl build -f - app";
+    user.run(script, &["COPY --parents keeps"]);
     let script = "! echo 'FROM busybox AS B' | ctl build --check -";
     user.run(
         script,

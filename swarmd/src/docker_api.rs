@@ -52,6 +52,7 @@ pub(crate) fn serve(
     }
     let parts = Parts {
         daemon: Arc::new(DockerDaemon(membership.clone())),
+        builds: api_docker::Builds::default(),
         images: environment.images.clone(),
         volumes: environment.volumes.clone(),
         engine: environment.engine.clone(),

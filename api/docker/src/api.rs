@@ -12,6 +12,7 @@ pub struct Parts {
     pub daemon: Arc<dyn Daemon>,
     pub images: worker::NodeImages,
     pub volumes: worker::VolumeStore,
+    pub builds: crate::Builds,
     pub engine: Engine,
     pub containers: crate::sessions::Containers,
     /// Events of this machine.

@@ -1,10 +1,13 @@
 //! Credentials of registries in the headers of requests.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use http::HeaderMap;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use worker::registry::Credentials;
 
 const PADDING: GeneralPurposeConfig =
@@ -48,11 +51,26 @@ impl AuthConfig {
 
 /// The credentials of a request. As in Docker, malformed ones count as none.
 pub(crate) fn of(headers: &HeaderMap) -> Option<Credentials> {
-    let header = headers.get("x-registry-auth")?.as_bytes();
+    decode::<AuthConfig>(headers, "x-registry-auth")?.into_credentials()
+}
+
+/// The credentials of a build, for all registries of its client.
+pub(crate) fn by_registry(headers: &HeaderMap) -> BTreeMap<String, Credentials> {
+    let all = decode::<BTreeMap<String, AuthConfig>>(headers, "x-registry-config");
+    let known = all.into_iter().flatten().filter_map(|(address, config)| {
+        let host = address.rsplit("://").next()?.split('/').next()?;
+        let is_hub = ["index.docker.io", "registry-1.docker.io"].contains(&host);
+        let host = if is_hub { "docker.io" } else { host };
+        Some((host.to_owned(), config.into_credentials()?))
+    });
+    known.collect()
+}
+
+fn decode<T: DeserializeOwned>(headers: &HeaderMap, name: &str) -> Option<T> {
+    let header = headers.get(name)?.as_bytes();
     let decode = |alphabet| GeneralPurpose::new(alphabet, PADDING).decode(header).ok();
     let json = decode(&URL_SAFE).or_else(|| decode(&STANDARD))?;
-    let config: AuthConfig = serde_json::from_slice(&json).ok()?;
-    config.into_credentials()
+    crate::json::convert(serde_json::from_slice(&json).ok()?).ok()
 }
 
 #[cfg(test)]

@@ -1,17 +1,25 @@
 //! Calls about the disk space of this machine.
 
-use std::sync::Arc;
-
 use background::blocking;
 use serde_json::{Value, json};
+use types::Timestamp;
+use worker::builder::KeptCache;
 
+use crate::api::Parts;
+use crate::buildkit::options::number;
 use crate::containers::list::summaries;
+use crate::filters::points;
 use crate::images::Sizes;
 use crate::request::Request;
 use crate::response::{Answer, ok};
 use crate::wire::image::Summary;
 use crate::wire::volume::Volume;
 use crate::{Error, parameters};
+
+/// Clients see the cache of builds as one record.
+pub(crate) const CACHE_ID: &str = "cache";
+pub(crate) const CACHE_DESCRIPTION: &str = "steps, cache mounts and contexts";
+pub(crate) const ONLY_AGE_AND_SIZE: &str = "the cache is only pruned by age and size";
 
 const TYPES: [&str; 4] = ["container", "image", "volume", "build-cache"];
 
@@ -51,15 +59,55 @@ pub(crate) async fn usage(request: Request) -> Answer {
         });
         usage["Volumes"] = volumes.await;
     }
+    if let Some(builder) = request
+        .api
+        .engine
+        .builder
+        .clone()
+        .filter(|_| is_wanted("build-cache"))
+    {
+        let cache = blocking(move || builder.usage()).await;
+        let record = json!({
+            "ID": CACHE_ID, "Type": "regular", "Description": CACHE_DESCRIPTION, "InUse": false, "Shared": false,
+            "Size": cache.bytes, "CreatedAt": Timestamp::now(), "LastUsedAt": null, "UsageCount": 0,
+        });
+        usage["BuildCache"] = (cache.entries > 0).then_some(record).into_iter().collect();
+        usage["BuilderSize"] = cache.bytes.into();
+    }
     ok(&usage)
 }
 
 /// `POST /build/prune`
 pub(crate) async fn prune_builds(request: Request) -> Answer {
     parameters::check(&request)?;
-    let api = Arc::clone(&request.api);
-    let pruned = blocking(move || api.engine.builder.as_ref().map_or(Ok(0), |it| it.prune()));
-    let bytes = pruned.await;
-    let bytes = bytes.map_err(|error| Error::internal(failure::chain(&error)))?;
-    ok(&json!({"CachesDeleted": null, "SpaceReclaimed": bytes}))
+    let mut filters = request.query.filters()?;
+    let times = [filters.take("until"), filters.take("unused-for")].concat();
+    let mut kept = KeptCache {
+        used_since: points(&times, Timestamp::now())?.into_iter().min(),
+        bytes: None,
+    };
+    // `docker system prune` sends the filters of all objects. No part of the cache has labels.
+    let selects_none = !filters.take("label").is_empty();
+    filters.take("label!");
+    if !filters.as_slice().is_empty() {
+        return Err(Error::field("filters", ONLY_AGE_AND_SIZE));
+    }
+    for name in ["keep-storage", "reserved-space", "max-used-space"] {
+        for text in request.query.all(name).filter(|it| !it.is_empty()) {
+            let bytes: u64 = number(text).map_err(|it| Error::field(name, it))?;
+            kept.bytes = kept.bytes.max((bytes > 0).then_some(bytes));
+        }
+    }
+    let bytes = match selects_none {
+        true => 0,
+        false => prune_cache(&request.api, kept).await?,
+    };
+    ok(&json!({"CachesDeleted": (bytes > 0).then_some([CACHE_ID]), "SpaceReclaimed": bytes}))
+}
+
+/// Returns the number of bytes that became free.
+pub(crate) async fn prune_cache(api: &Parts, kept: KeptCache) -> Result<u64, Error> {
+    let builder = api.builder().map_err(Error::unsupported)?.clone();
+    let pruned = blocking(move || builder.prune_except(kept)).await;
+    pruned.map_err(|error| Error::internal(failure::chain(&error)))
 }

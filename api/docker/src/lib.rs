@@ -13,6 +13,8 @@
 //! | session with a program in a container | with the program, an attached client, or `stop` |
 
 mod api;
+mod build;
+mod buildkit;
 mod compatibility;
 mod configs;
 mod containers;
@@ -56,6 +58,7 @@ mod volumes;
 mod wire;
 
 pub use api::Parts;
+pub use buildkit::Builds;
 pub use compatibility::rendered;
 pub use daemon::{Daemon, Join, LocalNode, LocalState, NewSwarm};
 pub use error::Error;

@@ -92,9 +92,22 @@ const PARAMETERS: &[Parameters] = &[
     ("GET /volumes", "filters", Yes),
     ("POST /volumes/prune", "filters", Yes),
     ("DELETE /volumes/{name}", "force", Yes),
-    ("GET /system/df", "type", Yes),
-    ("POST /build/prune", "all", Different("no effect: the whole cache is removed")),
-    ("POST /build/prune", "filters keep-storage reserved-space max-used-space min-free-space", Refused("the cache is only removed as a whole")),
+    ("GET /system/df", "type", Different("the build cache is one record; sizes of images are those of their files")),
+    ("POST /build", "dockerfile t remote q nocache cachefrom pull buildargs labels target platform extrahosts squash", Yes),
+    ("POST /build", "shmsize memory memswap cpushares cpuperiod cpuquota cpusetcpus cpusetmems ulimits", Yes),
+    ("POST /build", "session buildid", Yes),
+    ("POST /build", "version", Different("it only selects the messages: both versions behave like BuildKit")),
+    ("POST /build", "networkmode", Different("only `default`, `none` and `host`")),
+    ("POST /build", "outputs", Different("only `moby`, `image`, `local`, `tar` and `cacheonly`")),
+    ("POST /build", "rm forcerm", Different("no effect: containers of steps are always removed")),
+    ("POST /build", "cgroupparent", Refused("all builds of a node share one cgroup")),
+    ("POST /build", "securityopt", Refused("it only exists on Windows")),
+    ("POST /build", "isolation", Different("only `default`, as in Docker on Linux")),
+    ("POST /build/cancel", "id", Yes),
+    ("POST /build/prune", "keep-storage reserved-space max-used-space", Yes),
+    ("POST /build/prune", "all", Different("no effect: no part of the cache is exempt")),
+    ("POST /build/prune", "filters", Different("only `until`")),
+    ("POST /build/prune", "min-free-space", Refused(crate::disk::ONLY_AGE_AND_SIZE)),
 ];
 
 /// Rejects a request that sets a refused parameter.
@@ -128,6 +141,10 @@ pub(crate) fn rendered() -> String {
         let names = names.replace(' ', "`, `");
         writeln!(text, "| `{operation}` | `{names}` | {answer} |")
             .expect("a string takes everything");
+    }
+    text += "\n| option of BuildKit | refused, because |\n|---|---|\n";
+    for (name, reason) in crate::buildkit::options::REFUSED {
+        writeln!(text, "| `{name}` | {reason} |").expect("a string takes everything");
     }
     text
 }

@@ -8,8 +8,8 @@ use crate::events;
 use crate::refused::NO_CHECKPOINTS;
 use crate::route::{Action, Route};
 use crate::version::Version;
+use crate::{build, buildkit, disk, images, registries, volumes};
 use crate::{configs, logs, networks, nodes, plugins, secrets, services, swarm, system, tasks};
-use crate::{disk, images, registries, volumes};
 
 const NO_PLUGINS: &str =
     "there are no managed plugins: run a volume driver as a service of the machine";
@@ -47,9 +47,6 @@ macro_rules! refuse {
         }
     };
 }
-
-const NO_BUILDS: &str =
-    "images cannot be built here yet: build them elsewhere, and use docker load or docker pull";
 
 const NO_WEBSOCKET: &str = "there are no WebSockets: use POST /containers/{id}/attach";
 
@@ -179,9 +176,10 @@ pub(crate) static ROUTES: &[Route] = &[
     refuse!(PUT, "/volumes/{name}", 42, volumes::NO_CLUSTER_VOLUMES),
     call!(GET, "/system/df", 25, LOCAL, disk::usage),
     call!(POST, "/build/prune", 31, LOCAL, disk::prune_builds),
-    refuse!(POST, "/build", 24, NO_BUILDS),
-    refuse!(POST, "/session", 31, NO_BUILDS),
-    refuse!(POST, "/grpc", 39, NO_BUILDS),
+    call!(POST, "/build", 24, LOCAL, build::build),
+    call!(POST, "/build/cancel", 31, LOCAL, build::cancel),
+    call!(POST, "/session", 24, LOCAL, buildkit::session),
+    call!(POST, "/grpc", 24, LOCAL, buildkit::grpc),
 ];
 
 #[cfg(test)]

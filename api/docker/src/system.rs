@@ -34,7 +34,7 @@ pub(crate) async fn ping(request: Request) -> Answer {
             "no-cache, no-store, must-revalidate",
         ),
         (header::PRAGMA.as_str(), "no-cache"),
-        ("builder-version", "1"),
+        ("builder-version", "2"),
         ("swarm", swarm),
     ] {
         headers.insert(name, HeaderValue::from_static(value));

@@ -45,18 +45,10 @@ pub(crate) async fn receive<F: Future, E: Display>(
     read: impl FnOnce(Upload) -> F,
 ) -> F::Output {
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
-    let mut chunks = pin!(
-        chunks
-            .map(|chunk| chunk.map_err(|error| error.to_string()))
-            .fuse()
-    );
+    let mut chunks = pin!(chunks.fuse());
     let feeding = async {
         loop {
-            let chunk = match timeout(CHUNK_TIMEOUT, chunks.next()).await {
-                Ok(Some(Ok(chunk))) if chunk.is_empty() => continue,
-                Ok(chunk) => chunk.unwrap_or(Ok(Bytes::new())),
-                Err(_) => Err(format!("the client sent nothing for {CHUNK_TIMEOUT:?}")),
-            };
+            let chunk = next_chunk(&mut chunks).await;
             let is_last = !chunk.as_ref().is_ok_and(|chunk| !chunk.is_empty());
             if sender.send(chunk.map_err(io::Error::other)).await.is_err() || is_last {
                 return std::future::pending().await;
@@ -72,9 +64,29 @@ pub(crate) async fn receive<F: Future, E: Display>(
         result = reading => result,
         never = feeding => never,
     };
+    discard(chunks).await;
+    result
+}
+
+/// The next chunk of an archive; only the end is empty.
+pub(crate) async fn next_chunk<E: Display>(
+    chunks: &mut (impl Stream<Item = Result<Bytes, E>> + Unpin),
+) -> Result<Bytes, String> {
+    loop {
+        match timeout(CHUNK_TIMEOUT, chunks.next()).await {
+            Ok(Some(Ok(chunk))) if chunk.is_empty() => {}
+            Ok(Some(chunk)) => return chunk.map_err(|error| error.to_string()),
+            Ok(None) => return Ok(Bytes::new()),
+            Err(_) => return Err(format!("the client sent nothing for {CHUNK_TIMEOUT:?}")),
+        }
+    }
+}
+
+/// Receives the rest of an archive that is not needed.
+pub(crate) async fn discard<E>(chunks: impl Stream<Item = Result<Bytes, E>>) {
+    let mut chunks = pin!(chunks);
     let rest = async { while let Some(Ok(_)) = chunks.next().await {} };
     timeout(REST_TIMEOUT, rest).await.ok();
-    result
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ impl ContainerRouter {
             is_open_to_operators: true,
             ..self.clone()
         };
-        let router = api_docker::Router::new(super::Server(router));
+        let router = api_docker::Router::new(super::Server::<_>(router));
         api_docker::Containers::new(self.containers.service.clone(), router, self.stop.clone())
     }
 

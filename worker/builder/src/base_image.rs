@@ -6,6 +6,7 @@ use background::blocking;
 use image::{ImageId, ImageParts, LayerPin};
 use image_transfer::ImagePuller;
 use oci::manifest::Document;
+use registry::Credentials;
 use types::Platform;
 use types::image::Reference;
 
@@ -56,7 +57,8 @@ async fn pull(job: &Job<'_>, name: &Reference, platform: &Platform) -> Result<Im
     if !own.can_run(platform) || !platform.can_run(&own) {
         return Box::pin(pull_unnamed(job, puller.registry(), name, platform)).await;
     }
-    let credentials = job.request.credentials.get(name.domain());
+    let credentials = login(job, name).await?;
+    let credentials = credentials.as_ref();
     puller
         .pull(name, credentials, Arc::new(|_| {}))
         .await
@@ -70,7 +72,8 @@ pub(crate) async fn pull_unnamed(
     name: &Reference,
     platform: &Platform,
 ) -> Result<ImageId, Error> {
-    let credentials = job.request.credentials.get(name.domain());
+    let credentials = login(job, name).await?;
+    let credentials = credentials.as_ref();
     let name = name.clone().with_default_tag();
     let descriptor = client.resolve(&name, credentials).await.map_err(refused)?;
     let bytes = client
@@ -92,4 +95,16 @@ pub(crate) async fn pull_unnamed(
 
 fn refused(error: impl std::error::Error + 'static) -> Error {
     Error::Refused(failure::chain(&error))
+}
+
+/// The user's login for the registry of an image.
+async fn login(job: &Job<'_>, name: &Reference) -> Result<Option<Credentials>, Error> {
+    match job.request.credentials.get(name.domain()) {
+        Some(credentials) => Ok(Some(credentials.clone())),
+        None => job
+            .client
+            .credentials(name.domain())
+            .await
+            .map_err(Error::Client),
+    }
 }

@@ -24,7 +24,7 @@ use crate::request::{BuildRequest, Built};
 use crate::solve::{Inputs, Solver};
 use crate::step::{ImageRequest, Operation, PlanOptions};
 use crate::view::Files;
-use crate::workshop::{CacheUsage, Workshop};
+use crate::workshop::{CacheUsage, KeptCache, Workshop};
 use crate::{assemble, base_image, exchange, fetch};
 
 /// Builds images. Clones share all state.
@@ -78,8 +78,13 @@ impl Builder {
 
     /// Removes all of the cache that no build uses. Returns the number of bytes that became free. Blocks.
     pub fn prune(&self) -> Result<u64, Error> {
+        self.prune_except(KeptCache::default())
+    }
+
+    /// Like [`Self::prune`], starting with the oldest parts, until only `kept` is left. Blocks.
+    pub fn prune_except(&self, kept: KeptCache) -> Result<u64, Error> {
         let before = self.usage().bytes;
-        self.workshop.reclaim(&|| false)?;
+        self.workshop.prune(kept)?;
         Ok(before.saturating_sub(self.usage().bytes))
     }
 

@@ -151,13 +151,14 @@ impl StepCache {
     }
 
     /// Forgets the oldest results until there is enough space. Layers that no image has are removed.
-    pub(crate) fn reclaim(&self, is_enough: &dyn Fn() -> bool) -> Result<(), Error> {
+    /// `is_enough` receives the last use of the next one.
+    pub(crate) fn reclaim(&self, is_enough: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
         let mut keys: Vec<_> = lock(&self.steps)
             .iter()
             .map(|(key, step)| (step.used, *key))
             .collect();
         keys.sort_unstable();
-        for (_, key) in keys.into_iter().take_while(|_| !is_enough()) {
+        for (_, key) in keys.into_iter().take_while(|(used, _)| !is_enough(*used)) {
             let removed = lock(&self.steps).remove(&key);
             drop(removed);
         }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use container::ExecProcess;
 use dockerfile::Warning;
 use oci::Digest;
+use registry::Credentials;
 use serde::{Deserialize, Serialize};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -19,6 +20,12 @@ pub trait Client: Send + Sync + 'static {
     /// Lists the files of a context. That of the build has no name.
     async fn list(&self, context: &str) -> Result<Listing, String>;
 
+    /// Like [`Self::list`], for clients that cannot tell which files have changed: the build only needs these
+    /// paths and patterns, and the targets of their links. Without any, it needs all files.
+    async fn list_paths(&self, context: &str, _paths: &[String]) -> Result<Listing, String> {
+        self.list(context).await
+    }
+
     /// Sends the content of files, which are selected by their number in the listing, in this order.
     async fn read(
         &self,
@@ -28,6 +35,11 @@ pub trait Client: Send + Sync + 'static {
 
     /// Returns a secret; `None` if there is none with this ID.
     async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, String>;
+
+    /// Returns the login for a registry that the request has none for.
+    async fn credentials(&self, _registry: &str) -> Result<Option<Credentials>, String> {
+        Ok(None)
+    }
 
     /// Receives an event. A slow client misses none.
     async fn report(&self, event: Event);

@@ -15,6 +15,8 @@ use tokio::sync::mpsc;
 
 use crate::client::{Client, ContextFile, FileChunk, FileKind, Listing};
 use crate::error::Error;
+use crate::plan::Plan;
+use crate::step::{Operation, Source};
 use crate::sync::{self, Changes, Copy};
 
 /// Maximum number of builds of the same context at a time.
@@ -43,13 +45,54 @@ impl Context {
     }
 }
 
+/// The paths and patterns that a plan reads in a context; `None` if it can be any file.
+pub(crate) fn needed(plan: &Plan, name: &str) -> Option<Vec<String>> {
+    let is_it = |source: &Source| matches!(source, Source::Context(it) if it == name);
+    if is_it(&plan.result) {
+        return None;
+    }
+    let mut paths: Vec<&String> = Vec::new();
+    for step in &plan.steps {
+        match &step.operation {
+            _ if is_it(&step.base) => return None,
+            Operation::Copy(copies) => {
+                let copies = copies.iter().filter(|copy| is_it(&copy.from));
+                paths.extend(copies.flat_map(|copy| &copy.sources));
+            }
+            Operation::Run(run) => {
+                let mounts = run
+                    .mounts
+                    .iter()
+                    .filter(|it| it.from.as_ref().is_some_and(is_it));
+                paths.extend(mounts.map(|mount| &mount.path));
+            }
+            Operation::Fetch(_) | Operation::WorkDir { .. } => {}
+        }
+    }
+    let plain = |path: &String| {
+        let names: Vec<&str> = path
+            .split('/')
+            .filter(|it| !matches!(*it, "" | "."))
+            .collect();
+        // Clients read other patterns than `*` and `?` differently.
+        let is_plain = !names.is_empty() && !names.contains(&"..") && !path.contains("**");
+        let is_plain = is_plain && !path.contains(['[', '\\', '!']) && path.trim() == path;
+        is_plain.then(|| names.join("/"))
+    };
+    paths.into_iter().map(plain).collect()
+}
+
 /// Transfers the files of a context that have changed since the last build.
 pub(crate) async fn receive(
     directory: &Path,
     client: &dyn Client,
     name: &str,
+    paths: &[String],
 ) -> Result<Context, Error> {
-    let listing = client.list(name).await.map_err(Error::Client)?;
+    let listing = client
+        .list_paths(name, paths)
+        .await
+        .map_err(Error::Client)?;
     sync::check(&listing).map_err(Error::Refused)?;
     let (directory, listing) = (directory.to_owned(), Arc::new(listing));
     let listed = Arc::clone(&listing);

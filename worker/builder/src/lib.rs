@@ -55,10 +55,11 @@ mod workshop;
 
 pub use builder::Builder;
 pub use client::{Client, ContextFile, Event, FileChunk, FileKind, Listing, StepState};
+pub use container::spec::CpuQuota;
 pub use error::Error;
 pub use platform::parse_platform;
 pub use program::ProgramOptions;
 pub use request::{BuildRequest, Built, CacheSource, CacheTarget, ContextSource, ShellOptions};
 pub use step::NamedContext;
 pub use sync::FILES_MAX;
-pub use workshop::CacheUsage;
+pub use workshop::{CacheUsage, KeptCache};

@@ -203,7 +203,8 @@ impl<'a> Solver<'a> {
         let cell = cell.ok_or_else(|| Error::Refused(format!("there is no context {name:?}")))?;
         let receive = || async {
             let directory = self.job.workshop.contexts();
-            let received = context::receive(&directory, self.job.client, name).await;
+            let paths = context::needed(self.plan, name).unwrap_or_default();
+            let received = context::receive(&directory, self.job.client, name, &paths).await;
             received.map(Arc::new)
         };
         cell.get_or_try_init(receive).await.cloned()

@@ -10,6 +10,7 @@ use host_check::disk::shortage;
 use image::ImageStore;
 use image_transfer::ImagePuller;
 use removal::RemoveOnDrop;
+use types::Timestamp;
 use types::id::{OsRandom, RandomSource as _};
 
 use crate::cache::StepCache;
@@ -39,6 +40,15 @@ pub struct CacheUsage {
     pub entries: usize,
     /// Without the layers that images have.
     pub bytes: u64,
+}
+
+/// The part of the build cache that remains when it is pruned.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeptCache {
+    /// Everything that a build has used since then.
+    pub used_since: Option<Timestamp>,
+    /// The newest parts, up to this size.
+    pub bytes: Option<u64>,
 }
 
 impl Workshop {
@@ -106,8 +116,27 @@ impl Workshop {
         }
         context::remove_unused(&self.contexts())?;
         // Without space for the list of results, the mounts are removed too.
-        let steps = self.cache.reclaim(is_enough);
-        self.caches.reclaim(is_enough).and(steps)
+        let steps = self.cache.reclaim(&|_| is_enough());
+        self.caches.reclaim(&|_| is_enough()).and(steps)
+    }
+
+    /// Blocks.
+    pub(crate) fn prune(&self, kept: KeptCache) -> Result<(), Error> {
+        let fits = |bytes: &dyn Fn() -> u64| kept.bytes.is_some_and(|max| bytes() <= max);
+        let is_recent = |used| kept.used_since.is_some_and(|since| used >= since);
+        if fits(&|| self.usage().bytes) {
+            return Ok(());
+        }
+        context::remove_unused(&self.contexts())?;
+        let mounts = size(&self.directory.join(CACHES));
+        let with_steps = || self.images().pinned_bytes() + mounts;
+        let steps = self
+            .cache
+            .reclaim(&|used| is_recent(used) || fits(&with_steps));
+        let all = || self.usage().bytes;
+        self.caches
+            .reclaim(&|used| is_recent(used) || fits(&all))
+            .and(steps)
     }
 
     /// Returns when the disk is nearly full even without the cache. A build must not use the rest, which

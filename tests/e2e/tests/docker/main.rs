@@ -1,8 +1,10 @@
 //! End-to-end tests of Docker's API, with real clients.
 
+mod builds;
 mod cluster;
 mod container_requests;
 mod containers;
+mod images;
 mod migration;
 mod protocol;
 mod remote;

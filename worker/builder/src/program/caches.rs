@@ -4,7 +4,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::fs::{File, Permissions};
 use std::io::ErrorKind;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
@@ -108,8 +108,16 @@ impl Caches {
     }
 
     /// Removes unused caches until there is enough space. Blocks.
-    pub(crate) fn reclaim(&self, is_enough: &dyn Fn() -> bool) -> Result<(), Error> {
-        let mut paths = self.list().into_iter().take_while(|_| !is_enough());
+    /// `is_enough` receives the last use of the next one.
+    pub(crate) fn reclaim(&self, is_enough: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
+        let used = |path: &PathBuf| {
+            let seconds = path.metadata().map_or(0, |it| it.mtime());
+            Timestamp::from_secs(seconds.try_into().unwrap_or_default())
+        };
+        let mut paths = self
+            .list()
+            .into_iter()
+            .take_while(|path| !is_enough(used(path)));
         paths.try_for_each(|path| self.remove_unused(&path))
     }
 

@@ -1,0 +1,307 @@
+//! `POST /build`: a build whose context is the body of the request. It uses the same engine as BuildKit's
+//! protocol, and only has other parameters and messages.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures::{StreamExt as _, TryStreamExt as _};
+use http::StatusCode;
+use http_body_util::BodyExt as _;
+use prost::Message as _;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use types::container_spec::Ulimit;
+use types::{Labels, Timestamp};
+use worker::builder::{Event, StepState};
+use worker::image::ImageId;
+
+use crate::api::Parts;
+use crate::buildkit::job::{EVENTS_MAX, Failure, Job};
+use crate::buildkit::messages::{Attributes, Typed};
+use crate::buildkit::options::{self, Options};
+use crate::buildkit::status::Steps;
+use crate::progress::{self, Progress};
+use crate::request::{Query, Request};
+use crate::response::{Answer, empty};
+use crate::{Error, credentials, parameters, upload};
+
+/// The value of `remote` for a context that the session provides.
+const OF_SESSION: &str = "client-session";
+
+/// Parameters with the same values as options of BuildKit.
+const OPTIONS: [(&str, &str); 12] = [
+    ("dockerfile", "filename"),
+    ("target", "target"),
+    ("platform", "platform"),
+    ("networkmode", "force-network-mode"),
+    ("shmsize", "shm-size"),
+    ("memory", "memory"),
+    ("memswap", "memswap"),
+    ("cpushares", "cpushares"),
+    ("cpuperiod", "cpuperiod"),
+    ("cpuquota", "cpuquota"),
+    ("cpusetcpus", "cpusetcpus"),
+    ("cpusetmems", "cpusetmems"),
+];
+
+pub(crate) async fn build(request: Request) -> Answer {
+    let (mut job, mut printer) = match prepare(&request) {
+        Ok(prepared) => prepared,
+        Err(error) => {
+            upload::discard(request.body.into_data_stream()).await;
+            return Err(error);
+        }
+    };
+    let archive = request.body.into_data_stream();
+    job.archive = Some(archive.map_err(|error| error.to_string()).boxed());
+    let (api, id) = (
+        Arc::clone(&request.api),
+        request.query.get("buildid").to_owned(),
+    );
+    let building = progress::answer(|progress| async move {
+        let (sender, mut events) = mpsc::channel(EVENTS_MAX);
+        let printing = async {
+            while let Some(event) = events.recv().await {
+                printer.event(event, &progress).await;
+            }
+        };
+        let building = async { tokio::join!(job.run(&api, sender), printing).0.result };
+        let result = tokio::select! {
+            result = building => result,
+            () = canceled(&api, &id) => Err("build canceled".to_owned().into()),
+        };
+        printer.end(result, &progress).await
+    });
+    building.await
+}
+
+/// `POST /build/cancel`
+pub(crate) async fn cancel(request: Request) -> Answer {
+    match request.query.get("id") {
+        "" => return Err(Error::invalid("build ID not provided")),
+        // As in Docker, an unknown ID is no error.
+        id => drop(request.api.builds.canceled.send(id.to_owned())),
+    }
+    Ok(empty(StatusCode::OK))
+}
+
+async fn canceled(api: &Parts, id: &str) {
+    let mut ids = api.builds.canceled.subscribe();
+    while !matches!(ids.recv().await.as_deref(), Ok(canceled) if canceled == id) {}
+}
+
+fn prepare(request: &Request) -> Result<(Job, Printer), Error> {
+    parameters::check(request)?;
+    let query = &request.query;
+    if !matches!(query.get("isolation"), "" | "default") {
+        return Err(Error::field(
+            "isolation",
+            "only \"default\" exists on Linux",
+        ));
+    }
+    let mut options = Options::parse(&attributes(query)?).map_err(Error::invalid)?;
+    match query.get("remote") {
+        "" => options = options.with_archive(),
+        OF_SESSION if query.get("session").is_empty() => {
+            return Err(Error::field("session", "it is required for this context"));
+        }
+        _ => {}
+    }
+    let names = options::names(query.all("t")).map_err(Error::invalid)?;
+    options.request.names.clone_from(&names);
+    options.request.squashes = query.flag("squash");
+    options.request.ulimits = json_parameter::<Vec<Ulimit>>(query, "ulimits")?;
+    options.request.hosts = query
+        .all("extrahosts")
+        .filter(|it| !it.is_empty())
+        .map(str::to_owned)
+        .collect();
+    options.request.credentials = credentials::by_registry(&request.headers);
+    let mut outputs = match query.get("outputs") {
+        "" => vec![],
+        text => options::typed_list(text).map_err(|it| Error::field("outputs", it))?,
+    };
+    if outputs.is_empty() {
+        outputs.push(Typed {
+            kind: "moby".to_owned(),
+            ..Typed::default()
+        });
+    }
+    outputs.retain(|output| output.kind != "cacheonly");
+    let format = match query.get("version") {
+        "" | "1" | "2" if query.flag("q") => Format::Quiet,
+        "" | "1" => Format::Text(BTreeSet::new()),
+        "2" => Format::Trace(Steps::new(query.get("buildid"))),
+        other => return Err(Error::invalid(format!("invalid version {other:?}"))),
+    };
+    let job = Job {
+        options,
+        session: query.get("session").to_owned(),
+        archive: None,
+        outputs,
+    };
+    let names = names.iter().map(ToString::to_string).collect();
+    Ok((job, Printer { format, names }))
+}
+
+/// The parameters as options of BuildKit.
+fn attributes(query: &Query) -> Result<Attributes, Error> {
+    let mut attributes = Attributes::new();
+    let mut set = |key: &str, value: &str| attributes.insert(key.to_owned(), value.to_owned());
+    for (parameter, option) in OPTIONS {
+        // Clients send zero for no limit, but it is also a processor.
+        if query.get(parameter) != "0" || parameter.starts_with("cpuset") {
+            set(option, query.get(parameter));
+        }
+    }
+    // An argument without a value is only declared.
+    for (name, value) in json_parameter::<BTreeMap<String, Option<String>>>(query, "buildargs")? {
+        value.map(|value| set(&format!("build-arg:{name}"), &value));
+    }
+    for (name, value) in json_parameter::<Labels>(query, "labels")? {
+        set(&format!("label:{name}"), &value);
+    }
+    set(
+        "cache-from",
+        &json_parameter::<Vec<String>>(query, "cachefrom")?.join(","),
+    );
+    if query.flag("nocache") {
+        set("no-cache", "");
+    }
+    if query.flag("pull") {
+        set("image-resolve-mode", "pull");
+    }
+    match query.get("remote") {
+        OF_SESSION => {}
+        "upload-request" => {
+            return Err(Error::field(
+                "remote",
+                "not supported: send the archive as the body",
+            ));
+        }
+        url => drop(set("context", url)),
+    }
+    Ok(attributes)
+}
+
+fn json_parameter<T: Default + DeserializeOwned>(query: &Query, name: &str) -> Result<T, Error> {
+    if query.get(name).is_empty() {
+        return Ok(T::default());
+    }
+    let value = serde_json::from_str(query.get(name)).map_err(|it| Error::field(name, it))?;
+    crate::json::convert(value).map_err(|it| Error::field(name, it))
+}
+
+/// Writes the progress and the result.
+struct Printer {
+    format: Format,
+    names: Vec<String>,
+}
+
+enum Format {
+    Quiet,
+    /// With the steps whose titles are written.
+    Text(BTreeSet<u32>),
+    /// BuildKit's messages.
+    Trace(Steps),
+}
+
+impl Printer {
+    async fn event(&mut self, event: Event, progress: &Progress) {
+        let message = match &mut self.format {
+            Format::Quiet => None,
+            Format::Text(shown) => Some(text(event, shown))
+                .filter(|it| !it.is_empty())
+                .map(stream),
+            Format::Trace(steps) => {
+                let status = steps.status(event, Timestamp::now()).encode_to_vec();
+                Some(json!({"id": "moby.buildkit.trace", "aux": STANDARD.encode(status)}))
+            }
+        };
+        if let Some(message) = message {
+            progress.send(message).await;
+        }
+    }
+
+    async fn end(
+        self,
+        result: Result<Option<ImageId>, Failure>,
+        progress: &Progress,
+    ) -> Result<(), Error> {
+        let messages = match (result, self.format) {
+            (Ok(None), _) => vec![],
+            (Ok(Some(id)), Format::Quiet) => vec![stream(format!("{id}\n"))],
+            (Ok(Some(id)), Format::Trace(_)) => {
+                vec![json!({"id": "moby.image.id", "aux": {"ID": id}})]
+            }
+            (Ok(Some(id)), Format::Text(_)) => {
+                let built = stream(format!("Successfully built {}\n", &id.0.hex()[..12]));
+                let tagged = self
+                    .names
+                    .iter()
+                    .map(|name| stream(format!("Successfully tagged {name}\n")));
+                [json!({"aux": {"ID": id}}), built]
+                    .into_iter()
+                    .chain(tagged)
+                    .collect()
+            }
+            (Err(Failure { message, .. }), _) => {
+                let code = message.rsplit_once("exit code: ").map(|(_, rest)| rest);
+                match code.and_then(|rest| rest.split([' ', ':']).next()?.parse().ok()) {
+                    Some(code) => vec![progress::failure(&message, Some(code))],
+                    None => return Err(Error::invalid(message)),
+                }
+            }
+        };
+        for message in messages {
+            progress.send(message).await;
+        }
+        Ok(())
+    }
+}
+
+fn stream(text: String) -> Value {
+    Value::Object([("stream".to_owned(), text.into())].into_iter().collect())
+}
+
+/// The lines of Docker's first builder for an event.
+fn text(event: Event, shown: &mut BTreeSet<u32>) -> String {
+    match event {
+        Event::Step {
+            number,
+            title,
+            state,
+        } => {
+            // `[stage 1/2] RUN make`; other titles are those of internal steps.
+            let parts = title
+                .split_once("] ")
+                .filter(|(position, _)| position.contains('/'));
+            let Some((position, instruction)) = parts else {
+                return String::new();
+            };
+            let position = position.rsplit(['[', ' ']).next().unwrap_or_default();
+            let title = shown
+                .insert(number)
+                .then(|| format!("Step {position} : {instruction}\n"));
+            let cached = if state == StepState::Cached {
+                " ---> Using cache\n"
+            } else {
+                ""
+            };
+            title.unwrap_or_default() + cached
+        }
+        Event::Output { step, bytes, .. } if shown.contains(&step) => {
+            String::from_utf8_lossy(&bytes).into_owned()
+        }
+        Event::Output { .. } => String::new(),
+        Event::Warnings(warnings) => {
+            let lines = warnings
+                .iter()
+                .map(|it| format!("[Warning] {} (line {})\n", it.message, it.lines.first));
+            lines.collect::<Vec<_>>().concat()
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! BuildKit's protocol, which `docker build` speaks: gRPC on two connections that leave HTTP.
+//!
+//! On `/grpc` the client calls the daemon ([`control`]), and on `/session` the daemon calls the client
+//! ([`session`]). BuildKit lets clients send a graph of steps; here they can only name a Dockerfile, which is all
+//! that Docker's clients do.
+
+mod check;
+mod client;
+mod control;
+mod directory;
+mod export;
+pub(crate) mod job;
+pub(crate) mod messages;
+pub(crate) mod options;
+mod session;
+pub(crate) mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderValue, StatusCode, header};
+use hyper::upgrade::Upgraded;
+use tokio::sync::broadcast;
+
+use self::session::Sessions;
+use crate::Error;
+use crate::request::Request;
+use crate::response::{Answer, empty};
+
+/// Time limit for a client that has opened a connection and says nothing.
+const SILENCE_TIMEOUT: Duration = Duration::from_mins(1);
+/// Maximum number of cancellations that a build has not looked at.
+const CANCELED_MAX: usize = 64;
+
+/// The connections of clients that build.
+pub struct Builds {
+    pub(crate) sessions: Sessions,
+    /// IDs of builds to end.
+    pub(crate) canceled: broadcast::Sender<String>,
+}
+
+impl Default for Builds {
+    fn default() -> Self {
+        Self {
+            sessions: Sessions::default(),
+            canceled: broadcast::Sender::new(CANCELED_MAX),
+        }
+    }
+}
+
+/// `POST /grpc`
+pub(crate) async fn grpc(request: Request) -> Answer {
+    let api = Arc::clone(&request.api);
+    upgrade(request, |connection| control::serve(api, connection))
+}
+
+/// `POST /session`
+pub(crate) async fn session(request: Request) -> Answer {
+    const ID: &str = "X-Docker-Expose-Session-Uuid";
+    let id = request.headers.get(ID).and_then(|id| id.to_str().ok());
+    let id = id.ok_or_else(|| Error::field(ID, "the header is required"))?;
+    let (api, id) = (Arc::clone(&request.api), id.to_owned());
+    upgrade(request, |connection| async move {
+        api.builds.sessions.serve(id, connection).await
+    })
+}
+
+/// Continues with HTTP/2 on the connection of a request.
+fn upgrade<F>(request: Request, serve: impl FnOnce(Upgraded) -> F + Send + 'static) -> Answer
+where
+    F: Future<Output = hyper::Result<()>> + Send,
+{
+    const PROTOCOL: HeaderValue = HeaderValue::from_static("h2c");
+    let is_wanted = request.headers.get(header::UPGRADE) == Some(&PROTOCOL);
+    let upgrade = request.upgrade.filter(|_| is_wanted);
+    let upgrade =
+        upgrade.ok_or_else(|| Error::invalid("no upgrade proto in request: h2c is required"))?;
+    request.api.containers.reserve()?.spawn(async move {
+        if let Err(error) = async { serve(upgrade.await?).await }.await {
+            tracing::debug!(%error, "connection of a BuildKit client ended");
+        }
+    });
+    let mut response = empty(StatusCode::SWITCHING_PROTOCOLS);
+    let headers = response.headers_mut();
+    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(header::UPGRADE, PROTOCOL);
+    Ok(response)
+}

@@ -1,0 +1,65 @@
+//! Errors and warnings with their lines of the Dockerfile, in the forms from which clients print excerpts.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use dockerfile::{Lines, Warning};
+use prost::Message as _;
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+
+use super::job::{Failure, Outcome};
+use super::messages::{Any, Attributes, RpcStatus};
+
+/// The error of a build.
+pub(super) fn status(outcome: &Outcome, failure: &Failure) -> Status {
+    let details = failure.lines.map(|lines| Any {
+        kind: "github.com/moby/buildkit/errdefs.Source+json".to_owned(),
+        value: { json!({"info": source(outcome), "ranges": ranges(lines)}) }
+            .to_string()
+            .into_bytes(),
+    });
+    Status::from(RpcStatus {
+        code: Code::Unknown.into(),
+        message: failure.message.clone(),
+        details: details.into_iter().collect(),
+    })
+}
+
+impl From<RpcStatus> for Status {
+    fn from(status: RpcStatus) -> Self {
+        let details = status.encode_to_vec().into();
+        Self::with_details(status.code.into(), status.message, details)
+    }
+}
+
+/// The result of `docker build --check`.
+pub(super) fn result(outcome: &Outcome, warnings: &[Warning]) -> Attributes {
+    let failure = outcome.result.as_ref().err();
+    let code = u8::from(failure.is_some() || !warnings.is_empty());
+    let warnings = warnings.iter().map(|it| {
+        json!({
+            "ruleName": it.rule.name(), "url": it.rule.url(), "detail": it.message,
+            "location": {"ranges": ranges(it.lines)},
+        })
+    });
+    let error = failure
+        .map(|it| json!({"message": it.message, "location": {"ranges": it.lines.map(ranges)}}));
+    let result = json!({
+        "warnings": warnings.collect::<Value>(), "sources": [source(outcome)], "buildError": error,
+    });
+    let fields = [
+        ("version", "1.0.0".to_owned()),
+        ("result.json", result.to_string()),
+        ("result.statuscode", code.to_string()),
+    ];
+    fields.map(|(key, value)| (key.to_owned(), value)).into()
+}
+
+fn source(outcome: &Outcome) -> Value {
+    let data = STANDARD.encode(&outcome.dockerfile);
+    json!({"filename": outcome.dockerfile_name, "language": "Dockerfile", "data": data})
+}
+
+fn ranges(lines: Lines) -> Value {
+    json!([{"start": {"line": lines.first}, "end": {"line": lines.last}}])
+}

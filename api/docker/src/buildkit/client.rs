@@ -1,0 +1,183 @@
+//! The client of a build, for the builder.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use tokio::net::UnixStream;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use worker::builder::{Client, Event, FileChunk, Listing};
+use worker::registry::Credentials;
+use zeroize::Zeroizing;
+
+use super::directory::{Directory, reason};
+use super::session::Session;
+use crate::upload::next_chunk;
+
+/// Maximum number of chunks that the build has not written.
+const CHUNKS_MAX: usize = 256;
+pub(super) const IGNORE: &str = ".dockerignore";
+
+/// The archive of a context.
+pub(crate) type Archive = BoxStream<'static, Result<Bytes, String>>;
+
+pub(super) struct Caller {
+    /// Without one, it only has an archive.
+    pub(super) session: Option<Session>,
+    pub(super) directories: BTreeMap<String, String>,
+    /// The `.dockerignore` file of the main context.
+    pub(super) ignore: String,
+    pub(super) events: mpsc::Sender<Event>,
+    pub(super) state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) archive: Option<Archive>,
+    pub(super) dockerfile: Vec<u8>,
+    /// Contexts whose files are not requested yet.
+    listed: BTreeMap<String, Directory>,
+    transfers: JoinSet<()>,
+}
+
+impl Caller {
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        // Each change is a single call.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[async_trait]
+impl Client for Caller {
+    async fn list(&self, context: &str) -> Result<Listing, String> {
+        self.list_paths(context, &[]).await
+    }
+
+    async fn list_paths(&self, context: &str, paths: &[String]) -> Result<Listing, String> {
+        let found = self.session.as_ref().zip(self.directories.get(context));
+        let (session, name) = found.ok_or_else(|| format!("it has no context {context:?}"))?;
+        let ignore = match context {
+            "" => self.ignore.clone(),
+            _ => lossy(Directory::text(session, name, IGNORE).await?),
+        };
+        let patterns = patterns(&ignore);
+        let excluded = patterns.iter().map(|it| ("exclude-patterns", it.as_str()));
+        let followed = paths.iter().map(|it| ("followpaths", it.as_str()));
+        let headers: Vec<_> = excluded.chain(followed).collect();
+        let (directory, files) = Directory::list(session, name, &headers).await?;
+        self.state().listed.insert(context.to_owned(), directory);
+        Ok(Listing {
+            files,
+            ..Listing::default()
+        })
+    }
+
+    async fn read(
+        &self,
+        context: &str,
+        files: Vec<u32>,
+    ) -> Result<mpsc::Receiver<Result<FileChunk, String>>, String> {
+        let (chunks, received) = mpsc::channel(CHUNKS_MAX);
+        let mut state = self.state();
+        if let Some(directory) = state.listed.remove(context) {
+            state.transfers.spawn(async move {
+                if let Err(reason) = directory.read(files, &chunks).await {
+                    drop(chunks.send(Err(reason)).await);
+                }
+            });
+        } else {
+            let archive = state.archive.take().ok_or("it has no archive")?;
+            state.transfers.spawn(send_archive(archive, chunks));
+        }
+        Ok(received)
+    }
+
+    async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, String> {
+        let Some(session) = &self.session else {
+            return Ok(None);
+        };
+        let secret = session.secret(id).await.map_err(|it| reason(&it))?;
+        Ok(secret.map(Zeroizing::new))
+    }
+
+    async fn credentials(&self, registry: &str) -> Result<Option<Credentials>, String> {
+        match &self.session {
+            Some(session) => session
+                .credentials(registry)
+                .await
+                .map_err(|it| reason(&it)),
+            None => Ok(None),
+        }
+    }
+
+    async fn report(&self, event: Event) {
+        // The build does not need a reader of its progress.
+        drop(self.events.send(event).await);
+    }
+
+    async fn dockerfile(&self, text: &[u8]) {
+        self.state().dockerfile = text.to_vec();
+    }
+
+    async fn has_agent(&self, id: &str) -> bool {
+        match &self.session {
+            Some(session) => session.has_agent(id).await,
+            None => false,
+        }
+    }
+
+    async fn forward_agent(&self, id: &str, program: UnixStream) {
+        if let Some(session) = &self.session {
+            // The program notices the end of its connection.
+            drop(session.forward_agent(id, program).await);
+        }
+    }
+}
+
+async fn send_archive(archive: Archive, chunks: mpsc::Sender<Result<FileChunk, String>>) {
+    let mut archive = archive.fuse();
+    loop {
+        let chunk = next_chunk(&mut archive).await.map(|data| FileChunk {
+            file: 0,
+            is_last: data.is_empty(),
+            data,
+        });
+        let has_more = chunk.as_ref().is_ok_and(|chunk| !chunk.is_last);
+        if chunks.send(chunk).await.is_err() || !has_more {
+            return;
+        }
+    }
+}
+
+pub(super) fn lossy(text: Option<Vec<u8>>) -> String {
+    String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
+}
+
+/// The patterns of a `.dockerignore` file in the form that clients apply.
+fn patterns(ignore: &str) -> Vec<String> {
+    let lines = ignore.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let pattern = |line: &str| {
+        let (sign, path) = line.split_at(usize::from(line.starts_with('!')));
+        match path.trim_start().trim_start_matches('/') {
+            "" => line.to_owned(),
+            path => format!("{sign}{path}"),
+        }
+    };
+    lines.map(pattern).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_have_no_comments_and_no_root() {
+        let text = "\u{feff}# a\r\n /b \r\n\r\n! /c/d\n**/ä";
+        assert_eq!(patterns(text), ["b", "!c/d", "**/ä"]);
+    }
+}

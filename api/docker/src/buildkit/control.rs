@@ -1,0 +1,398 @@
+//! The calls of a BuildKit client.
+//!
+//! A client opens `Control/Solve` and `Control/Status`, which last as long as the build. It then describes the
+//! build with `LLBBridge/Solve`, and starts it with `LLBBridge/Return`.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use background::blocking;
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioExecutor;
+use prost::Message;
+use tokio::sync::{mpsc, watch};
+use tonic::body::Body;
+use tonic::{Response, Status};
+use tonic_prost::ProstCodec;
+use types::{Platform, Timestamp};
+use worker::builder::{CacheTarget, Event, KeptCache};
+
+use super::job::{EVENTS_MAX, Job};
+use super::messages::{self as wire, Attributes, Name, Typed};
+use super::options::Options;
+use super::status::Steps;
+use super::{SILENCE_TIMEOUT, check};
+use crate::api::Parts;
+use crate::disk;
+
+/// Maximum number of calls, and of builds that have not ended, on one connection.
+const CALLS_MAX: u32 = 1000;
+const BUILDS_MAX: usize = 400;
+const FRONTEND: &str = "dockerfile.v0";
+
+type Answers<T> = BoxStream<'static, Result<T, Status>>;
+
+/// Answers the calls on a connection.
+pub(super) async fn serve(api: Arc<Parts>, connection: Upgraded) -> hyper::Result<()> {
+    let control = Arc::new(Control {
+        api,
+        builds: Mutex::default(),
+        is_used: AtomicBool::new(false),
+    });
+    let service = hyper::service::service_fn(|request| {
+        let control = Arc::clone(&control);
+        async move { Ok::<_, Infallible>(control.answer(request).await) }
+    });
+    let serving = http2::Builder::new(TokioExecutor::new())
+        .max_concurrent_streams(CALLS_MAX)
+        .serve_connection(connection, service);
+    let silent = async {
+        tokio::time::sleep(SILENCE_TIMEOUT).await;
+        control.is_used.load(Ordering::Relaxed)
+    };
+    tokio::select! {
+        served = serving => served,
+        false = silent => Ok(()),
+    }
+}
+
+struct Control {
+    api: Arc<Parts>,
+    /// The calls of a build arrive in any order, and the first one adds it.
+    builds: Mutex<BTreeMap<String, watch::Sender<Build>>>,
+    is_used: AtomicBool,
+}
+
+/// What the calls of a build pass to each other.
+#[derive(Default)]
+struct Build {
+    session: Option<String>,
+    options: Option<Attributes>,
+    returned: Option<Result<(), Status>>,
+    sender: Option<mpsc::Sender<Event>>,
+    events: Option<mpsc::Receiver<Event>>,
+}
+
+impl Control {
+    async fn answer(self: Arc<Self>, request: http::Request<Incoming>) -> http::Response<Body> {
+        self.is_used.store(true, Ordering::Relaxed);
+        let id = request.headers().get("buildkit-controlapi-buildid");
+        let id = id
+            .and_then(|id| id.to_str().ok())
+            .unwrap_or_default()
+            .to_owned();
+        let path = request.uri().path().to_owned();
+        match path.strip_prefix("/moby.buildkit.v1.").unwrap_or_default() {
+            "Control/ListWorkers" => unary(request, |()| async { Ok(workers()) }).await,
+            "Control/Solve" => unary(request, |it| async move { self.solve(it).await }).await,
+            "Control/Status" => streaming(request, |it| async move { self.status(&it) }).await,
+            "Control/DiskUsage" => unary(request, |()| async move { self.usage().await }).await,
+            "Control/Prune" => streaming(request, |it| async move { self.prune(it).await }).await,
+            "frontend.LLBBridge/Ping" => unary(request, |()| async { Ok(capabilities()) }).await,
+            "frontend.LLBBridge/Solve" => {
+                unary(request, |it| async move { self.describe(&id, it).await }).await
+            }
+            "frontend.LLBBridge/Return" => {
+                unary(request, |it| async move { self.start(&id, it) }).await
+            }
+            _ => Status::unimplemented(format!("{path} is not supported")).into_http(),
+        }
+    }
+
+    fn build(&self, id: &str) -> Result<watch::Sender<Build>, Status> {
+        let mut builds = self.builds.lock().unwrap_or_else(PoisonError::into_inner);
+        if builds.len() >= BUILDS_MAX && !builds.contains_key(id) {
+            builds.retain(|_, build| build.borrow().returned.is_none() || build.sender_count() > 1);
+            if builds.len() >= BUILDS_MAX {
+                return Err(Status::resource_exhausted(format!(
+                    "{BUILDS_MAX} builds are in progress"
+                )));
+            }
+        }
+        let build = builds.entry(id.to_owned()).or_insert_with(|| {
+            let (sender, events) = mpsc::channel(EVENTS_MAX);
+            watch::Sender::new(Build {
+                sender: Some(sender),
+                events: Some(events),
+                ..Build::default()
+            })
+        });
+        Ok(build.clone())
+    }
+
+    async fn solve(&self, request: wire::SolveRequest) -> Result<wire::SolveResponse, Status> {
+        let (build, mut events) = (self.build(&request.id)?, None);
+        build.send_modify(|build| {
+            events = build.sender.take();
+            build.session.get_or_insert_with(|| request.session.clone());
+        });
+        let events = events.ok_or_else(|| Status::already_exists("another build has this ID"))?;
+        let attributes = if request.frontend.is_empty() {
+            let build = when(&build, |it| {
+                Some(it.returned.clone()?.map(|()| it.options.clone()))
+            });
+            build.await?
+        } else {
+            check_frontend(&request.frontend, &request.options)?;
+            Some(request.options.clone())
+        };
+        // A check, or a client that only looks at the capabilities.
+        let Some(attributes) = attributes else {
+            return Ok(wire::SolveResponse::default());
+        };
+        let job = job(request, &attributes).map_err(Status::unknown)?;
+        let names = job
+            .outputs
+            .iter()
+            .find_map(|output| output.attributes.get("name").cloned());
+        let outcome = job.run(&self.api, events).await;
+        let mut exported = Attributes::new();
+        if let Some(image) = outcome
+            .result
+            .as_ref()
+            .map_err(|it| check::status(&outcome, it))?
+        {
+            for key in ["containerimage.digest", "containerimage.config.digest"] {
+                exported.insert(key.to_owned(), image.to_string());
+            }
+            exported.extend(names.map(|names| ("image.name".to_owned(), names)));
+        }
+        Ok(wire::SolveResponse { exported })
+    }
+
+    fn status(&self, Name { name: id }: &Name) -> Result<Answers<wire::StatusResponse>, Status> {
+        let mut events = None;
+        self.build(id)?
+            .send_modify(|build| events = build.events.take());
+        let mut events =
+            events.ok_or_else(|| Status::already_exists("the progress has a reader"))?;
+        let (events, mut steps) = (
+            stream::poll_fn(move |it| events.poll_recv(it)),
+            Steps::new(id),
+        );
+        Ok(events
+            .map(move |event| Ok(steps.status(event, Timestamp::now())))
+            .boxed())
+    }
+
+    async fn describe(
+        &self,
+        id: &str,
+        request: wire::FrontendRequest,
+    ) -> Result<wire::FrontendResponse, Status> {
+        check_frontend(&request.frontend, &request.options)?;
+        let (build, mut result) = (self.build(id)?, wire::FrontendResult::default());
+        match request.options.get("requestid").map(String::as_str) {
+            None => {
+                build.send_modify(|build| build.options = Some(request.options));
+                result.reference = Some(Name {
+                    name: id.to_owned(),
+                });
+            }
+            Some("frontend.lint") => {
+                let session = when(&build, |build| build.session.clone()).await;
+                result.metadata = self.check(session, &request.options).await?;
+            }
+            Some(other) => {
+                return Err(Status::unknown(format!(
+                    "{other} is not supported: --call has build and check"
+                )));
+            }
+        }
+        Ok(wire::FrontendResponse {
+            result: Some(result),
+        })
+    }
+
+    async fn check(&self, session: String, attributes: &Attributes) -> Result<Attributes, Status> {
+        let request = wire::SolveRequest {
+            session,
+            ..wire::SolveRequest::default()
+        };
+        let mut job = job(request, attributes).map_err(Status::unknown)?;
+        job.options.request.only_checks = true;
+        let (sender, mut events) = mpsc::channel(EVENTS_MAX);
+        let mut warnings = vec![];
+        let collecting = async {
+            while let Some(event) = events.recv().await {
+                if let Event::Warnings(found) = event {
+                    warnings.extend(found);
+                }
+            }
+        };
+        let (outcome, ()) = tokio::join!(job.run(&self.api, sender), collecting);
+        Ok(check::result(&outcome, &warnings))
+    }
+
+    fn start(&self, id: &str, request: wire::ReturnRequest) -> Result<(), Status> {
+        let returned = request.error.map_or(Ok(()), |error| Err(error.into()));
+        self.build(id)?
+            .send_modify(|build| build.returned = Some(returned));
+        Ok(())
+    }
+
+    async fn usage(&self) -> Result<wire::DiskUsageResponse, Status> {
+        let builder = self.api.builder().map_err(Status::unimplemented)?.clone();
+        let usage = blocking(move || builder.usage()).await;
+        let records = (usage.entries > 0)
+            .then(|| record(usage.bytes))
+            .into_iter()
+            .collect();
+        Ok(wire::DiskUsageResponse { records })
+    }
+
+    async fn prune(
+        &self,
+        request: wire::PruneRequest,
+    ) -> Result<Answers<wire::UsageRecord>, Status> {
+        if request.filters.iter().any(|it| !it.is_empty()) || request.free_bytes_min > 0 {
+            return Err(Status::invalid_argument(disk::ONLY_AGE_AND_SIZE));
+        }
+        let kept = KeptCache {
+            used_since: (request.keep_ns > 0)
+                .then(|| Timestamp(Timestamp::now().0.saturating_sub(request.keep_ns))),
+            bytes: Some(request.reserved_bytes.max(request.used_bytes_max))
+                .filter(|bytes| *bytes > 0),
+        };
+        let bytes = disk::prune_cache(&self.api, kept).await;
+        let bytes = bytes.map_err(|error| Status::unknown(error.message))?;
+        Ok(stream::iter((bytes > 0).then(|| Ok(record(bytes)))).boxed())
+    }
+}
+
+/// Waits until another call has added something to a build.
+async fn when<T>(build: &watch::Sender<Build>, find: impl Fn(&Build) -> Option<T>) -> T {
+    let mut changes = build.subscribe();
+    loop {
+        if let Some(found) = find(&changes.borrow_and_update()) {
+            return found;
+        }
+        changes.changed().await.expect("the caller has a sender");
+    }
+}
+
+/// The built-in parser replaces the images of Docker's frontend.
+fn check_frontend(frontend: &str, options: &Attributes) -> Result<(), Status> {
+    let image = options.get("source").filter(|_| frontend == "gateway.v0");
+    match image.map_or(frontend, String::as_str) {
+        FRONTEND => Ok(()),
+        image
+            if image
+                .trim_start_matches("docker.io/")
+                .starts_with("docker/dockerfile") =>
+        {
+            Ok(())
+        }
+        other => Err(Status::unknown(format!(
+            "frontend {other:?} is not supported: only Dockerfiles are built"
+        ))),
+    }
+}
+
+fn job(request: wire::SolveRequest, attributes: &Attributes) -> Result<Job, String> {
+    let mut options = Options::parse(attributes)?;
+    if !request.source_policy.is_empty() {
+        return Err("source policies are not supported".to_owned());
+    }
+    for entitlement in &request.entitlements {
+        match entitlement.as_str() {
+            "security.insecure" => options.request.allows_insecure = true,
+            "network.host" => options.request.allows_host_network = true,
+            other => return Err(format!("entitlement {other:?} is not supported")),
+        }
+    }
+    for cache in request.cache.unwrap_or_default().exports {
+        if cache.kind != "inline" {
+            return Err(format!(
+                "cache export {:?} is not supported: use inline",
+                cache.kind
+            ));
+        }
+        options.request.cache_to = Some(CacheTarget::Inline);
+    }
+    let mut outputs = request.exporters;
+    if outputs.is_empty() && !request.exporter.is_empty() {
+        outputs.push(Typed {
+            kind: request.exporter,
+            attributes: request.exporter_attributes,
+        });
+    }
+    Ok(Job {
+        options,
+        session: request.session,
+        archive: None,
+        outputs,
+    })
+}
+
+fn workers() -> wire::ListWorkersResponse {
+    let Platform {
+        architecture, os, ..
+    } = Platform::current();
+    let worker = wire::Worker {
+        id: "swarm".to_owned(),
+        platforms: vec![wire::Platform { architecture, os }],
+    };
+    wire::ListWorkersResponse {
+        workers: vec![worker],
+    }
+}
+
+fn capabilities() -> wire::PongResponse {
+    let capabilities = ["return", "importcaches", "frontend.caps"].map(|id| wire::Capability {
+        id: id.to_owned(),
+        is_enabled: true,
+    });
+    wire::PongResponse {
+        capabilities: capabilities.into(),
+    }
+}
+
+/// The whole cache is one record.
+fn record(size_bytes: u64) -> wire::UsageRecord {
+    wire::UsageRecord {
+        id: disk::CACHE_ID.to_owned(),
+        size_bytes,
+        description: disk::CACHE_DESCRIPTION.to_owned(),
+    }
+}
+
+/// Answers a call with one message, which has the form of a stream of one.
+async fn unary<In, Out, F>(
+    request: http::Request<Incoming>,
+    handle: impl FnOnce(In) -> F + Send,
+) -> http::Response<Body>
+where
+    In: Message + Default + 'static,
+    Out: Message + 'static,
+    F: Future<Output = Result<Out, Status>> + Send,
+{
+    streaming(request, |message| async {
+        Ok(stream::iter([Ok(handle(message).await?)]).boxed())
+    })
+    .await
+}
+
+async fn streaming<In, Out, F>(
+    request: http::Request<Incoming>,
+    handle: impl FnOnce(In) -> F + Send,
+) -> http::Response<Body>
+where
+    In: Message + Default + 'static,
+    Out: Message + 'static,
+    F: Future<Output = Result<Answers<Out>, Status>> + Send,
+{
+    let mut handle = Some(handle);
+    let service = tower::service_fn(|request: tonic::Request<In>| {
+        let answers = handle.take().expect("a call has one request")(request.into_inner());
+        async { answers.await.map(Response::new) }
+    });
+    let mut grpc = tonic::server::Grpc::new(ProstCodec::default());
+    grpc.server_streaming(service, request).await
+}

@@ -1,0 +1,200 @@
+//! Receives the files of a directory of the client.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use futures::channel::mpsc as requests;
+use tokio::sync::mpsc;
+use tonic::{Status, Streaming};
+use worker::builder::{ContextFile, FileChunk, FileKind};
+
+use super::messages::{Packet, Stat};
+use super::session::Session;
+
+/// Maximum size of the list of files in bytes, with [`FILE_BYTES`] for each besides its names.
+const LIST_BYTES_MAX: usize = 256 << 20;
+const FILE_BYTES: usize = 100;
+/// Clients send several files at the same time, and builds read one after the other. So files are only
+/// requested ahead up to this number and size.
+const AHEAD_FILES_MAX: usize = 256;
+const AHEAD_BYTES_MAX: u64 = 8 << 20;
+/// Maximum size of the chunks that wait, because files can grow after they were listed.
+const WAITING_BYTES_MAX: usize = 64 << 20;
+/// Maximum size of a Dockerfile or `.dockerignore` file in bytes.
+const TEXT_BYTES_MAX: usize = 8 << 20;
+
+/// An open call of `DiffCopy` whose list is complete.
+pub(crate) struct Directory {
+    requests: requests::UnboundedSender<Packet>,
+    packets: Streaming<Packet>,
+    /// The client's number and the size of each listed file.
+    files: Vec<(u32, u64)>,
+}
+
+impl Directory {
+    /// Lists a directory, as far as the filters in `headers` select its files.
+    pub(crate) async fn list(
+        session: &Session,
+        name: &str,
+        headers: &[(&'static str, &str)],
+    ) -> Result<(Self, Vec<ContextFile>), String> {
+        let headers = [headers, &[("dir-name", name)]].concat();
+        let (requests, sent) = requests::unbounded();
+        let packets = session.call("/moby.filesync.v1.FileSync/DiffCopy", &headers, sent);
+        let mut directory = Self {
+            requests,
+            packets: packets.await.map_err(|it| reason(&it))?,
+            files: vec![],
+        };
+        let (mut listed, mut bytes) = (vec![], 0);
+        for id in 0.. {
+            let Some(stat) = directory.next(Packet::STAT).await?.stat else {
+                break;
+            };
+            bytes += FILE_BYTES + stat.path.len() + stat.link.len();
+            if bytes > LIST_BYTES_MAX {
+                return Err("the context has too many files: add a .dockerignore file".to_owned());
+            }
+            let size = stat.size_bytes;
+            if let Some(file) = context_file(stat) {
+                directory.files.push((id, size));
+                listed.push(file);
+            }
+        }
+        Ok((directory, listed))
+    }
+
+    /// Reads a small file; `None` if it does not exist.
+    pub(crate) async fn text(
+        session: &Session,
+        name: &str,
+        path: &str,
+    ) -> Result<Option<Vec<u8>>, String> {
+        let (mut directory, listed) = Self::list(session, name, &[("followpaths", path)]).await?;
+        // With a link, the list also has its target.
+        let is_file = |file: &ContextFile| matches!(file.kind, FileKind::File { .. });
+        let is_directory =
+            |file: &ContextFile| file.path == path && file.kind == FileKind::Directory;
+        let position = listed.iter().position(is_file);
+        let Some(position) = position.filter(|_| !listed.iter().any(is_directory)) else {
+            return Ok(None);
+        };
+        directory.request(Packet::REQUEST, directory.files[position].0);
+        let mut text = vec![];
+        loop {
+            let data = directory.next(Packet::DATA).await?.data;
+            if data.is_empty() {
+                return Ok(Some(text));
+            }
+            text.extend(data);
+            if text.len() > TEXT_BYTES_MAX {
+                return Err(format!("{path} exceeds {TEXT_BYTES_MAX} bytes"));
+            }
+        }
+    }
+
+    /// Passes the content of files on in this order. They are selected by their position in the list.
+    pub(crate) async fn read(
+        mut self,
+        numbers: Vec<u32>,
+        chunks: &mpsc::Sender<Result<FileChunk, String>>,
+    ) -> Result<(), String> {
+        let files = numbers
+            .iter()
+            .map(|number| self.files.get(*number as usize).copied());
+        let files: Vec<_> = { files.collect::<Option<_>>() }.ok_or("the file is not listed")?;
+        let mut waiting: BTreeMap<u32, VecDeque<Bytes>> = BTreeMap::new();
+        let (mut unrequested, mut ahead_bytes, mut waiting_bytes) =
+            (files.iter().peekable(), 0_u64, 0);
+        for (&file, (id, size)) in numbers.iter().zip(&files) {
+            while let Some((id, size)) = unrequested.next_if(|(_, size)| {
+                let fits = ahead_bytes.saturating_add(*size) <= AHEAD_BYTES_MAX;
+                waiting.is_empty() || fits && waiting.len() < AHEAD_FILES_MAX
+            }) {
+                ahead_bytes += size;
+                waiting.insert(*id, VecDeque::new());
+                self.request(Packet::REQUEST, *id);
+            }
+            loop {
+                if let Some(data) = waiting.get_mut(id).and_then(VecDeque::pop_front) {
+                    waiting_bytes -= FILE_BYTES + data.len();
+                    let is_last = data.is_empty();
+                    let sent = chunks
+                        .send(Ok(FileChunk {
+                            file,
+                            data,
+                            is_last,
+                        }))
+                        .await;
+                    sent.map_err(|_| "the build has ended")?;
+                    if is_last {
+                        break;
+                    }
+                    continue;
+                }
+                let packet = self.next(Packet::DATA).await?;
+                waiting_bytes += FILE_BYTES + packet.data.len();
+                if waiting_bytes > WAITING_BYTES_MAX {
+                    return Err("files of the context grow during the build".to_owned());
+                }
+                let queue = waiting.get_mut(&packet.id);
+                queue
+                    .ok_or("it sent a file that was not requested")?
+                    .push_back(packet.data);
+            }
+            let rest = waiting.remove(id).unwrap_or_default();
+            if !rest.is_empty() {
+                return Err("it sent data after the end of a file".to_owned());
+            }
+            ahead_bytes -= size;
+        }
+        Ok(())
+    }
+
+    fn request(&self, kind: i32, id: u32) {
+        // The answer reports the end of the call.
+        drop(self.requests.unbounded_send(Packet::new(kind, id)));
+    }
+
+    async fn next(&mut self, kind: i32) -> Result<Packet, String> {
+        match self.packets.message().await.map_err(|it| reason(&it))? {
+            Some(packet) if packet.kind == kind => Ok(packet),
+            Some(packet) if packet.kind == Packet::ERROR => {
+                Err(String::from_utf8_lossy(&packet.data).into_owned())
+            }
+            Some(_) | None => Err("it has ended the transfer of its files".to_owned()),
+        }
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        self.request(Packet::FINISH, 0);
+    }
+}
+
+pub(super) fn reason(status: &Status) -> String {
+    status.message().to_owned()
+}
+
+/// `None` for devices, pipes and sockets, which no context has.
+fn context_file(stat: Stat) -> Option<ContextFile> {
+    let kind = match stat.mode & Stat::TYPE {
+        0 => FileKind::File {
+            size: stat.size_bytes,
+        },
+        Stat::DIRECTORY => FileKind::Directory,
+        Stat::SYMLINK => FileKind::Symlink { target: stat.link },
+        _ => return None,
+    };
+    let special = Stat::SPECIAL.iter().filter(|(go, _)| stat.mode & go != 0);
+    Some(ContextFile {
+        path: stat.path,
+        kind,
+        mode: special.fold(stat.mode & 0o777, |mode, (_, linux)| mode | linux),
+        modified_ns: u64::try_from(stat.modified_ns).unwrap_or_default(),
+        // The protocol does not have them, so each build transfers all files.
+        changed_ns: 0,
+        inode: 0,
+    })
+}

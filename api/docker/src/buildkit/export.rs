@@ -1,0 +1,185 @@
+//! Sends the files of a new image to the client: `docker build --output`.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Seek as _};
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+
+use background::blocking;
+use futures::channel::mpsc;
+use futures::{SinkExt as _, StreamExt as _, stream};
+use tar::EntryType;
+use tonic::Status;
+use worker::image::ImageId;
+
+use super::directory::reason;
+use super::messages::{Data, Packet, Stat};
+use super::session::Session;
+use crate::api::Parts;
+
+const CALL: &str = "/moby.filesync.v1.FileSend/DiffCopy";
+const OUTPUT: &str = "buildkit-attachable-exporter-id";
+/// Size of a chunk in bytes.
+const CHUNK_BYTES: u64 = 256 << 10;
+
+/// Sends the files to the output with this number, which is a directory or an archive.
+pub(super) async fn send(
+    api: &Parts,
+    session: &Session,
+    image: ImageId,
+    number: usize,
+    is_directory: bool,
+) -> Result<(), String> {
+    // A client requests the files of a directory in any order.
+    let (builder, state_dir) = (api.builder()?.clone(), api.state_dir.clone());
+    let archive = blocking(move || {
+        let file = tempfile::tempfile_in(state_dir).map_err(|error| error.to_string())?;
+        let written = builder.write_files(image, &mut BufWriter::new(&file));
+        written.map_err(|error| failure::chain(&error))?;
+        Ok::<_, String>(Arc::new(file))
+    });
+    let (archive, number) = (archive.await?, number.to_string());
+    let sent = match is_directory {
+        true => send_directory(session, &number, archive).await,
+        false => send_archive(session, &number, archive).await,
+    };
+    sent.map_err(|it| reason(&it))
+}
+
+async fn send_archive(session: &Session, number: &str, archive: Arc<File>) -> Result<(), Status> {
+    let (mut sender, messages) = mpsc::channel(1);
+    let sending = async move {
+        let mut chunks = chunks(&archive, 0, archive.metadata()?.len());
+        while let Some(data) = chunks.next().await.transpose()? {
+            // The call reports why it has ended.
+            drop(sender.send(Data { data }).await);
+        }
+        Ok(())
+    };
+    let calling = async {
+        session
+            .call::<_, ()>(CALL, &[(OUTPUT, number)], messages)
+            .await?
+            .message()
+            .await
+    };
+    tokio::try_join!(sending, calling).map(drop)
+}
+
+async fn send_directory(session: &Session, number: &str, archive: Arc<File>) -> Result<(), Status> {
+    let listed = Arc::clone(&archive);
+    let files = blocking(move || list(&listed)).await?;
+    let (mut sender, packets) = mpsc::channel(1);
+    let stats = files
+        .iter()
+        .map(|(stat, _)| Some(stat.clone()))
+        .chain([None]);
+    let stats: Vec<_> = stats
+        .map(|stat| Packet {
+            stat,
+            ..Packet::default()
+        })
+        .collect();
+    let headers = [(OUTPUT, number)];
+    let mut requests = session
+        .call(CALL, &headers, stream::iter(stats).chain(packets))
+        .await?;
+    // The call reports why it has ended.
+    while let Some(Packet { kind, id, data, .. }) = requests.message().await? {
+        match (kind, files.get(id as usize)) {
+            (Packet::REQUEST, Some((stat, start))) => {
+                let mut chunks = chunks(&archive, *start, stat.size_bytes);
+                while let Some(data) = chunks.next().await.transpose()? {
+                    let data = data.into();
+                    drop(
+                        sender
+                            .send(Packet {
+                                data,
+                                ..Packet::new(Packet::DATA, id)
+                            })
+                            .await,
+                    );
+                }
+                drop(sender.send(Packet::new(Packet::DATA, id)).await);
+            }
+            (Packet::FINISH, _) => {
+                drop(sender.send(Packet::new(Packet::FINISH, 0)).await);
+                sender.close_channel();
+            }
+            (Packet::ERROR, _) => return Err(Status::unknown(String::from_utf8_lossy(&data))),
+            _ => {
+                return Err(Status::unknown(
+                    "the client requests a file that is not listed",
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Reads a part of a file.
+fn chunks(
+    file: &Arc<File>,
+    start: u64,
+    bytes: u64,
+) -> stream::BoxStream<'static, io::Result<Vec<u8>>> {
+    let file = Arc::clone(file);
+    let chunks = stream::iter(0..bytes.div_ceil(CHUNK_BYTES)).then(move |number| {
+        let (file, offset) = (Arc::clone(&file), number * CHUNK_BYTES);
+        let length = usize::try_from(CHUNK_BYTES.min(bytes - offset)).expect("a chunk is small");
+        blocking(move || {
+            let mut data = vec![0; length];
+            file.read_exact_at(&mut data, start + offset).map(|()| data)
+        })
+    });
+    chunks.boxed()
+}
+
+/// The files of an archive with the positions of their content, in the order that clients require. Devices and
+/// pipes are left out. Blocks.
+fn list(mut archive: &File) -> io::Result<Vec<(Stat, u64)>> {
+    archive.rewind()?;
+    let names = |path: &[u8]| -> Vec<String> {
+        let path = String::from_utf8_lossy(path);
+        let names = path.split('/').filter(|name| !matches!(*name, "" | "."));
+        names.map(str::to_owned).collect()
+    };
+    let mut files: BTreeMap<Vec<String>, (Stat, u64)> = BTreeMap::new();
+    for entry in tar::Archive::new(BufReader::new(archive)).entries_with_seek()? {
+        let entry = entry?;
+        let (header, path) = (entry.header(), names(&entry.path_bytes()));
+        let link = entry.link_name_bytes().unwrap_or_default();
+        let mode = header.mode()?;
+        let special = Stat::SPECIAL.iter().filter(|(_, linux)| mode & linux != 0);
+        let mut stat = Stat {
+            path: path.join("/"),
+            mode: special.fold(mode & 0o777, |mode, (go, _)| mode | go),
+            size_bytes: entry.size(),
+            modified_ns: header.mtime()?.cast_signed().saturating_mul(1_000_000_000),
+            link: String::new(),
+        };
+        let mut start = entry.raw_file_position();
+        match (header.entry_type(), files.get(&names(&link))) {
+            _ if path.is_empty() => continue,
+            (EntryType::Regular, _) => {}
+            (EntryType::Directory, _) => stat.mode |= Stat::DIRECTORY,
+            (EntryType::Symlink, _) => {
+                stat.mode |= Stat::SYMLINK;
+                stat.link = String::from_utf8_lossy(&link).into_owned();
+            }
+            (EntryType::Link, Some((first, content))) => {
+                (stat, start) = (
+                    Stat {
+                        path: stat.path,
+                        ..first.clone()
+                    },
+                    *content,
+                );
+            }
+            _ => continue,
+        }
+        files.insert(path, (stat, start));
+    }
+    Ok(files.into_values().collect())
+}

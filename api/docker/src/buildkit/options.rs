@@ -1,0 +1,283 @@
+//! Converts the options of BuildKit's Dockerfile frontend to the request of a build. No I/O.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::str::FromStr;
+
+use serde::Deserialize;
+use types::image::Reference;
+use worker::builder::{
+    BuildRequest, CacheSource, ContextSource, CpuQuota, NamedContext, parse_platform,
+};
+
+use super::messages::{Attributes, Typed};
+
+/// Start of the URL of an archive that the client uploads.
+const UPLOAD: &str = "http://buildkit-session";
+/// Default period of a CPU quota in microseconds.
+const CPU_PERIOD_US: u64 = 100_000;
+
+/// Options that are refused, or their beginnings with a colon.
+pub(crate) const REFUSED: &[(&str, &str)] = &[
+    ("attest:", "images have no attestations"),
+    ("cgroup-parent", "all builds of a node share one cgroup"),
+    ("contextsubdir", "name the directory in the URL"),
+    ("hostname", "steps have a fixed host name"),
+];
+
+/// A build, and where its client has the files.
+#[derive(Debug, Default)]
+pub(crate) struct Options {
+    pub(crate) request: BuildRequest,
+    /// The client's directory with the Dockerfile; `None` if it is in an archive or a repository.
+    pub(super) dockerfile_directory: Option<String>,
+    /// The client's names of the directories of contexts.
+    pub(super) directories: BTreeMap<String, String>,
+    /// Path of the archive that the session provides.
+    pub(super) upload: Option<String>,
+}
+
+impl Options {
+    /// Options that BuildKit does not know are ignored, as there.
+    pub(crate) fn parse(attributes: &Attributes) -> Result<Self, String> {
+        let mut options = Self::default();
+        "Dockerfile".clone_into(&mut options.request.dockerfile_path);
+        options
+            .directories
+            .insert(String::new(), "context".to_owned());
+        for (key, value) in attributes {
+            let is_meant = |name: &str| key == name || name.ends_with(':') && key.starts_with(name);
+            let refused = REFUSED.iter().find(|(name, _)| is_meant(name));
+            let applied = match refused {
+                Some(_) if value.contains("disabled=true") => Ok(()),
+                Some((_, reason)) => Err(format!("not supported: {reason}")),
+                None => options.apply(key, value),
+            };
+            applied.map_err(|problem| format!("{key}: {problem}"))?;
+        }
+        if options.request.context == ContextSource::Files {
+            options
+                .dockerfile_directory
+                .get_or_insert_with(|| "dockerfile".to_owned());
+        }
+        let resources = &mut options.request.resources;
+        resources.cpu = resources.cpu.filter(|cpu| cpu.quota_us > 0);
+        Ok(options)
+    }
+
+    /// The context is an archive that does not come from the session.
+    pub(crate) fn with_archive(mut self) -> Self {
+        (self.request.context, self.dockerfile_directory) = (ContextSource::Archive, None);
+        self
+    }
+
+    fn apply(&mut self, key: &str, value: &str) -> Result<(), String> {
+        let request = &mut self.request;
+        let list = || value.split(',').filter(|item| !item.is_empty());
+        match key.split_once(':').unwrap_or((key, "")) {
+            ("build-arg", name) => drop(request.args.insert(name.to_owned(), value.to_owned())),
+            ("label", name) => drop(request.labels.insert(name.to_owned(), value.to_owned())),
+            ("no-cache", "") => {
+                request.ignores_cache = value.is_empty();
+                request.uncached_stages = list().map(str::to_owned).collect();
+            }
+            _ if value.is_empty() => {}
+            ("filename", "") => value.clone_into(&mut request.dockerfile_path),
+            ("target", "") => value.clone_into(&mut request.target),
+            ("platform", "") if value.contains(',') => {
+                return Err("not supported: build several platforms with swarmctl build".to_owned());
+            }
+            ("platform", "") => request.platform = Some(parse_platform(value)?),
+            ("dockerfilekey", "") => self.dockerfile_directory = Some(value.to_owned()),
+            ("contextkey", "") => drop(self.directories.insert(String::new(), value.to_owned())),
+            ("context", "") => {
+                self.upload = value.strip_prefix(UPLOAD).map(str::to_owned);
+                request.context = match self.upload {
+                    Some(_) => ContextSource::Archive,
+                    None => ContextSource::Url(value.to_owned()),
+                };
+            }
+            ("context", name) => self.add_context(name, value)?,
+            ("add-hosts", "") => {
+                request.hosts = list().map(|host| host.replacen('=', ":", 1)).collect()
+            }
+            ("force-network-mode", "") => value.clone_into(&mut request.network),
+            ("image-resolve-mode", "") => request.pulls = value == "pull",
+            ("cache-from", "") => request.cache_from.extend(list().filter_map(cache_image)),
+            ("cache-imports", "") => {
+                let caches = typed_list(value)?;
+                for cache in caches {
+                    request.cache_from.extend(cache_source(&cache)?);
+                }
+            }
+            ("ulimit", "") => {
+                request.ulimits = list()
+                    .map(syntax::ulimit::ulimit)
+                    .collect::<Result<_, _>>()?
+            }
+            ("shm-size", "") => request.shm_bytes = Some(number(value)?),
+            (key, _) => limit(request, key, value)?,
+        }
+        Ok(())
+    }
+
+    fn add_context(&mut self, name: &str, source: &str) -> Result<(), String> {
+        let context = match source.split_once(':') {
+            Some(("local", directory)) => {
+                self.directories
+                    .insert(name.to_owned(), directory.to_owned());
+                NamedContext::Files
+            }
+            Some(("docker-image", image)) => {
+                NamedContext::Image(image.trim_start_matches('/').to_owned())
+            }
+            Some(("oci-layout" | "input", _)) => {
+                let problem =
+                    "not supported: load or build that image first, and use docker-image://NAME";
+                return Err(problem.to_owned());
+            }
+            _ => NamedContext::Url(source.to_owned()),
+        };
+        self.request.contexts.insert(name.to_owned(), context);
+        Ok(())
+    }
+}
+
+/// Sets a limit of the programs, if the key is one.
+fn limit(request: &mut BuildRequest, key: &str, value: &str) -> Result<(), String> {
+    let resources = &mut request.resources;
+    let no_quota = CpuQuota {
+        quota_us: 0,
+        period_us: CPU_PERIOD_US,
+    };
+    match key {
+        "memory" => resources.memory_bytes = Some(number(value)?),
+        "memswap" if value == "-1" => resources.memory_and_swap_bytes = Some(u64::MAX),
+        "memswap" => resources.memory_and_swap_bytes = Some(number(value)?),
+        "cpushares" => resources.cpu_shares = Some(number(value)?),
+        "cpuperiod" => resources.cpu.get_or_insert(no_quota).period_us = number(value)?,
+        "cpuquota" if value != "-1" => {
+            resources.cpu.get_or_insert(no_quota).quota_us = number(value)?
+        }
+        "cpusetcpus" => value.clone_into(&mut resources.cpuset_cpus),
+        "cpusetmems" => value.clone_into(&mut resources.cpuset_mems),
+        _ => {}
+    }
+    Ok(())
+}
+
+pub(crate) fn number<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
+    text.parse()
+        .map_err(|error| format!("{text:?} is not a number: {error}"))
+}
+
+/// Parses caches or outputs in JSON.
+pub(crate) fn typed_list(text: &str) -> Result<Vec<Typed>, String> {
+    #[derive(Default, Deserialize)]
+    #[serde(rename_all = "PascalCase", default)]
+    struct Entry {
+        r#type: String,
+        attrs: Attributes,
+    }
+    let entries = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let entries: Vec<Entry> = crate::json::convert(entries).map_err(|error| error.to_string())?;
+    let typed = |entry: Entry| Typed {
+        kind: entry.r#type,
+        attributes: entry.attrs,
+    };
+    Ok(entries.into_iter().map(typed).collect())
+}
+
+fn cache_source(cache: &Typed) -> Result<Option<CacheSource>, String> {
+    match cache.kind.as_str() {
+        "registry" => Ok(cache
+            .attributes
+            .get("ref")
+            .and_then(|name| cache_image(name))),
+        other => Err(format!("type {other:?} is not supported: use an image")),
+    }
+}
+
+/// Like a missing image, one with an invalid name is no error.
+fn cache_image(name: &str) -> Option<CacheSource> {
+    name.parse().ok().map(CacheSource::Image)
+}
+
+/// Parses the names of a new image.
+pub(crate) fn names<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Reference>, String> {
+    let parse = |text| crate::images::name::parse(text, "").map_err(|error| error.message);
+    let names = texts.filter(|text| !text.is_empty()).map(parse);
+    names
+        .map(|name| name.map(Reference::with_default_tag))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(pairs: &[(&str, &str)]) -> Result<Options, String> {
+        let owned = pairs
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        Options::parse(&owned.collect())
+    }
+
+    #[test]
+    fn options_become_the_request() {
+        let options = parse(&[
+            ("add-hosts", "a=10.0.0.1,b=::1"),
+            ("attest:sbom", "disabled=true"),
+            ("build-arg:A:B", ""),
+            (
+                "cache-imports",
+                r#"[{"Type":"registry","Attrs":{"ref":"web:1"}}]"#,
+            ),
+            ("context:r:5000/base", "docker-image://web:1"),
+            ("context:files", "local:_files"),
+            ("cpuquota", "5000"),
+            ("no-cache", "a,b"),
+            ("ulimit", "nofile=10:20"),
+            ("vcs:revision", "1"),
+        ]);
+        let Options {
+            request,
+            directories,
+            dockerfile_directory,
+            ..
+        } = options.unwrap();
+        assert_eq!(request.hosts, ["a:10.0.0.1", "b:::1"]);
+        assert_eq!(request.args["A:B"], "");
+        assert_eq!(request.cache_from, [cache_image("web:1").unwrap()]);
+        assert_eq!(
+            request.contexts["r:5000/base"],
+            NamedContext::Image("web:1".to_owned())
+        );
+        assert_eq!(directories["files"], "_files");
+        assert_eq!(dockerfile_directory.unwrap(), "dockerfile");
+        assert_eq!(
+            request.resources.cpu,
+            Some(CpuQuota::from_nano_cpus(50_000_000))
+        );
+        assert!(!request.ignores_cache && request.uncached_stages == ["a", "b"]);
+        assert_eq!(request.ulimits[0].hard, 20);
+    }
+
+    #[test]
+    fn errors_name_the_option() {
+        for (key, value) in [
+            ("attest:provenance", "mode=max"),
+            ("cache-imports", "[{"),
+            ("cache-imports", r#"[{"Type":"gha"}]"#),
+            ("cgroup-parent", "a"),
+            ("context:base", "oci-layout://a"),
+            ("memory", "-5"),
+            ("platform", "linux/amd64,linux/arm64"),
+            ("shm-size", "1g"),
+            ("ulimit", "nofile"),
+        ] {
+            let problem = parse(&[(key, value)]).unwrap_err();
+            assert!(problem.starts_with(&format!("{key}: ")), "{problem}");
+        }
+    }
+}

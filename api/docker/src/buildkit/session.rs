@@ -1,0 +1,194 @@
+//! Sessions: connections on which the daemon calls a client for its files, secrets and credentials.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::{Stream, StreamExt as _, stream};
+use http::Uri;
+use http::uri::PathAndQuery;
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use prost::Message;
+use std::future::ready;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio_util::io::ReaderStream;
+use tonic::body::Body;
+use tonic::metadata::{AsciiMetadataKey, MetadataMap, MetadataValue};
+use tonic::{Code, Extensions, Request, Status, Streaming};
+use tonic_prost::ProstCodec;
+use worker::registry::Credentials;
+
+use super::SILENCE_TIMEOUT;
+use super::messages::{CredentialsResponse, Data, Name};
+
+/// How long a build waits for its session, which clients open at the same time.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Bytes that a client may send ahead, for one call and for all.
+const CALL_WINDOW_BYTES: u32 = 2 << 20;
+const SESSION_WINDOW_BYTES: u32 = 16 << 20;
+
+/// The open sessions of all clients.
+#[derive(Default)]
+pub(crate) struct Sessions(watch::Sender<BTreeMap<String, Session>>);
+
+impl Sessions {
+    /// Offers a session to builds until its client closes the connection.
+    pub(crate) async fn serve(&self, id: String, connection: Upgraded) -> hyper::Result<()> {
+        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
+            .initial_stream_window_size(CALL_WINDOW_BYTES)
+            .initial_connection_window_size(SESSION_WINDOW_BYTES)
+            .timer(TokioTimer::new())
+            .keep_alive_interval(SILENCE_TIMEOUT)
+            .keep_alive_timeout(SILENCE_TIMEOUT)
+            .keep_alive_while_idle(true)
+            .handshake(connection)
+            .await?;
+        self.0
+            .send_modify(|all| drop(all.insert(id.clone(), Session(sender))));
+        let ended = connection.await;
+        self.0.send_modify(|all| drop(all.remove(&id)));
+        ended
+    }
+
+    pub(crate) async fn find(&self, id: &str) -> Result<Session, Status> {
+        let mut all = self.0.subscribe();
+        let arrived =
+            tokio::time::timeout(ARRIVAL_TIMEOUT, all.wait_for(|all| all.contains_key(id)));
+        match arrived.await {
+            Ok(Ok(all)) => Ok(all[id].clone()),
+            Ok(Err(_)) | Err(_) => Err(Status::not_found(format!(
+                "the client has no session {id:?}"
+            ))),
+        }
+    }
+}
+
+/// Calls a client. Clones share the connection.
+#[derive(Clone)]
+pub(crate) struct Session(SendRequest<Body>);
+
+impl Session {
+    /// Starts a call. Those with a single message are streams as well.
+    pub(crate) async fn call<Sent: Message + 'static, Received: Message + Default + 'static>(
+        &self,
+        path: &'static str,
+        headers: &[(&'static str, &str)],
+        messages: impl Stream<Item = Sent> + Send + 'static,
+    ) -> Result<Streaming<Received>, Status> {
+        let mut sender = self.0.clone();
+        let service = tower::service_fn(move |request| sender.send_request(request));
+        let mut grpc =
+            tonic::client::Grpc::with_origin(service, Uri::from_static("http://session"));
+        let messages: stream::BoxStream<'static, Sent> = Box::pin(messages);
+        let request = Request::from_parts(metadata(headers), Extensions::new(), messages);
+        let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+        Ok(grpc.streaming(request, path, codec).await?.into_inner())
+    }
+
+    /// Asks for something by its name; `None` if the client does not have it.
+    async fn ask<Received: Message + Default + 'static>(
+        &self,
+        path: &'static str,
+        name: &str,
+    ) -> Result<Option<Received>, Status> {
+        let name = name.to_owned();
+        let answer = async {
+            self.call(path, &[], stream::iter([Name { name }]))
+                .await?
+                .message()
+                .await
+        };
+        match answer.await {
+            Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => {
+                Ok(None)
+            }
+            answer => answer,
+        }
+    }
+
+    pub(crate) async fn secret(&self, id: &str) -> Result<Option<Vec<u8>>, Status> {
+        let secret = self
+            .ask("/moby.buildkit.secrets.v1.Secrets/GetSecret", id)
+            .await?;
+        Ok(secret.map(|Data { data }| data))
+    }
+
+    pub(crate) async fn has_agent(&self, id: &str) -> bool {
+        let checked = self
+            .ask::<()>("/moby.sshforward.v1.SSH/CheckAgent", id)
+            .await;
+        checked.is_ok_and(|answer| answer.is_some())
+    }
+
+    /// Connects a program to an SSH agent of the client, until one of them closes the connection.
+    pub(crate) async fn forward_agent(&self, id: &str, program: UnixStream) -> Result<(), Status> {
+        let (input, mut output) = program.into_split();
+        let input = ReaderStream::new(input).filter_map(|data| ready(data.ok()));
+        let input = input.map(|data| Data { data: data.into() });
+        let headers = [("buildkit.ssh.id", id)];
+        let mut answers = self
+            .call("/moby.sshforward.v1.SSH/ForwardAgent", &headers, input)
+            .await?;
+        while let Some(Data { data }) = answers.message().await? {
+            output.write_all(&data).await?;
+        }
+        Ok(())
+    }
+
+    /// The archive that the client reads from its standard input.
+    pub(crate) async fn upload(&self, path: &str) -> Result<Streaming<Data>, Status> {
+        let headers = [("urlpath", path), ("urlhost", "buildkit-session")];
+        self.call(
+            "/moby.upload.v1.Upload/Pull",
+            &headers,
+            stream::pending::<Data>(),
+        )
+        .await
+    }
+
+    pub(crate) async fn credentials(&self, registry: &str) -> Result<Option<Credentials>, Status> {
+        let host = match registry {
+            "docker.io" => "registry-1.docker.io",
+            other => other,
+        };
+        let found = self.ask("/moby.filesync.v1.Auth/Credentials", host).await?;
+        Ok(found.and_then(|CredentialsResponse { username, secret }| {
+            match (username.is_empty(), secret.is_empty()) {
+                (_, true) => None,
+                (true, false) => Some(Credentials::IdentityToken {
+                    username,
+                    token: secret,
+                }),
+                (false, false) => Some(Credentials::Password {
+                    username,
+                    password: secret,
+                }),
+            }
+        }))
+    }
+}
+
+/// Headers only have ASCII. If one value of a key has more, all are encoded, and another header says so.
+fn metadata(headers: &[(&'static str, &str)]) -> MetadataMap {
+    let is_plain = |value: &str| value.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+    let encoded = headers.iter().filter(|(_, value)| !is_plain(value));
+    let encoded: BTreeSet<&str> = encoded.map(|(key, _)| *key).collect();
+    let mut metadata = MetadataMap::new();
+    for (key, value) in headers {
+        let value = match encoded.contains(key) {
+            true => form_urlencoded::byte_serialize(value.as_bytes()).collect(),
+            false => (*value).to_owned(),
+        };
+        metadata.append(*key, value.parse().expect("it only has printable ASCII"));
+    }
+    for key in encoded {
+        let key: AsciiMetadataKey = format!("{key}-encoded")
+            .parse()
+            .expect("keys are constants");
+        metadata.insert(key, MetadataValue::from_static("1"));
+    }
+    metadata
+}

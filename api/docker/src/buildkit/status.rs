@@ -1,0 +1,81 @@
+//! Converts the progress of a build to BuildKit's messages. No I/O.
+
+use std::collections::BTreeMap;
+
+use oci::Digest;
+use types::Timestamp;
+use worker::builder::{Event, StepState};
+
+use super::job::LOAD_STEP;
+use super::messages::{Log, StatusResponse, Time, Vertex, Warning};
+
+/// The steps of one build.
+pub(crate) struct Steps {
+    /// Clients merge the steps of all their builds by digest.
+    build: String,
+    started: BTreeMap<u32, Time>,
+}
+
+impl Steps {
+    pub(crate) fn new(build: &str) -> Self {
+        Self {
+            build: build.to_owned(),
+            started: BTreeMap::new(),
+        }
+    }
+
+    fn digest(&self, step: u32) -> String {
+        Digest::of(format!("{} {step}", self.build).as_bytes()).to_string()
+    }
+
+    pub(crate) fn status(&mut self, event: Event, now: Timestamp) -> StatusResponse {
+        let now = now.since(Timestamp::default());
+        let now = Time {
+            seconds: now.as_secs(),
+            nanos: now.subsec_nanos(),
+        };
+        let mut status = StatusResponse::default();
+        match event {
+            Event::Step {
+                number,
+                title,
+                state,
+            } => status.vertexes.push(Vertex {
+                digest: self.digest(number),
+                name: title,
+                is_cached: state == StepState::Cached,
+                started: Some(*self.started.entry(number).or_insert(now)),
+                completed: (state != StepState::Started).then_some(now),
+                error: match state {
+                    StepState::Failed(error) => error,
+                    StepState::Started | StepState::Completed | StepState::Cached => String::new(),
+                },
+            }),
+            Event::Output {
+                step,
+                is_error,
+                bytes,
+            } => status.logs.push(Log {
+                vertex: self.digest(step),
+                time: Some(now),
+                stream: if is_error { 2 } else { 1 },
+                data: bytes,
+            }),
+            Event::Warnings(warnings) => {
+                let warnings = warnings.iter().map(|it| Warning {
+                    vertex: self.digest(LOAD_STEP),
+                    level: 1,
+                    short: format!(
+                        "{}: {} (line {})",
+                        it.rule.name(),
+                        it.message,
+                        it.lines.first
+                    ),
+                    url: it.rule.url(),
+                });
+                status.warnings = warnings.collect();
+            }
+        }
+        status
+    }
+}

@@ -1,0 +1,217 @@
+//! `docker build`, with and without buildx, uses the builder of the node.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod recorded;
+mod slow;
+
+use std::io::{Read as _, Write as _};
+
+use harness::registry::{Auth, LabRegistry, Settings};
+use harness::{Lab, Node, eventually, has_containers};
+use swarm_e2e::clients::Client;
+use swarm_e2e::docker::{Docker, http};
+
+use crate::images::refuses;
+
+/// A node with the image `busybox` of the recorded builds.
+fn start(plugins: &[Client]) -> Option<(Lab, Docker)> {
+    let mut lab = has_containers().then(swarm_e2e::lab).flatten()?;
+    lab.add_node().unwrap();
+    lab.node(0).start_daemon().unwrap();
+    let docker = Docker::with(lab.node(0), Client::Cli29, plugins)?;
+    let script = recorded::directory().join("base.sh");
+    let import = "docker import --change 'CMD [\"sh\"]' base.tar busybox";
+    docker
+        .sh(&format!("sh {} base.tar; {import}", script.display()))
+        .unwrap();
+    Some((lab, docker))
+}
+
+/// Writes the Dockerfile of the directory `app`.
+fn dockerfile(docker: &Docker, text: &str) {
+    std::fs::create_dir_all(docker.dir().join("app")).unwrap();
+    std::fs::write(docker.dir().join("app/Dockerfile"), text).unwrap();
+}
+
+fn run(node: &Node, image: &str, script: &str) -> String {
+    let run = [
+        "run",
+        "--rm",
+        "--network",
+        "none",
+        image,
+        "sh",
+        "-c",
+        script,
+    ];
+    node.ctl(&run).unwrap()
+}
+
+#[test]
+fn docker_cli_builds_images() {
+    let Some((lab, docker)) = start(&[Client::Buildx]) else {
+        return;
+    };
+    let node = lab.node(0);
+    for case in ["check-only", "dockerignore", "run-fails", "run-secret"] {
+        assert_eq!(recorded::differences(&docker, node, case), [""; 0]);
+    }
+    contexts_and_outputs(&docker, node);
+    without_buildx(&docker, node);
+    private_registry(&docker, &lab);
+    invalid_requests(node);
+    cache(&docker);
+}
+
+fn contexts_and_outputs(docker: &Docker, node: &Node) {
+    // Clients send several files at once, and the large one exceeds what is requested ahead.
+    dockerfile(docker, "FROM scratch\nCOPY files /");
+    let copy = "mkdir -p app/files/d app/files/d.e; cd app/files
+        for n in $(seq 300); do seq $n 9000 > d/$n; done; head -c 9000000 /dev/urandom > d/large
+        : > empty; echo a > 'd.e/ä b'; echo b > öl; ln d/1 hard; ln -s d/1 link; chmod 4750 hard
+        cd ../..; echo files/öl > app/.dockerignore
+        docker build -q -o out app; docker build -q -o - app > out.tar; rm app/files/öl
+        diff -r --no-dereference app/files out >&2; stat -c %a out/hard; tar xOf out.tar 'd.e/ä b'";
+    assert!(docker.sh(copy).unwrap().ends_with("4750\na\n"));
+
+    dockerfile(docker, "FROM busybox\nCOPY f /");
+    let input = "rm -r app/files; echo text > app/f; tar czC app . | docker build -qt piped -";
+    let id = docker.sh(input).unwrap();
+    assert_eq!(docker.sh("docker images -q --no-trunc piped").unwrap(), id);
+    assert_eq!(run(node, "piped", "cat /f"), "text\n");
+    refuses(
+        docker,
+        "docker build -f app/none app",
+        "failed to read dockerfile",
+    );
+    refuses(
+        docker,
+        "docker build --cgroup-parent a app",
+        "cgroup-parent: not supported",
+    );
+}
+
+fn without_buildx(docker: &Docker, node: &Node) {
+    dockerfile(
+        docker,
+        "FROM busybox\nARG A\nCOPY f /\nRUN echo $A >> /f; grep db /etc/hosts; exit $A",
+    );
+    let build = |code| {
+        format!(
+            "DOCKER_BUILDKIT=0 docker build -t old --add-host db:10.9.9.9 --build-arg A={code} app"
+        )
+    };
+    let output = docker.sh(&build(0)).unwrap();
+    for words in [
+        "Step 3/3 : RUN echo",
+        "10.9.9.9",
+        "Successfully tagged old:latest",
+    ] {
+        assert!(output.contains(words), "{output}");
+    }
+    assert_eq!(run(node, "old", "cat /f"), "text\n0\n");
+    assert!(docker.sh(&build(0)).unwrap().contains("Using cache"));
+    assert_eq!(docker.fails(&build(3)).unwrap().0, 3);
+}
+
+/// The client provides the login for base images, and pushes the result.
+fn private_registry(docker: &Docker, lab: &Lab) {
+    let settings = Settings {
+        auth: Auth::Basic,
+        ..Settings::default()
+    };
+    let registry = LabRegistry::start(lab, settings).unwrap();
+    let host = registry.host();
+    dockerfile(docker, "FROM busybox\nLABEL a=b");
+    let push = format!(
+        "echo secret | docker login -u alice --password-stdin {host}
+        docker build --push -t {host}/base app"
+    );
+    docker.sh(&push).unwrap();
+    assert!(registry.inner().manifest("base", "latest").is_some());
+    dockerfile(docker, &format!("FROM {host}/base\nLABEL c=d"));
+    for kind in [0, 1] {
+        let build = format!("docker rmi {host}/base; DOCKER_BUILDKIT={kind} docker build app");
+        docker.sh(&build).unwrap();
+    }
+    docker.sh(&format!("docker logout {host}")).unwrap();
+    refuses(docker, "docker build --pull app", "denied");
+}
+
+fn invalid_requests(node: &Node) {
+    for (call, body, words) in [
+        ("POST /build?version=3", "", "invalid version"),
+        ("POST /build?t=Web", "", "invalid reference format"),
+        ("POST /build?buildargs=[1]", "", "buildargs"),
+        ("POST /build?memory=much", "", "memory"),
+        (
+            "POST /build?cgroupparent=a",
+            "",
+            "cgroupparent: not supported",
+        ),
+        ("POST /build?remote=client-session", "", "session"),
+        (
+            "POST /build?dockerfile=../../salt",
+            "FROM busybox",
+            "the context has no file",
+        ),
+        ("POST /build", "FORM busybox", "unknown instruction"),
+        ("POST /grpc", "", "no upgrade proto"),
+        ("POST /session", "", "Session-Uuid"),
+    ] {
+        let response = http::request(node, call, body).unwrap();
+        let text = response.text();
+        assert!(
+            response.status == 400 && text.contains(words),
+            "{call}: {} {text}",
+            response.status
+        );
+    }
+    // Something else than HTTP/2 after the upgrade closes the connection.
+    let mut stream = http::connect(node).unwrap();
+    let upgrade = "POST /grpc HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n";
+    stream
+        .write_all(&[upgrade.as_bytes(), &[7; 100]].concat())
+        .unwrap();
+    let mut answer = vec![];
+    stream.read_to_end(&mut answer).unwrap();
+    assert!(answer.starts_with(b"HTTP/1.1 101 "));
+
+    // A build ends on request, and with its client.
+    let containers = node.state_dir().join("worker/builds/containers");
+    let count = || {
+        std::fs::read_dir(&containers)
+            .map(|all| all.flatten().filter(|it| it.path().is_dir()).count())
+    };
+    let before = count().unwrap();
+    for is_requested in [true, false] {
+        let (mut stream, text) = (http::connect(node).unwrap(), "FROM busybox\nRUN sleep 1000");
+        let head = "POST /build?buildid=a HTTP/1.1\r\nConnection: close\r\nContent-Length";
+        write!(stream, "{head}: {}\r\n\r\n{text}", text.len()).unwrap();
+        eventually("the step", || Ok(count()? > before)).unwrap();
+        if is_requested {
+            assert_eq!(
+                http::request(node, "POST /build/cancel?id=a", "")
+                    .unwrap()
+                    .status,
+                200
+            );
+            let mut answer = String::new();
+            stream.read_to_string(&mut answer).unwrap();
+            assert!(answer.contains("build canceled"), "{answer}");
+        }
+        drop(stream);
+        eventually("the end of the step", || Ok(count()? == before)).unwrap();
+    }
+}
+
+fn cache(docker: &Docker) {
+    let size = || docker.json("docker system df --format json").unwrap()[3]["Size"].clone();
+    docker
+        .sh("docker builder prune -f --filter until=1h")
+        .unwrap();
+    assert_ne!(size(), "0B");
+    docker.sh("docker system prune -af").unwrap();
+    assert_eq!(docker.sh("docker images -aq").unwrap(), "");
+    assert_eq!(size(), "0B");
+}

@@ -1,0 +1,72 @@
+//! All recorded builds, and builds that need further programs.
+
+use swarm_e2e::clients::Client;
+
+use super::{dockerfile, recorded, run, start};
+
+#[test]
+fn recorded_builds_have_the_same_result() {
+    let Some((lab, docker)) = start(&[Client::Buildx]) else {
+        return;
+    };
+    let entries = std::fs::read_dir(recorded::directory()).unwrap().flatten();
+    let cases = entries.filter(|entry| entry.path().is_dir());
+    let names: Vec<_> = cases
+        .map(|entry| entry.file_name().into_string().unwrap())
+        .collect();
+    assert!(names.len() > 100);
+    let differences = names
+        .iter()
+        .flat_map(|name| recorded::differences(&docker, lab.node(0), name));
+    let differences: Vec<_> = differences.collect();
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn compose_builds_several_services_at_once() {
+    let Some((lab, docker)) = start(&[Client::DebianBuildx, Client::Compose]) else {
+        return;
+    };
+    dockerfile(
+        &docker,
+        "FROM busybox\nARG NAME\nCOPY f /\nRUN echo $NAME >> /f",
+    );
+    let service = |name| format!("  {name}:\n    build: {{context: app, args: [NAME={name}]}}\n");
+    let file = [
+        "name: shop\nservices:\n".to_owned(),
+        service("web"),
+        service("db"),
+    ]
+    .concat();
+    std::fs::write(docker.dir().join("compose.yaml"), file).unwrap();
+    docker
+        .sh("echo text > app/f; docker compose build")
+        .unwrap();
+    for name in ["web", "db"] {
+        assert_eq!(
+            run(lab.node(0), &format!("shop-{name}"), "cat /f"),
+            format!("text\n{name}\n")
+        );
+    }
+}
+
+#[test]
+fn steps_reach_the_ssh_agent_of_the_client() {
+    let Some((_lab, docker)) = start(&[Client::Buildx]) else {
+        return;
+    };
+    if !harness::has_program("ssh-add") {
+        return harness::skip("SSH agents need OpenSSH");
+    }
+    let step =
+        "--mount=type=ssh,required --mount=target=/c /c/ld-* --library-path /c /c/ssh-add -l";
+    dockerfile(&docker, &format!("FROM busybox\nRUN {step}"));
+    let prepare = "ssh-keygen -qt ed25519 -N '' -f key; add=$(command -v ssh-add)
+        cp $add $(ldd $add | grep -o '/[^ ]*') app; ssh-keygen -lf key | cut -d' ' -f2";
+    let fingerprint = docker.sh(prepare).unwrap();
+    crate::images::refuses(&docker, "docker build app", "--ssh default");
+    let output = docker
+        .sh("docker build --ssh default=key app 2>&1")
+        .unwrap();
+    assert!(output.contains(fingerprint.trim()), "{output}");
+}

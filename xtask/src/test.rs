@@ -27,6 +27,7 @@ const SWARMS: &str = "swarm-e2e";
 const RUN_ALONE: &[&str] = &[
     "rolling::rolling_updates_lose_no_request",
     "rolling::draining_nodes_loses_no_request",
+    "dockerfiles::edits_builds_and_updates_lose_no_request",
 ];
 
 /// Part of the name of tests that download much or take minutes. They only run if a name selects them.

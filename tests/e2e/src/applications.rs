@@ -186,7 +186,8 @@ impl Packages {
     }
 }
 
-fn base(packages: &[PathBuf]) -> Result<Layer> {
+/// The lowest layer of all images, from [`Debian::base`].
+pub fn base(packages: &[PathBuf]) -> Result<Layer> {
     let mut files = LayerFiles::default();
     files.add_links()?;
     for package in packages {

@@ -4,6 +4,7 @@ mod applications;
 mod build_options;
 mod builds;
 mod debugging;
+mod dockerfiles;
 mod images;
 mod pulls;
 mod secrets;

@@ -1,0 +1,3 @@
+const greeting = require("greeting");
+
+require("http").createServer((_, response) => response.end(greeting)).listen(8080);

@@ -1,0 +1,76 @@
+//! From source files to a service, as developers work.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod slow;
+
+use std::net::SocketAddr;
+
+use harness::image::{ImageRecipe, WEB_PORT};
+use harness::{Node, eventually, wait_for};
+use swarm_e2e::calls::whoami;
+use swarm_e2e::load::Load;
+
+const EDITS: u32 = 20;
+
+const DOCKERFILE: &str = r#"
+FROM busybox:1
+SHELL ["/bin/busybox", "sh", "-c"]
+COPY web /bin/
+COPY version /src/
+RUN read version </src/version && echo "VERSION=$version exec /bin/web" >/start
+CMD ["/bin/busybox", "sh", "/start"]
+"#;
+
+fn ctl(node: &Node, line: &str) -> String {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    node.ctl(&words).unwrap()
+}
+
+#[test]
+fn edits_builds_and_updates_lose_no_request() {
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    lab.form_swarm(1, 1).unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let (manager, context) = (lab.node(0), lab.dir().join("context"));
+    std::fs::create_dir(&context).unwrap();
+    std::fs::write(context.join("Dockerfile"), DOCKERFILE).unwrap();
+    std::fs::copy(&lab.programs().web, context.join("web")).unwrap();
+    // The tag stays the same, and mostly the size of the file too.
+    let edit_and_build = |version: u32| {
+        std::fs::write(context.join("version"), format!("{version}\n")).unwrap();
+        ctl(manager, &format!("build -t shop:dev {}", context.display()));
+    };
+    let addresses = lab.nodes().iter().map(Node::address);
+    let at: Vec<_> = addresses.map(|it| SocketAddr::new(it, WEB_PORT)).collect();
+    let serves = |version: u32| {
+        let served = wait_for(&format!("version {version}"), || {
+            let mut answers = Vec::new();
+            // Each node forwards to the tasks in turn.
+            for at in at.iter().chain(&at) {
+                answers.push(lab.outside(|| whoami(*at))?.version);
+            }
+            let is_new = answers.iter().all(|it| *it == version.to_string());
+            Ok(is_new.then_some(()).ok_or(format!("{answers:?}")))
+        });
+        served.unwrap();
+    };
+    edit_and_build(0);
+    let create = "service create --name shop --replicas 2 --publish 8080:8080 --update-order \
+                  start-first --update-parallelism 0 --update-monitor 1ms shop:dev";
+    ctl(manager, create);
+    serves(0);
+
+    let load = Load::start(&lab, &at);
+    for version in 1..=EDITS {
+        let before = load.responses();
+        edit_and_build(version);
+        ctl(manager, "service update -d --image shop:dev shop");
+        serves(version);
+        eventually("more responses", || Ok(load.responses() > before)).unwrap();
+    }
+    let outcome = load.stop().unwrap();
+    println!("{} responses in {:.1?}", outcome.responses, outcome.lasted);
+    assert!(outcome.lost.is_empty(), "{:#?}", outcome.lost);
+}

@@ -142,7 +142,7 @@ pub(crate) fn memory_kib(node: &Node, field: &str) -> Result<u64> {
     Ok(memory.context("a process has memory")?.parse()?)
 }
 
-fn seconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
+pub(crate) fn seconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
     // What earlier runs have written must not slow this one down.
     rustix::fs::sync();
     let start = Instant::now();

@@ -8,6 +8,8 @@ use harness::{Lab, LabOptions, Programs};
 
 mod attach;
 mod balancer;
+mod build;
+mod buildkit;
 mod client;
 mod crun;
 mod docker;
@@ -154,6 +156,11 @@ const MEASUREMENTS: &[Measurement] = &[
         run: images::pull,
     },
     Measurement {
+        name: "build",
+        peer_tests: &[],
+        run: build::images,
+    },
+    Measurement {
         name: "logs",
         peer_tests: &[],
         run: logs::one_gigabyte,
@@ -210,6 +217,9 @@ fn main() -> Result<()> {
         }
         if peer && !measurement.peer_tests.is_empty() {
             peer::run(measurement.peer_tests, &mut results)?;
+        }
+        if peer && measurement.name == "build" {
+            buildkit::compare(&programs, &mut results)?;
         }
     }
     results.summary();

@@ -93,15 +93,14 @@ impl Completion {
             if is_unneeded && unlinkat(upper, name.as_slice(), flags).is_ok() {
                 continue;
             }
-            match old {
-                Some(old) if self.keeps_times && is_same(&node, &old) => {
-                    let stat = old.stat();
-                    let nanos = i64::try_from(stat.st_mtime_nsec).unwrap_or_default();
-                    let times = times(stat.st_mtime, nanos);
-                    utimensat(upper, name.as_slice(), &times, AtFlags::SYMLINK_NOFOLLOW)?;
-                }
-                _ => self.limit_time(upper, &name, &Node::at(upper, name.as_slice())?)?,
+            if let Some(old) = old.filter(|old| self.keeps_times && is_same(&node, old)) {
+                let stat = old.stat();
+                let nanos = i64::try_from(stat.st_mtime_nsec).unwrap_or_default();
+                let times = times(stat.st_mtime, nanos);
+                utimensat(upper, name.as_slice(), &times, AtFlags::SYMLINK_NOFOLLOW)?;
             }
+            // Also a kept time: a directory that is not in the archive of its layer is as old as its unpacking.
+            self.limit_time(upper, &name, &Node::at(upper, name.as_slice())?)?;
         }
         Ok(())
     }

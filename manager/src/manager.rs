@@ -63,12 +63,11 @@ impl Manager {
     #[boxed]
     pub async fn start(parts: Parts, bootstrap: Bootstrap) -> Result<Self, Error> {
         let (bootstrap, snapshot) = bootstrap.prepare(&parts).await?;
-        let (store, tasks) = (Store::new(), TaskGroup::default());
+        let (store, tasks, system) = (Store::new(), TaskGroup::default(), parts.system);
         let events = open_events(parts.events, &tasks).await;
         let machine = StoreStateMachine::with_snapshot(store.clone(), snapshot, events.clone());
         let raft = Raft::start(parts.raft, Arc::new(machine), parts.dialer.clone());
         let raft = or_stopped(raft, &tasks).await?;
-        let system = parts.system;
         let proposer: Arc<dyn Propose> = Arc::new(RaftProposer::new(raft.clone(), system.clone()));
         let membership = LocalMembership::new(parts.node_id, raft.clone());
         let dispatcher = Dispatcher::new(dispatcher::Options {
@@ -94,6 +93,7 @@ impl Manager {
         let status = Arc::new(membership.clone());
         let api = ControlApi::new(store.clone(), proposer.clone(), status, leader)
             .with_registry(parts.registry)
+            .with_own_images(parts.own_images)
             .with_events(events.clone())
             .with_identity(parts.tls.clone(), parts.cert_expiry_min)
             .with_system(system.clone());

@@ -32,6 +32,8 @@ pub struct Parts {
     pub events: Option<event_log::DiskOptions>,
     /// Resolves the images of services. `None` if the nodes run no containers.
     pub registry: Option<registry::Client>,
+    /// The images of this machine. `None` if it runs no containers.
+    pub own_images: Option<control_api::OwnImages>,
     /// Time and random numbers.
     pub system: System,
 }

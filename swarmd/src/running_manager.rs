@@ -62,6 +62,7 @@ pub(crate) struct Context {
     pub(crate) cert_expiry_min: Duration,
     pub(crate) secret_drivers: Arc<manager::SecretDrivers>,
     pub(crate) registry: Option<worker::registry::Client>,
+    pub(crate) own_images: manager::control_api::OwnImages,
     pub(crate) nodes: Arc<dyn manager::NodeDialer>,
     pub(crate) answers: manager::Answers,
     pub(crate) containers: ContainerRouter,
@@ -95,6 +96,7 @@ impl RunningManager {
             cert_expiry_min: context.cert_expiry_min,
             secret_drivers: context.secret_drivers,
             registry: context.registry,
+            own_images: Some(context.own_images),
             system: System::host(),
         };
         let manager = Manager::start(parts, begin).await?;

@@ -184,6 +184,7 @@ impl Simulation {
             secret_drivers: Arc::default(),
             events: None,
             registry: None,
+            own_images: None,
             system: self.system.clone(),
         };
         let manager = Manager::start(parts, begin)

@@ -30,6 +30,7 @@ pub struct ControlApi {
     pub(crate) leader: Arc<dyn LeaderRequests>,
     /// Without it, images are not resolved.
     pub(crate) registry: Option<registry::Client>,
+    pub(crate) own_images: Option<crate::OwnImages>,
     pub(crate) cert_expiry_min: Duration,
     pub(crate) tls: Option<Tls>,
     /// Time and random numbers.
@@ -57,6 +58,7 @@ impl ControlApi {
             status,
             leader,
             registry: None,
+            own_images: None,
             cert_expiry_min: identity::NODE_VALIDITY_MIN,
             tls: None,
             system: System::host(),
@@ -92,6 +94,13 @@ impl ControlApi {
     #[must_use]
     pub fn with_registry(mut self, registry: Option<registry::Client>) -> Self {
         self.registry = registry;
+        self
+    }
+
+    /// Sets the images of this machine, which are newer than those in its description.
+    #[must_use]
+    pub fn with_own_images(mut self, own_images: Option<crate::OwnImages>) -> Self {
+        self.own_images = own_images;
         self
     }
 

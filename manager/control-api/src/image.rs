@@ -22,8 +22,13 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
 const REGISTRY_TIMEOUT_SHORT: Duration = Duration::from_secs(3);
 /// Time limit for nodes to report an image that was loaded just before.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for this node to report that a name refers to another image.
+const OWN_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Authenticated data for credentials in requests.
 pub const CREDENTIALS_CONTEXT: &str = "registry credentials";
+
+/// Returns the ID of the image that has a name on this machine.
+pub type OwnImages = std::sync::Arc<dyn Fn(&Reference) -> Option<String> + Send + Sync>;
 
 /// How the image of a service is resolved.
 #[derive(Clone, Debug, Default)]
@@ -62,6 +67,7 @@ impl ControlApi {
                 return self.resolve_id(spec, id).await;
             }
         };
+        self.await_own_report(&name).await;
         let credentials = self.registry_credentials(&name, options).await?;
         let credentials = credentials.as_ref();
         let patient = Box::pin(in_registry(client, &name, credentials));
@@ -152,6 +158,27 @@ impl ControlApi {
             digest: digest.to_owned(),
             platforms: vec![],
         })
+    }
+
+    /// Waits while the description of this node has an earlier image for a tag than its store. Otherwise an
+    /// update right after a build would change nothing.
+    async fn await_own_report(&self, name: &Reference) {
+        let Some(own_images) = &self.own_images else {
+            return;
+        };
+        let canonical = name.canonical();
+        let is_current = self.appears(|state| {
+            let this = state.node(self.status.self_id());
+            let description = this.and_then(|node| node.description.as_ref());
+            let mut images = description.into_iter().flat_map(|it| &it.images);
+            let reported = images.find(|image| image.names.contains(&canonical));
+            let is_outdated = reported.is_some_and(|it| own_images(name).as_ref() != Some(&it.id));
+            (!is_outdated).then_some(())
+        });
+        // A node without a session reports nothing, and the earlier image is all that others can get.
+        tokio::time::timeout(OWN_REPORT_TIMEOUT, is_current)
+            .await
+            .ok();
     }
 
     /// Waits a moment until a node reports an image.

@@ -42,7 +42,7 @@ pub use container::{ContainerNode, ContainerTarget};
 pub use content::{ContentChanged, UpdateContent};
 pub use error::{Error, ObjectProblem};
 pub use event_log::{Batch, EventStream};
-pub use image::{CREDENTIALS_CONTEXT, ImageOptions};
+pub use image::{CREDENTIALS_CONTEXT, ImageOptions, OwnImages};
 pub use job::JobView;
 pub use join_token::{JoinTokenView, NewJoinToken};
 pub use leader::{LeaderRequests, LogStream};

@@ -243,6 +243,10 @@ impl NodeActor {
             cert_expiry_min: self.environment.cert_expiry_min,
             secret_drivers: self.environment.secret_drivers.clone(),
             registry: self.environment.registry.clone(),
+            own_images: {
+                let store = self.environment.images.store().clone();
+                Arc::new(move |name| Some(store.find(name)?.to_string()))
+            },
             nodes: Arc::new(self.environment.image_transfer.clone()),
             containers: self.environment.containers.clone(),
             events: self.environment.events.clone(),

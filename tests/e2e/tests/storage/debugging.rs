@@ -1,70 +1,183 @@
 //! Looks into running applications through a follower while the leader changes.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Stdio};
+use std::time::Duration;
 
+use anyhow::{Result, ensure};
 use harness::{Lab, Node, wait_for};
 
-/// Debugs Redis, PostgreSQL, nginx and a Python application. Ends the first manager, which is the leader,
-/// and starts it again.
+/// How to look into the task of a service.
+struct Application {
+    service: &'static str,
+    port: u16,
+    /// A request to the port, and the start of its response.
+    exchange: (&'static [u8], &'static str),
+    /// A script, and a part of its output.
+    script: (&'static str, &'static str),
+    /// A part of the output of `top`.
+    process: &'static str,
+}
+
+const HTTP: (&[u8], &str) = (b"GET /missing HTTP/1.0\r\n\r\n", "HTTP/1.");
+/// PostgreSQL's question whether the server supports GSSAPI encryption. Any answer is one letter.
+const GSSAPI: &[u8] = &[0, 0, 0, 8, 4, 210, 22, 48];
+
+const APPLICATIONS: [Application; 4] = [
+    Application {
+        service: "redis",
+        port: 6379,
+        exchange: (b"PING\r\n", "+PONG"),
+        script: ("redis-cli PING", "PONG"),
+        process: "redis-server",
+    },
+    Application {
+        service: "postgres",
+        port: 5432,
+        exchange: (GSSAPI, ""),
+        script: (
+            "PGPASSWORD='correct horse' /usr/lib/postgresql/*/bin/psql -h 127.0.0.1 -U postgres \
+             -Atc 'select 6 * 7'",
+            "42",
+        ),
+        process: "checkpointer",
+    },
+    Application {
+        service: "visits",
+        port: 8000,
+        exchange: HTTP,
+        script: ("python3 -c 'print(6 * 7)'", "42"),
+        process: "flask",
+    },
+    Application {
+        service: "nginx",
+        port: 80,
+        exchange: HTTP,
+        script: ("nginx -t 2>&1", "successful"),
+        process: "nginx",
+    },
+];
+
+/// Debugs Redis, PostgreSQL, nginx and a Python application on workers. Kills the leader after the first
+/// sessions have begun, and starts it again at the end.
 pub(super) fn debug_applications(lab: &Lab) {
-    let follower = lab.node(1);
-    let run = |args: &[&str]| follower.ctl(args).unwrap().trim().to_owned();
+    let leader = leader(lab);
+    let follower = lab.node((leader + 1) % 3);
+    let tasks = APPLICATIONS.map(|it| task_on_a_worker(lab, it.service));
+    let forwards: Vec<_> = APPLICATIONS
+        .iter()
+        .zip(&tasks)
+        .map(|(it, task)| Forward::open(follower, task, it.port))
+        .collect();
+    let mut connection = TcpStream::connect(forwards[0].address).unwrap();
+    exchange(&mut connection, APPLICATIONS[0].exchange).unwrap();
     let mut console = Console::open(follower, &["exec", "-i", "redis", "redis-cli"]);
     assert_eq!(console.request("PING"), "PONG");
-    lab.node(0).stop_daemon(9).unwrap();
+
+    lab.node(leader).stop_daemon(9).unwrap();
     assert_eq!(console.request("PING"), "PONG");
-    let python = ["exec", "visits.1", "python3", "-c", "print(6 * 7)"];
-    wait_for("a command through the new leader", || {
-        let output = follower.ctl(&python);
-        Ok(output.map_err(|error| error.to_string()))
-    })
-    .unwrap();
+    exchange(&mut connection, APPLICATIONS[0].exchange).unwrap();
+    for ((application, task), forward) in APPLICATIONS.iter().zip(&tasks).zip(&forwards) {
+        // New sessions need the permission of the new leader.
+        let expect = |args: &[&str], text: &str| {
+            let what = format!("{text:?} from {args:?}");
+            wait_for(&what, || {
+                let output = follower.ctl(args).map_err(|error| format!("{error:#}"));
+                Ok(output.and_then(|it| it.contains(text).then_some(()).ok_or(it)))
+            })
+            .unwrap();
+        };
+        let (script, output) = application.script;
+        expect(&["exec", task, "sh", "-c", script], output);
+        expect(&["top", task], application.process);
+        let stats = ["stats", "--no-stream", "--format", "{{.Name}}", task];
+        expect(&stats, application.service);
+        let [sent, received] = ["sent", "received"].map(|name| lab.dir().join(name));
+        std::fs::write(&sent, task).unwrap();
+        let copy = format!("{task}:/copied");
+        expect(&["cp", sent.to_str().unwrap(), &copy], "");
+        expect(&["cp", &copy, received.to_str().unwrap()], "");
+        assert_eq!(std::fs::read_to_string(received).unwrap(), *task);
+        wait_for("a forwarded response", || {
+            let mut connection = TcpStream::connect(forward.address)?;
+            let response = exchange(&mut connection, application.exchange);
+            Ok(response.map_err(|error| format!("{error:#}")))
+        })
+        .unwrap();
+    }
+    assert_eq!(console.request("PING"), "PONG");
     console.end();
-    lab.node(0).start_daemon().unwrap();
+
+    lab.node(leader).start_daemon().unwrap();
     let nginx = ["service", "exec", "--all", "nginx", "--", "nginx", "-t"];
     wait_for("a command on every node", || {
         let output = follower.ctl(&nginx);
         Ok(output.map_err(|error| error.to_string()))
     })
     .unwrap();
-
-    let query = "exec /usr/lib/postgresql/*/bin/psql -h 127.0.0.1 -U postgres -Atc 'select 6 * 7'";
-    let password = "PGPASSWORD=correct horse";
-    let sql = ["exec", "-e", password, "postgres", "sh", "-c", query];
-    assert_eq!(run(&sql), "42");
-
-    let copy = lab.dir().join("visits.py");
-    let copy = copy.to_str().unwrap();
-    run(&["cp", "visits.1:/srv/visits.py", copy]);
-    run(&["cp", copy, "redis:/data/copied"]);
-    let copied = run(&["exec", "redis", "cat", "/data/copied"]);
-    assert_eq!(copied, std::fs::read_to_string(copy).unwrap().trim());
-
-    let processes = run(&["top", "postgres"]);
-    assert!(processes.contains("checkpointer"), "{processes}");
-    let usage = run(&["stats", "--no-stream", "--format", "{{.Name}}"]);
-    for task in ["redis.1", "postgres.1", "visits.1", "visits.2"] {
-        assert!(usage.contains(task), "{usage}");
-    }
-    forward_to_redis(follower);
 }
 
-/// Uses Redis on the loopback address of another node.
-fn forward_to_redis(node: &Node) {
-    let forward = ["port-forward", "--address", "127.0.0.1", "redis", ":6379"];
-    let mut console = Console::open(node, &forward);
-    let line = console.line();
-    let address: SocketAddr = line.split(' ').nth(2).unwrap().parse().unwrap();
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.write_all(b"PING\r\n").unwrap();
-    let mut response = String::new();
-    BufReader::new(stream).read_line(&mut response).unwrap();
-    assert_eq!(response, "+PONG\r\n");
-    console.child.kill().unwrap();
-    console.child.wait().unwrap();
+/// The index of the manager that leads.
+fn leader(lab: &Lab) -> usize {
+    let list = ["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"];
+    let found = wait_for("a leader", || {
+        let nodes = lab.node(0).ctl(&list)?;
+        let leads = |index: &usize| nodes.contains(&format!("{} Leader", lab.node(*index).name()));
+        Ok((0..3).find(leads).ok_or_else(|| nodes.clone()))
+    });
+    found.unwrap()
+}
+
+/// The ID of a running task of a service.
+fn task_on_a_worker(lab: &Lab, service: &str) -> String {
+    let format = "{{.ID}} {{.Node}} {{.CurrentState}}";
+    let list = ["service", "ps", "--no-trunc", "--format", format, service];
+    let found = wait_for("a running task", || {
+        let tasks = lab.node(0).ctl(&list)?;
+        let id = tasks.lines().find_map(|line| {
+            let (id, rest) = line.split_once(' ')?;
+            let runs_on = |node: &Node| rest.starts_with(&format!("{} Running", node.name()));
+            lab.nodes()[3..].iter().any(runs_on).then(|| id.to_owned())
+        });
+        Ok(id.ok_or(tasks))
+    });
+    found.unwrap()
+}
+
+fn exchange(connection: &mut TcpStream, (request, expected): (&[u8], &str)) -> Result<()> {
+    connection.set_read_timeout(Some(Duration::from_secs(60)))?;
+    connection.write_all(request)?;
+    let mut response = [0; 1024];
+    let length = connection.read(&mut response)?;
+    let response = String::from_utf8_lossy(&response[..length]);
+    ensure!(length > 0 && response.starts_with(expected), "{response:?}");
+    Ok(())
+}
+
+/// A running `port-forward`.
+struct Forward {
+    console: Console,
+    address: SocketAddr,
+}
+
+impl Forward {
+    fn open(node: &Node, task: &str, port: u16) -> Self {
+        let port = format!(":{port}");
+        let forward = ["port-forward", "--address", "127.0.0.1", task, &port];
+        let mut console = Console::open(node, &forward);
+        let address = console.line().split(' ').nth(2).unwrap().parse().unwrap();
+        Self { console, address }
+    }
+}
+
+impl Drop for Forward {
+    fn drop(&mut self) {
+        // It can have ended with its daemon.
+        let _ = self.console.child.kill();
+        let _ = self.console.child.wait();
+    }
 }
 
 /// A running command whose output is read line by line.

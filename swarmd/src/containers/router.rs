@@ -122,7 +122,10 @@ impl ContainerRouter {
             false => Ok(None),
         };
         let api = match &local {
-            Ok(Some(found)) if found.is_exact => return Ok(Target::local(Some(found.id))),
+            Ok(Some(found)) if found.is_exact => {
+                self.check_is_no_service(key)?;
+                return Ok(Target::local(Some(found.id)));
+            }
             // Other nodes can have containers that match too.
             Ok(Some(_)) | Err(_) => self.control.current(),
             Ok(None) => Some(self.control.api_for_container(key).await?),
@@ -140,6 +143,20 @@ impl ContainerRouter {
                 let found = local?.ok_or_else(missing)?;
                 Ok(Target::local(Some(found.id)))
             }
+        }
+    }
+
+    /// Rejects the name of a container that a service has too.
+    fn check_is_no_service(&self, key: &str) -> Result<(), Status> {
+        let service = self.control.current().map(|api| api.get_service(key));
+        match service {
+            Some(Ok(found)) if found.service.spec.name == key => {
+                Err(Status::failed_precondition(format!(
+                    "{key} is ambiguous: use /{key} for the container, or a task of `swarmctl \
+                     service ps {key}` for the service"
+                )))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -79,6 +79,15 @@ fn command_runs_in_a_container_of_the_node() {
     assert_eq!(exec(node, &background, ""), Default::default());
     wait_process(node, "sleep 999");
     check_starting_task(node);
+
+    node.ctl(&["run", "-d", "--name", "web", "busybox:1"])
+        .unwrap();
+    let (code, _, errors) = exec(node, &["web", BUSYBOX, "true"], "");
+    assert!(code == 1 && errors.contains("is ambiguous"), "{errors}");
+    for (key, level) in [("/web", "\n"), ("web.1", "info\n")] {
+        let level_of = [key, BUSYBOX, "sh", "-c", "echo $LEVEL"];
+        assert_eq!(exec(node, &level_of, "").1, level);
+    }
 }
 
 /// A task whose health check has not passed yet is the one that users want to look into.

@@ -36,6 +36,9 @@ pub(crate) struct Cli {
     /// Context to use [env: SWARM_CONTEXT] [default: the current context]
     #[arg(short, long, value_name = "NAME")]
     context: Option<String>,
+    /// Let the manager answer from its own copy of the cluster state, which can lack the latest changes
+    #[arg(long)]
+    stale: bool,
     #[command(subcommand)]
     command: Command,
 }
@@ -168,13 +171,14 @@ enum Command {
 impl Cli {
     pub(crate) async fn run(self) -> Result<(), Error> {
         let target = self.target()?;
-        let host = &match (&target, &self.command) {
+        let host = match (&target, &self.command) {
             // Context commands must work even if the current context is damaged.
             (_, Command::Context { .. }) => Host::socket(HOST_DEFAULT.to_owned()),
             (Target::Host(host), _) => Host::socket(host.clone()),
             (Target::Context(name), _) if name == DEFAULT => Host::socket(HOST_DEFAULT.to_owned()),
             (Target::Context(name), _) => Host::context(ContextStore::of_user()?.read(name)?),
         };
+        let host = &host.with_stale(self.stale);
         match self.command {
             Command::Init(command) => command.run(host).await,
             Command::Join(command) => command.run(host).await,

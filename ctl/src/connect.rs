@@ -25,6 +25,7 @@ use tonic::{Request, Status};
 use crate::context::{self, Document};
 use crate::daemon_address::DaemonAddress;
 use crate::error::Error;
+use crate::stale::ControlChannel;
 
 /// Maximum size of a response, in bytes. A list of 100 000 tasks fits.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
@@ -36,7 +37,10 @@ const UNREAD_BYTES_MAX: u32 = 1 << 30;
 /// The server for the requests of a command. Connects only when needed, so that usage errors are
 /// reported first.
 #[derive(Clone, Debug)]
-pub(crate) struct Host(Transport);
+pub(crate) struct Host {
+    transport: Transport,
+    permits_stale: bool,
+}
 
 #[derive(Clone)]
 enum Transport {
@@ -58,17 +62,32 @@ impl std::fmt::Debug for Transport {
 impl Host {
     /// Uses the daemon at this socket.
     pub(crate) fn socket(host: String) -> Self {
-        Self(Transport::Socket(host))
+        Self::new(Transport::Socket(host))
     }
 
     /// Uses the cluster of a context.
     pub(crate) fn context(document: Document) -> Self {
-        Self(Transport::Context(Box::new(document)))
+        Self::new(Transport::Context(Box::new(document)))
+    }
+
+    fn new(transport: Transport) -> Self {
+        Self {
+            transport,
+            permits_stale: false,
+        }
+    }
+
+    /// Sets whether managers answer without asking the others.
+    pub(crate) fn with_stale(self, permits_stale: bool) -> Self {
+        Self {
+            permits_stale,
+            ..self
+        }
     }
 
     /// The address of the daemon. `None` for remote managers.
     pub(crate) fn daemon(&self) -> Result<Option<DaemonAddress>, Error> {
-        let host = match &self.0 {
+        let host = match &self.transport {
             Transport::Socket(host) => host,
             Transport::Context(document) => match &document.endpoint {
                 context::Endpoint::Socket { host } => host,
@@ -79,7 +98,7 @@ impl Host {
     }
 
     pub(crate) async fn connect(&self) -> Result<Connection, Error> {
-        match &self.0 {
+        let connection = match &self.transport {
             Transport::Socket(host) => Connection::open(host).await,
             Transport::Context(document) => match &document.endpoint {
                 context::Endpoint::Socket { host } => Connection::open(host).await,
@@ -87,7 +106,11 @@ impl Host {
                     Connection::dial(document, managers).await
                 }
             },
-        }
+        };
+        Ok(Connection {
+            permits_stale: self.permits_stale,
+            ..connection?
+        })
     }
 }
 
@@ -105,6 +128,9 @@ impl Interceptor for Traced {
         Ok(request)
     }
 }
+
+/// A client for the cluster.
+pub(crate) type Control = ControlClient<InterceptedService<ControlChannel, Traced>>;
 
 /// A client for one container or node.
 pub(crate) type Containers = ContainersClient<InterceptedService<Channel, Target>>;
@@ -139,6 +165,7 @@ pub(crate) struct Connection {
     channel: Channel,
     /// Name of the context if the server is a remote manager.
     remote: Option<String>,
+    permits_stale: bool,
 }
 
 impl Connection {
@@ -154,6 +181,7 @@ impl Connection {
                     return Ok(Self {
                         channel,
                         remote: Some(document.name.clone()),
+                        permits_stale: false,
                     });
                 }
                 Err(error) => problems.push(failure::chain(&error)),
@@ -186,11 +214,16 @@ impl Connection {
         Ok(Self {
             channel,
             remote: None,
+            permits_stale: false,
         })
     }
 
-    pub(crate) fn control(&self) -> ControlClient<InterceptedService<Channel, Traced>> {
-        ControlClient::with_interceptor(self.channel.clone(), Traced)
+    pub(crate) fn control(&self) -> Control {
+        let channel = ControlChannel {
+            channel: self.channel.clone(),
+            permits_stale: self.permits_stale,
+        };
+        ControlClient::with_interceptor(channel, Traced)
             .max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 

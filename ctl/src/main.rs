@@ -66,6 +66,7 @@ mod session;
 mod signing_keys;
 mod ssh;
 mod stack;
+mod stale;
 mod stats;
 mod swarm;
 mod system;

@@ -1,5 +1,7 @@
 //! State of the Raft group for the control API.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use control_api::{MembershipStatus, RaftMember};
 use raft::{Member, Raft, Status};
@@ -43,6 +45,10 @@ impl MembershipStatus for LocalMembership {
 
     fn leader(&self) -> Option<u64> {
         self.raft.status().borrow().leader
+    }
+
+    fn time_without_leader(&self) -> Duration {
+        self.raft.time_without_leader()
     }
 
     fn reachable(&self, raft_id: u64) -> bool {

@@ -15,6 +15,13 @@ pub const RPCS: &[&str] = include!("generated/rpcs.rs");
 /// Metadata key with the leader's address, in the response of other managers.
 pub const LEADER_KEY: &str = "swarm-leader";
 
+/// Metadata key of requests that a manager answers from its own copy of the state, without asking a quorum.
+pub const STALE_KEY: &str = "swarm-stale";
+
+/// Metadata key of responses that no quorum has confirmed, with the milliseconds for which the manager
+/// has had no leader.
+pub const AGE_KEY: &str = "swarm-age";
+
 /// Metadata key that selects the container of a request (see `containers.proto`).
 pub const CONTAINER_KEY: &str = "swarm-container";
 

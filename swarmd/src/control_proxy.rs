@@ -66,11 +66,14 @@ impl ControlProxy {
         self.api.load().as_deref().cloned()
     }
 
-    /// Like [`Self::current`], but waits for the manager if it is starting.
+    /// Like [`Self::current`], but waits for the manager if it is starting, and until its state is up to date.
     pub(crate) async fn api(&self) -> Result<ControlApi, Status> {
         self.routes().await?;
         let stopped = || no_manager(&self.status.borrow());
-        self.current().ok_or_else(stopped)
+        let api = self.current().ok_or_else(stopped)?;
+        // Without a quorum, users still reach containers and read what this manager knows.
+        let _ = api.catch_up().await;
+        Ok(api)
     }
 
     /// Like [`Self::api`], for a container that this node does not have.

@@ -17,10 +17,11 @@ pub mod status;
 
 use std::pin::Pin;
 
-use control_api::ControlApi;
+use control_api::{ControlApi, Unconfirmed};
 use futures::{Stream, StreamExt as _};
 use proto::control as wire;
 use proto::control::control_server::{Control, ControlServer, SERVICE_NAME};
+use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use trace::Span;
@@ -60,6 +61,24 @@ impl ControlService {
     }
 }
 
+/// Brings the state up to date, unless the caller accepts an old one.
+async fn catch_up(api: &ControlApi, metadata: &MetadataMap) -> Option<Unconfirmed> {
+    match metadata.contains_key(proto::STALE_KEY) {
+        true => None,
+        false => api.catch_up().await.err(),
+    }
+}
+
+/// Tells the caller the age of a state that no quorum has confirmed.
+fn respond<T>(message: T, unconfirmed: Option<Unconfirmed>) -> Response<T> {
+    let mut response = Response::new(message);
+    if let Some(Unconfirmed { age }) = unconfirmed {
+        let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        response.metadata_mut().insert(proto::AGE_KEY, age.into());
+    }
+    response
+}
+
 /// The name of the RPC with this request.
 fn method(message: &'static str) -> &'static str {
     message.strip_suffix("Request").unwrap_or(message)
@@ -91,8 +110,9 @@ macro_rules! control_service {
                 ) -> Result<Response<wire::$response>, Status> {
                     let api = self.api(&request, stringify!($request));
                     let span = span(&request, stringify!($request));
+                    let unconfirmed = catch_up(&api, request.metadata()).await;
                     let response = span.run($function(&api, request.into_inner())).await;
-                    response.map(Response::new).map_err(status::of)
+                    response.map(|it| respond(it, unconfirmed)).map_err(status::of)
                 }
             )*
             $(
@@ -103,10 +123,11 @@ macro_rules! control_service {
                     request: Request<wire::$query>,
                 ) -> Result<Response<Self::$type>, Status> {
                     let api = self.api(&request, stringify!($query));
+                    let unconfirmed = catch_up(&api, request.metadata()).await;
                     let messages = $source(&api, request.into_inner()).await;
                     let messages = messages.map_err(status::of)?;
                     let messages = messages.map(|message| message.map_err(status::of));
-                    Ok(Response::new(messages.boxed()))
+                    Ok(respond(messages.boxed(), unconfirmed))
                 }
             )*
         }

@@ -1,6 +1,5 @@
 //! The networks of the local node, and those of its swarm.
 
-use proto::control::control_client::ControlClient;
 use proto::control::{GetNetworkRequest, GetNetworkResponse};
 use proto::daemon::GetStatusRequest;
 use proto::daemon::get_status_response::State;
@@ -8,18 +7,17 @@ use proto::local::local_networks_client::LocalNetworksClient;
 use proto::local::{ListNetworksRequest, LocalNetwork};
 use proto::objects::NodeRole;
 use tonic::Code;
-use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use types::Network;
 
-use crate::connect::{Connection, Host, Traced};
+use crate::connect::{Connection, Control, Host};
 use crate::error::Error;
 
 /// Clients for the networks that a command can use.
 pub(super) struct Scopes {
     /// `None` for a remote cluster.
     local: Option<LocalNetworksClient<Channel>>,
-    pub(super) swarm: ControlClient<InterceptedService<Channel, Traced>>,
+    pub(super) swarm: Control,
     /// Whether the node is in a swarm.
     pub(super) has_swarm: bool,
     /// Whether the node can be a manager, also one that is still starting.

@@ -12,6 +12,7 @@ use transport::authorize::Caller;
 use types::feature_level::TRACE_LEVEL;
 use types::{Author, System, TraceContext, Version};
 
+use crate::current::Confirmations;
 use crate::{Error, LeaderRequests, MembershipStatus};
 
 /// Maximum number of retries after concurrent changes to the objects that a request reads.
@@ -26,6 +27,7 @@ pub struct ControlApi {
     pub(crate) events: EventLog,
     pub(crate) store: Store,
     pub(crate) proposer: Arc<dyn Propose>,
+    pub(crate) confirmations: Arc<Confirmations>,
     pub(crate) status: Arc<dyn MembershipStatus>,
     pub(crate) leader: Arc<dyn LeaderRequests>,
     /// Without it, images are not resolved.
@@ -55,6 +57,7 @@ impl ControlApi {
             events: EventLog::default(),
             store,
             proposer,
+            confirmations: Arc::default(),
             status,
             leader,
             registry: None,

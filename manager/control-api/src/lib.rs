@@ -2,9 +2,10 @@
 //!
 //! [`ControlApi`] uses only the types of the `types` crate and is independent of the transport. The
 //! front ends in `api/` call it on behalf of a [`Caller`](transport::authorize::Caller), and results
-//! contain only what this caller may see. Reads use the store of this manager. Writes are validated
-//! against this store, proposed to the Raft group with the versions that they read, and checked
-//! again when they are applied. Therefore, every manager can handle them.
+//! contain only what this caller may see. Reads use the store of this manager, after
+//! [`ControlApi::catch_up`]. Writes are validated against this store, proposed to the Raft group with the
+//! versions that they read, and checked again when they are applied. Therefore, every manager can
+//! handle them.
 
 mod api;
 mod client;
@@ -12,6 +13,7 @@ mod cluster;
 mod config;
 mod container;
 mod content;
+mod current;
 mod error;
 mod events;
 mod feature_level;
@@ -40,6 +42,7 @@ pub use client::{ClientView, IssuedClient, NewClient};
 pub use cluster::{ClusterUpdate, ClusterView, RootRotationView};
 pub use container::{ContainerNode, ContainerTarget};
 pub use content::{ContentChanged, UpdateContent};
+pub use current::Unconfirmed;
 pub use error::{Error, ObjectProblem};
 pub use event_log::{Batch, EventStream};
 pub use image::{CREDENTIALS_CONTEXT, ImageOptions, OwnImages};

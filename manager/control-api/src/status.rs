@@ -1,5 +1,7 @@
 //! Interface to the status of the Raft group.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use types::NodeId;
 
@@ -10,6 +12,10 @@ pub trait MembershipStatus: Send + Sync + 'static {
     fn self_id(&self) -> NodeId;
     /// Raft ID of the leader. `None` if there is no leader.
     fn leader(&self) -> Option<u64>;
+    /// Time since this manager last had a leader; zero while it has one.
+    fn time_without_leader(&self) -> Duration {
+        Duration::ZERO
+    }
     /// True if the member with this Raft ID responded recently, to the leader if there is one.
     fn reachable(&self, raft_id: u64) -> bool;
     fn managers(&self) -> Vec<RaftMember>;

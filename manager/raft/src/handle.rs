@@ -176,6 +176,11 @@ impl Raft {
         self.inner.status.clone()
     }
 
+    /// Time since this member last had a leader, or since its start; zero while it has one.
+    pub fn time_without_leader(&self) -> Duration {
+        self.inner.shared.time_without_leader()
+    }
+
     /// Progress of the log.
     pub fn log_progress(&self) -> LogProgress {
         let observed = self.inner.core.observation();
@@ -366,6 +371,7 @@ impl Inner {
                     may_elect = false;
                     core.forbid_elections();
                 }
+                shared.set_has_leader(now.leader.is_some());
                 let alone = now.is_leader && now.members.len() == 1;
                 core.keep_time(!alone);
                 let pause = if alone { ALONE_PERIOD } else { period };

@@ -195,8 +195,8 @@ impl Inner {
         .await;
     }
 
-    /// Returns some time after another member than `leader` has become the leader.
-    async fn superseded(&self, leader: u64) {
+    /// Returns `grace` after another member than `leader` has become the leader.
+    async fn superseded(&self, leader: u64, grace: Duration) {
         let mut status = self.status.clone();
         let other = status
             .wait_for(|s| s.leader.is_some_and(|id| id != leader))
@@ -205,7 +205,7 @@ impl Inner {
         if !other {
             std::future::pending::<()>().await;
         }
-        tokio::time::sleep(SUPERSEDED_GRACE).await;
+        tokio::time::sleep(grace).await;
     }
 
     async fn try_propose(&self, data: Bytes, left: Duration) -> Try<Committed> {
@@ -243,7 +243,7 @@ impl Inner {
             });
         let answered = tokio::select! {
             answered = call => answered,
-            () = self.superseded(leader.id) => {
+            () = self.superseded(leader.id, SUPERSEDED_GRACE) => {
                 return Try::Failed(Error::Indeterminate { waited_ms: 0 });
             }
         };
@@ -278,12 +278,15 @@ impl Inner {
         let request = pb::ReadIndexRequest {
             timeout_ms: forward_ms(left),
         };
-        let answered = self
+        let call = self
             .peers
             .call(&leader.addr, Lane::Control, left, |mut client| async move {
                 client.read_index(request).await
-            })
-            .await;
+            });
+        let answered = tokio::select! {
+            answered = call => answered,
+            () = self.superseded(leader.id, Duration::ZERO) => return Try::Again(Some(leader.id)),
+        };
         match answered.map(|reply| reply.outcome) {
             Ok(Some(pb::read_index_response::Outcome::Index(index))) => {
                 if self.wait_applied(index, deadline).await {

@@ -5,6 +5,7 @@ mod certificates;
 mod events;
 mod failures;
 mod joining;
+mod reads;
 mod recovery;
 mod restarts;
 mod roles;

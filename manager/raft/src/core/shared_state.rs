@@ -20,6 +20,8 @@ pub(crate) struct SharedState {
     removed: RwLock<BTreeSet<u64>>,
     addrs: RwLock<BTreeMap<u64, String>>,
     leader_contact: Mutex<Option<(u64, Instant)>>,
+    /// Time since which this member has had no leader.
+    leader_lost_at: Mutex<Option<Instant>>,
     lost_by_leader: Mutex<BTreeSet<u64>>,
     /// Failed calls of this member.
     pub(crate) outages: OutageLog,
@@ -55,6 +57,7 @@ impl SharedState {
             removed: RwLock::default(),
             addrs: RwLock::default(),
             leader_contact: Mutex::default(),
+            leader_lost_at: Mutex::default(),
             lost_by_leader: Mutex::default(),
             outages: OutageLog::default(),
             fault: Mutex::default(),
@@ -158,6 +161,19 @@ impl SharedState {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         contact.is_some_and(|(id, at)| id == leader && now.duration_since(at) <= window)
+    }
+
+    /// Records whether this member has a leader.
+    pub(crate) fn set_has_leader(&self, has_leader: bool) {
+        let lost_at = self.leader_lost_at.lock();
+        let mut lost_at = lost_at.unwrap_or_else(PoisonError::into_inner);
+        *lost_at = (!has_leader).then(|| lost_at.unwrap_or_else(Instant::now));
+    }
+
+    pub(crate) fn time_without_leader(&self) -> Duration {
+        let lost_at = self.leader_lost_at.lock();
+        let lost_at = lost_at.unwrap_or_else(PoisonError::into_inner);
+        lost_at.map_or(Duration::ZERO, |at| at.elapsed())
     }
 
     /// Records the members that do not respond to the leader.

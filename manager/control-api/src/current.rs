@@ -1,0 +1,107 @@
+//! Brings the store of this manager up to date before a request reads it.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+
+use crate::ControlApi;
+
+/// Time without a leader after which requests no longer wait for one: an election takes less.
+const ELECTION_MAX: Duration = Duration::from_secs(2);
+
+/// The store of this manager may lack changes, because no quorum has confirmed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unconfirmed {
+    /// Time for which this manager has had no leader. Zero if its leader did not respond in time.
+    pub age: Duration,
+}
+
+/// Confirmations by a quorum, one at a time. Each serves all requests that arrived before it began.
+#[derive(Debug, Default)]
+pub(crate) struct Confirmations {
+    begun: AtomicU64,
+    /// Number of the last one that has ended, and whether it succeeded.
+    last: Mutex<(u64, bool)>,
+}
+
+impl ControlApi {
+    /// Waits until the store contains all changes that were committed before the call, through any
+    /// manager.
+    ///
+    /// # Errors
+    /// Without a quorum. Requests continue with the old state, so that users can examine the swarm.
+    pub async fn catch_up(&self) -> Result<(), Unconfirmed> {
+        let Confirmations { begun, last } = &*self.confirmations;
+        let earlier = begun.load(Ordering::SeqCst);
+        let mut last = last.lock().await;
+        if last.0 <= earlier {
+            let number = begun.fetch_add(1, Ordering::SeqCst) + 1;
+            let is_worth_waiting = self.status.time_without_leader() < ELECTION_MAX;
+            let is_confirmed = is_worth_waiting && self.proposer.read_barrier().await.is_ok();
+            *last = (number, is_confirmed);
+        }
+        match last.1 {
+            true => Ok(()),
+            false => Err(Unconfirmed {
+                age: self.status.time_without_leader(),
+            }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use async_trait::async_trait;
+    use futures::FutureExt as _;
+    use futures::future::join_all;
+    use store::{Action, Propose, ProposeError};
+    use types::Version;
+
+    use super::*;
+    use crate::testing::Fixture;
+
+    /// A quorum that responds after a second, to the first two requests.
+    #[derive(Default)]
+    struct SlowQuorum(AtomicU64);
+
+    #[async_trait]
+    impl Propose for SlowQuorum {
+        async fn propose(&self, _: Vec<Action>) -> Result<Version, ProposeError> {
+            Err(ProposeError::NoLeader)
+        }
+
+        async fn read_barrier(&self) -> Result<(), ProposeError> {
+            let number = self.0.fetch_add(1, Ordering::SeqCst);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            (number < 2).then_some(()).ok_or(ProposeError::NoLeader)
+        }
+    }
+
+    async fn slow_api() -> (ControlApi, Arc<SlowQuorum>) {
+        let quorum = Arc::new(SlowQuorum::default());
+        let mut api = Fixture::new(1, 0).await.api;
+        api.proposer = quorum.clone();
+        (api, quorum)
+    }
+
+    /// The first confirmation began before the other requests, so it can lack changes that they know.
+    #[tokio::test(start_paused = true)]
+    async fn requests_share_the_next_confirmation() {
+        let (api, quorum) = slow_api().await;
+        let results = join_all((0..20).map(|_| api.catch_up())).await;
+        assert!(results.iter().all(Result::is_ok));
+        assert_eq!(quorum.0.load(Ordering::SeqCst), 2);
+        api.catch_up().await.unwrap_err();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn canceled_request_confirms_nothing() {
+        let (api, quorum) = slow_api().await;
+        assert!(api.catch_up().now_or_never().is_none());
+        api.catch_up().await.unwrap();
+        assert_eq!(quorum.0.load(Ordering::SeqCst), 2);
+    }
+}

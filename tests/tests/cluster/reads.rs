@@ -1,0 +1,66 @@
+//! Reads through other managers than the one that has accepted a change.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use anyhow::ensure;
+use futures::future::join_all;
+use proto::control::GetServiceRequest;
+use swarm_tests::cluster::{Cluster, eventually};
+use tonic::Request;
+
+const WRITERS: usize = 6;
+const OBJECTS_PER_WRITER: usize = 50;
+
+fn get(name: &str) -> Request<GetServiceRequest> {
+    Request::new(GetServiceRequest {
+        key: name.to_owned(),
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_are_found_at_once_through_other_managers() {
+    let mut cluster = Cluster::new().managers(3).start().await.unwrap();
+    let machines = &cluster.machines;
+    let write = async |writer: usize| {
+        let mut others = vec![];
+        for other in [1, 2] {
+            others.push(machines[(writer + other) % 3].control().await.unwrap());
+        }
+        let mut created = 0;
+        for number in 0..2 * OBJECTS_PER_WRITER {
+            let name = format!("s{writer}-{number}");
+            // On a busy machine, a change of the leader can interrupt a write.
+            if machines[writer % 3].create_service(&name, 0).await.is_err() {
+                continue;
+            }
+            for other in &mut others {
+                let found = other.get_service(get(&name)).await;
+                assert!(found.is_ok(), "{name}: {found:?}");
+            }
+            created += 1;
+            if created == OBJECTS_PER_WRITER {
+                return;
+            }
+        }
+        panic!("only {created} objects were created");
+    };
+    join_all((0..WRITERS).map(write)).await;
+
+    let create = async || machines[0].create_service("last", 0).await;
+    eventually("a write", create).await.unwrap();
+    cluster.machines[1].power_off().await;
+    cluster.machines[2].power_off().await;
+    let control = cluster.machines[0].control().await.unwrap();
+    let has_age = async || {
+        let response = control.clone().get_service(get("last")).await?;
+        let age = response.metadata().get(proto::AGE_KEY);
+        ensure!(age.is_some_and(|age| age != "0"), "the age is {age:?}");
+        Ok(())
+    };
+    eventually("the age of the data", has_age).await.unwrap();
+    let mut request = get("last");
+    let headers = request.metadata_mut();
+    headers.insert(proto::STALE_KEY, "true".parse().unwrap());
+    let response = control.clone().get_service(request).await.unwrap();
+    assert!(!response.metadata().contains_key(proto::AGE_KEY));
+    cluster.shutdown().await;
+}

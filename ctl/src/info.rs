@@ -242,6 +242,7 @@ mod tests {
             ..none
         };
         let summary = ClusterSummary {
+            trusted_keys: vec![],
             problems: vec![],
             nodes: 5,
             managers: 3,

@@ -159,7 +159,7 @@ mod tests {
             let mut feed = Feed::new(store.clone());
             let mut planning = JoinSet::new();
             planning.spawn(async move {
-                let (sender, receiver) = std::sync::mpsc::channel();
+                let (sender, receiver) = std::sync::mpsc::sync_channel(1);
                 let mut planner = Blocked(receiver);
                 if is_planned {
                     feed.resync(&mut Counter::default());

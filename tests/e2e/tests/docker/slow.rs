@@ -5,3 +5,4 @@ mod discovery;
 mod libraries;
 mod portainer;
 mod stacks;
+mod swarm;

@@ -1,0 +1,273 @@
+//! Five nodes become a swarm, run services and leave it, with the docker CLI alone.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use harness::image::write_example_image;
+use harness::{Lab, has_containers, wait_for};
+use swarm_e2e::clients::Client;
+use swarm_e2e::docker::Docker;
+
+#[test]
+fn docker_28_builds_uses_and_removes_a_swarm() {
+    life_of_a_swarm(Client::Cli28);
+}
+
+#[test]
+fn docker_29_builds_uses_and_removes_a_swarm() {
+    life_of_a_swarm(Client::Cli29);
+}
+
+fn life_of_a_swarm(cli: Client) {
+    // Docker's clients do not repeat requests, so a busy machine must not cause elections.
+    let patient = ["--raft-election-min=10000", "--raft-election-max=15000"];
+    let lab = has_containers().then(|| swarm_e2e::lab_with(&patient));
+    let Some(mut lab) = lab.flatten() else {
+        return;
+    };
+    for index in 0..5 {
+        lab.add_node().unwrap();
+        lab.node(index).start_daemon().unwrap();
+    }
+    let nodes = lab.nodes().iter().map(|node| Docker::with(node, cli, &[]));
+    let Some(nodes) = nodes.collect::<Option<Vec<_>>>() else {
+        return;
+    };
+    build(&lab, &nodes);
+    // Not the leader.
+    let manager = &nodes[1];
+    create_services(&lab, &nodes, manager);
+    every_format_is_json(manager);
+    change_services(&lab, manager);
+    change_nodes(manager, &nodes[3]);
+    change_keys(&lab, &nodes);
+    remove(&nodes);
+}
+
+/// Waits until the sorted lines of a command are these.
+#[track_caller]
+fn until(docker: &Docker, line: &str, expected: &[&str]) {
+    wait_for(line, || {
+        let text = docker.sh(line)?;
+        let mut lines: Vec<&str> = text.lines().map(str::trim).collect();
+        lines.sort_unstable();
+        Ok((lines == expected).then_some(()).ok_or(text))
+    })
+    .unwrap();
+}
+
+#[track_caller]
+fn refused(docker: &Docker, line: &str, words: &str) {
+    let (_, error) = docker.fails(line).unwrap();
+    assert!(error.contains(words), "{line}: {error}");
+}
+
+fn build(lab: &Lab, nodes: &[Docker]) {
+    refused(&nodes[0], "docker service ls", "docker swarm init");
+    let init = "docker swarm init --advertise-addr eth0 --dispatcher-heartbeat 20s";
+    nodes[0].sh(init).unwrap();
+    refused(&nodes[0], init, "already part of a swarm");
+    for (index, docker) in nodes.iter().enumerate().skip(1) {
+        let role = if index < 3 { "manager" } else { "worker" };
+        let advice = format!("docker swarm join-token {role} | grep -e --token");
+        let join = nodes[0].sh(&advice).unwrap();
+        assert!(join.contains(&format!(" {}:2377", lab.node(0).address())));
+        let joined = docker.sh(&join).unwrap();
+        assert_eq!(joined, format!("This node joined a swarm as a {role}.\n"));
+    }
+    let list = "docker node ls --format '{{.Hostname}} {{.Status}} {{.TLSStatus}} {{.ManagerStatus}}' \
+                | sed s/Leader/Reachable/";
+    let expected = [
+        "n1 Ready Ready Reachable",
+        "n2 Ready Ready Reachable",
+        "n3 Ready Ready Reachable",
+        "n4 Ready Ready",
+        "n5 Ready Ready",
+    ];
+    until(&nodes[2], list, &expected);
+    refused(&nodes[4], "docker node ls", "Worker nodes can't be used");
+    let info = "docker info -f '{{.Swarm.LocalNodeState}} {{.Swarm.Managers}} {{.Swarm.Nodes}}'";
+    until(&nodes[1], info, &["active 3 5"]);
+    until(&nodes[4], info, &["active 0 0"]);
+}
+
+/// Only one node has the first version of the image.
+fn create_services(lab: &Lab, nodes: &[Docker], manager: &Docker) {
+    for (version, nodes) in [("1", &nodes[..1]), ("2", nodes)] {
+        let archive = lab.dir().join("web.tar");
+        write_example_image(&lab.programs().web, version, &archive).unwrap();
+        for docker in nodes {
+            docker
+                .sh(&format!("docker load -i {}", archive.display()))
+                .unwrap();
+        }
+    }
+    let create = "docker network create -d overlay --attachable --label a=b front
+        echo hidden | docker secret create --label a=b password -
+        echo shown | docker config create site -
+        docker service create -q --name web --replicas 5 --network front -p 8000:8080 \
+            --secret password --config src=site,target=/site --update-monitor 1s --update-parallelism 0 \
+            --rollback-monitor 1s --rollback-parallelism 0 --limit-memory 64M --stop-grace-period 1s \
+            --placement-pref spread=node.labels.zone web:1
+        docker service create -d --name agent --mode global --constraint node.role==worker web:1
+        docker service create -q --name job --mode replicated-job --replicas 2 --entrypoint /bin/web \
+            -d --restart-condition none web:1 check";
+    manager.sh(create).unwrap();
+    let list =
+        "docker service ls -f name=web -f name=agent --format '{{.Name}} {{.Replicas}} {{.Ports}}'";
+    until(manager, list, &["agent 2/2", "web 5/5 *:8000->8080/tcp"]);
+    until_version(lab, "1");
+    wait_for("the request in the log", || {
+        let logs = manager.sh("docker service logs -t web")?;
+        let is_logged = logs.contains(" web.") && logs.contains("GET / ");
+        Ok(is_logged.then_some(()).ok_or(logs))
+    })
+    .unwrap();
+    until(
+        manager,
+        "docker config inspect -f '{{printf \"%s\" .Spec.Data}}' site | grep .",
+        &["shown"],
+    );
+    refused(manager, "docker secret rm password", "in use");
+    refused(manager, "docker network rm front", "in use");
+    refused(
+        manager,
+        "docker service create -d --name web web:1",
+        "already exists",
+    );
+    refused(manager, "docker service inspect missing", "o such service");
+}
+
+fn until_version(lab: &Lab, version: &str) {
+    wait_for("the published port", || {
+        let page = lab.fetch(lab.node(4).address(), 8000, "/")?;
+        let is_current = page.ends_with(&format!("version {version}\n"));
+        Ok(is_current.then_some(()).ok_or(page))
+    })
+    .unwrap();
+}
+
+fn every_format_is_json(docker: &Docker) {
+    let task = docker.sh("docker service ps -q web").unwrap();
+    let task = format!("inspect --type task {}", task.lines().next().unwrap());
+    for command in [
+        "version",
+        "info",
+        "node ls",
+        "node ps n4",
+        "node inspect self n4",
+        "service ls",
+        "service ps web agent job",
+        "service inspect web agent job",
+        "secret ls",
+        "secret inspect password",
+        "config ls",
+        "config inspect site",
+        "network ls",
+        "network inspect -v front ingress bridge host none",
+        "image ls",
+        "image inspect web:1",
+        "system df",
+        &task,
+    ] {
+        let objects = docker.json(&format!("docker {command} --format '{{{{json .}}}}'"));
+        let objects = objects.unwrap();
+        let is_valid = !objects.is_empty() && objects.iter().all(|it| it.is_object());
+        assert!(is_valid, "{command}: {objects:?}");
+    }
+    let pretty = "docker service inspect --pretty web agent job; docker node inspect --pretty n1 n4
+        docker secret inspect --pretty password; docker config inspect --pretty site
+        docker info; docker version; docker plugin ls; docker volume ls";
+    let pretty = docker.sh(pretty).unwrap();
+    assert!(!pretty.contains("hidden") && !pretty.contains("<no value>"));
+}
+
+fn change_services(lab: &Lab, docker: &Docker) {
+    docker
+        .sh("docker service update -q --image web:2 --env-add A=1 web")
+        .unwrap();
+    until_version(lab, "2");
+    docker.sh("docker service rollback -q web").unwrap();
+    until_version(lab, "1");
+    let tasks = "docker service ps -q -f desired-state=running web";
+    let before = docker.sh(tasks).unwrap();
+    docker
+        .sh("docker service update -q --label-add a=b web")
+        .unwrap();
+    assert_eq!(
+        docker.sh(tasks).unwrap(),
+        before,
+        "a label restarts nothing"
+    );
+    docker.sh("docker service scale web=3").unwrap();
+    let list = "docker service ls -f label=a=b --format '{{.Name}} {{.Replicas}}'";
+    until(docker, list, &["web 3/3"]);
+}
+
+fn change_nodes(manager: &Docker, worker: &Docker) {
+    let drain = "docker node update --availability drain --label-add zone=a n4";
+    manager.sh(drain).unwrap();
+    until(
+        manager,
+        "docker node ps -q -f desired-state=running n4",
+        &[],
+    );
+    let list = "docker node ls -f node.label=zone=a --format '{{.Hostname}} {{.Availability}}'";
+    until(manager, list, &["n4 Drain"]);
+    let is_manager = "docker info -f {{.Swarm.ControlAvailable}}";
+    manager.sh("docker node promote n4").unwrap();
+    until(worker, list, &["n4 Drain"]);
+    manager.sh("docker node demote n4").unwrap();
+    until(worker, is_manager, &["false"]);
+}
+
+fn change_keys(lab: &Lab, nodes: &[Docker]) {
+    let docker = &nodes[0];
+    for (show, rotate) in [
+        (
+            "swarm join-token -q worker",
+            "swarm join-token --rotate worker",
+        ),
+        ("swarm ca", "swarm ca --rotate -q"),
+        (
+            "swarm unlock-key -q 2>&1 || true",
+            "swarm update --autolock",
+        ),
+        ("swarm unlock-key -q", "swarm unlock-key --rotate"),
+    ] {
+        let show = || docker.sh(&format!("docker {show}")).unwrap();
+        let before = show();
+        docker.sh(&format!("docker {rotate}")).unwrap();
+        assert_ne!(show(), before, "{rotate}");
+    }
+    let key = docker.sh("docker swarm unlock-key -q").unwrap();
+    let state = "docker info -f {{.Swarm.LocalNodeState}}";
+    // Each manager encrypts its files a moment after the change.
+    wait_for("a locked manager", || {
+        lab.node(2).stop_daemon(15)?;
+        lab.node(2).start_daemon()?;
+        lab.node(2).ctl(&["info"])?;
+        let unlock = format!("echo {} | docker swarm unlock", key.trim());
+        if nodes[2].sh(state)? == "locked\n" {
+            refused(&nodes[2], "docker node ls", "needs to be unlocked");
+        }
+        Ok(nodes[2].sh(&unlock).map_err(|error| error.to_string()))
+    })
+    .unwrap();
+    until(&nodes[2], "docker config ls --format {{.Name}}", &["site"]);
+}
+
+fn remove(nodes: &[Docker]) {
+    let first = &nodes[0];
+    let remove = "docker service rm web agent job; docker network rm front
+        docker secret rm password; docker config rm site; docker node demote n2 n3";
+    first.sh(remove).unwrap();
+    for (docker, name) in nodes[1..].iter().zip(["n2", "n3", "n4", "n5"]) {
+        until(docker, "docker swarm leave", &["Node left the swarm."]);
+        until(first, &format!("docker node rm {name}"), &[name]);
+    }
+    refused(first, "docker swarm leave", "--force");
+    first.sh("docker swarm leave --force").unwrap();
+    for docker in nodes {
+        let state = "docker info -f {{.Swarm.LocalNodeState}}";
+        until(docker, state, &["inactive"]);
+    }
+}

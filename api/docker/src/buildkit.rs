@@ -4,6 +4,7 @@
 //! ([`session`]). BuildKit lets clients send a graph of steps; here they can only name a Dockerfile, which is all
 //! that Docker's clients do.
 
+pub(crate) mod builds;
 mod check;
 mod client;
 mod control;
@@ -20,33 +21,13 @@ use std::time::Duration;
 
 use http::{HeaderValue, StatusCode, header};
 use hyper::upgrade::Upgraded;
-use tokio::sync::broadcast;
 
-use self::session::Sessions;
 use crate::Error;
 use crate::request::Request;
 use crate::response::{Answer, empty};
 
 /// Time limit for a client that has opened a connection and says nothing.
 const SILENCE_TIMEOUT: Duration = Duration::from_mins(1);
-/// Maximum number of cancellations that a build has not looked at.
-const CANCELED_MAX: usize = 64;
-
-/// The connections of clients that build.
-pub struct Builds {
-    pub(crate) sessions: Sessions,
-    /// IDs of builds to end.
-    pub(crate) canceled: broadcast::Sender<String>,
-}
-
-impl Default for Builds {
-    fn default() -> Self {
-        Self {
-            sessions: Sessions::default(),
-            canceled: broadcast::Sender::new(CANCELED_MAX),
-        }
-    }
-}
 
 /// `POST /grpc`
 pub(crate) async fn grpc(request: Request) -> Answer {

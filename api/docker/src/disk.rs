@@ -19,7 +19,6 @@ use crate::{Error, parameters};
 /// Clients see the cache of builds as one record.
 pub(crate) const CACHE_ID: &str = "cache";
 pub(crate) const CACHE_DESCRIPTION: &str = "steps, cache mounts and contexts";
-pub(crate) const ONLY_AGE_AND_SIZE: &str = "the cache is only pruned by age and size";
 
 const TYPES: [&str; 4] = ["container", "image", "volume", "build-cache"];
 
@@ -90,7 +89,7 @@ pub(crate) async fn prune_builds(request: Request) -> Answer {
     let selects_none = !filters.take("label").is_empty();
     filters.take("label!");
     if !filters.as_slice().is_empty() {
-        return Err(Error::field("filters", ONLY_AGE_AND_SIZE));
+        return Err(Error::field("filters", crate::refused::ONLY_AGE_AND_SIZE));
     }
     for name in ["keep-storage", "reserved-space", "max-used-space"] {
         for text in request.query.all(name).filter(|it| !it.is_empty()) {

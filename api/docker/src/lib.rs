@@ -58,7 +58,7 @@ mod volumes;
 mod wire;
 
 pub use api::Parts;
-pub use buildkit::Builds;
+pub use buildkit::builds::Builds;
 pub use compatibility::rendered;
 pub use daemon::{Daemon, Join, LocalNode, LocalState, NewSwarm};
 pub use error::Error;

@@ -107,7 +107,7 @@ const PARAMETERS: &[Parameters] = &[
     ("POST /build/prune", "keep-storage reserved-space max-used-space", Yes),
     ("POST /build/prune", "all", Different("no effect: no part of the cache is exempt")),
     ("POST /build/prune", "filters", Different("only `until`")),
-    ("POST /build/prune", "min-free-space", Refused(crate::disk::ONLY_AGE_AND_SIZE)),
+    ("POST /build/prune", "min-free-space", Refused(crate::refused::ONLY_AGE_AND_SIZE)),
 ];
 
 /// Rejects a request that sets a refused parameter.

@@ -52,6 +52,7 @@ pub(crate) const SERVICE: &[Refused] = &[
 ];
 
 pub(crate) const NO_CHECKPOINTS: &str = "there are no checkpoints of containers";
+pub(crate) const ONLY_AGE_AND_SIZE: &str = "the cache is only pruned by age and size";
 const NO_REAL_TIME: &str =
     "cgroup version 2 has no limits for real-time processes: use the ulimit rtprio";
 const NO_KERNEL_MEMORY: &str = "the limit Memory includes the memory of the kernel";

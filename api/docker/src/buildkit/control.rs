@@ -69,7 +69,7 @@ struct Control {
     is_used: AtomicBool,
 }
 
-/// What the calls of a build pass to each other.
+/// The values that the calls of a build pass to each other.
 #[derive(Default)]
 struct Build {
     session: Option<String>,
@@ -252,7 +252,7 @@ impl Control {
         request: wire::PruneRequest,
     ) -> Result<Answers<wire::UsageRecord>, Status> {
         if request.filters.iter().any(|it| !it.is_empty()) || request.free_bytes_min > 0 {
-            return Err(Status::invalid_argument(disk::ONLY_AGE_AND_SIZE));
+            return Err(Status::invalid_argument(crate::refused::ONLY_AGE_AND_SIZE));
         }
         let kept = KeptCache {
             used_since: (request.keep_ns > 0)

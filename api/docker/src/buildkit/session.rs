@@ -89,7 +89,7 @@ impl Session {
     }
 
     /// Asks for something by its name; `None` if the client does not have it.
-    async fn ask<Received: Message + Default + 'static>(
+    async fn request<Received: Message + Default + 'static>(
         &self,
         path: &'static str,
         name: &str,
@@ -111,14 +111,14 @@ impl Session {
 
     pub(crate) async fn secret(&self, id: &str) -> Result<Option<Vec<u8>>, Status> {
         let secret = self
-            .ask("/moby.buildkit.secrets.v1.Secrets/GetSecret", id)
+            .request("/moby.buildkit.secrets.v1.Secrets/GetSecret", id)
             .await?;
         Ok(secret.map(|Data { data }| data))
     }
 
     pub(crate) async fn has_agent(&self, id: &str) -> bool {
         let checked = self
-            .ask::<()>("/moby.sshforward.v1.SSH/CheckAgent", id)
+            .request::<()>("/moby.sshforward.v1.SSH/CheckAgent", id)
             .await;
         checked.is_ok_and(|answer| answer.is_some())
     }
@@ -154,7 +154,9 @@ impl Session {
             "docker.io" => "registry-1.docker.io",
             other => other,
         };
-        let found = self.ask("/moby.filesync.v1.Auth/Credentials", host).await?;
+        let found = self
+            .request("/moby.filesync.v1.Auth/Credentials", host)
+            .await?;
         Ok(found.and_then(|CredentialsResponse { username, secret }| {
             match (username.is_empty(), secret.is_empty()) {
                 (_, true) => None,

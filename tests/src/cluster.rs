@@ -251,6 +251,11 @@ impl Machine {
     pub async fn power_off(&mut self) {
         if let Some(daemon) = self.daemon.take() {
             daemon.shutdown().await;
+            // Blocking work that has begun outlasts the daemon, where the end of a process would stop it.
+            let lock = self.dir.join("state/images/images.lock");
+            let is_free = async || Ok(std::fs::File::open(&lock)?.try_lock()?);
+            let freed = eventually("the release of the images", is_free).await;
+            freed.expect("nothing keeps the store of a stopped daemon");
         }
     }
 

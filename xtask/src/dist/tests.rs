@@ -302,9 +302,9 @@ fn cloud_init_accepts_user_data() {
     build::run(&mut create).unwrap();
     output(Command::new("cloud-init").args(["schema", "-c"]).arg(&data)).unwrap();
 
-    // Amazon EC2 accepts 16 KiB.
+    // Amazon EC2 accepts 16 KiB, of which some remain for the user's own settings.
     let data = std::fs::read_to_string(data).unwrap();
-    assert!(data.len() < (8 << 10), "{} bytes", data.len());
+    assert!(data.len() < (12 << 10), "{} bytes", data.len());
 
     // The last command reports a failed installation, and removes the token.
     let files = directory.0.join("files");

@@ -266,7 +266,7 @@ fn command_reaches_every_node_through_every_manager() {
     // A restart of the daemon ends the session, but not the container.
     let container = worker.container_pids().unwrap()[0];
     worker.stop_daemon(15).unwrap();
-    terminal.until("the container keeps running");
+    terminal.until("containers keep running");
     assert_eq!(terminal.exit_code(), Some(1));
     worker.start_daemon().unwrap();
     assert!(worker.container_pids().unwrap().contains(&container));

@@ -28,7 +28,8 @@ async fn secrets_are_in_no_layer_history_log_or_cache_file() {
     };
     let (files, log) = build(SECRET, &["a"]).await;
     assert_eq!(files, ["length 644 0:0 18"]);
-    assert_eq!(log.trim(), "********");
+    // The two streams arrive in any order.
+    assert_eq!(log.replace('\n', ""), "********");
     // The container has the argument until it is removed.
     let search = format!("grep -rlsF -D skip {SECRET} . || true");
     let is_nowhere = || Ok(shell(node.dir.path(), &search).is_empty());

@@ -30,4 +30,5 @@ pub use ignore::Ignore;
 pub use instruction::{Command, Copy, Instruction, Mount, MountKind, Run};
 pub use pattern::{PathPattern, is_pattern};
 pub use rule::{CheckOptions, Rule};
+pub use scanner::decode;
 pub use similar::{proposal, similar};

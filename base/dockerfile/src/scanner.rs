@@ -34,7 +34,10 @@ pub(crate) struct RawInstruction {
 }
 
 /// Converts a file to text with the line breaks of Linux. It can have a byte order mark.
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, Error> {
+///
+/// # Errors
+/// If the file is too large, or no text.
+pub fn decode(bytes: &[u8]) -> Result<String, Error> {
     let refuse = |message: String| Error {
         message,
         lines: None,

@@ -5,7 +5,7 @@ use std::io::IsTerminal as _;
 use std::time::Instant;
 
 use clap::ValueEnum;
-use dockerfile::{Lines, excerpt};
+use dockerfile::{Lines, decode, excerpt};
 use proto::builds as wire;
 use proto::builds::step_state::State;
 use types::{Timestamp, escape};
@@ -109,8 +109,7 @@ impl Progress {
     }
 
     pub(super) fn set_dockerfile(&mut self, bytes: &[u8]) {
-        let text = String::from_utf8_lossy(bytes);
-        self.dockerfile = types::text_file::without_mark(&text).replace("\r\n", "\n");
+        self.dockerfile = shown_text(bytes);
     }
 
     pub(super) fn step(&mut self, state: &wire::StepState) {
@@ -273,9 +272,19 @@ fn row(title: &str, end: &str, width: usize) -> String {
     format!("=> {title}  {end}")
 }
 
+/// The text that the parser reads. If it refuses the file, its error has no lines to show.
+fn shown_text(bytes: &[u8]) -> String {
+    decode(bytes).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
-    use super::row;
+    use super::{row, shown_text};
+
+    #[test]
+    fn excerpts_of_utf16_files_are_readable() {
+        assert_eq!(shown_text(b"\xff\xfeA\0\r\0\n\0"), "A\n");
+    }
 
     #[test]
     fn long_titles_leave_room_for_the_result() {

@@ -41,8 +41,9 @@ pub(crate) fn unpack(
     let root = target.open(destination, OFlags::RDONLY | OFlags::DIRECTORY);
     let root = root.map_err(|errno| failed(errno.into()))?;
     let (ids, place) = (Some(Ids::default()), Path::new(destination));
-    let mut tree = Tree::at(root, place, name, ids, Replaced::Kept);
-    let mut tar = TarReader::new(decompress(file).map_err(failed)?, name);
+    let what = format!("the archive {name}");
+    let mut tree = Tree::at(root, place, &what, ids, Replaced::Kept);
+    let mut tar = TarReader::new(decompress(file).map_err(failed)?, &what);
     let (mut buffer, mut bytes, mut files) = (vec![0; 128 << 10], 0, 0);
     let mut next_check = CHECK_BYTES;
     while let Some(mut entry) = tar.next_entry()? {

@@ -77,7 +77,10 @@ impl<R: Read> TarReader<R> {
     pub fn next_entry(&mut self) -> Result<Option<Entry>, Error> {
         let mut pending = Pending::default();
         loop {
-            self.skip(self.left.saturating_add(self.padding))?;
+            self.skip(self.left)?;
+            // Docker's CLI omits the padding of the last file, which Go accepts.
+            let mut padding = self.inner.by_ref().take(self.padding);
+            io::copy(&mut padding, &mut io::sink()).map_err(|e| self.read_error(e))?;
             (self.left, self.padding, self.sparse) = (0, 0, None);
             let Some(header) = self.header()? else {
                 return if pending.is_empty() {

@@ -112,6 +112,8 @@ fn without_buildx(docker: &Docker, node: &Node) {
     assert_eq!(run(node, "old", "cat /f"), "text\n0\n");
     assert!(docker.sh(&build(0)).unwrap().contains("Using cache"));
     assert_eq!(docker.fails(&build(3)).unwrap().0, 3);
+    let piped = "DOCKER_BUILDKIT=0 docker build --build-arg A=0 --add-host db:10.9.9.9 -f - app";
+    docker.sh(&format!("{piped} < app/Dockerfile")).unwrap();
     let cut = "tar cC app . | head -c 700 | DOCKER_BUILDKIT=0 docker build -";
     refuses(docker, cut, "the archive of the context is truncated");
 }

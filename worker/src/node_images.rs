@@ -223,7 +223,7 @@ impl NodeImages {
                 let id = store.resolve(&key).ok();
                 match (&error, id.and_then(|id| used.get(&id)?.first())) {
                     (Error::InUse { .. }, Some(task)) => Status::failed_precondition(format!(
-                        "{error}: {task} runs it; remove it or its service, or wait until it has stopped"
+                        "{error}: {task} uses it; remove it or its service"
                     )),
                     _ => status(&error),
                 }

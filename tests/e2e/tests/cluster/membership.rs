@@ -377,7 +377,7 @@ impl Sequence<'_> {
             for machine in 0..MACHINES {
                 if self.id(machine).is_none() {
                     self.join(machine);
-                } else if self.is_lost(machine, &managers) {
+                } else if self.is_lost(machine, &managers, &objects) {
                     drop(self.leave(machine));
                 }
             }
@@ -402,9 +402,12 @@ impl Sequence<'_> {
 
     /// Whether all managers that a machine knows were replaced while it was off. It cannot find the
     /// new ones, so it must leave and join again.
-    fn is_lost(&self, machine: usize, managers: &[usize]) -> bool {
+    fn is_lost(&self, machine: usize, managers: &[usize], objects: &[Object]) -> bool {
         let known = self.info(machine).unwrap();
-        let mut managers = managers.iter().map(|it| self.lab.node(*it).address());
+        // One that was removed meanwhile still counts itself as a manager.
+        let exists = objects.iter().any(|it| it.id() == known.node_id());
+        let managers = managers.iter().filter(|it| exists || **it != machine);
+        let mut managers = managers.map(|it| self.lab.node(*it).address());
         !managers.any(|it| known.managers().contains(&*format!("{it}:2377")))
     }
 

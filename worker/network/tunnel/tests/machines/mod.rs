@@ -154,5 +154,6 @@ pub(crate) fn is_outer(frame: &Frame) -> bool {
 /// Whether a frame is ARP, ICMPv6 or multicast that machines send automatically.
 pub(crate) fn is_resolution(frame: &Frame) -> bool {
     let kind = &frame.bytes[12..14];
-    kind == [0x08, 0x06] || (kind == [0x86, 0xdd] && matches!(frame.bytes[20], 58 | 0))
+    let is_igmp = kind == [0x08, 0x00] && frame.bytes[23] == 2;
+    kind == [0x08, 0x06] || is_igmp || (kind == [0x86, 0xdd] && matches!(frame.bytes[20], 58 | 0))
 }

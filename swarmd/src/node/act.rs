@@ -244,8 +244,18 @@ impl NodeActor {
             secret_drivers: self.environment.secret_drivers.clone(),
             registry: self.environment.registry.clone(),
             own_images: {
-                let store = self.environment.images.store().clone();
-                Arc::new(move |name| Some(store.find(name)?.to_string()))
+                // Connections to the manager can outlast the daemon, and must not keep its store locked.
+                let environment = Arc::downgrade(&self.environment);
+                Arc::new(move |name| {
+                    Some(
+                        environment
+                            .upgrade()?
+                            .images
+                            .store()
+                            .find(name)?
+                            .to_string(),
+                    )
+                })
             },
             nodes: Arc::new(self.environment.image_transfer.clone()),
             containers: self.environment.containers.clone(),

@@ -37,6 +37,9 @@ struct ClusterSummary {
     managers: usize,
     history_limit: i64,
     heartbeat: std::time::Duration,
+    replace_after: std::time::Duration,
+    disconnect_grace: std::time::Duration,
+    timeout_factor: u32,
     trusted_keys: Vec<types::trust::TrustedKey>,
 }
 
@@ -108,7 +111,9 @@ async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
         .await?
         .into_inner()
         .cluster;
-    let spec = cluster.and_then(|cluster| cluster.spec).unwrap_or_default();
+    let cluster = cluster.unwrap_or_default();
+    let spec = cluster.spec.unwrap_or_default();
+    let grace = spec.disconnect_grace;
     let is_manager = |view: &&proto::control::NodeView| {
         view.node
             .as_ref()
@@ -120,6 +125,11 @@ async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
         managers: nodes.iter().filter(is_manager).count(),
         history_limit: spec.task_history_limit,
         heartbeat: std::time::Duration::from_nanos(spec.heartbeat_period),
+        replace_after: std::time::Duration::from_nanos(
+            spec.replace_after.unwrap_or(grace).min(grace),
+        ),
+        disconnect_grace: std::time::Duration::from_nanos(grace),
+        timeout_factor: cluster.timeout_factor.max(1),
         trusted_keys: { spec.trusted_keys.into_iter() }
             .map(TryInto::try_into)
             .collect::<Result<_, _>>()?,
@@ -166,9 +176,16 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
             "  Task History Retention Limit: {}",
             summary.history_limit
         ));
+        lines.push(" Raft:".to_owned());
+        lines.push(format!("  Timeout Factor: {}", summary.timeout_factor));
         lines.push(" Dispatcher:".to_owned());
-        let heartbeat = crate::human::go_duration(summary.heartbeat);
-        lines.push(format!("  Heartbeat Period: {heartbeat}"));
+        for (name, time) in [
+            ("Heartbeat Period", summary.heartbeat),
+            ("Replace After", summary.replace_after),
+            ("Disconnect Grace", summary.disconnect_grace),
+        ] {
+            lines.push(format!("  {name}: {}", crate::human::go_duration(time)));
+        }
         if !summary.trusted_keys.is_empty() {
             lines.push(" Trusted Keys:".to_owned());
             let keys = summary
@@ -211,6 +228,7 @@ fn object(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: 
                 .collect::<Vec<_>>(),
             "Nodes": summary.map_or(0, |summary| summary.nodes),
             "Managers": summary.map_or(0, |summary| summary.managers),
+            "RaftTimeoutFactor": summary.map_or(0, |summary| summary.timeout_factor),
             "Cluster": { "ID": status.cluster_id },
         },
     })
@@ -248,6 +266,7 @@ mod tests {
             managers: 3,
             history_limit: 5,
             heartbeat: std::time::Duration::from_secs(1),
+            ..ClusterSummary::default()
         };
         let page = page(&manager, Some(&summary), "healthy");
         for line in [

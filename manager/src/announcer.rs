@@ -72,7 +72,7 @@ async fn announce(context: &LoopContext) {
 /// The managers according to the store.
 fn request(state: &State) -> AnnounceManagersRequest {
     let members = state
-        .nodes()
+        .managers()
         .filter_map(|node| node.manager_status.as_ref());
     let cluster = state.cluster();
     AnnounceManagersRequest {

@@ -8,6 +8,7 @@ use identity::{
 };
 use raft::Raft;
 use store::{Action, Propose};
+use types::cluster::REPLACE_AFTER_DEFAULT;
 use types::cluster::{ClusterLock, RootCaState};
 use types::feature_level::{INITIAL_LEVEL, cluster_level};
 use types::node::{Availability, ManagerStatus, NodeCertificate, NodeStatus};
@@ -57,11 +58,12 @@ pub struct InitialState {
 impl InitialState {
     /// Creates a cluster with a new root CA, and a manager certificate.
     pub fn generate(
-        spec: ClusterSpec,
+        mut spec: ClusterSpec,
         availability: Availability,
         cert_expiry_min: Duration,
         system: &System,
     ) -> Result<Self, identity::Error> {
+        spec.replace_after.get_or_insert(REPLACE_AFTER_DEFAULT);
         let now = system.now();
         let root = RootCa::generate(now)?;
         let bundle = root.bundle().clone();
@@ -84,6 +86,7 @@ impl InitialState {
             gossip_keys: vec![],
             content_key: types::SecretBytes::default(),
             gossip_keys_at: Timestamp::default(),
+            timeout_factor: 0,
             access: types::access::Access::default(),
         };
         let role = NodeRole::Manager;

@@ -3,12 +3,8 @@
 //! Planners may count changes, as the scheduler does. The watch starts before the state is read, so
 //! that no change is missed; changes that the state already contains are skipped.
 
-use store::{Event, Plan, PlanContext, Planner, State, Store, Watch};
-use tokio::runtime::{Handle, RuntimeFlavor};
+use store::{Event, Planner, Store, Watch, without_delaying_raft};
 use types::Version;
-
-/// Number of tasks from which reading all of them can delay the heartbeats of Raft.
-const MANY_TASKS: usize = 10_000;
 
 /// A planner's position in the stream of commits.
 pub(crate) struct Feed {
@@ -16,8 +12,6 @@ pub(crate) struct Feed {
     watch: Watch,
     /// Last version that the planner has seen.
     seen: Version,
-    /// Whether the next plan covers the complete state.
-    is_resynced: bool,
 }
 
 impl Feed {
@@ -27,7 +21,6 @@ impl Feed {
             watch: store.watch(),
             store,
             seen: Version::default(),
-            is_resynced: false,
         }
     }
 
@@ -39,21 +32,8 @@ impl Feed {
     /// Lets the planner read the complete state.
     pub(crate) fn resync(&mut self, planner: &mut dyn Planner) {
         let state = self.store.state();
-        without_delaying_raft(&state, || planner.resync(&state));
+        without_delaying_raft(state.tasks_count(), || planner.resync(&state));
         self.seen = state.version();
-        self.is_resynced = true;
-    }
-
-    /// Lets the planner plan what it has seen.
-    pub(crate) fn plan(
-        &mut self,
-        planner: &mut dyn Planner,
-        context: &mut PlanContext<'_>,
-    ) -> Plan {
-        match std::mem::take(&mut self.is_resynced) {
-            true => without_delaying_raft(context.state, || planner.plan(context)),
-            false => planner.plan(context),
-        }
     }
 
     /// Feeds all commits so far.
@@ -85,23 +65,10 @@ impl Feed {
     }
 }
 
-/// Works on the complete state while another thread takes over the other work of this one. Otherwise, the
-/// planners of a new leader would occupy all threads until the followers elect the next one.
-fn without_delaying_raft<T>(state: &State, work: impl FnOnce() -> T) -> T {
-    let has_threads = || Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-    match state.tasks_count() >= MANY_TASKS && has_threads() {
-        true => tokio::task::block_in_place(work),
-        false => work(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use store::testing::LocalProposer;
-    use store::{Action, Change, Propose as _};
-    use tokio::task::JoinSet;
+    use store::{Action, Change, Plan, PlanContext, Propose as _, State};
     use types::{Node, NodeId};
 
     use super::*;
@@ -127,57 +94,6 @@ mod tests {
     fn node(number: u128) -> Action {
         let node = Node::new(NodeId::from_number(number));
         Action::Create(node.into())
-    }
-
-    /// Reads the state until another task of the runtime has run.
-    struct Blocked(std::sync::mpsc::Receiver<()>);
-
-    impl Planner for Blocked {
-        fn observe(&mut self, _: &Change) {}
-
-        fn resync(&mut self, _: &State) {
-            self.0.recv_timeout(Duration::from_secs(60)).unwrap();
-        }
-
-        fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-            self.resync(context.state);
-            Plan::default()
-        }
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn large_state_is_read_and_planned_while_other_tasks_run() {
-        let store = Store::new();
-        let proposer = LocalProposer::new(store.clone());
-        let numbers: Vec<u128> = (1..).take(MANY_TASKS).collect();
-        for numbers in numbers.chunks(store::TRANSACTION_ACTIONS_MAX) {
-            let tasks = numbers.iter().map(|it| types::testing::task(*it));
-            let actions = tasks.map(|task| Action::Create(task.into())).collect();
-            proposer.propose(actions).await.unwrap();
-        }
-        for is_planned in [false, true] {
-            let mut feed = Feed::new(store.clone());
-            let mut planning = JoinSet::new();
-            planning.spawn(async move {
-                let (sender, receiver) = std::sync::mpsc::sync_channel(1);
-                let mut planner = Blocked(receiver);
-                if is_planned {
-                    feed.resync(&mut Counter::default());
-                }
-                let mut heartbeat = JoinSet::new();
-                heartbeat.spawn(async move { sender.send(()) });
-                let mut context = PlanContext {
-                    state: &feed.store.state(),
-                    now: types::Timestamp::default(),
-                    ids: &mut types::System::host().random(),
-                };
-                match is_planned {
-                    true => drop(feed.plan(&mut planner, &mut context)),
-                    false => feed.resync(&mut planner),
-                }
-            });
-            planning.join_all().await;
-        }
     }
 
     #[tokio::test]

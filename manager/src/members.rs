@@ -5,6 +5,7 @@
 
 pub(crate) mod declaration;
 mod plan;
+mod timeouts;
 
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ const ADD_TIMEOUT: Duration = Duration::from_secs(3);
 /// Runs until this manager loses leadership.
 pub(crate) async fn run(context: LoopContext) {
     let shutdown = context.shutdown.clone();
-    shutdown.run_until_cancelled(reconcile(&context)).await;
+    let both = futures::future::join(reconcile(&context), timeouts::store_factor(&context));
+    shutdown.run_until_cancelled(both).await;
 }
 
 async fn reconcile(context: &LoopContext) {
@@ -107,9 +109,13 @@ async fn group_changed(raft: &Raft, planned: &raft::Status) {
     }
 }
 
-/// Waits until a node object changes. Reports the versions of other changes.
+/// Waits until a node changes that is or was a manager. Reports the versions of other changes.
 async fn nodes_changed(watch: &mut Watch, unrelated: impl Fn(types::Version)) {
-    let is_node = |change: &Change| matches!(change.object(), Object::Node(_));
+    let is_manager = |node: &Node| node.role == NodeRole::Manager || node.manager_status.is_some();
+    let is_node = |change: &Change| {
+        let sides = change.old.iter().chain(&change.new);
+        sides.filter_map(Object::as_node).any(is_manager)
+    };
     loop {
         match watch.next().await {
             Event::Commit(commit) if !commit.changes.iter().any(is_node) => {

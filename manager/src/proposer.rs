@@ -89,7 +89,8 @@ impl Propose for RaftProposer {
     }
 
     async fn read_barrier(&self) -> Result<(), ProposeError> {
-        let confirmed = tokio::time::timeout(READ_TIMEOUT, self.raft.read_barrier()).await;
+        let timeout = READ_TIMEOUT * self.raft.status().borrow().timeout_factor;
+        let confirmed = tokio::time::timeout(timeout, self.raft.read_barrier()).await;
         let confirmed = confirmed.map_err(|_| ProposeError::NoLeader)?;
         confirmed.map_err(|error| match refused(error) {
             // A read that was not confirmed has no effect that could appear later.

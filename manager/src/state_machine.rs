@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use event_log::{Entry, EventLog};
 use raft::{BoxError, StateMachine};
 use store::{Action, Event, EventRecord, Object, State, Store, Transaction, Watch, codec};
-use types::feature_level::check_support;
+use types::feature_level::{TIMEOUT_LEVEL, check_support};
 use types::{Timestamp, Version};
 
 /// Applies committed transactions to a store, and records their events.
@@ -88,6 +88,15 @@ impl StateMachine for StoreStateMachine {
         state
             .cluster()
             .map(|cluster| cluster.spec.snapshot_interval)
+    }
+
+    fn timeout_factor(&self) -> Option<u32> {
+        let state = self.store.state();
+        // A new manager reports its version only after it has joined, which can need longer timeouts.
+        let mut versions = state.managers().filter_map(|it| it.description.as_ref());
+        let follows = versions.all(|it| it.feature_level >= TIMEOUT_LEVEL);
+        let cluster = state.cluster().filter(|_| follows);
+        cluster.map(|cluster| cluster.timeout_factor.max(1))
     }
 
     fn restore(&self, index: u64, data: &[u8]) -> Result<(), BoxError> {

@@ -7,6 +7,7 @@
 
 mod daemon;
 mod network;
+mod quality;
 mod worker_machine;
 
 use std::sync::Arc;

@@ -278,7 +278,8 @@ const BANS: &[Ban] = &[
             "manager/scheduler/src",
             "manager/store/src",
         ],
-        except: &[],
+        // Its threads change no result.
+        except: &["manager/store/src/cores.rs"],
     },
     Ban {
         reason: "managers use the clock and the random source of their `System`, which tests simulate",

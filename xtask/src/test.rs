@@ -27,6 +27,7 @@ const SWARMS: &str = "swarm-e2e";
 const RUN_ALONE: &[&str] = &[
     "rolling::rolling_updates_lose_no_request",
     "rolling::draining_nodes_loses_no_request",
+    "rolling::returning_node_keeps_its_tasks_and_loses_no_request",
     "dockerfiles::edits_builds_and_updates_lose_no_request",
 ];
 

@@ -74,6 +74,7 @@ fn view(view: &ClusterView) -> wire::ClusterView {
         worker_token: view.worker_token.clone(),
         manager_token: view.manager_token.clone(),
         managers: view.managers.clone(),
+        timeout_factor: view.timeout_factor,
         root_rotation: view.root_rotation.as_ref().map(rotation),
         trust_root_digest: view.trust_root_digest.clone(),
         issuer_subject: issuer.map(|it| it.subject.clone()).unwrap_or_default(),

@@ -37,7 +37,12 @@ pub struct Cluster {
     pub content_key: SecretBytes,
     /// Features that the cluster can use, see [`crate::feature_level`].
     pub feature_level: u32,
+    /// Multiplies the timeouts of Raft on slow networks. 0 means 1.
+    pub timeout_factor: u32,
 }
+
+/// The value of [`ClusterSpec::replace_after`] in a new cluster.
+pub const REPLACE_AFTER_DEFAULT: Duration = Duration::from_secs(2);
 
 /// Settings that users can change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,9 +55,13 @@ pub struct ClusterSpec {
     /// Interval between heartbeats of an agent.
     #[serde(with = "crate::duration")]
     pub heartbeat_period: Duration,
-    /// Time a node may be silent before it is marked down and its tasks are replaced.
+    /// Time a node may be silent before it is marked down and its tasks are given up.
     #[serde(with = "crate::duration")]
     pub disconnect_grace: Duration,
+    /// Time a node may be unreachable before replacements of its tasks start; `None` means the grace. In
+    /// a request, `None` keeps the value.
+    #[serde(with = "crate::container_spec::optional_nanos")]
+    pub replace_after: Option<Duration>,
     /// Number of log entries between Raft snapshots.
     pub snapshot_interval: u64,
     /// Validity period of node certificates.
@@ -111,6 +120,7 @@ impl Default for ClusterSpec {
             task_history_limit: 5,
             heartbeat_period: Duration::from_secs(1),
             disconnect_grace: Duration::from_secs(10),
+            replace_after: None,
             snapshot_interval: 10_000,
             node_cert_expiry: Duration::from_secs(90 * 24 * 3600),
             autolock_managers: false,

@@ -156,6 +156,14 @@ impl Constraint {
             .is_ok_and(|condition| condition.key != Key::Unknown)
     }
 
+    /// True if it selects one node by its ID or hostname.
+    pub fn names_node(&self) -> bool {
+        self.value().is_ok_and(|condition| {
+            matches!(condition.key, Key::NodeId | Key::Hostname)
+                && condition.operator == Operator::Equal
+        })
+    }
+
     /// True if `node` fulfills the constraint. Properties that the node has not reported yet count
     /// as empty.
     pub fn matches(&self, node: &Node) -> bool {

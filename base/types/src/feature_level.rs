@@ -4,7 +4,11 @@
 //! when an object needs it for the first time, and only if all managers support it. Until then, the
 //! previous version can be installed again. The level never falls: a manager that does not support it
 //! must not apply any changes. Tasks only run on nodes that support all of their options.
+//!
+//! Three hints need no level, because a manager that loses them only behaves as its version always does: the
+//! default of `replace_after`, `is_unreachable` of a node, and `timeout_factor`.
 
+use crate::cluster::REPLACE_AFTER_DEFAULT;
 use crate::container_spec::{HostAddress, Mount, MountKind, Privileges};
 use crate::resources::{BlockIoKind, ResourceRequirements, Resources};
 use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
@@ -17,7 +21,7 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 1 | everything before levels were introduced |
 /// | 2 | volumes, log drivers, traces, and the container options in [`task_level`] |
 /// | 3 | `host-gateway`, service labels in placeholders, new addresses of running tasks |
-/// | 4 | jobs, stacks, dependencies between services, local containers on networks of the swarm, weights of block devices, trusted keys |
+/// | 4 | jobs, stacks, dependencies between services, local containers on networks of the swarm, weights of block devices, trusted keys, `replace_after`, smaller snapshots |
 pub const FEATURE_LEVEL: u32 = 4;
 
 /// The feature level of a new cluster: the one of the previous release.
@@ -41,6 +45,15 @@ pub const DEPENDENCY_LEVEL: u32 = 4;
 
 /// The feature level that managers need to store trusted keys, and nodes to verify images.
 pub const TRUST_LEVEL: u32 = 4;
+
+/// The feature level that managers need to store when replacements start.
+pub const REPLACE_AFTER_LEVEL: u32 = 4;
+
+/// The feature level that managers need to read snapshots in which tasks omit the spec of their service.
+pub const SHARED_SPEC_LEVEL: u32 = 4;
+
+/// The feature level of managers that follow the timeouts of their leader.
+pub const TIMEOUT_LEVEL: u32 = 4;
 
 /// The feature level that managers need to store the trace of a service.
 pub const TRACE_LEVEL: u32 = 2;
@@ -86,10 +99,13 @@ pub fn required_level(spec: &ServiceSpec) -> u32 {
 /// The feature level that managers need to store these settings.
 #[must_use]
 pub fn cluster_level(spec: &ClusterSpec) -> u32 {
-    match spec.trusted_keys.is_empty() {
-        true => 1,
-        false => TRUST_LEVEL,
-    }
+    let has_own_time = spec
+        .replace_after
+        .is_some_and(|time| time != REPLACE_AFTER_DEFAULT);
+    highest([
+        (TRUST_LEVEL, !spec.trusted_keys.is_empty()),
+        (REPLACE_AFTER_LEVEL, has_own_time),
+    ])
 }
 
 /// The feature level that managers and nodes need for this task.
@@ -97,7 +113,7 @@ pub fn cluster_level(spec: &ClusterSpec) -> u32 {
 pub fn task_level(spec: &TaskSpec) -> u32 {
     let mut hosts = spec.container.hosts.iter();
     let mut limits = spec.resources.block_io.limits.iter();
-    let used = [
+    highest([
         (2, !has_only_first_options(spec)),
         (
             3,
@@ -105,7 +121,10 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
         ),
         (SERVICE_LABELS_LEVEL, spec.uses_service_labels()),
         (4, limits.any(|limit| limit.kind == BlockIoKind::Weight)),
-    ];
+    ])
+}
+
+fn highest(used: impl IntoIterator<Item = (u32, bool)>) -> u32 {
     let levels = used
         .into_iter()
         .filter_map(|(level, is_used)| is_used.then_some(level));

@@ -249,16 +249,20 @@ pub struct NodeStatus {
     pub message: String,
     /// Address of the node's last connection.
     pub addr: Option<IpAddr>,
+    /// Whether its machine has not answered for [`crate::ClusterSpec::replace_after`]. Its state is
+    /// UNKNOWN until it returns or is down.
+    #[serde(skip)]
+    pub is_unreachable: bool,
 }
 
 /// State of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
-    /// The node has not connected since the last leader election.
+    /// The node has not connected since the last leader election, or is unreachable.
     #[default]
     Unknown,
-    /// The node is unreachable, and its tasks are rescheduled.
+    /// The node has been unreachable for the grace period, and its tasks are given up.
     Down,
     /// The node is connected.
     Ready,

@@ -22,6 +22,7 @@ pub fn cluster() -> Cluster {
         revoked: [].into(),
         gossip_keys: vec![],
         gossip_keys_at: Timestamp::default(),
+        timeout_factor: 0,
         access: crate::access::Access::default(),
         content_key: SecretBytes::default(),
         feature_level: FEATURE_LEVEL,

@@ -48,7 +48,10 @@ pub(crate) struct Init {
     /// Dispatcher heartbeat period [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     dispatcher_heartbeat: Option<Duration>,
-    /// Time before the tasks of an unreachable node are replaced [default: 10s]
+    /// Time before replacements start for the tasks of an unreachable node [default: 2s]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    replace_after: Option<Duration>,
+    /// Time before an unreachable node is down and loses its tasks [default: 10s]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     disconnect_grace: Option<Duration>,
     /// Number of log entries between Raft snapshots [default: 10000]
@@ -81,10 +84,11 @@ pub(crate) struct Init {
 }
 
 /// Settings of a new swarm. A recovered one keeps its own.
-const SETTINGS: [&str; 10] = [
+const SETTINGS: [&str; 11] = [
     "autolock",
     "cert_expiry",
     "dispatcher_heartbeat",
+    "replace_after",
     "disconnect_grace",
     "snapshot_interval",
     "default_addr_pool",
@@ -141,6 +145,7 @@ impl Init {
         set(&mut spec.node_cert_expiry, self.cert_expiry);
         set(&mut spec.heartbeat_period, self.dispatcher_heartbeat);
         set(&mut spec.disconnect_grace, self.disconnect_grace);
+        spec.replace_after = self.replace_after;
         spec.snapshot_interval = self.snapshot_interval.unwrap_or(spec.snapshot_interval);
         spec.task_history_limit = self.task_history_limit.unwrap_or(spec.task_history_limit);
         spec.autolock_managers = self.autolock;

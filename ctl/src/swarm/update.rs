@@ -29,7 +29,10 @@ pub(crate) struct Update {
     /// Dispatcher heartbeat period
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     dispatcher_heartbeat: Option<Duration>,
-    /// Time before the tasks of an unreachable node are replaced
+    /// Time before replacements start for the tasks of an unreachable node
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    replace_after: Option<Duration>,
+    /// Time before an unreachable node is down and loses its tasks
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     disconnect_grace: Option<Duration>,
     /// Number of log entries between Raft snapshots
@@ -78,6 +81,11 @@ impl Update {
             };
             let updated = control.update_cluster(request).await?.into_inner().cluster;
             let updated = updated.and_then(|it| it.spec).unwrap_or_default();
+            if self.replace_after.is_some() && updated.replace_after.is_none() {
+                let problem =
+                    "this manager does not support --replace-after: upgrade all managers first";
+                return Err(Error::Failed(problem.to_owned()));
+            }
             if self.trusted_keys.is_used() && updated.trusted_keys.len() != spec.trusted_keys.len()
             {
                 let problem =
@@ -103,6 +111,7 @@ impl Update {
         set(&mut spec.node_cert_expiry, self.cert_expiry);
         set(&mut spec.heartbeat_period, self.dispatcher_heartbeat);
         set(&mut spec.disconnect_grace, self.disconnect_grace);
+        spec.replace_after = self.replace_after.or(spec.replace_after);
         spec.snapshot_interval = self.snapshot_interval.unwrap_or(spec.snapshot_interval);
         spec.task_history_limit = self.task_history_limit.unwrap_or(spec.task_history_limit);
         spec.autolock_managers = self.autolock.unwrap_or(spec.autolock_managers);

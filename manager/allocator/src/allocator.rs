@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use store::subnets::SubnetAllocator;
-use store::{Action, Allocations, Change, Object, Plan, PlanContext, Planner, State};
+use store::{
+    Action, Allocations, Change, Object, Plan, PlanContext, Planner, State, without_delaying_raft,
+};
 use types::network::{NetworkTarget, PublishMode, Subnet};
 use types::{Network, NetworkId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 
@@ -69,7 +71,7 @@ impl Planner for Allocator {
         let mut plan = Plan::default();
         round.networks(&mut self.networks, &mut plan);
         let services = round.services(&mut self.services);
-        let tasks = round.tasks(&mut self.tasks);
+        let tasks = without_delaying_raft(self.tasks.len(), || round.tasks(&mut self.tasks));
         plan.add_independent(services);
         plan.add_independent(tasks);
         self.ingress = self.ingress && !round.move_ingress(&mut plan);

@@ -36,6 +36,8 @@ pub struct ClusterView {
     pub trust_root_digest: String,
     /// The current root CA, as nodes report their issuer.
     pub issuer: Option<Issuer>,
+    /// Multiplies the timeouts of Raft on slow networks.
+    pub timeout_factor: u32,
 }
 
 /// A root rotation, without the new private key.
@@ -89,6 +91,7 @@ impl ControlApi {
             manager_token: self.redact_token(&cluster.root_ca.manager_token),
             managers: managers.into_iter().map(|manager| manager.addr).collect(),
             root_rotation,
+            timeout_factor: cluster.timeout_factor.max(1),
             trust_root_digest: digest_of(&cluster.root_ca.cert_pem),
             issuer: Issuer::of_root(&cluster.root_ca.cert_pem).ok(),
         })

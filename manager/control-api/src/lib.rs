@@ -58,6 +58,7 @@ pub use registry_login::RegistryView;
 pub use root::RotateRoot;
 pub use service::{
     ServiceChanged, ServiceProgress, ServiceView, ServiceWatch, TaskProgress, UpdateService,
+    UpdateTo,
 };
 pub use stack::{DeployStack, ResolveImages};
 pub use status::{MembershipStatus, RaftMember};

@@ -15,7 +15,7 @@ use types::{SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskState, Times
 
 use crate::{ControlApi, Error, ImageOptions, JobView, content, key, names, network, validate};
 
-pub use update::UpdateService;
+pub use update::{UpdateService, UpdateTo};
 pub(crate) use update::{check_change, rolled_back, with_spec};
 pub use watch::{ServiceProgress, ServiceWatch, TaskProgress};
 
@@ -236,11 +236,12 @@ impl ServiceView {
     }
 }
 
-/// True if the task is running. The state of tasks on nodes that are down is unknown.
+/// True if the task is running. The state of tasks on nodes that do not answer is unknown.
 fn is_running(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     task.status.state == TaskState::Running
-        && node.is_some_and(|node| node.status.state != NodeState::Down)
+        && node
+            .is_some_and(|node| node.status.state != NodeState::Down && !node.status.is_unreachable)
 }
 
 #[cfg(test)]

@@ -65,6 +65,13 @@ impl ControlApi {
         let state = self.state();
         key::task(&state, key).map(|task| explained(&state, task))
     }
+
+    /// Whether the task needs no replacement for the current spec. `None` if it has no service.
+    pub fn is_up_to_date(&self, task: &Task) -> Option<bool> {
+        let state = self.state();
+        let service = state.service(task.service_id)?;
+        Some(orchestrator::is_up_to_date(&state, service, task))
+    }
 }
 
 /// The task with the reason why it waits for another service, if it does.

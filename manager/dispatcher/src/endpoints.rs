@@ -80,9 +80,13 @@ impl SentEndpoints {
         if dirty.settings {
             // The node may have become a manager, or a worker.
             dirty.nodes.extend(self.nodes.keys());
-            let nodes = state.nodes().map(|other| other.id);
-            let observers = nodes.filter(|other| derive::is_observer(state, *other, node));
-            dirty.nodes.extend(observers);
+            match state
+                .node(node)
+                .is_some_and(|it| it.manager_status.is_some())
+            {
+                true => dirty.nodes.extend(state.nodes().map(|other| other.id)),
+                false => dirty.nodes.extend(state.managers().map(|other| other.id)),
+            }
         }
         let on = &on;
         let mut changes = vec![];

@@ -14,6 +14,7 @@ use types::cluster::ClusterSpec;
 use types::node::{NodeState, NodeStatus};
 use types::{Node, NodeId, System, Task};
 
+use crate::audiences::Audiences;
 use crate::endpoints::{self, DirtyRecord};
 use crate::failure_detector::{FailureDetector, NodeLookup};
 use crate::image_sources::ImageSources;
@@ -25,6 +26,9 @@ use crate::{Answers, Options, SecretDrivers, assignments};
 /// Status of a node that is only disconnected.
 const DAEMON_LOST: &str =
     "no connection to swarmd, but the machine answers: its tasks keep running";
+
+/// Status of a node that is not down yet.
+const CONTACT_LOST: &str = "the machine does not answer: replacements of its tasks start";
 
 /// Everything that ends when this manager loses leadership.
 pub(crate) struct Leadership {
@@ -46,6 +50,7 @@ pub(crate) struct Leadership {
     /// Never locked while `liveness` is locked.
     failure_detector: Mutex<FailureDetector>,
     image_sources: Mutex<ImageSources>,
+    audiences: Mutex<Audiences>,
 }
 
 impl Leadership {
@@ -65,6 +70,7 @@ impl Leadership {
             liveness: Mutex::new(Liveness::new()),
             failure_detector: Mutex::default(),
             image_sources: Mutex::default(),
+            audiences: Mutex::default(),
         }
     }
 
@@ -84,6 +90,12 @@ impl Leadership {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn audiences(&self) -> MutexGuard<'_, Audiences> {
+        self.audiences
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The cluster's settings for unreachable nodes.
     pub(crate) fn limits(&self) -> Limits {
         let state = self.store.state();
@@ -92,6 +104,9 @@ impl Leadership {
         Limits {
             heartbeat_period: spec.heartbeat_period,
             disconnect_grace: spec.disconnect_grace,
+            replace_after: spec
+                .replace_after
+                .filter(|time| *time < spec.disconnect_grace),
         }
     }
 
@@ -105,7 +120,7 @@ impl Leadership {
                 NodeState::Unknown | NodeState::Disconnected => {}
                 NodeState::Ready => {
                     let message = "node moved to \"unknown\" state due to leadership change";
-                    actions.push(status(node, NodeState::Unknown, message));
+                    actions.push(status(node, NodeState::Unknown, message, false));
                 }
             }
             self.liveness().expect(node.id, now, limits);
@@ -173,14 +188,15 @@ impl Leadership {
         }
     }
 
-    /// Marks expired nodes as down, or as disconnected if only their daemon has failed, and ends their
-    /// sessions.
+    /// Marks expired nodes as unreachable, as down, or as disconnected if only their daemon has failed, and
+    /// ends their sessions.
     pub(crate) fn expire(&self, state: &State, now: Instant) -> Vec<Action> {
         let limits = self.limits();
         let expired = self.liveness().expire(now, limits, &*self.answers);
         let mut actions = vec![];
         for expired in expired {
             let (new, reason) = match expired.loss {
+                Loss::Contact => (NodeState::Unknown, CONTACT_LOST),
                 Loss::Daemon => (NodeState::Disconnected, DAEMON_LOST),
                 Loss::Machine => (NodeState::Down, expired.reason.message()),
             };
@@ -188,11 +204,15 @@ impl Leadership {
                 session.end(Status::unavailable(reason));
             }
             match state.node(expired.node) {
+                Some(node) if expired.loss == Loss::Contact => {
+                    tracing::warn!(node = %node.id, "node is unreachable");
+                    actions.push(status(node, new, reason, true));
+                }
                 Some(node) if node.status.state != new => {
                     if !expired.is_repeated {
                         tracing::warn!(node = %node.id, reason, "node is {new}");
                     }
-                    actions.push(status(node, new, reason));
+                    actions.push(status(node, new, reason, false));
                 }
                 // The machine may still fail.
                 Some(_) if expired.loss == Loss::Daemon => {}
@@ -224,17 +244,15 @@ impl Leadership {
     }
 
     fn mark_endpoints(&self, marked: &DirtyRecord) {
-        let liveness = self.liveness();
+        let mark = |mailbox: &Arc<Mailbox>| mailbox.mark(|dirty| marked.set(&mut dirty.endpoints));
         if let Some(node) = marked.node {
-            if let Some(mailbox) = liveness.session(node) {
-                mailbox.mark(|dirty| marked.set(&mut dirty.endpoints));
-            }
-            return;
-        }
-        for mailbox in liveness.sessions() {
-            if marked.all_nodes || mailbox.is_on(&marked.networks) {
-                mailbox.mark(|dirty| marked.set(&mut dirty.endpoints));
-            }
+            self.liveness().session(node).into_iter().for_each(mark);
+        } else if marked.all_nodes {
+            self.liveness().sessions().for_each(mark);
+        } else {
+            let audiences = self.audiences();
+            let networks = marked.networks.iter();
+            networks.flat_map(|it| audiences.of(*it)).for_each(mark);
         }
     }
 
@@ -316,11 +334,12 @@ pub(crate) fn not_registered(node: NodeId) -> Status {
 }
 
 /// Creates a change of a node's state; its address stays.
-fn status(node: &Node, state: NodeState, message: &str) -> Action {
+fn status(node: &Node, state: NodeState, message: &str, is_unreachable: bool) -> Action {
     let status = NodeStatus {
         state,
         message: message.to_owned(),
         addr: node.status.addr,
+        is_unreachable,
     };
     Action::NodeStatus {
         node: node.id,

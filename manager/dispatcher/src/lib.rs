@@ -12,6 +12,7 @@
 //! marks.
 
 mod assignments;
+mod audiences;
 mod check_networks;
 mod container_requests;
 mod content;

@@ -99,19 +99,9 @@ impl Mailbox {
         std::mem::take(&mut *self.checks.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Sets the networks of the node. The caller must read the state afterwards: it contains all
-    /// earlier commits, and later ones set marks.
-    pub(crate) fn set_on(&self, on: &BTreeSet<NetworkId>) {
-        self.on
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone_from(on);
-    }
-
-    /// Whether the node is on one of these networks.
-    pub(crate) fn is_on(&self, networks: &BTreeSet<NetworkId>) -> bool {
-        let on = self.on.lock().unwrap_or_else(PoisonError::into_inner);
-        networks.iter().any(|network| on.contains(network))
+    /// Only `Audiences` sets the networks of the node.
+    pub(crate) fn set_on(&self, on: BTreeSet<NetworkId>) {
+        *self.on.lock().unwrap_or_else(PoisonError::into_inner) = on;
     }
 
     /// Networks of the node.

@@ -181,8 +181,8 @@ async fn note_ready(
         && stored.description.as_ref() == Some(&description);
     let status = NodeStatus {
         state: NodeState::Ready,
-        message: String::new(),
         addr,
+        ..NodeStatus::default()
     };
     let action = Action::NodeStatus {
         node,

@@ -145,6 +145,7 @@ impl Session {
         self.leadership
             .failure_detector()
             .forget(self.node, self.key);
+        { self.leadership.audiences() }.set(self.key, &self.mailbox, BTreeSet::new());
         self.leadership.expiry_changed.notify_one();
     }
 
@@ -283,8 +284,8 @@ impl Session {
     ) -> Vec<AssignmentChange> {
         if all || dirty.interest {
             let on = endpoints::interest(before, self.node);
-            self.mailbox.set_on(&on);
-            // Must be read again after `set_on`.
+            { self.leadership.audiences() }.set(self.key, &self.mailbox, on.clone());
+            // Must be read again afterwards.
             let state = self.leadership.store.state();
             if all {
                 return self.endpoints.complete(&state, self.node, on);

@@ -112,7 +112,7 @@ mod tests {
                 drained([slot(1).on(2).is(Starting)]).node(1, |node| {
                     node.spec.availability = types::node::Availability::Active;
                 }),
-                &["2 shutdown"],
+                &["2 remove"],
             ),
             (
                 "stop-first",

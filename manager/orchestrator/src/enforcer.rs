@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use store::{Action, Change, Plan, PlanContext, Planner, State};
+use store::{Action, Change, Plan, PlanContext, Planner, State, TASKS_PER_PLAN};
 use types::constraint::all_match;
 use types::node::Availability;
 use types::{Node, NodeId, Task, TaskState, TaskStatus, Timestamp};
@@ -30,19 +30,24 @@ impl Planner for Enforcer {
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let mut actions = Vec::new();
-        for id in std::mem::take(&mut self.dirty) {
+        let (mut actions, mut checked) = (Vec::new(), 0);
+        while checked < TASKS_PER_PLAN
+            && let Some(id) = self.dirty.pop_first()
+        {
+            checked += 1;
             // Tasks of drained nodes are stopped anyway, and paused nodes keep theirs, as in Swarm.
             if let Some(node) = context.state.node(id)
                 && node.spec.availability == Availability::Active
             {
-                actions.extend(
-                    ineligible(context.state, node).map(|task| rejection(task, context.now)),
-                );
+                let tasks: Vec<&Task> = context.state.tasks_on_node(id).map(|it| &**it).collect();
+                checked += tasks.len();
+                let rejected = ineligible(context.state, node, tasks);
+                actions.extend(rejected.map(|task| rejection(task, context.now)));
             }
         }
         let mut plan = Plan::default();
         plan.add_independent(actions);
+        plan.wake_at = (!self.dirty.is_empty()).then_some(context.now);
         plan
     }
 }
@@ -54,12 +59,12 @@ fn relevant_properties(node: &Node) -> impl PartialEq + use<'_> {
 
 /// Tasks that the node can no longer run. If its resources are insufficient, the oldest tasks
 /// remain.
-fn ineligible<'s>(state: &'s State, node: &'s Node) -> impl Iterator<Item = &'s Task> {
-    let mut tasks: Vec<&Task> = state
-        .tasks_on_node(node.id)
-        .map(|task| &**task)
-        .filter(|task| task.holds_resources() && task.desired_state <= TaskState::Complete)
-        .collect();
+fn ineligible<'s>(
+    state: &'s State,
+    node: &'s Node,
+    mut tasks: Vec<&'s Task>,
+) -> impl Iterator<Item = &'s Task> {
+    tasks.retain(|task| task.holds_resources() && task.desired_state <= TaskState::Complete);
     tasks.sort_by_key(|task| (task.meta.created_at, task.id));
     let description = node.description.as_ref();
     let mut free = description.map(|description| description.resources.clone());

@@ -3,7 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
+use store::{
+    Action, Change, Object, Plan, PlanContext, Planner, State, TASKS_PER_PLAN,
+    without_delaying_raft,
+};
 use types::service::ServiceMode;
 use types::update::UpdateState;
 use types::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
@@ -27,7 +30,9 @@ pub struct Orchestrator {
     globals: BTreeSet<ServiceId>,
     /// Services whose tasks wait for another one, by the lower-case name of the latter.
     dependents: BTreeMap<String, BTreeSet<ServiceId>>,
-    /// Time at which each task was first observed as running.
+    /// Services that were not planned since the state was read. Each plan takes some of them.
+    unchecked: BTreeSet<ServiceId>,
+    /// Time at which tasks began to run, if a later status has replaced it.
     running_since: HashMap<TaskId, Timestamp>,
 }
 
@@ -71,30 +76,48 @@ impl Planner for Orchestrator {
     fn resync(&mut self, state: &State) {
         let known = std::mem::take(&mut self.running_since);
         *self = Self::default();
+        self.running_since = known;
+        self.running_since.retain(|id, _| state.task(*id).is_some());
+        // This includes services that no longer exist.
+        self.unchecked.extend(state.services_of_tasks());
         for service in state.services() {
-            self.queue.mark_service(service.id);
+            self.unchecked.insert(service.id);
             self.note_dependencies(service, true);
             if service.spec.mode.is_global() {
                 self.globals.insert(service.id);
             }
         }
-        for task in state.tasks() {
-            // This includes services that no longer exist.
-            self.queue.mark_service(task.service_id);
-            if let Some(since) = known.get(&task.id) {
-                self.running_since.insert(task.id, *since);
-            } else if task.status.state == TaskState::Running {
-                self.running_since.insert(task.id, task.status.applied_at);
-            }
-        }
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
-        let (state, now) = (context.state, context.now);
+        let state = context.state;
         self.mark_affected(state);
+        let mut tasks = 0;
+        while tasks < TASKS_PER_PLAN
+            && let Some(id) = self.unchecked.pop_first()
+        {
+            self.queue.mark_service(id);
+            tasks += 1 + state.tasks_count_of(id);
+        }
+        let due = self.queue.take(context.now);
+        let sizes = due.iter().map(|(id, scope)| match scope {
+            Scope::Slots(keys) => keys.len(),
+            Scope::Service => size(state, *id),
+        });
+        let mut plan = without_delaying_raft(sizes.sum(), || self.plan_due(due, context));
+        if !self.unchecked.is_empty() {
+            plan.wake_at_latest(context.now);
+        }
+        plan
+    }
+}
+
+impl Orchestrator {
+    fn plan_due(&mut self, due: BTreeMap<ServiceId, Scope>, context: &mut PlanContext<'_>) -> Plan {
+        let (state, now) = (context.state, context.now);
         let mut plan = Plan::default();
         let mut groups = Vec::new();
-        for (id, scope) in self.queue.take(now) {
+        for (id, scope) in due {
             let mut service_plan = ServicePlan::new(context.ids);
             let scope = match (state.service(id), scope) {
                 (Some(service), Scope::Slots(keys))
@@ -102,12 +125,11 @@ impl Planner for Orchestrator {
                 {
                     Scope::Slots(keys)
                 }
-                (Some(service), _) => {
-                    self.reconcile(state, service, now, &mut service_plan);
-                    Scope::Service
-                }
-                (None, _) => {
-                    remove_tasks(state, id, &mut service_plan);
+                (service, _) => {
+                    without_delaying_raft(size(state, id), || match service {
+                        Some(service) => self.reconcile(state, service, now, &mut service_plan),
+                        None => remove_tasks(state, id, &mut service_plan),
+                    });
                     Scope::Service
                 }
             };
@@ -123,9 +145,7 @@ impl Planner for Orchestrator {
         plan.wake_at = self.queue.next_alarm();
         plan
     }
-}
 
-impl Orchestrator {
     /// Marks the services and slots affected by changes of nodes and by the progress of tasks.
     fn mark_affected(&mut self, state: &State) {
         for node in std::mem::take(&mut self.nodes) {
@@ -215,8 +235,10 @@ impl Orchestrator {
         let (before, after) = (old.status.state, new.status.state);
         let slot_key = (new.service_id, SlotKey::of(new));
         if before < TaskState::Running && after == TaskState::Running {
-            self.running_since.insert(new.id, new.status.applied_at);
             self.advanced.insert(slot_key);
+        } else if before == TaskState::Running && old.status.applied_at != new.status.applied_at {
+            let since = self.running_since.entry(new.id);
+            since.or_insert(old.status.applied_at);
         }
         let ended = !before.is_terminal() && after.is_terminal();
         if ended || old.desired_state != new.desired_state {
@@ -235,7 +257,14 @@ impl Orchestrator {
     }
 
     fn observe_node(&mut self, old: &Node, new: &Node) {
-        if is_valid(old) != is_valid(new) || old.status.state != new.status.state {
+        let condition = |node: &Node| {
+            (
+                is_valid(node),
+                node.status.state,
+                node.status.is_unreachable,
+            )
+        };
+        if condition(old) != condition(new) {
             self.mark_node(new.id);
         } else if old.spec != new.spec
             || old.role != new.role
@@ -294,6 +323,15 @@ fn supervise_slots(
         supervise(&view, *key, slot, true, plan);
     }
     true
+}
+
+/// Number of tasks that a plan of the complete service reads or creates.
+fn size(state: &State, id: ServiceId) -> usize {
+    let replicas = match state.service(id).map(|service| service.spec.mode) {
+        Some(ServiceMode::Replicated { replicas }) => usize::try_from(replicas).unwrap_or(0),
+        Some(_) | None => 0,
+    };
+    (1 + state.tasks_count_of(id)).max(replicas.min(TASKS_PER_PLAN + 1))
 }
 
 /// True if a slot of a replicated service has several active tasks.

@@ -2,9 +2,13 @@
 //! limit.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::time::Duration;
 
-use store::{Action, Change, Object, ObjectId, Plan, PlanContext, Planner, State};
+use store::{
+    Action, Change, Object, ObjectId, Plan, PlanContext, Planner, State, TASKS_PER_PLAN,
+    without_delaying_raft,
+};
 use types::update::UpdateState;
 use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 
@@ -27,8 +31,8 @@ pub struct Reaper {
     lost_nodes: BTreeSet<NodeId>,
     /// Services whose slots must all be checked.
     services: BTreeSet<ServiceId>,
-    /// True if all slots must be checked.
-    all: bool,
+    /// The position while all tasks are checked, some in each plan.
+    unchecked: Option<Bound<TaskId>>,
     due_at: Option<Timestamp>,
 }
 
@@ -44,7 +48,9 @@ impl Planner for Reaper {
             // A lower limit also applies to existing tasks. During an update more tasks are kept,
             // so their number is checked again when it ends.
             (Some(Object::Cluster(old)), Some(Object::Cluster(new))) => {
-                self.all |= old.spec.task_history_limit != new.spec.task_history_limit;
+                if old.spec.task_history_limit != new.spec.task_history_limit {
+                    self.unchecked = Some(Bound::Unbounded);
+                }
             }
             (Some(Object::Service(old)), Some(Object::Service(new))) => {
                 if is_updating(old) && !is_updating(new) {
@@ -55,25 +61,20 @@ impl Planner for Reaper {
         }
     }
 
-    fn resync(&mut self, state: &State) {
+    fn resync(&mut self, _: &State) {
         // Processed immediately, because the tasks may have been waiting for a new leader.
         *self = Self {
-            all: true,
+            unchecked: Some(Bound::Unbounded),
             due_at: Some(Timestamp::default()),
             ..Self::default()
         };
-        self.tasks = state
-            .tasks()
-            .filter(|task| is_over(state, task))
-            .map(|t| t.id)
-            .collect();
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
         let gathered = self.slots.len() + self.tasks.len();
         let nothing = gathered == 0 && self.lost_nodes.is_empty() && self.services.is_empty();
-        if nothing && !self.all {
+        if nothing && self.unchecked.is_none() {
             return plan;
         }
         let due_at = *self.due_at.get_or_insert_with(|| context.now.plus(GATHER));
@@ -81,33 +82,11 @@ impl Planner for Reaper {
             plan.wake_at_latest(due_at);
             return plan;
         }
-        self.due_at = None;
-        let state = context.state;
-        for node in std::mem::take(&mut self.lost_nodes) {
-            self.tasks
-                .extend(state.tasks_on_node(node).map(|task| task.id));
-        }
-        for service in std::mem::take(&mut self.services) {
-            let tasks = state.tasks_of_service(service);
-            self.slots
-                .extend(tasks.map(|task| (service, SlotKey::of(task))));
-        }
-        if std::mem::take(&mut self.all) {
-            self.slots.extend(
-                state
-                    .tasks()
-                    .map(|task| (task.service_id, SlotKey::of(task))),
-            );
-        }
-        let mut dead: BTreeSet<TaskId> = std::mem::take(&mut self.tasks)
-            .into_iter()
-            .filter(|id| state.task(*id).is_some_and(|task| is_over(state, task)))
-            .collect();
-        for (service, key) in std::mem::take(&mut self.slots) {
-            if let Some(service) = state.service(service) {
-                dead.extend(beyond_limit(state, service, key));
-            }
-        }
+        self.gather(context.state);
+        self.due_at = self.unchecked.map(|_| context.now);
+        plan.wake_at = self.due_at;
+        let gathered = self.slots.len() + self.tasks.len();
+        let dead = without_delaying_raft(gathered, || self.take_dead(context.state));
         let removals = dead.into_iter().map(|id| Action::Remove {
             id: ObjectId::Task(id),
             version: None,
@@ -118,6 +97,43 @@ impl Planner for Reaper {
 }
 
 impl Reaper {
+    /// Marks the tasks and slots of marked nodes and services, and the next part of the unchecked ones.
+    fn gather(&mut self, state: &State) {
+        for node in std::mem::take(&mut self.lost_nodes) {
+            self.tasks
+                .extend(state.tasks_on_node(node).map(|task| task.id));
+        }
+        for service in std::mem::take(&mut self.services) {
+            let tasks = state.tasks_of_service(service);
+            let slots = tasks.map(|task| (service, SlotKey::of(task)));
+            without_delaying_raft(state.tasks_count_of(service), || self.slots.extend(slots));
+        }
+        let Some(after) = self.unchecked.take() else {
+            return;
+        };
+        for (count, task) in (1..=TASKS_PER_PLAN).zip(state.tasks_after(after)) {
+            if task.is_runnable() && task.status.state != TaskState::Orphaned {
+                // Most tasks: neither they nor their slot need a closer look.
+            } else if is_over(state, task) {
+                self.tasks.insert(task.id);
+            } else {
+                self.slots.insert((task.service_id, SlotKey::of(task)));
+            }
+            self.unchecked = (count == TASKS_PER_PLAN).then_some(Bound::Excluded(task.id));
+        }
+    }
+
+    fn take_dead(&mut self, state: &State) -> BTreeSet<TaskId> {
+        let mut dead = std::mem::take(&mut self.tasks);
+        dead.retain(|id| state.task(*id).is_some_and(|task| is_over(state, task)));
+        for (service, key) in std::mem::take(&mut self.slots) {
+            if let Some(service) = state.service(service) {
+                dead.extend(beyond_limit(state, service, key));
+            }
+        }
+        dead
+    }
+
     fn observe_task(&mut self, old: Option<&Task>, new: &Task) {
         let is_removed =
             new.desired_state == TaskState::Remove || new.status.state == TaskState::Orphaned;

@@ -98,6 +98,15 @@ impl Revision {
     }
 }
 
+/// True if the task needs no replacement for the current spec of its service, for example after a change of
+/// the replicas, or of constraints that its node meets.
+#[must_use]
+pub fn is_up_to_date(state: &store::State, service: &Service, task: &Task) -> bool {
+    let node = || Some(&**state.node(task.node_id?)?);
+    task.spec_version == service.spec_version
+        || !Revision::new(service, std::iter::once(task)).is_dirty(task, node)
+}
+
 /// True if the task is attached to a network that is not part of its spec, which is the ingress
 /// network.
 fn is_on_ingress(task: &Task) -> bool {

@@ -66,7 +66,7 @@ impl<'s> ServiceContext<'s> {
         }
     }
 
-    fn node_of(&self, task: &Task) -> Option<&'s Node> {
+    pub(crate) fn node_of(&self, task: &Task) -> Option<&'s Node> {
         self.state.node(task.node_id?).map(|node| &**node)
     }
 

@@ -1,5 +1,6 @@
 //! Maintains a filled slot: replaces tasks that ended or lost their node, and starts delayed ones.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use store::Action;
@@ -8,7 +9,7 @@ use types::{Task, TaskState};
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::{Slot, has_ended, has_ended_on_its_own};
-use crate::{drain, restart};
+use crate::{drain, restart, unreachable};
 
 /// Time that a replacement waits for its predecessor to stop, starting after the restart delay. The same
 /// as in Swarm. It is longer if the predecessor may take longer.
@@ -26,17 +27,25 @@ pub(crate) fn supervise(
     plan: &mut ServicePlan<'_>,
 ) {
     let (draining, live): (Vec<_>, Vec<_>) = slot.live().partition(|task| view.is_draining(task));
+    let needs_stand_in = |task: &&Task| unreachable::needs_stand_in(view, task);
+    let (absent, live): (Vec<_>, Vec<_>) = live.into_iter().partition(needs_stand_in);
     let Some(kept) = best(view, &live) else {
         if let Some(old) = draining.last() {
             drain::begin(view, key, slot, old, plan);
+        } else if let Some(old) = absent.last() {
+            unreachable::begin(view, key, slot, old, plan);
         }
         return;
     };
     let mut actions: Vec<_> = live
         .iter()
         .filter(|task| task.id != kept.id && is_superfluous(view, task, kept))
-        .map(|task| desire(task, TaskState::Shutdown))
+        .map(|task| desire(task, end_of(view, task, kept)))
         .collect();
+    // An update does not wait for the old task on an unreachable node.
+    let outdated = absent.iter().filter(|task| view.is_dirty(task));
+    let outdated = outdated.filter(|task| is_superfluous(view, task, kept));
+    actions.extend(outdated.map(|task| desire(task, TaskState::Shutdown)));
     for old in draining {
         actions.extend(drain::finish(view, key, slot, old, kept, plan));
     }
@@ -49,13 +58,24 @@ pub(crate) fn supervise(
 }
 
 /// Selects the active task to keep. Tasks with the current spec have priority, then those that can
-/// continue to run, then running ones, then the newest.
+/// continue to run, then the oldest running one, then the newest.
 fn best<'s>(view: &ServiceContext<'_>, live: &[&'s Task]) -> Option<&'s Task> {
     // `max_by_key` returns the last of equal tasks, which is the newest.
-    live.iter().copied().max_by_key(|task| {
-        let runs = task.status.state == TaskState::Running;
-        (!view.is_dirty(task), view.can_continue(task), runs)
-    })
+    let best = live.iter().enumerate().max_by_key(|(index, task)| {
+        let running = (task.status.state == TaskState::Running).then_some(Reverse(*index));
+        (!view.is_dirty(task), view.can_continue(task), running)
+    });
+    best.map(|(_, task)| *task)
+}
+
+/// The desired state of a superfluous task. One that stood in for the kept task is removed, because restarts
+/// are counted from consecutive tasks.
+fn end_of(view: &ServiceContext<'_>, other: &Task, kept: &Task) -> TaskState {
+    let is_later = (other.meta.created_at, other.id) > (kept.meta.created_at, kept.id);
+    match is_later && view.is_dirty(other) == view.is_dirty(kept) {
+        true => TaskState::Remove,
+        false => TaskState::Shutdown,
+    }
 }
 
 /// True if another active task of the slot is no longer needed.
@@ -66,8 +86,10 @@ fn is_superfluous(view: &ServiceContext<'_>, other: &Task, kept: &Task) -> bool 
         return true;
     }
     if view.is_dirty(kept) {
-        // Both tasks are outdated and wait for the update.
-        return false;
+        // Both tasks are outdated and wait for the update, unless one stood in for the other.
+        return other.spec_version == kept.spec_version
+            && other.meta.created_at > kept.meta.created_at
+            && other.status.state == TaskState::Running;
     }
     let successor_runs = view.can_continue(kept) && kept.status.state == TaskState::Running;
     successor_runs || !view.starts_new_first()

@@ -48,7 +48,7 @@ fn actions(state: &State) -> Vec<Action> {
     if !has_old {
         return vec![];
     }
-    let needed = needed(state);
+    let needed = store::without_delaying_raft(state.tasks_count(), || needed(state));
     let secrets = state
         .secrets()
         .filter_map(|it| Some(Object::from(without_unneeded(it, &needed)?)));

@@ -3,7 +3,9 @@
 //! All interfaces use bytes, the messages in `proto::raft` and [`Observation`], so replacing or
 //! upgrading openraft only affects this directory.
 
+mod clock;
 pub(crate) mod codec;
+mod heartbeats;
 mod log_store;
 mod observe;
 mod outage;
@@ -13,6 +15,7 @@ mod shared_state;
 mod state_machine;
 #[cfg(test)]
 mod suite;
+mod timeouts;
 mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,7 +128,8 @@ impl Core {
             options.snapshot_interval,
         );
         let network = PeerFactory::new(peers, snapshots, Arc::clone(&shared));
-        let started = openraft::Raft::new(member_id, config, network, store, machine).await;
+        let starting = openraft::Raft::new(member_id, config, network, store, machine);
+        let started = shared.timeouts.clock.scope(Box::pin(starting)).await;
         let raft = started.map_err(|fatal| {
             // openraft only returns the error text; the state machine kept the error.
             shared.take_fault().unwrap_or_else(|| Error::Failed {
@@ -173,10 +177,15 @@ impl Core {
             .map_err(|e| failed(&e))
     }
 
-    /// Enables or disables openraft's timer. A leader without other members needs no heartbeats, so
-    /// its timer would only cause wake-ups.
+    /// Enables or disables openraft's timer, which starts elections.
     pub(crate) fn keep_time(&self, enabled: bool) {
         self.raft.runtime_config().tick(enabled);
+    }
+
+    /// Sends a heartbeat to all members, as leader.
+    pub(crate) async fn send_heartbeat(&self) {
+        // The status shows that the member has stopped.
+        drop(self.raft.trigger().heartbeat().await);
     }
 
     /// Prevents this member from starting elections.

@@ -1,6 +1,7 @@
 //! Handle of a Raft member: start, status, shutdown.
 
 mod membership;
+mod observer;
 mod transfer;
 
 use std::sync::Arc;
@@ -25,8 +26,6 @@ use crate::{
     StateMachine, Status,
 };
 
-/// Status interval of a single member, whose peers cannot change.
-const ALONE_PERIOD: Duration = Duration::from_secs(2);
 /// Time limit for a single voter to become leader after a start. Overloaded machines need seconds.
 const ALONE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -83,10 +82,7 @@ impl Raft {
             snapshots,
         } = opened;
 
-        let shared = Arc::new(SharedState::new(
-            recovered.member_id,
-            options.snapshot_interval_bytes,
-        ));
+        let shared = Arc::new(SharedState::new(recovered.member_id, &options));
         let peers = Peers::new(dialer);
         let started = Core::start(
             &options,
@@ -118,8 +114,7 @@ impl Raft {
                 return Err(error);
             }
         }
-        let contact = Duration::from_millis(options.contact_ms());
-        let (status_tx, status) = watch::channel(core.status(contact));
+        let (status_tx, status) = watch::channel(core.status());
         let this = Self {
             inner: Arc::new(Inner {
                 options,
@@ -137,7 +132,8 @@ impl Raft {
                 keys: std::sync::Mutex::new(keys),
             }),
         };
-        this.inner.spawn_observer(status_tx);
+        let observer = observer::run(Arc::clone(&this.inner), status_tx);
+        this.inner.tasks.spawn(observer);
         this.inner.spawn_compaction();
         Ok(this)
     }
@@ -263,7 +259,7 @@ impl Raft {
         let inner = &self.inner;
         inner.token.cancel();
         inner.proposals.close();
-        let patience = Duration::from_millis(inner.options.contact_ms());
+        let patience = inner.shared.timeouts.contact();
         let answered = tokio::time::timeout(patience, inner.proposals.wait()).await;
         if answered.is_err() {
             tracing::info!("stopping without the results of some proposals");
@@ -343,58 +339,6 @@ impl Inner {
         self.keys
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
-    }
-
-    /// Publishes the status on changes.
-    fn spawn_observer(&self, status: watch::Sender<Status>) {
-        let (core, shared, token) = (
-            self.core.clone(),
-            Arc::clone(&self.shared),
-            self.token.clone(),
-        );
-        let wal = self.wal.clone();
-        let contact = Duration::from_millis(self.options.contact_ms());
-        let period = Duration::from_millis(self.options.heartbeat_ms);
-        self.tasks.spawn(async move {
-            let mut changes = core.changes();
-            let mut evicted = shared.evicted();
-            let mut may_elect = true;
-            loop {
-                let mut now = core.status(contact);
-                // The log has a more precise error than openraft.
-                if let (MemberState::Failed { reason }, Some(why)) =
-                    (&mut now.condition, wal.failure())
-                {
-                    *reason = why;
-                }
-                if may_elect && *evicted.borrow_and_update() {
-                    may_elect = false;
-                    core.forbid_elections();
-                }
-                shared.set_has_leader(now.leader.is_some());
-                let alone = now.is_leader && now.members.len() == 1;
-                core.keep_time(!alone);
-                let pause = if alone { ALONE_PERIOD } else { period };
-                status.send_if_modified(|last| {
-                    let changed = *last != now;
-                    *last = now;
-                    changed
-                });
-                tokio::select! {
-                    () = token.cancelled() => break,
-                    () = core.changed(&mut changes) => {}
-                    Ok(()) = evicted.changed() => {}
-                    () = tokio::time::sleep(pause) => {}
-                }
-            }
-            status.send_modify(|last| {
-                if !matches!(last.condition, MemberState::Failed { .. }) {
-                    last.condition = MemberState::Stopped;
-                }
-                last.is_leader = false;
-                last.leader = None;
-            });
-        });
     }
 
     /// Requests a snapshot when the log has grown by many bytes.

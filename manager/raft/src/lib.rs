@@ -12,7 +12,7 @@
 //! |---|---|---|
 //! | consensus (openraft's tasks) | `core` | bounded queues |
 //! | `raft-log`, the only thread that writes the log | `log::wal` | [`mpsc`](tokio::sync::mpsc), 1,024 commands |
-//! | publishing [`Status`] | `core::observe` | `watch` |
+//! | heartbeats, and publishing [`Status`] | `handle::observer` | `watch` |
 //! | compaction by size | `core::observe` | `Notify` |
 //!
 //! Files in a directory with mode 0700: `lock`, `log/` (sled), `snapshot`. Every record is encrypted;

@@ -11,7 +11,7 @@ pub struct Options {
     /// Random 64-bit ID for a new directory. An existing directory keeps its ID, see
     /// [`Raft::member_id`](crate::Raft::member_id). Never reused after removal.
     pub member_id: u64,
-    /// Heartbeat interval of the leader.
+    /// Heartbeat interval of the leader. Like the next two, it is multiplied on slow networks.
     pub heartbeat_ms: u64,
     pub election_min_ms: u64,
     /// Maximum election timeout, and how long a leader counts as alive. An election starts at most
@@ -105,10 +105,5 @@ impl Options {
     pub(crate) fn keys(&self) -> Vec<DataKey> {
         let keys = self.pending_key.iter().chain([&self.key]);
         keys.cloned().collect()
-    }
-
-    /// Time for which a contact counts: twice the maximum election timeout.
-    pub(crate) fn contact_ms(&self) -> u64 {
-        self.election_max_ms * 2
     }
 }

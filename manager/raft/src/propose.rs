@@ -7,7 +7,7 @@ use bytes::Bytes;
 use proto::raft as pb;
 use tokio::time::Instant;
 
-use crate::core::{CoreError, within};
+use crate::core::{AppliedEntry, CoreError, within};
 use crate::handle::Inner;
 use crate::transport::{CallError, Lane};
 use crate::{Error, Member, MemberState, Raft};
@@ -89,7 +89,8 @@ impl Raft {
         let _in_progress = inner.proposals.token();
         inner.check_running()?;
         let total = Duration::from_millis(inner.options.proposal_timeout_ms);
-        match within(total, inner.core.write(Bytes::from(data))).await {
+        let started = Instant::now();
+        match inner.write(Bytes::from(data), total).await {
             Ok(written) => Ok(Committed {
                 index: written.index,
                 response: written.response,
@@ -97,9 +98,10 @@ impl Raft {
             Err(CoreError::NotLeader(_) | CoreError::NoQuorum | CoreError::InProgress) => {
                 Err(Error::NoLeader)
             }
-            Err(CoreError::Indeterminate) => {
-                Err(with_waited(Error::Indeterminate { waited_ms: 0 }, total))
-            }
+            Err(CoreError::Indeterminate) => Err(with_waited(
+                Error::Indeterminate { waited_ms: 0 },
+                started.elapsed(),
+            )),
             Err(CoreError::Invalid(reason)) => Err(Error::Refused { reason }),
             Err(CoreError::Failed(reason)) => Err(Error::Failed { reason }),
         }
@@ -132,10 +134,11 @@ impl Inner {
     {
         let started = Instant::now();
         let total = Duration::from_millis(self.options.proposal_timeout_ms);
-        let leader_wait = Duration::from_millis(self.options.leader_wait_ms);
+        let timeouts = &self.shared.timeouts;
+        let leader_wait = timeouts.scaled(Duration::from_millis(self.options.leader_wait_ms));
         // Another member is the leader or will be elected soon, but possibly not reachable by a
         // disconnected leader.
-        let quorum_wait = Duration::from_millis(self.options.contact_ms());
+        let quorum_wait = timeouts.contact();
         // Time since which there is no leader, and since which this member is a leader without
         // quorum.
         let mut leaderless = None;
@@ -171,7 +174,47 @@ impl Inner {
             if patience.is_zero() {
                 return Err(Error::NoLeader);
             }
-            self.wait_for_leader(not_by, term, patience).await;
+            let is_separated = async {
+                tokio::time::sleep_until(started + timeouts.contact()).await;
+                self.separated().await;
+            };
+            tokio::select! {
+                () = self.wait_for_leader(not_by, term, patience) => {}
+                () = is_separated => return Err(Error::NoLeader),
+            }
+        }
+    }
+
+    /// Returns when this member has no leader, and no contact with a quorum that could elect one.
+    async fn separated(&self) {
+        let mut status = self.status.clone();
+        let mut was_separated = false;
+        while status.wait_for(|it| it.leader.is_none()).await.is_ok() {
+            let is_separated = self.is_separated();
+            if is_separated && was_separated {
+                return;
+            }
+            was_separated = is_separated;
+            // After a pause of this process, messages may be waiting to be read.
+            tokio::time::sleep(self.shared.timeouts.heartbeat()).await;
+        }
+        std::future::pending().await
+    }
+
+    fn is_separated(&self) -> bool {
+        let status = self.core.status();
+        let voters = || status.members.iter().filter(|member| member.voter);
+        let has_contact = |id| id == status.member_id || self.shared.timeouts.has_contact(id);
+        let contacts = voters().filter(|member| has_contact(member.id)).count();
+        status.leader.is_none() && contacts * 2 <= voters().count()
+    }
+
+    /// Writes as leader. The result is unknown after `timeout`, or if this member is separated meanwhile.
+    async fn write(&self, data: Bytes, timeout: Duration) -> Result<AppliedEntry, CoreError> {
+        tokio::select! {
+            biased;
+            written = within(timeout, self.core.write(data)) => written,
+            () = self.separated() => Err(CoreError::Indeterminate),
         }
     }
 
@@ -209,7 +252,7 @@ impl Inner {
     }
 
     async fn try_propose(&self, data: Bytes, left: Duration) -> Try<Committed> {
-        match within(left, self.core.write(data.clone())).await {
+        match self.write(data.clone(), left).await {
             Ok(written) => Try::Done(Committed {
                 index: written.index,
                 response: written.response,
@@ -233,7 +276,11 @@ impl Inner {
             timeout_ms: forward_ms(left),
         };
         // Connect first: errors before a request was sent can be retried safely.
-        if let Err(error) = self.peers.client(&leader.addr, Lane::Entries).await {
+        let connected = tokio::select! {
+            connected = self.peers.client(&leader.addr, Lane::Entries) => connected,
+            () = self.separated() => return Try::Failed(Error::NoLeader),
+        };
+        if let Err(error) = connected {
             return self.call_failed(error, leader.id);
         }
         let call = self
@@ -246,6 +293,7 @@ impl Inner {
             () = self.superseded(leader.id, SUPERSEDED_GRACE) => {
                 return Try::Failed(Error::Indeterminate { waited_ms: 0 });
             }
+            () = self.separated() => return Try::Failed(Error::Indeterminate { waited_ms: 0 }),
         };
         let committed = match answered.map(|reply| reply.outcome) {
             Ok(Some(pb::propose_response::Outcome::Committed(committed))) => committed,
@@ -286,6 +334,7 @@ impl Inner {
         let answered = tokio::select! {
             answered = call => answered,
             () = self.superseded(leader.id, Duration::ZERO) => return Try::Again(Some(leader.id)),
+            () = self.separated() => return Try::Again(Some(leader.id)),
         };
         match answered.map(|reply| reply.outcome) {
             Ok(Some(pb::read_index_response::Outcome::Index(index))) => {
@@ -311,7 +360,12 @@ impl Inner {
     async fn wait_applied(&self, index: u64, deadline: Instant) -> bool {
         let mut applied = self.shared.applied();
         let wait = applied.wait_for(|applied| *applied >= index);
-        matches!(tokio::time::timeout_at(deadline, wait).await, Ok(Ok(_)))
+        let wait = async { wait.await.is_ok() };
+        tokio::select! {
+            biased;
+            is_applied = tokio::time::timeout_at(deadline, wait) => is_applied.unwrap_or(false),
+            () = self.separated() => false,
+        }
     }
 
     fn call_failed<T>(&self, error: CallError, leader: u64) -> Try<T> {
@@ -361,7 +415,7 @@ impl Inner {
             // The sender can repeat the proposal, because nothing was written.
             return Err(Error::Stopped.to_refusal());
         }
-        match within(self.bounded(timeout), self.core.write(data)).await {
+        match self.write(data, self.bounded(timeout)).await {
             Ok(written) => Ok(Committed {
                 index: written.index,
                 response: written.response,

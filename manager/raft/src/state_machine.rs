@@ -30,6 +30,12 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
+    /// The stored [`Status::timeout_factor`](crate::Status::timeout_factor), with which this member
+    /// starts. `None` keeps the configured timeouts, as members of earlier versions do.
+    fn timeout_factor(&self) -> Option<u32> {
+        None
+    }
+
     /// Replaces the state with an encoded snapshot that includes all entries up to `index`.
     ///
     /// # Errors

@@ -56,13 +56,15 @@ pub struct Status {
     pub term: u64,
     /// Index of the last applied entry; zero before the first.
     ///
-    /// Updated within a heartbeat interval, not for every entry.
+    /// Updated within an election timeout, not for every entry.
     pub last_applied: u64,
     /// Voters and learners, by id.
     pub members: Vec<Member>,
     /// Whether a change of the voters is not complete. Until then, it requires a quorum of the old
     /// and of the new voters.
     pub is_changing: bool,
+    /// Multiplies the configured timeouts; 1 on a LAN.
+    pub timeout_factor: u32,
     /// State of this member.
     pub condition: MemberState,
 }

@@ -11,6 +11,7 @@ use futures::future::{BoxFuture, Shared};
 use proto::raft as pb;
 use proto::raft::raft_client::RaftClient;
 use tokio::time::Instant;
+use tokio_util::task::TaskTracker;
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -84,6 +85,7 @@ pub(crate) enum CallError {
 pub(crate) struct Peers {
     dialer: Arc<dyn Dialer>,
     channels: Arc<Mutex<HashMap<(String, Lane), Connection>>>,
+    calls: TaskTracker,
 }
 
 /// A connection or a connection attempt.
@@ -111,6 +113,7 @@ impl Peers {
         Self {
             dialer,
             channels: Arc::default(),
+            calls: TaskTracker::new(),
         }
     }
 
@@ -147,6 +150,16 @@ impl Peers {
         Ok(RaftClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    /// Runs a call to its end or its timeout, also if its caller does not wait that long.
+    pub(crate) fn continue_with(&self, call: impl Future<Output = ()> + Send + 'static) {
+        self.calls.spawn(call);
+    }
+
+    /// See [`Dialer::generation`].
+    pub(crate) fn generation(&self) -> u64 {
+        self.dialer.generation()
     }
 
     fn connect(&self, addr: &str, generation: u64) -> Connection {

@@ -2,14 +2,16 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
+use std::ops::Bound;
 
-use types::NodeId;
-use types::preference::Preference;
+use store::State;
+use types::{NodeId, Task};
 
 use crate::filter::Requirements;
-use crate::load::PlannedNode;
+use crate::load::{Loads, PlannedNode};
+use crate::order::{Order, SortedNodes};
 
-/// A suitable node. Smaller values have priority, as in Swarm.
+/// A node. Smaller values have priority, as in Swarm.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     failures: usize,
@@ -17,143 +19,160 @@ struct Candidate {
     live: u64,
     /// Distinguishes equal candidates, so that the same state always results in the same plan.
     id: NodeId,
-    view: usize,
 }
 
 /// Tree of nodes with one level per preference.
-#[derive(Debug)]
-struct Branch<'n> {
+#[derive(Debug, Default)]
+struct Branch<'a> {
     /// Number of the service's tasks in this branch, including those on unsuitable nodes.
     tasks: u64,
     /// True after a task did not fit into this branch.
     full: bool,
-    below: Below<'n>,
+    values: BTreeMap<&'a str, Branch<'a>>,
+    /// Only at the last level.
+    leaf: Option<Leaf>,
 }
 
+/// Nodes without failures and tasks of the service come first, and they are already sorted. The others are
+/// only looked at when those are used up.
 #[derive(Debug)]
-enum Below<'n> {
-    Values(BTreeMap<&'n str, Branch<'n>>),
-    Nodes(BinaryHeap<Reverse<Candidate>>),
+struct Leaf {
+    index: usize,
+    /// Position in the sorted nodes.
+    after: Bound<(u64, NodeId)>,
+    others: Option<BinaryHeap<Reverse<Candidate>>>,
+}
+
+/// The inputs of a selection.
+pub(crate) struct Nodes<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) loads: &'a mut Loads,
+    pub(crate) requirements: &'a Requirements<'a>,
+    /// Returns the number of recent failures of the service on a node.
+    pub(crate) failures: &'a dyn Fn(NodeId) -> usize,
 }
 
 /// Distributes equal tasks over the nodes, one at a time.
-#[derive(Debug)]
-pub(crate) struct Spread<'n> {
-    root: Branch<'n>,
+pub(crate) struct Spread<'a> {
+    root: Branch<'a>,
+    sorted: &'a mut SortedNodes,
+    nodes: Nodes<'a>,
 }
 
-impl<'n> Spread<'n> {
-    /// Builds the tree of suitable nodes. `failures` returns the number of recent failures of this
-    /// service on a node.
-    pub(crate) fn new(
-        requirements: &Requirements<'_>,
-        preferences: &[Preference],
-        views: &[PlannedNode<'n>],
-        failures: impl Fn(NodeId) -> usize,
-    ) -> Self {
-        let mut root = Branch::new(preferences.len());
-        for (index, view) in views.iter().enumerate() {
-            let tasks = view.tasks_of(requirements.service);
-            let mut branch = &mut root;
-            branch.tasks += tasks;
-            for (level, preference) in preferences.iter().enumerate() {
-                let Below::Values(values) = &mut branch.below else {
-                    unreachable!("all levels except the last contain values");
-                };
-                branch = values
-                    .entry(preference.value_on(view.node))
-                    .or_insert_with(|| Branch::new(preferences.len() - level - 1));
-                branch.tasks += tasks;
-            }
-            let Below::Nodes(nodes) = &mut branch.below else {
-                unreachable!("the last level contains nodes");
-            };
-            if requirements.check(view).is_ok() {
-                nodes.push(Reverse(Candidate {
-                    failures: failures(view.node.id),
-                    service_tasks: tasks,
-                    live: view.live,
-                    id: view.node.id,
-                    view: index,
-                }));
+impl<'a> Spread<'a> {
+    pub(crate) fn new(order: &'a mut Order, nodes: Nodes<'a>) -> Self {
+        let (leaves, sorted) = (&order.leaves, &mut order.nodes);
+        let mut tasks = vec![0; leaves.len()];
+        // The numbers only choose between branches.
+        if leaves.len() > 1 {
+            for (node, count) in nodes.loads.nodes_of(nodes.requirements.service) {
+                if let Some(leaf) = sorted.leaf_of(node) {
+                    tasks[leaf] += count;
+                }
             }
         }
-        Self { root }
+        let mut root = Branch::default();
+        for (values, &index) in leaves {
+            let mut branch = &mut root;
+            for value in values {
+                branch = branch.values.entry(value).or_default();
+                branch.tasks += tasks[index];
+            }
+            branch.leaf = Some(Leaf {
+                index,
+                after: Bound::Unbounded,
+                others: None,
+            });
+        }
+        Self {
+            root,
+            sorted,
+            nodes,
+        }
     }
 
-    /// Assigns a task to a node. Returns `None` if it does not fit on any.
-    pub(crate) fn place(
-        &mut self,
-        requirements: &Requirements<'_>,
-        views: &mut [PlannedNode<'_>],
-    ) -> Option<NodeId> {
-        self.root.place(requirements, views)
+    /// Adds a task to the load of a node. Returns `None` if it does not fit on any.
+    pub(crate) fn place(&mut self, task: &Task) -> Option<NodeId> {
+        let node = self.root.select(self.sorted, &self.nodes)?;
+        self.nodes.loads.claim(node, task);
+        self.sorted.set_load(node, self.nodes.loads.live(node));
+        Some(node)
+    }
+}
+
+impl Nodes<'_> {
+    fn candidate(&self, (live, id): (u64, NodeId)) -> Candidate {
+        Candidate {
+            failures: (self.failures)(id),
+            service_tasks: self.loads.tasks_of(self.requirements.service, id),
+            live,
+            id,
+        }
+    }
+
+    fn is_suitable(&self, id: NodeId) -> bool {
+        let node = self
+            .state
+            .node(id)
+            .map(|it| PlannedNode::new(it, self.loads));
+        node.is_some_and(|node| self.requirements.check(node).is_ok())
     }
 }
 
 impl Branch<'_> {
-    fn new(levels: usize) -> Self {
-        let below = if levels == 0 {
-            Below::Nodes(BinaryHeap::new())
-        } else {
-            Below::Values(BTreeMap::new())
-        };
-        Self {
-            tasks: 0,
-            full: false,
-            below,
-        }
-    }
-
-    fn place(
-        &mut self,
-        requirements: &Requirements<'_>,
-        views: &mut [PlannedNode<'_>],
-    ) -> Option<NodeId> {
-        let placed = match &mut self.below {
-            Below::Nodes(nodes) => place_on_best(nodes, requirements, views),
-            Below::Values(values) => loop {
+    fn select(&mut self, sorted: &SortedNodes, nodes: &Nodes<'_>) -> Option<NodeId> {
+        let selected = match &mut self.leaf {
+            Some(leaf) => leaf.select(sorted, nodes),
+            None => loop {
                 // The branch with the fewest tasks, or the first of equal ones.
-                let Some(branch) = values
-                    .values_mut()
-                    .filter(|b| !b.full)
-                    .min_by_key(|b| b.tasks)
-                else {
+                let open = self.values.values_mut().filter(|branch| !branch.full);
+                let Some(branch) = open.min_by_key(|branch| branch.tasks) else {
                     break None;
                 };
-                if let Some(node) = branch.place(requirements, views) {
+                if let Some(node) = branch.select(sorted, nodes) {
                     break Some(node);
                 }
             },
         };
-        match placed {
+        match selected {
             Some(_) => self.tasks += 1,
             None => self.full = true,
         }
-        placed
+        selected
     }
 }
 
-fn place_on_best(
-    nodes: &mut BinaryHeap<Reverse<Candidate>>,
-    requirements: &Requirements<'_>,
-    views: &mut [PlannedNode<'_>],
-) -> Option<NodeId> {
-    while let Some(Reverse(best)) = nodes.pop() {
-        let view = &mut views[best.view];
-        // Tasks assigned since then may have used up its resources.
-        if requirements.check(view).is_ok() {
-            view.place(requirements);
-            let node = best.id;
-            nodes.push(Reverse(Candidate {
-                service_tasks: best.service_tasks + 1,
-                live: best.live + 1,
-                ..best
-            }));
-            return Some(node);
+impl Leaf {
+    fn select(&mut self, sorted: &SortedNodes, nodes: &Nodes<'_>) -> Option<NodeId> {
+        let all = sorted.of_leaf(self.index);
+        let is_unused = |it: &Candidate| it.failures == 0 && it.service_tasks == 0;
+        if self.others.is_none() {
+            let rest = all.range((self.after, Bound::Unbounded));
+            let mut unused = rest.map(|it| nodes.candidate(*it)).filter(is_unused);
+            if let Some(best) = unused.find(|it| nodes.is_suitable(it.id)) {
+                self.after = Bound::Excluded((best.live, best.id));
+                return Some(best.id);
+            }
         }
+        let others = self.others.get_or_insert_with(|| {
+            let candidates = all.iter().map(|it| nodes.candidate(*it));
+            candidates
+                .filter(|it| !is_unused(it))
+                .map(Reverse)
+                .collect()
+        });
+        while let Some(Reverse(best)) = others.pop() {
+            if nodes.is_suitable(best.id) {
+                others.push(Reverse(Candidate {
+                    service_tasks: best.service_tasks + 1,
+                    live: best.live + 1,
+                    ..best
+                }));
+                return Some(best.id);
+            }
+        }
+        None
     }
-    None
 }
 
 #[cfg(test)]

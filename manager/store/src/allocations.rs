@@ -191,7 +191,7 @@ impl Allocations {
         }
     }
 
-    fn add_task(&mut self, task: &Task) {
+    pub(crate) fn add_task(&mut self, task: &Task) {
         if task.status.state.is_terminal() {
             return;
         }

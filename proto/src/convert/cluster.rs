@@ -12,11 +12,11 @@ use crate::objects;
 messages! {
     required Cluster = objects::Cluster {
         id, meta, spec, root_ca, revoked, gossip_keys, gossip_keys_at, access, lock, content_key,
-        feature_level,
+        feature_level, timeout_factor,
     }
     required ClusterSpec = objects::ClusterSpec {
         labels, task_history_limit, heartbeat_period, disconnect_grace, snapshot_interval,
-        node_cert_expiry, autolock_managers, network, external_cas, trusted_keys,
+        node_cert_expiry, autolock_managers, network, external_cas, trusted_keys, replace_after,
     }
     default TrustedKey = objects::TrustedKey { scope, public_key }
     default Signature = objects::Signature { message, value }

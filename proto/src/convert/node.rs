@@ -25,7 +25,7 @@ messages! {
         hostname, platform, resources, engine_version, engine_labels, network, tls, images, volumes,
         feature_level, has_unreadable_logs,
     }
-    default NodeStatus = objects::NodeStatus { state, message, addr }
+    default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable }
     default NodeCertificate = objects::NodeCertificate { keys, renew_now }
     default NodeNetwork = objects::NodeNetwork {
         data_path, wireguard_keys, machine_subnets,

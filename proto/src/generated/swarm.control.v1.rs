@@ -34,6 +34,9 @@ pub struct ClusterView {
     pub issuer_subject: ::prost::alloc::string::String,
     #[prost(string, tag = "43")]
     pub issuer_public_key: ::prost::alloc::string::String,
+    /// Multiplies the timeouts of Raft on slow networks. 0 means 1.
+    #[prost(uint32, tag = "44")]
+    pub timeout_factor: u32,
 }
 /// The new root during a rotation, without its private key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -656,6 +656,9 @@ pub struct NodeStatus {
     /// IP address as text; empty if unknown.
     #[prost(string, tag = "3")]
     pub addr: ::prost::alloc::string::String,
+    /// Its machine does not answer, and replacements of its tasks start. The state is UNKNOWN.
+    #[prost(bool, tag = "4")]
+    pub is_unreachable: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ManagerStatus {
@@ -694,6 +697,9 @@ pub struct Cluster {
     /// Features that the cluster can use. 0 is the first level.
     #[prost(uint32, tag = "170")]
     pub feature_level: u32,
+    /// Multiplies the timeouts of Raft on slow networks. 0 means 1.
+    #[prost(uint32, tag = "171")]
+    pub timeout_factor: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RegistryLogin {
@@ -789,6 +795,9 @@ pub struct ClusterSpec {
     pub heartbeat_period: u64,
     #[prost(uint64, tag = "4")]
     pub disconnect_grace: u64,
+    /// Absent means disconnect_grace, and in an update the stored value.
+    #[prost(uint64, optional, tag = "7")]
+    pub replace_after: ::core::option::Option<u64>,
     #[prost(uint64, tag = "5")]
     pub snapshot_interval: u64,
     #[prost(uint64, tag = "6")]

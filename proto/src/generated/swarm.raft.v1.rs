@@ -81,6 +81,9 @@ pub struct AppendEntriesRequest {
     /// In heartbeats, the members that do not respond to the leader.
     #[prost(uint64, repeated, tag = "6")]
     pub unreachable: ::prost::alloc::vec::Vec<u64>,
+    /// In heartbeats, the factor by which members multiply their timeouts. Otherwise 0.
+    #[prost(uint32, tag = "7")]
+    pub timeout_factor: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendEntriesResponse {
@@ -481,7 +484,7 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("swarm.raft.v1.Raft", "AppendEntries"));
             self.inner.streaming(req, path, codec).await
         }
-        /// A request without entries. It keeps the leadership without opening a stream.
+        /// A request without entries, from earlier versions. Others send their heartbeats on a stream.
         pub async fn heartbeat(
             &mut self,
             request: impl tonic::IntoRequest<super::AppendEntriesRequest>,
@@ -769,7 +772,7 @@ pub mod raft_server {
             tonic::Response<Self::AppendEntriesStream>,
             tonic::Status,
         >;
-        /// A request without entries. It keeps the leadership without opening a stream.
+        /// A request without entries, from earlier versions. Others send their heartbeats on a stream.
         async fn heartbeat(
             &self,
             request: tonic::Request<super::AppendEntriesRequest>,

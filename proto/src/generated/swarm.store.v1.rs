@@ -201,7 +201,8 @@ pub struct Snapshot {
     #[prost(uint64, tag = "1")]
     pub index: u64,
     /// Each one is an encoded Object: with 100,000 tasks, converting one after the other saves much time
-    /// and memory.
+    /// and memory. Tasks come last, ordered by ID. From feature level 4 on, they omit the current spec of
+    /// their service.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub objects: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(message, repeated, tag = "3")]

@@ -217,7 +217,7 @@ impl<'a> Demo<'a> {
         let name = self.lab.node(worker).name().to_owned();
         self.reporter.report(&format!(
             "Powering off worker {name}. Load balancing skips it within a second, and its tasks \
-             are replaced after 10 seconds (--disconnect-grace)."
+             are replaced after 2 seconds (--replace-after)."
         ));
         let start = Instant::now();
         self.lab.node_mut(worker).power_off();

@@ -180,6 +180,8 @@ impl World {
             let plan = self.plan(index);
             let name = self.planners[index].0;
             let mut refused = false;
+            // It works in parts.
+            changed |= plan.wake_at == Some(self.now);
             for actions in plan.transactions {
                 changed = true;
                 self.transactions += 1;
@@ -271,8 +273,8 @@ impl World {
             }),
             status: NodeStatus {
                 state: NodeState::Ready,
-                message: String::new(),
                 addr: Some([10, 0, 0, octet].into()),
+                ..NodeStatus::default()
             },
             ..Node::new(id)
         };

@@ -14,6 +14,7 @@ use tokio::io::{
     AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadBuf,
 };
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -23,8 +24,12 @@ use tonic::transport::{Channel, Endpoint, Server};
 use transport::authorize::{CallerIdentity, Origin};
 use types::NodeId;
 
-/// One-way delay of all data.
-const LATENCY: Duration = Duration::from_millis(1);
+use super::quality::Quality;
+
+/// The unit of delay and loss.
+const PACKET_BYTES: usize = 16 << 10;
+/// Maximum number of packets on the way in one direction.
+const PACKETS_MAX: usize = 64;
 /// Size of the buffers of a connection.
 const BUFFER_BYTES: usize = 64 << 10;
 /// Maximum number of connections that a node has not accepted yet.
@@ -44,6 +49,7 @@ pub struct Network {
     sides: Arc<watch::Sender<BTreeMap<NodeId, usize>>>,
     /// Machines with gossip, and whether they are on.
     machines: Arc<Mutex<BTreeMap<NodeId, bool>>>,
+    quality: Quality,
     carriers: TaskTracker,
 }
 
@@ -70,6 +76,11 @@ impl Network {
         let groups = (1..).zip(groups);
         let sides = groups.flat_map(|(side, nodes)| nodes.iter().map(move |it| (*it, side)));
         self.sides.send_replace(sides.collect());
+    }
+
+    /// Sets the round-trip time and the percentage of lost packets of all links.
+    pub fn set_quality(&self, round_trip: Duration, loss: u64) {
+        self.quality.set(round_trip, loss);
     }
 
     /// Connects a node that accepts no connections.
@@ -164,11 +175,17 @@ impl Port {
             let link = Link {
                 sides: self.network.sides.subscribe(),
                 nodes: [self.node_id(), Some(listener.node_id)],
+                quality: self.network.quality.clone(),
             };
             let ends = [self.unplugged.clone(), listener.plugged.clone()];
             (link, listener.connections.clone(), ends)
         };
-        tokio::time::timeout(CONNECT_TIMEOUT, link.clone().open()).await?;
+        let handshakes = async {
+            link.clone().open().await;
+            // One round trip for TCP and one for TLS.
+            tokio::time::sleep((0..4).map(|_| link.quality.delay()).sum()).await;
+        };
+        tokio::time::timeout(CONNECT_TIMEOUT, handshakes).await?;
         if ends.iter().any(CancellationToken::is_cancelled) {
             return Err(refused());
         }
@@ -211,6 +228,7 @@ impl Port {
 struct Link {
     sides: watch::Receiver<BTreeMap<NodeId, usize>>,
     nodes: [Option<NodeId>; 2],
+    quality: Quality,
 }
 
 impl Link {
@@ -228,16 +246,31 @@ impl Link {
 
 /// Forwards data until one end closes.
 async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, link: Link) {
-    let mut buffer = vec![0; BUFFER_BYTES];
-    while let Ok(length @ 1..) = from.read(&mut buffer).await {
-        tokio::time::sleep(LATENCY).await;
-        link.clone().open().await;
-        if to.write_all(&buffer[..length]).await.is_err() {
-            return;
+    let (sender, mut on_the_way) = mpsc::channel(PACKETS_MAX);
+    let quality = link.quality.clone();
+    let send = async move {
+        let mut buffer = vec![0; PACKET_BYTES];
+        while let Ok(length @ 1..) = from.read(&mut buffer).await {
+            let packet = (Instant::now() + quality.delay(), buffer[..length].to_vec());
+            if sender.send(packet).await.is_err() {
+                return;
+            }
         }
-    }
-    // The other end may be closed already.
-    drop(to.shutdown().await);
+    };
+    let deliver = async move {
+        while let Some((arrival, bytes)) = on_the_way.recv().await {
+            if arrival > Instant::now() {
+                tokio::time::sleep_until(arrival).await;
+            }
+            link.clone().open().await;
+            if to.write_all(&bytes).await.is_err() {
+                return;
+            }
+        }
+        // The other end may be closed already.
+        drop(to.shutdown().await);
+    };
+    tokio::join!(send, deliver);
 }
 
 #[async_trait::async_trait]

@@ -126,10 +126,12 @@ async fn containers_survive_loss_of_quorum() {
 async fn only_long_separations_of_a_machine_replace_its_containers() {
     let (cluster, running) = start(1).await;
     let separated = cluster.workers[0].node_id;
-    for seconds in [1, 3, 8] {
-        let what = format!("separated for {seconds} s");
+    let own = cluster.workers[0].executor.running().len();
+    for (millis, stand_ins) in [(900, 0), (3_000, own), (8_000, own)] {
+        let what = format!("separated for {millis} ms");
         cluster.network.partition(&[&[separated]]);
-        pass(&cluster, Duration::from_secs(seconds), &running, &what).await;
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+        assert_eq!(containers(&cluster).len(), REPLICAS + stand_ins, "{what}");
         cluster.network.partition(&[]);
         settle(&cluster).await;
         pass(&cluster, AFTERWARD, &running, &what).await;

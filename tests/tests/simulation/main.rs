@@ -1,5 +1,6 @@
 //! Complete managers with Raft in simulated time.
 
+mod links;
 mod liveness;
 mod membership;
 mod values;

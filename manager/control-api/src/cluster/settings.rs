@@ -73,7 +73,11 @@ fn plan(cluster: &Cluster, update: &ClusterUpdate, new_key: &str) -> Result<Clus
                 "network settings cannot be changed after the swarm is initialized".to_owned(),
             ));
         }
-        cluster.spec = spec.clone();
+        cluster.spec = ClusterSpec {
+            // Earlier clients do not know it.
+            replace_after: spec.replace_after.or(cluster.spec.replace_after),
+            ..spec.clone()
+        };
         cluster.feature_level = cluster.feature_level.max(cluster_level(spec));
     }
     let is_locked = cluster.spec.autolock_managers;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use orchestrator::is_up_to_date;
 use store::{Change, Event, Object, State, Watch};
 use tokio::time::Instant;
 use types::node::Availability;
@@ -169,19 +170,11 @@ fn shown_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
     }
     let live_slots: BTreeSet<_> = live.iter().map(|task| slot(task)).collect();
     live.extend(ended.into_iter().filter_map(|(at, task)| {
-        let has_error = !task.status.err.is_empty() && is_current(service, task);
+        let has_error = !task.status.err.is_empty() && is_up_to_date(state, service, task);
         (has_error || !live_slots.contains(&at)).then_some(task)
     }));
     live.sort_by_key(|task| (slot(task), task.meta.created_at));
     live
-}
-
-/// True if the task runs the current task spec of the service. A change of labels changes the spec
-/// version, but not the task spec.
-fn is_current(service: &Service, task: &Task) -> bool {
-    task.spec_version == service.spec_version
-        || Arc::ptr_eq(&task.spec, &service.spec.task)
-        || task.spec == service.spec.task
 }
 
 /// True if updates skip the task: those of global services keep the tasks of paused nodes.
@@ -200,6 +193,6 @@ fn task_progress(state: &State, service: &Service, task: &Task) -> TaskProgress 
         desired_state: task.desired_state,
         message: task.status.message.clone(),
         err: task.status.err.clone(),
-        current: is_current(service, task) || is_skipped(state, service, task),
+        current: is_up_to_date(state, service, task) || is_skipped(state, service, task),
     }
 }

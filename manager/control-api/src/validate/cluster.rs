@@ -12,6 +12,8 @@ use super::{Checked, Invalid, cluster_network, labels};
 const HEARTBEAT_PERIOD_MIN: Duration = Duration::from_millis(100);
 /// Maximum heartbeat period. Longer periods would delay the detection of failed nodes too much.
 const HEARTBEAT_PERIOD_MAX: Duration = Duration::from_secs(3600);
+/// Maximum time before replacements start. Tasks of nodes that are down are orphaned after it.
+const REPLACE_AFTER_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of trusted keys. Every node receives them with each change of the managers.
 const TRUSTED_KEYS_MAX: usize = 100;
 
@@ -49,6 +51,10 @@ pub fn cluster_spec(spec: &ClusterSpec, cert_expiry_min: Duration) -> Checked {
                 spec.heartbeat_period
             ),
         ));
+    }
+    if let Some(time) = spec.replace_after.filter(|time| *time > REPLACE_AFTER_MAX) {
+        let problem = format!("{time:?} is too long: the maximum is {REPLACE_AFTER_MAX:?}");
+        return Err(Invalid::new("ReplaceAfter", problem));
     }
     if spec.snapshot_interval == 0 {
         return Err(Invalid::new(

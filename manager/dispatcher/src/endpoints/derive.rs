@@ -172,7 +172,7 @@ pub(super) fn requested_networks(
 
 /// Whether two nodes exchange gossip only because one of them is a manager. Managers learn from it
 /// whether a machine answers, also if its daemon does not.
-pub(super) fn is_observer(state: &State, id: NodeId, own: NodeId) -> bool {
+fn is_observer(state: &State, id: NodeId, own: NodeId) -> bool {
     let mut nodes = [id, own].into_iter().filter_map(|id| state.node(id));
     nodes.any(|node| node.manager_status.is_some())
 }

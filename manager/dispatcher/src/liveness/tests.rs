@@ -6,6 +6,7 @@ use super::*;
 const LIMITS: Limits = Limits {
     heartbeat_period: Duration::from_secs(1),
     disconnect_grace: Duration::from_millis(1500),
+    replace_after: None,
 };
 
 fn node(number: u128) -> NodeId {
@@ -110,6 +111,7 @@ fn down_after(silence: Silence, grace: f64, period: f64) -> f64 {
     let limits = Limits {
         heartbeat_period: Duration::from_secs_f64(period),
         disconnect_grace: Duration::from_secs_f64(grace),
+        ..LIMITS
     };
     let (start, node) = (Instant::now(), node(1));
     let mut liveness = Liveness::new();
@@ -286,6 +288,7 @@ fn losses(unless: &[std::ops::Range<f64>], until: f64) -> Vec<(f64, Loss)> {
     let limits = Limits {
         heartbeat_period: Duration::from_secs(1),
         disconnect_grace: Duration::from_secs(10),
+        ..LIMITS
     };
     let (start, node) = (Instant::now(), node(1));
     let mut liveness = Liveness::new();
@@ -365,4 +368,34 @@ fn suspended_manager_extends_expiry_times() {
         expired(&mut liveness, secs(start, 10.0)),
         [(node(1), Reason::Heartbeat)]
     );
+}
+
+#[test]
+fn replacements_start_when_heartbeats_and_gossip_are_missing() {
+    let limits = Limits {
+        disconnect_grace: Duration::from_secs(10),
+        replace_after: Some(Duration::from_secs(2)),
+        ..LIMITS
+    };
+    // The time at which gossip notices the failure, and the losses with their times in whole seconds.
+    let table: [(_, &[(u64, Loss)]); 4] = [
+        (Some(1), &[(2, Loss::Contact), (10, Loss::Machine)]),
+        (
+            Some(60),
+            &[(10, Loss::Daemon), (61, Loss::Contact), (69, Loss::Machine)],
+        ),
+        (Some(1000), &[(10, Loss::Daemon)]),
+        (None, &[(10, Loss::Machine)]),
+    ];
+    for (noticed, expected) in table {
+        let (start, mut liveness, mut losses) = (Instant::now(), Liveness::new(), vec![]);
+        liveness.register(node(1), "a", start, limits).unwrap();
+        while let Some(at) = liveness.next_expiry().filter(|at| *at < secs(start, 100.0)) {
+            let second = at.duration_since(start).as_secs();
+            let expired = liveness.expire(at, limits, |_| noticed.map(|it| second < it));
+            let new = expired.iter().filter(|it| !it.is_repeated);
+            losses.extend(new.map(|it| (second, it.loss)));
+        }
+        assert_eq!(losses, expected, "{noticed:?}");
+    }
 }

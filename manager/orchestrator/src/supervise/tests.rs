@@ -177,9 +177,9 @@ fn duplicate_tasks_are_reduced_to_the_best_one() {
             &["1 shutdown"],
         ),
         (
-            "the newer task",
+            "the older task, which the other may have stood in for",
             one([slot(1), slot(1).on(2).made(1)]),
-            &["1 shutdown"],
+            &["2 remove"],
         ),
         (
             "the task on an active node",

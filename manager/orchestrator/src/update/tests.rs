@@ -235,11 +235,10 @@ fn seen(ran: u64, ended: u64) -> Vec<String> {
         applied_at: at(ran),
         ..runs.status
     };
-    let change = store::Change {
-        old: Some(before.into()),
-        new: Some(runs.into()),
-    };
-    store::Planner::observe(&mut planner, &change);
+    for (old, new) in [(before, runs.clone()), (runs, Task::clone(&after))] {
+        let (old, new) = (Some(old.into()), Some(new.into()));
+        store::Planner::observe(&mut planner, &store::Change { old, new });
+    }
     let plan = fixture.plan_with(&mut planner);
     let statuses = plan
         .transactions

@@ -157,6 +157,7 @@ pub(crate) fn append_to(
         leader_commit: rpc.leader_commit.as_ref().map(log_id_to),
         entries: rpc.entries.iter().map(|e: &Entry| entry_to(e)).collect(),
         unreachable: vec![],
+        timeout_factor: 0,
     }
 }
 

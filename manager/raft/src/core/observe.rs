@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
 
 use super::Core;
@@ -40,6 +40,7 @@ impl Core {
     pub(crate) fn observation(&self) -> Observation {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
+        let clock = &self.shared.timeouts.clock;
         Observation {
             member_id: metrics.id,
             term: metrics.current_term,
@@ -53,12 +54,12 @@ impl Core {
                 .nodes()
                 .map(|(id, node)| (*id, node.addr.clone()))
                 .collect(),
-            quorum_age: metrics.last_quorum_acked.map(|at| at.elapsed()),
+            quorum_age: metrics.last_quorum_acked.map(|at| clock.since(*at)),
             ages: metrics
                 .heartbeat
                 .unwrap_or_default()
                 .into_iter()
-                .filter_map(|(id, at)| Some((id, at?.elapsed())))
+                .filter_map(|(id, at)| Some((id, clock.since(*at?))))
                 .collect(),
             lost_by_leader: self.shared.lost_by_leader(),
             lost: self.shared.outages.unreachable(Instant::now()),
@@ -72,12 +73,19 @@ impl Core {
         }
     }
 
-    /// The current status; responses within `contact` count as alive.
-    pub(crate) fn status(&self, contact: Duration) -> Status {
-        let now = Instant::now();
-        let observed = self.observation();
-        let has_contact = |leader| self.shared.has_leader_contact(leader, now, contact);
+    /// Whether this member has won the last election, with or without a quorum now.
+    pub(crate) fn leads(&self) -> bool {
+        self.raft.server_metrics().borrow_watched().state == ServerState::Leader
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        let (observed, contact) = (self.observation(), self.shared.timeouts.contact());
+        let has_contact = |leader| {
+            let at = self.shared.leader_contact(leader);
+            at.is_some_and(|at| at.elapsed() <= contact)
+        };
         let mut status = status(&observed, contact, has_contact);
+        status.timeout_factor = self.shared.timeouts.factor();
         status.last_applied = status.last_applied.max(*self.shared.applied().borrow());
         if self.shared.has_ended() && status.condition == MemberState::Running {
             status.condition = MemberState::Failed {
@@ -174,6 +182,7 @@ fn status(observed: &Observation, contact: Duration, has_contact: impl Fn(u64) -
         last_applied: observed.last_applied,
         members: observed.addrs.iter().map(member).collect(),
         is_changing: observed.is_changing,
+        timeout_factor: 1,
         condition: match &observed.failure {
             None => MemberState::Running,
             Some(reason) if reason == "raft stopped" => MemberState::Stopped,

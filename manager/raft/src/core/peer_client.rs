@@ -18,9 +18,13 @@ use openraft::raft::{
 };
 use openraft::{BasicNode, OptionalSend, RPCTypes, RaftNetworkFactory};
 use proto::raft as pb;
+use proto::raft::raft_client::RaftClient;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
+use tonic::transport::Channel;
 
 use super::codec::{self, Malformed};
+use super::heartbeats::Heartbeats;
 use super::shared_state::SharedState;
 use super::types::{TypeConfig, Vote};
 use crate::snapshot::{Snapshot, SnapshotFile};
@@ -30,8 +34,8 @@ use crate::transport::{CallError, Lane, Peers};
 const OPEN_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// A stream is closed if its requests receive no response for this long, twice in a row.
 const STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Number of consecutive lost heartbeats after which the connection is replaced.
-const LOST_HEARTBEATS_MAX: u32 = 5;
+/// Time without a response to a request for a vote after which the connection is replaced.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Size of a snapshot chunk.
 const CHUNK_BYTES: usize = 1 << 20;
 /// Time limit for sending a snapshot: this much, and the same again for every 8 MiB.
@@ -66,7 +70,7 @@ impl PeerFactory {
             shared: Arc::clone(&self.shared),
             target,
             heartbeats,
-            lost_heartbeats: 0,
+            stream: None,
         }
     }
 }
@@ -89,9 +93,9 @@ pub(crate) struct PeerClient {
     snapshots: SnapshotFile,
     shared: Arc<SharedState>,
     target: u64,
-    /// Sends single requests without entries instead of a stream.
+    /// Only sends requests without entries, one at a time.
     heartbeats: bool,
-    lost_heartbeats: u32,
+    stream: Option<Heartbeats>,
 }
 
 impl PeerClient {
@@ -158,22 +162,32 @@ impl PeerClient {
             last_log_id: rpc.last_log_id.as_ref().map(codec::log_id_to),
             leadership_transfer: rpc.leadership_transfer,
         };
-        let timeout = option.soft_ttl();
-        let response = self
-            .peers
-            .call(
-                &self.addr(),
-                Lane::Control,
-                timeout,
-                |mut client| async move {
-                    if pre {
-                        client.pre_vote(request).await
-                    } else {
-                        client.vote(request).await
-                    }
-                },
-            )
-            .await;
+        let (peers, shared) = (self.peers.clone(), Arc::clone(&self.shared));
+        let (addr, member) = (self.addr(), self.target);
+        let (reply, response) = oneshot::channel();
+        // It outlasts the election, so that a late response still shows how slow the network is.
+        self.peers.continue_with(async move {
+            let ask = |mut client: RaftClient<Channel>| async move {
+                let sent_at = Instant::now();
+                let response = match pre {
+                    true => client.pre_vote(request).await,
+                    false => client.vote(request).await,
+                };
+                if response.is_ok() {
+                    shared.timeouts.record(member, Some(sent_at.elapsed()));
+                }
+                response
+            };
+            drop(reply.send(peers.call(&addr, Lane::Control, VOTE_TIMEOUT, ask).await));
+        });
+        let waited = self.shared.timeouts.scaled(option.soft_ttl());
+        let response = match tokio::time::timeout(waited, response).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(_)) | Err(_) => Err(CallError::Timeout {
+                addr: self.addr(),
+                waited,
+            }),
+        };
         let response = self.outcome(RPCTypes::Vote, Lane::Control, response)?;
         let vote = codec::required_vote(response.vote).map_err(|e| Self::malformed(&e))?;
         let last_log_id = response.last_log_id.map(codec::log_id_from);
@@ -192,30 +206,16 @@ impl PeerClient {
             .unreachable(Instant::now())
             .into_iter()
             .collect();
-        let addr = self.addr();
-        // Not through `call`, because one late response must not close the connection.
-        let beat = async {
-            let mut client = self.peers.client(&addr, Lane::Control).await?;
-            let answered = client.heartbeat(request).await;
-            answered.map_err(|status| self.peers.failed(&addr, Lane::Control, &status))
-        };
-        let outcome = match tokio::time::timeout(timeout, beat).await {
-            Ok(outcome) => outcome,
-            Err(_) => {
-                self.lost_heartbeats += 1;
-                if self.lost_heartbeats >= LOST_HEARTBEATS_MAX {
-                    self.lost_heartbeats = 0;
-                    self.peers.forget(&addr, Lane::Control);
-                }
-                Err(CallError::Timeout {
-                    addr,
-                    waited: timeout,
-                })
-            }
-        };
-        let response = self.outcome(RPCTypes::AppendEntries, Lane::Control, outcome)?;
-        self.lost_heartbeats = 0;
-        codec::append_result(response.into_inner()).map_err(|e| Self::malformed(&e))
+        request.timeout_factor = self.shared.timeouts.factor();
+        let (addr, waited) = (self.addr(), self.shared.timeouts.scaled(timeout));
+        let stream = self.stream.take_if(|it| it.is_usable(&addr, &self.shared));
+        let open = || Heartbeats::open(&self.peers, &self.shared, self.target, &addr);
+        let stream = stream.unwrap_or_else(open);
+        let response = self.stream.insert(stream).send(request);
+        let response = tokio::time::timeout(waited, response).await;
+        let response = response.unwrap_or(Err(CallError::Timeout { addr, waited }));
+        let response = self.outcome(RPCTypes::AppendEntries, Lane::Control, response)?;
+        codec::append_result(response).map_err(|e| Self::malformed(&e))
     }
 
     async fn send_snapshot(
@@ -267,7 +267,8 @@ impl PeerClient {
         let Some(first) = input.next().await else {
             return Ok(Box::pin(futures::stream::empty()));
         };
-        let input = futures::stream::once(async { first }).chain(input);
+        let rest = self.shared.timeouts.clock.scope_stream(input);
+        let input = futures::stream::once(async { first }).chain(rest);
         let unanswered = Arc::new(AtomicUsize::new(0));
         let (target, addr) = (self.target, self.addr());
         let sent = Arc::clone(&unanswered);
@@ -280,7 +281,7 @@ impl PeerClient {
             .call(
                 &addr,
                 Lane::Entries,
-                OPEN_TIMEOUT,
+                self.shared.timeouts.scaled(OPEN_TIMEOUT),
                 |mut client| async move { client.append_entries(requests).await },
             )
             .await;
@@ -332,7 +333,8 @@ impl PeerClient {
     ) -> Result<Option<pb::AppendEntriesResponse>, CallError> {
         let mut was_waiting = false;
         loop {
-            if let Ok(response) = tokio::time::timeout(STALL_TIMEOUT, responses.message()).await {
+            let waited = self.shared.timeouts.scaled(STALL_TIMEOUT);
+            if let Ok(response) = tokio::time::timeout(waited, responses.message()).await {
                 return response.map_err(|status| self.peers.failed(addr, Lane::Entries, &status));
             }
             let is_waiting = unanswered.load(Ordering::Relaxed) > 0;
@@ -340,7 +342,7 @@ impl PeerClient {
                 self.peers.forget(addr, Lane::Entries);
                 return Err(CallError::Timeout {
                     addr: addr.to_owned(),
-                    waited: STALL_TIMEOUT,
+                    waited,
                 });
             }
             was_waiting = is_waiting;
@@ -431,7 +433,7 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
             .call(
                 &self.addr(),
                 Lane::Control,
-                option.soft_ttl(),
+                self.shared.timeouts.scaled(option.soft_ttl()),
                 |mut client| async move { client.transfer_leader(request).await },
             )
             .await

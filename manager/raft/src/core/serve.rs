@@ -55,7 +55,10 @@ impl Core {
         let input = futures::stream::once(async { Ok(first) })
             .chain(rest)
             .map(move |request| {
-                let request = request.ok().filter(|r| r.to == me)?;
+                let is_removed = |vote: pb::Vote| shared.is_removed(vote.candidate);
+                let is_admitted =
+                    |r: &pb::AppendEntriesRequest| r.to == me && !r.vote.is_some_and(is_removed);
+                let request = request.ok().filter(is_admitted)?;
                 append_from(request, &shared).ok()
             })
             // An invalid request ends the stream; the leader opens another one.
@@ -76,10 +79,7 @@ impl Core {
         mut request: pb::AppendEntriesRequest,
     ) -> Result<pb::AppendEntriesResponse, Status> {
         self.admit(request.to, request.vote)?;
-        if request.vote.is_some_and(|vote| vote.committed) {
-            let lost = std::mem::take(&mut request.unreachable);
-            self.shared.set_lost_by_leader(lost);
-        }
+        request.timeout_factor = 1;
         let request = append_from(request, &self.shared)?;
         let input = futures::stream::once(async { request });
         let mut responses = std::pin::pin!(self.raft.stream_append(input));
@@ -96,6 +96,9 @@ impl Core {
         pre: bool,
     ) -> Result<pb::VoteResponse, Status> {
         self.admit(request.to, request.vote)?;
+        if let Some(vote) = request.vote {
+            self.shared.timeouts.record(vote.candidate, None);
+        }
         let mut rpc = VoteRequest::<TypeConfig>::new(
             codec::required_vote(request.vote)?,
             request.last_log_id.map(codec::log_id_from),
@@ -196,6 +199,10 @@ fn append_from(
     let vote = codec::required_vote(request.vote)?;
     if vote.committed {
         shared.record_leader_contact(vote.leader_id.node_id, Instant::now());
+        if request.timeout_factor > 0 {
+            shared.timeouts.follow(request.timeout_factor);
+            shared.set_lost_by_leader(request.unreachable);
+        }
     }
     Ok(AppendEntriesRequest {
         vote,

@@ -10,7 +10,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::outage::OutageLog;
-use crate::Error;
+use super::timeouts::Timeouts;
+use crate::{Error, Options};
 
 /// Shared state of a member.
 pub(crate) struct SharedState {
@@ -25,6 +26,7 @@ pub(crate) struct SharedState {
     lost_by_leader: Mutex<BTreeSet<u64>>,
     /// Failed calls of this member.
     pub(crate) outages: OutageLog,
+    pub(crate) timeouts: Timeouts,
     fault: Mutex<Option<Error>>,
     growth: Mutex<Growth>,
     log_bytes_max: u64,
@@ -49,7 +51,7 @@ struct Growth {
 }
 
 impl SharedState {
-    pub(crate) fn new(member_id: u64, log_bytes_max: u64) -> Self {
+    pub(crate) fn new(member_id: u64, options: &Options) -> Self {
         Self {
             member_id,
             applied: watch::Sender::new(0),
@@ -60,9 +62,10 @@ impl SharedState {
             leader_lost_at: Mutex::default(),
             lost_by_leader: Mutex::default(),
             outages: OutageLog::default(),
+            timeouts: Timeouts::new(options),
             fault: Mutex::default(),
             growth: Mutex::default(),
-            log_bytes_max,
+            log_bytes_max: options.snapshot_interval_bytes,
             compact: Notify::new(),
             has_ended: AtomicBool::new(false),
             writes: Mutex::default(),
@@ -154,13 +157,13 @@ impl SharedState {
         *contact = Some((leader, now));
     }
 
-    /// Whether a heartbeat of `leader` arrived within `window` before `now`.
-    pub(crate) fn has_leader_contact(&self, leader: u64, now: Instant, window: Duration) -> bool {
+    /// Time of the last heartbeat, if it came from `leader`.
+    pub(crate) fn leader_contact(&self, leader: u64) -> Option<Instant> {
         let contact = self
             .leader_contact
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        contact.is_some_and(|(id, at)| id == leader && now.duration_since(at) <= window)
+        contact.and_then(|(id, at)| (id == leader).then_some(at))
     }
 
     /// Records whether this member has a leader.

@@ -14,7 +14,7 @@ use crate::log::tail::Tail;
 use crate::log::wal::Wal;
 use crate::log::{self, recover};
 use crate::snapshot::SnapshotFile;
-use crate::{BoxError, DataKey, StateMachine};
+use crate::{BoxError, DataKey, Options, StateMachine};
 
 /// An empty state: the suite only checks log and membership.
 struct Nothing;
@@ -47,7 +47,8 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachineAdapter, tempfile::TempDir> 
         let wal = Wal::spawn(backend, keyring.clone(), &recovered, tail).unwrap();
         let store = LogStore::new(recovered, wal).unwrap();
         let snapshots = SnapshotFile::open(dir.path(), keyring).unwrap();
-        let shared = Arc::new(SharedState::new(1, u64::MAX));
+        let options = Options::new(dir.path().to_owned(), 1, DataKey::new([1; 32]));
+        let shared = Arc::new(SharedState::new(1, &options));
         Ok((
             dir,
             store,

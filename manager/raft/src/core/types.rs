@@ -11,6 +11,7 @@ openraft::declare_raft_types!(
         R = Response,
         NodeId = u64,
         Node = openraft::BasicNode,
+        AsyncRuntime = super::clock::Runtime,
 );
 
 pub(crate) type Entry = alias::EntryOf<TypeConfig>;

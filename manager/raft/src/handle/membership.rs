@@ -215,8 +215,7 @@ impl Inner {
 
     /// The current status instead of the last published one.
     pub(super) fn fresh_status(&self) -> Status {
-        self.core
-            .status(Duration::from_millis(self.options.contact_ms()))
+        self.core.status()
     }
 
     /// Commits a change after those in progress.

@@ -1,7 +1,6 @@
 //! Transfer of the leadership, on the leader and on its successor.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -22,7 +21,7 @@ impl Inner {
     ) -> Result<(), Error> {
         // The next leader could not complete a change of the voters without a quorum of the previous
         // ones, and this member may be about to stop.
-        let patience = Duration::from_millis(self.options.contact_ms());
+        let patience = self.shared.timeouts.contact();
         let is_complete = self.core.wait_for(patience, |o| !o.is_changing || !o.leads);
         is_complete.await;
         let observed = self.core.observation();
@@ -49,8 +48,7 @@ impl Inner {
         if !observed.voters.contains(&successor) {
             return Err(Error::UnknownMember { id: successor });
         }
-        let waited_ms = self.options.contact_ms() * 2;
-        let deadline = Instant::now() + Duration::from_millis(waited_ms);
+        let deadline = Instant::now() + patience * 2;
         while Instant::now() < deadline {
             // Repeated, because the request or the votes can be lost.
             self.core.transfer_leader(successor).await?;
@@ -63,7 +61,7 @@ impl Inner {
         }
         Err(Error::Timeout {
             what: "the leadership transfer",
-            waited_ms,
+            waited_ms: u64::try_from((patience * 2).as_millis()).unwrap_or(u64::MAX),
         })
     }
 
@@ -85,7 +83,7 @@ impl Inner {
         let members = self.fresh_status().members.into_iter();
         let others: Vec<_> = members.filter(|it| it.voter && it.id != me).collect();
         let mut missing = others.len().div_ceil(2);
-        let limit = Duration::from_millis(self.options.election_max_ms);
+        let limit = self.shared.timeouts.lease();
         let connect = |addr: String, lane| {
             let peers = self.peers.clone();
             async move {

@@ -26,7 +26,7 @@ fn check_with(
         loads.add(task);
     }
     let requirements = Requirements::new(ServiceId::from_number(SERVICE), spec, ports);
-    requirements.check(&PlannedNode::new(node, &loads))
+    requirements.check(PlannedNode::new(node, &loads))
 }
 
 fn spec(edit: impl FnOnce(&mut TaskSpec)) -> TaskSpec {
@@ -306,7 +306,7 @@ fn images_that_need_a_signature_avoid_nodes_that_would_not_verify_it() {
         let loads = Loads::default();
         let checked = requirements
             .trusting(&keys, &spec)
-            .check(&PlannedNode::new(&node, &loads));
+            .check(PlannedNode::new(&node, &loads));
         assert_eq!(checked, expected, "{image} at level {level}");
     }
 }

@@ -1,13 +1,14 @@
 //! Retries after relevant changes, and consistency of the incremental load.
 
 use store::Transaction;
-use types::TaskSpec;
 use types::id::OsRandom;
 use types::node::{Availability, NodeState};
+use types::{NodeId, TaskSpec, Version};
 
 use super::*;
 use crate::fixture::{node, placed, task};
 
+mod order;
 mod volumes;
 
 struct Bench {
@@ -286,12 +287,8 @@ fn incremental_load_equals_restored_load() {
             bench.scheduler.abandoned, restored.abandoned,
             "after step {number}"
         );
-        let open: BTreeSet<_> = bench
-            .scheduler
-            .due
-            .union(&bench.scheduler.waiting)
-            .collect();
-        assert_eq!(open, restored.due.iter().collect(), "after step {number}");
+        let groups = &bench.scheduler.queue.groups;
+        assert_eq!(*groups, restored.queue.groups, "after step {number}");
     }
     assert!(
         bench.scheduler.loads != Loads::default(),

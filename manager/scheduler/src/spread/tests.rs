@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use types::{Node, ServiceId, TaskSpec, TaskState};
+use store::{Action, Transaction};
+use types::{Node, ServiceId, TaskSpec, TaskState, Timestamp, Version};
 
 use super::*;
-use crate::fixture::{labeled, node, placed};
-use crate::load::Loads;
+use crate::fixture::{labeled, node, placed, task};
+use crate::order::Orders;
 
 const SERVICE: u128 = 1;
 const OTHER: u128 = 2;
@@ -65,20 +66,29 @@ impl Case {
     /// Number of new tasks per node, out of `count`.
     fn distribute(&self, count: usize) -> Vec<usize> {
         let requirements = Requirements::new(ServiceId::from_number(SERVICE), &self.spec, &[]);
-        let mut views: Vec<_> = self
+        let mut state = State::default();
+        let actions = self
             .nodes
             .iter()
-            .map(|node| PlannedNode::new(node, &self.loads))
-            .collect();
-        let preferences = &self.spec.placement.preferences;
-        let mut spread = Spread::new(&requirements, preferences, &views, |node| {
-            self.failures.get(&node).copied().unwrap_or(0)
-        });
+            .map(|it| Action::Create(it.clone().into()));
+        let transaction = Transaction {
+            now: Timestamp::default(),
+            actions: actions.collect(),
+        };
+        state.apply(Version { index: 1 }, &transaction).unwrap();
+        let (mut orders, mut loads) = (Orders::default(), self.loads.clone());
+        let order = orders.of(&self.spec.placement, &state, &loads);
+        let nodes = Nodes {
+            state: &state,
+            loads: &mut loads,
+            requirements: &requirements,
+            failures: &|node| self.failures.get(&node).copied().unwrap_or(0),
+        };
+        let mut spread = Spread::new(order, nodes);
+        let task = task(0, SERVICE, &Arc::new(self.spec.clone()));
         let mut distributed: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for _ in 0..count {
-            if let Some(node) = spread.place(&requirements, &mut views) {
-                *distributed.entry(node).or_default() += 1;
-            }
+        for node in (0..count).filter_map(|_| spread.place(&task)) {
+            *distributed.entry(node).or_default() += 1;
         }
         self.nodes
             .iter()

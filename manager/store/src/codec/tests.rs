@@ -11,7 +11,7 @@ use types::{
 };
 
 use super::*;
-use crate::{Action, ObjectId};
+use crate::{Action, ObjectId, State};
 
 fn service() -> Service {
     Service::new(
@@ -54,7 +54,7 @@ fn stack() -> types::Stack {
             services: vec![service().spec],
             ..Default::default()
         }),
-        leaving: vec![NetworkId::from_number(5)],
+        leaving: vec![types::NetworkId::from_number(5)],
     }
 }
 
@@ -224,4 +224,53 @@ fn objects_of_earlier_versions_are_complete() {
             assert_eq!(old, new, "{version}");
         }
     }
+}
+
+#[test]
+fn large_snapshots_roundtrip_with_and_without_shared_specs() {
+    let mut sizes = vec![];
+    for feature_level in [3, 4] {
+        let cluster = types::Cluster {
+            feature_level,
+            ..types::testing::cluster()
+        };
+        let mut earlier = types::TaskSpec::default();
+        earlier.container.image = "web:0".into();
+        let earlier = Arc::new(earlier);
+        let tasks = (1..=6_000_u16).map(|number| {
+            let task = types::testing::task(number.into());
+            Object::from(Task {
+                slot: (number % 7).into(),
+                node_id: Some(NodeId::from_number((number % 5).into())),
+                spec: if number % 3 == 0 {
+                    earlier.clone()
+                } else {
+                    task.spec.clone()
+                },
+                ..task
+            })
+        });
+        let objects = [cluster.into(), service().into()].into_iter().chain(tasks);
+        let transaction = Transaction {
+            now: Timestamp(77),
+            actions: objects.map(Action::Create).collect(),
+        };
+        let mut state = State::default();
+        state.apply(Version { index: 1 }, &transaction).unwrap();
+        let bytes = encode_snapshot(&state);
+        let decoded = decode_snapshot(&bytes).unwrap();
+        let (service, node) = (service().id, NodeId::from_number(2));
+        assert!(decoded.objects().eq(state.objects()));
+        assert!(
+            decoded
+                .tasks_of_service(service)
+                .eq(state.tasks_of_service(service))
+        );
+        assert!(decoded.tasks_on_node(node).eq(state.tasks_on_node(node)));
+        let specs: std::collections::BTreeSet<_> =
+            decoded.tasks().map(|it| Arc::as_ptr(&it.spec)).collect();
+        assert_eq!(specs.len(), 2);
+        sizes.push(bytes.len());
+    }
+    assert!(sizes[1] < sizes[0], "{sizes:?}");
 }

@@ -41,6 +41,7 @@ fn node_and_cluster_roundtrip() {
         status: NodeStatus {
             state: NodeState::Ready,
             message: "m".into(),
+            is_unreachable: true,
             addr: Some("2001:db8::1".parse().unwrap()),
         },
         manager_status: Some(ManagerStatus {
@@ -61,6 +62,7 @@ fn node_and_cluster_roundtrip() {
         spec: ClusterSpec {
             labels: labels(),
             task_history_limit: -1,
+            replace_after: Some(std::time::Duration::ZERO),
             external_cas: vec![ExternalCa {
                 protocol: ExternalCaProtocol::Cfssl,
                 url: "https://ca.example".into(),
@@ -91,6 +93,7 @@ fn node_and_cluster_roundtrip() {
         revoked: [(NodeId::from_number(8), Timestamp(5))].into(),
         gossip_keys: vec![types::SecretBytes::new(vec![1; 32])],
         gossip_keys_at: Timestamp(7),
+        timeout_factor: 3,
         content_key: types::SecretBytes::new(vec![7; 32]),
         feature_level: types::FEATURE_LEVEL,
         access: access(),

@@ -128,6 +128,9 @@ fn unresponsive_node_gets_no_connections_until_it_returns() {
     wait_answers(client, web, &all);
 
     // Disconnect the last node without notice.
+    lab.node(0)
+        .ctl(&["update", "--replace-after", "10s"])
+        .unwrap();
     let lost = lab.node(NODES - 1);
     let cut = Instant::now();
     lost.plug(false).unwrap();

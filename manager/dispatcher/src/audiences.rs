@@ -1,0 +1,36 @@
+//! The sessions on each network, so that a change of a network does not ask all sessions.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use types::NetworkId;
+
+use crate::liveness::SessionKey;
+use crate::mailbox::Mailbox;
+
+#[derive(Debug, Default)]
+pub(crate) struct Audiences(HashMap<NetworkId, BTreeMap<SessionKey, Arc<Mailbox>>>);
+
+impl Audiences {
+    /// Sets the networks of a session. It must read the state afterwards: that contains all earlier
+    /// commits, and later ones set marks.
+    pub(crate) fn set(&mut self, key: SessionKey, mailbox: &Arc<Mailbox>, on: BTreeSet<NetworkId>) {
+        let before = mailbox.on();
+        for network in before.difference(&on) {
+            let sessions = self.0.entry(*network).or_default();
+            sessions.remove(&key);
+            if sessions.is_empty() {
+                self.0.remove(network);
+            }
+        }
+        for network in on.difference(&before) {
+            let sessions = self.0.entry(*network).or_default();
+            sessions.insert(key, mailbox.clone());
+        }
+        mailbox.set_on(on);
+    }
+
+    pub(crate) fn of(&self, network: NetworkId) -> impl Iterator<Item = &Arc<Mailbox>> {
+        self.0.get(&network).into_iter().flat_map(BTreeMap::values)
+    }
+}

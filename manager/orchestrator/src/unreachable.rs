@@ -1,0 +1,135 @@
+//! Tasks on nodes that are unreachable, but not down yet: a replacement starts, and the old task is kept in
+//! case its node returns.
+
+use types::container_spec::{Mount, MountKind};
+use types::{Task, TaskState};
+
+use crate::restart;
+use crate::service_context::ServiceContext;
+use crate::service_plan::{ServicePlan, SlotKey};
+use crate::slot::{Slot, has_ended_on_its_own};
+
+/// Whether a replacement may run at the same time as this task.
+pub(crate) fn needs_stand_in(view: &ServiceContext<'_>, task: &Task) -> bool {
+    let mode = view.service.spec.mode;
+    let mut constraints = task.spec.placement.constraints.iter();
+    view.node_of(task)
+        .is_some_and(|node| node.status.is_unreachable)
+        && view.can_continue(task)
+        && !mode.is_global()
+        && !mode.is_job()
+        && !constraints.any(|constraint| constraint.names_node())
+        && !task.spec.container.mounts.iter().any(has_lasting_data)
+}
+
+/// Such data is either missing on other nodes, or both tasks would change it.
+fn has_lasting_data(mount: &Mount) -> bool {
+    match mount.kind {
+        MountKind::Volume => !mount.source.is_empty(),
+        MountKind::Bind => !mount.read_only,
+        MountKind::Tmpfs | MountKind::Image => false,
+    }
+}
+
+/// Starts the replacement of `old`, unless the restart policy has given up an earlier one.
+pub(crate) fn begin(
+    view: &ServiceContext<'_>,
+    key: SlotKey,
+    slot: &Slot<'_>,
+    old: &Task,
+    plan: &mut ServicePlan<'_>,
+) {
+    let is_given_up = |task: &Task| has_ended_on_its_own(task) && !restart::is_allowed(slot, task);
+    if view.unmet_dependency.is_none() && !slot.newest().is_some_and(is_given_up) {
+        let template = view.template_like(old);
+        let create = plan.create(view.service, key, template, TaskState::Running, view.now);
+        plan.add(vec![create]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::TaskSpec;
+    use types::TaskState::{Failed, Shutdown, Starting};
+    use types::node::NodeState;
+    use types::task::RestartCondition;
+
+    use super::*;
+    use crate::fixture::{Fixture, slot};
+
+    fn separated(fixture: Fixture) -> Fixture {
+        fixture.node(1, |node| {
+            node.status.state = NodeState::Unknown;
+            node.status.is_unreachable = true;
+        })
+    }
+
+    fn running() -> Fixture {
+        Fixture::replicated(1, 3).task(slot(1))
+    }
+
+    #[test]
+    fn old_task_is_kept_until_its_node_is_down() {
+        let never = Fixture::replicated(1, 3).policy(RestartCondition::None, 5, 0, 0);
+        let failed = slot(1).on(2).is(Failed);
+        let table: [(&str, Fixture, &[&str]); 7] = [
+            ("begin", separated(running()), &["create 1 running"]),
+            ("both run", separated(running().task(slot(1).on(2))), &[]),
+            (
+                "the replacement failed",
+                separated(running().task(slot(1).on(2).is(Failed))),
+                &["2 shutdown", "create 1 ready"],
+            ),
+            (
+                "it may not be repeated",
+                separated(never.task(slot(1)).task(failed.wanted(Shutdown))),
+                &[],
+            ),
+            (
+                "down",
+                running().task(slot(1).on(2).is(Starting)).down(1),
+                &["1 shutdown"],
+            ),
+            ("back", running().task(slot(1).on(2)), &["2 remove"]),
+            (
+                "back after a reboot",
+                { Fixture::replicated(1, 3).task(slot(1).is(Failed)) }.task(slot(1).on(2)),
+                &["1 shutdown"],
+            ),
+        ];
+        for (what, fixture, expected) in table {
+            assert_eq!(fixture.lines(), expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn tasks_with_lasting_data_or_a_fixed_node_never_run_twice() {
+        let is_replaced = |edit: &dyn Fn(&mut TaskSpec)| {
+            let fixture = Fixture::replicated(1, 3)
+                .service(|service| edit(Arc::make_mut(&mut service.spec.task)));
+            !separated(fixture.task(slot(1))).lines().is_empty()
+        };
+        for (kind, source, read_only, expected) in [
+            (MountKind::Volume, "data", false, false),
+            (MountKind::Volume, "", false, true),
+            (MountKind::Bind, "/srv", false, false),
+            (MountKind::Bind, "/srv", true, true),
+            (MountKind::Tmpfs, "", false, true),
+        ] {
+            let mount = Mount {
+                kind,
+                source: source.to_owned(),
+                read_only,
+                ..Mount::default()
+            };
+            let edit = |spec: &mut TaskSpec| spec.container.mounts = vec![mount.clone()];
+            assert_eq!(is_replaced(&edit), expected, "{mount:?}");
+        }
+        for (constraint, expected) in [("node.hostname==n1", false), ("node.hostname!=n3", true)] {
+            let edit = |spec: &mut TaskSpec| spec.placement.constraints = vec![constraint.into()];
+            assert_eq!(is_replaced(&edit), expected, "{constraint}");
+        }
+    }
+}

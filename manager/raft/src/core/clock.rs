@@ -1,0 +1,248 @@
+//! The clock of openraft, which runs slower on slow networks.
+//!
+//! The timeouts of openraft cannot change while it runs. A slower clock extends all of them by the same
+//! factor. The library has no parameter for its clock, so each of its tasks has a task-local one.
+
+use std::ops::{Add, AddAssign, Sub, SubAssign};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::{Stream, StreamExt as _};
+use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
+use tokio::time::Instant;
+
+/// Keeps each clock ahead of the real time. A request that openraft stamps outside of its tasks then looks old,
+/// and can never confirm a later read.
+const LEAD: Duration = Duration::from_hours(100 * 365 * 24);
+
+tokio::task_local! {
+    static CLOCK: Clock;
+}
+
+/// The clock of a member. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct Clock(Arc<Mutex<Setting>>);
+
+/// The clock at its last change.
+#[derive(Clone, Copy, Debug)]
+struct Setting {
+    at: Instant,
+    shown: Time,
+    factor: u32,
+}
+
+impl Setting {
+    fn shown_at(self, now: Instant) -> Time {
+        self.shown + now.duration_since(self.at) / self.factor
+    }
+}
+
+impl Default for Clock {
+    fn default() -> Self {
+        let at = Instant::now();
+        let (shown, factor) = (Time(at + LEAD), 1);
+        Self(Arc::new(Mutex::new(Setting { at, shown, factor })))
+    }
+}
+
+impl Clock {
+    /// Number of real seconds in a second of this clock.
+    pub(crate) fn factor(&self) -> u32 {
+        self.setting().factor
+    }
+
+    pub(crate) fn set_factor(&self, factor: u32) {
+        let mut setting = self.setting();
+        if setting.factor != factor {
+            let at = Instant::now();
+            let shown = setting.shown_at(at);
+            *setting = Setting { at, shown, factor };
+        }
+    }
+
+    /// Time since `earlier`, at the current speed.
+    pub(crate) fn since(&self, earlier: Time) -> Duration {
+        (self.now() - earlier) * self.factor()
+    }
+
+    /// Runs `work` and the tasks that it starts through openraft with this clock.
+    pub(crate) fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        CLOCK.scope(self.clone(), work)
+    }
+
+    /// Lets another task read a stream of openraft.
+    pub(crate) fn scope_stream<S: Stream + Unpin>(
+        &self,
+        mut stream: S,
+    ) -> impl Stream<Item = S::Item> + use<S> {
+        let clock = self.clone();
+        futures::stream::poll_fn(move |context| {
+            CLOCK.sync_scope(clock.clone(), || stream.poll_next_unpin(context))
+        })
+    }
+
+    fn now(&self) -> Time {
+        self.setting().shown_at(Instant::now())
+    }
+
+    fn real(&self, time: Time) -> Instant {
+        let setting = *self.setting();
+        setting.at + (time - setting.shown) * setting.factor
+    }
+
+    fn setting(&self) -> MutexGuard<'_, Setting> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A time of the task's [`Clock`], or the real time outside of openraft's tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Time(Instant);
+
+impl Time {
+    fn real(self) -> Instant {
+        CLOCK.try_with(|clock| clock.real(self)).unwrap_or(self.0)
+    }
+}
+
+impl openraft::Instant for Time {
+    fn now() -> Self {
+        let now = CLOCK.try_with(Clock::now);
+        now.unwrap_or_else(|_| Self(Instant::now()))
+    }
+}
+
+impl Add<Duration> for Time {
+    type Output = Self;
+
+    fn add(self, time: Duration) -> Self {
+        Self(self.0 + time)
+    }
+}
+
+impl AddAssign<Duration> for Time {
+    fn add_assign(&mut self, time: Duration) {
+        self.0 += time;
+    }
+}
+
+impl Sub<Duration> for Time {
+    type Output = Self;
+
+    fn sub(self, time: Duration) -> Self {
+        Self(self.0 - time)
+    }
+}
+
+impl SubAssign<Duration> for Time {
+    fn sub_assign(&mut self, time: Duration) {
+        self.0 -= time;
+    }
+}
+
+impl Sub for Time {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        self.0.saturating_duration_since(earlier.0)
+    }
+}
+
+fn real(time: Duration) -> Duration {
+    time.saturating_mul(CLOCK.try_with(Clock::factor).unwrap_or(1))
+}
+
+/// Tokio with the task's [`Clock`].
+#[derive(Debug)]
+pub(crate) struct Runtime(TokioRuntime);
+
+impl AsyncRuntime for Runtime {
+    type JoinError = tokio::task::JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
+    type Sleep = tokio::time::Sleep;
+    type Instant = Time;
+    type TimeoutError = tokio::time::error::Elapsed;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
+    type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
+    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
+
+    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
+    where
+        T: Future + OptionalSend + 'static,
+        T::Output: OptionalSend + 'static,
+    {
+        match CLOCK.try_with(Clock::clone) {
+            Ok(clock) => TokioRuntime::spawn(CLOCK.scope(clock, future)),
+            Err(_) => TokioRuntime::spawn(future),
+        }
+    }
+
+    fn sleep(time: Duration) -> Self::Sleep {
+        tokio::time::sleep(real(time))
+    }
+
+    fn sleep_until(deadline: Time) -> Self::Sleep {
+        tokio::time::sleep_until(deadline.real())
+    }
+
+    fn timeout<R, F>(time: Duration, future: F) -> Self::Timeout<R, F>
+    where
+        F: Future<Output = R> + OptionalSend,
+    {
+        tokio::time::timeout(real(time), future)
+    }
+
+    fn timeout_at<R, F>(deadline: Time, future: F) -> Self::Timeout<R, F>
+    where
+        F: Future<Output = R> + OptionalSend,
+    {
+        tokio::time::timeout_at(deadline.real(), future)
+    }
+
+    fn is_panic(error: &Self::JoinError) -> bool {
+        error.is_panic()
+    }
+
+    fn thread_rng() -> Self::ThreadLocalRng {
+        TokioRuntime::thread_rng()
+    }
+
+    fn new(threads: usize) -> Self {
+        Self(TokioRuntime::new(threads))
+    }
+
+    fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
+        self.0.block_on(future)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::Instant as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn tasks_inherit_the_clock_and_its_changes() {
+        let (clock, second) = (Clock::default(), Duration::from_secs(1));
+        let sleep = async || {
+            let (real, shown) = (Instant::now(), Time::now());
+            let sleeping = async move {
+                Runtime::sleep(second).await;
+                Runtime::sleep_until(shown + second * 2).await;
+            };
+            Runtime::spawn(sleeping).await.unwrap();
+            (real.elapsed().as_secs(), shown.elapsed().as_secs())
+        };
+        let start = clock.now();
+        for factor in [1, 5, 2] {
+            clock.set_factor(factor);
+            assert_eq!(clock.scope(sleep()).await, (2 * u64::from(factor), 2));
+        }
+        assert_eq!((clock.now() - start).as_secs(), 6, "the clock never jumps");
+        assert_eq!(sleep().await, (2, 2), "without a clock");
+    }
+}

@@ -1,0 +1,164 @@
+//! The heartbeats for a member, on one stream. A call for each would cost several times as much, and its
+//! timeout would hide how long a late response takes.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use proto::raft as pb;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::shared_state::SharedState;
+use crate::transport::{CallError, Lane, Peers};
+
+/// Time without a response after which the connection is replaced, on a LAN.
+const STALL_MAX: Duration = Duration::from_millis(1_500);
+/// Limit of the former on slow networks. TCP waits longer and longer before it repeats a packet.
+const SLOW_STALL_MAX: Duration = Duration::from_secs(6);
+
+type Response = Result<pb::AppendEntriesResponse, CallError>;
+type Heartbeat = (pb::AppendEntriesRequest, oneshot::Sender<Response>);
+
+/// A stream of heartbeats. It connects in the background, and ends when it is dropped.
+pub(super) struct Heartbeats {
+    addr: String,
+    peers: Peers,
+    generation: u64,
+    queue: mpsc::Sender<Heartbeat>,
+    unanswered: Unanswered,
+    reader: JoinSet<()>,
+}
+
+/// Sent heartbeats, oldest first.
+#[derive(Clone, Default)]
+struct Unanswered(Arc<Mutex<VecDeque<Sent>>>);
+
+struct Sent {
+    at: Instant,
+    /// Whether it was sent after the previous response. One stall delays all others together.
+    is_measured: bool,
+    reply: oneshot::Sender<Response>,
+}
+
+impl Unanswered {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Sent>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn push(&self, reply: oneshot::Sender<Response>) {
+        let mut all = self.lock();
+        let is_measured = all.iter().all(|sent| !sent.is_measured);
+        all.push_back(Sent {
+            at: Instant::now(),
+            is_measured,
+            reply,
+        });
+    }
+}
+
+impl Heartbeats {
+    pub(super) fn open(peers: &Peers, shared: &Arc<SharedState>, member: u64, addr: &str) -> Self {
+        let (queue, queued) = mpsc::channel(1);
+        let reader = Reader {
+            peers: peers.clone(),
+            shared: Arc::clone(shared),
+            member,
+            addr: addr.to_owned(),
+            unanswered: Unanswered::default(),
+        };
+        let (unanswered, mut task) = (reader.unanswered.clone(), JoinSet::new());
+        task.spawn(reader.run(queued));
+        Self {
+            addr: addr.to_owned(),
+            peers: peers.clone(),
+            generation: peers.generation(),
+            queue,
+            unanswered,
+            reader: task,
+        }
+    }
+
+    /// Whether the stream works, with the current address and credentials. Drops a stalled connection.
+    pub(super) fn is_usable(&mut self, addr: &str, shared: &SharedState) -> bool {
+        let limit = shared.timeouts.scaled(STALL_MAX).min(SLOW_STALL_MAX);
+        let oldest = self.unanswered.lock().front().map(|sent| sent.at);
+        if oldest.is_some_and(|at| at.elapsed() > limit) {
+            self.peers.forget(&self.addr, Lane::Control);
+            return false;
+        }
+        let has_ended = self.reader.try_join_next().is_some() || self.reader.is_empty();
+        !has_ended && self.addr == addr && self.generation == self.peers.generation()
+    }
+
+    /// Sends a heartbeat and waits for its response.
+    pub(super) async fn send(&self, request: pb::AppendEntriesRequest) -> Response {
+        let (reply, response) = oneshot::channel();
+        // Without a reader, the reply is dropped.
+        drop(self.queue.send((request, reply)).await);
+        response.await.unwrap_or_else(|_| Err(ended(&self.addr)))
+    }
+}
+
+struct Reader {
+    peers: Peers,
+    shared: Arc<SharedState>,
+    member: u64,
+    addr: String,
+    unanswered: Unanswered,
+}
+
+impl Reader {
+    /// The oldest heartbeat receives the error that ends the stream.
+    async fn run(self, mut queued: mpsc::Receiver<Heartbeat>) {
+        let mut client = match self.peers.client(&self.addr, Lane::Control).await {
+            Ok(client) => client,
+            Err(error) => {
+                if let Ok((_, reply)) = queued.try_recv() {
+                    drop(reply.send(Err(error)));
+                }
+                return;
+            }
+        };
+        let unanswered = self.unanswered.clone();
+        let requests = ReceiverStream::new(queued).map(move |(request, reply)| {
+            unanswered.push(reply);
+            request
+        });
+        let read = async {
+            let mut responses = client.append_entries(requests).await?.into_inner();
+            while let Some(response) = responses.message().await? {
+                self.deliver(response);
+            }
+            Ok::<_, tonic::Status>(())
+        };
+        let error = match read.await {
+            Ok(()) => ended(&self.addr),
+            Err(status) => self.peers.failed(&self.addr, Lane::Control, &status),
+        };
+        let mut unanswered = std::mem::take(&mut *self.unanswered.lock());
+        if let Some(sent) = unanswered.pop_front() {
+            drop(sent.reply.send(Err(error)));
+        }
+    }
+
+    fn deliver(&self, response: pb::AppendEntriesResponse) {
+        let Some(sent) = self.unanswered.lock().pop_front() else {
+            return;
+        };
+        let round_trip = sent.is_measured.then(|| sent.at.elapsed());
+        self.shared.timeouts.record(self.member, round_trip);
+        // Nothing waits for a late response.
+        drop(sent.reply.send(Ok(response)));
+    }
+}
+
+fn ended(addr: &str) -> CallError {
+    CallError::Broken {
+        addr: addr.to_owned(),
+        reason: "the stream of heartbeats has ended".to_owned(),
+    }
+}

@@ -1,0 +1,245 @@
+//! Timeouts that fit the network: the configured ones, multiplied by a factor.
+//!
+//! The leader derives the factor from the round-trip times of its heartbeats, and sends it with them. Members
+//! without a leader can only raise it, after slow responses to their requests for votes. Different factors
+//! on two members can cause an election, but no wrong result: neither reads nor writes rely on a lease.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::clock::Clock;
+use crate::Options;
+
+/// With the default options, enough for round trips of 1.3 s.
+const FACTOR_MAX: u32 = 20;
+/// Number of round trips that count for each member. Several are slow if a link loses packets.
+const ROUND_TRIPS_KEPT: usize = 64;
+/// Time after which a round trip, or a silent member, no longer counts.
+const AGE_MAX: Duration = Duration::from_secs(30);
+/// Number of slow round trips that do not raise the factor, such as those of a paused process.
+const OUTLIERS: usize = 3;
+/// Time for which a leader measures before it lowers the factor.
+const OBSERVATION_MIN: Duration = Duration::from_secs(10);
+
+/// The current timeouts of a member.
+pub(crate) struct Timeouts {
+    /// Has the factor.
+    pub(crate) clock: Clock,
+    heartbeat: Duration,
+    election_max: Duration,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Whether all members follow the factor of their leader.
+    is_adaptive: bool,
+    is_leading: bool,
+    /// Whether a leader or a measurement has set the factor, so that the stored one is older.
+    is_known: bool,
+    members: BTreeMap<u64, Contact>,
+    /// End of the last time in which this process did not run.
+    paused_at: Option<Instant>,
+}
+
+struct Contact {
+    first_at: Instant,
+    last_at: Instant,
+    /// With the times of their ends, the newest first.
+    round_trips: VecDeque<(Instant, Duration)>,
+}
+
+impl Contact {
+    /// The longest round trip, apart from some outliers.
+    fn round_trip(&self, outliers: usize) -> Option<Duration> {
+        let mut times: Vec<Duration> = self.round_trips.iter().map(|(_, time)| *time).collect();
+        let index = times.len().checked_sub(outliers + 1)?;
+        Some(*times.select_nth_unstable(index).1)
+    }
+}
+
+impl Timeouts {
+    pub(crate) fn new(options: &Options) -> Self {
+        Self {
+            clock: Clock::default(),
+            heartbeat: Duration::from_millis(options.heartbeat_ms),
+            election_max: Duration::from_millis(options.election_max_ms),
+            state: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn factor(&self) -> u32 {
+        self.clock.factor()
+    }
+
+    /// Adapts a time that suffices on a LAN.
+    pub(crate) fn scaled(&self, time: Duration) -> Duration {
+        time.saturating_mul(self.factor())
+    }
+
+    pub(crate) fn heartbeat(&self) -> Duration {
+        self.scaled(self.heartbeat)
+    }
+
+    /// Time after a heartbeat in which a follower supports no election.
+    pub(crate) fn lease(&self) -> Duration {
+        self.scaled(self.election_max)
+    }
+
+    /// Time for which a contact counts. An election starts at most this long after the last heartbeat.
+    pub(crate) fn contact(&self) -> Duration {
+        self.lease() * 2
+    }
+
+    /// Takes the role of this member, and the factor in its state machine.
+    pub(crate) fn update(&self, is_leading: bool, stored: Option<u32>) {
+        let mut state = self.state();
+        (state.is_leading, state.is_adaptive) = (is_leading, stored.is_some());
+        if !state.is_known || (is_leading && !state.is_adaptive) {
+            self.set_factor(stored.unwrap_or(1));
+        }
+    }
+
+    /// Takes the factor of the leader.
+    pub(crate) fn follow(&self, factor: u32) {
+        let mut state = self.state();
+        state.is_known = true;
+        state.members.clear();
+        self.set_factor(factor);
+    }
+
+    /// Records that a message of a member has arrived, and its round trip if it is a response.
+    pub(crate) fn record(&self, member: u64, round_trip: Option<Duration>) {
+        let (mut state, now) = (self.state(), Instant::now());
+        let members = &mut state.members;
+        members.retain(|_, contact| now - contact.last_at < AGE_MAX);
+        let contact = members.entry(member).or_insert_with(|| Contact {
+            first_at: now,
+            last_at: now,
+            round_trips: VecDeque::new(),
+        });
+        contact.last_at = now;
+        let Some(round_trip) = round_trip else { return };
+        contact.round_trips.push_front((now, round_trip));
+        contact.round_trips.truncate(ROUND_TRIPS_KEPT);
+        contact.round_trips.retain(|(at, _)| now - *at < AGE_MAX);
+        let is_observed = now - contact.first_at >= OBSERVATION_MIN;
+        if state.is_adaptive {
+            self.adapt(&mut state, is_observed);
+        }
+    }
+
+    /// Records that this process was suspended or overloaded, which says nothing about the others.
+    pub(crate) fn record_pause(&self) {
+        self.state().paused_at = Some(Instant::now());
+    }
+
+    /// Whether a message of this member has arrived within [`Self::contact`], or had no chance to.
+    pub(crate) fn has_contact(&self, member: u64) -> bool {
+        let state = self.state();
+        let at = state.members.get(&member).map(|contact| contact.last_at);
+        at.max(state.paused_at)
+            .is_some_and(|at| at.elapsed() <= self.contact())
+    }
+
+    /// A response must arrive before the next heartbeat. The factor falls in steps, because followers take a
+    /// lower one while the leader still waits for the longer interval, and only with a wider margin.
+    fn adapt(&self, state: &mut State, is_observed: bool) {
+        let factor_for = |outliers: usize, percent: u32| {
+            let members = state.members.values();
+            let slowest = members.filter_map(|it| it.round_trip(outliers)).max()?;
+            let interval = (slowest * percent / 100).as_micros();
+            u32::try_from(interval.div_ceil(self.heartbeat.as_micros())).ok()
+        };
+        let factor = self.factor();
+        let higher = factor_for(OUTLIERS, 150).filter(|needed| *needed > factor);
+        let may_fall = state.is_leading && is_observed && factor > 1;
+        let falls = may_fall && factor_for(1, 250).is_some_and(|ample| ample < factor);
+        if let Some(factor) = higher.or(falls.then(|| factor - 1)) {
+            state.is_known = true;
+            self.set_factor(factor);
+        }
+    }
+
+    fn set_factor(&self, factor: u32) {
+        self.clock.set_factor(factor.clamp(1, FACTOR_MAX));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::DataKey;
+
+    fn timeouts(is_leading: bool, stored: Option<u32>) -> Timeouts {
+        let timeouts = Timeouts::new(&Options::new("raft".into(), 1, DataKey::new([1; 32])));
+        timeouts.update(is_leading, stored);
+        timeouts
+    }
+
+    /// Records four round trips per second.
+    async fn measure(timeouts: &Timeouts, member: u64, count: usize, millis: u64) {
+        for _ in 0..count {
+            tokio::time::advance(Duration::from_millis(250)).await;
+            timeouts.record(member, Some(Duration::from_millis(millis)));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn factor_follows_the_round_trips() {
+        type Case = (
+            &'static str,
+            bool,
+            Option<u32>,
+            &'static [(usize, u64)],
+            u32,
+        );
+        let cases: [Case; 11] = [
+            ("LAN", true, Some(1), &[(50, 60)], 1),
+            ("stored", true, Some(6), &[], 6),
+            ("far", true, Some(1), &[(50, 1), (4, 500)], 8),
+            ("outliers", true, Some(1), &[(50, 1), (3, 5000)], 1),
+            (
+                "lossy",
+                true,
+                Some(4),
+                &[(1, 200), (30, 1), (1, 200), (30, 1)],
+                4,
+            ),
+            ("limit", true, Some(1), &[(4, 60_000)], FACTOR_MAX),
+            ("a little faster", true, Some(1), &[(4, 500), (99, 300)], 8),
+            ("fast again", true, Some(1), &[(4, 500), (99, 1)], 1),
+            ("in steps", true, Some(8), &[(42, 1)], 6),
+            ("candidate", false, Some(1), &[(4, 500), (99, 1)], 8),
+            ("earlier versions", true, None, &[(50, 500)], 1),
+        ];
+        for (name, is_leading, stored, measured, expected) in cases {
+            let timeouts = timeouts(is_leading, stored);
+            for (count, millis) in measured {
+                measure(&timeouts, 2, *count, *millis).await;
+            }
+            timeouts.update(is_leading, stored);
+            assert_eq!(timeouts.factor(), expected, "{name}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slowest_member_counts_while_it_responds() {
+        let timeouts = timeouts(true, Some(1));
+        measure(&timeouts, 2, 4, 200).await;
+        measure(&timeouts, 3, 99, 1).await;
+        assert_eq!(timeouts.factor(), 3);
+        measure(&timeouts, 3, 30, 1).await;
+        assert_eq!(timeouts.factor(), 1);
+        assert_eq!([2, 3].map(|id| timeouts.has_contact(id)), [false, true]);
+        timeouts.record_pause();
+        assert!(timeouts.has_contact(2));
+    }
+}

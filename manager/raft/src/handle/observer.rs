@@ -1,0 +1,85 @@
+//! The timer of a member: sends heartbeats, allows elections and publishes the status.
+//!
+//! The timer of openraft wakes five times in each heartbeat interval, so it only runs when an election may be
+//! necessary.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::Inner;
+use crate::{MemberState, Status};
+
+/// Status interval of a single member, whose peers cannot change.
+const ALONE_PERIOD: Duration = Duration::from_secs(2);
+
+/// Runs until the member stops.
+pub(super) async fn run(member: Arc<Inner>, status: watch::Sender<Status>) {
+    let mut changes = member.core.changes();
+    let mut evicted = member.shared.evicted();
+    let mut heartbeat_at = Instant::now();
+    loop {
+        if *evicted.borrow_and_update() {
+            member.core.forbid_elections();
+        }
+        let now = member.observe();
+        let wake_at = member.keep_time(&now, &mut heartbeat_at).await;
+        status.send_if_modified(|last| std::mem::replace(last, now) != *last);
+        tokio::select! {
+            () = member.token.cancelled() => break,
+            () = member.core.changed(&mut changes) => {}
+            Ok(()) = evicted.changed() => {}
+            () = tokio::time::sleep_until(wake_at) => {}
+        }
+        if wake_at.elapsed() > member.shared.timeouts.heartbeat() {
+            member.shared.timeouts.record_pause();
+        }
+    }
+    status.send_modify(|last| {
+        if !matches!(last.condition, MemberState::Failed { .. }) {
+            last.condition = MemberState::Stopped;
+        }
+        last.is_leader = false;
+        last.leader = None;
+    });
+}
+
+impl Inner {
+    fn observe(&self) -> Status {
+        let stored = self.state_machine.timeout_factor();
+        self.shared.timeouts.update(self.core.leads(), stored);
+        let mut status = self.core.status();
+        // The log has a more precise error than openraft.
+        if let (MemberState::Failed { reason }, Some(why)) =
+            (&mut status.condition, self.wal.failure())
+        {
+            *reason = why;
+        }
+        self.shared.set_has_leader(status.leader.is_some());
+        status
+    }
+
+    /// Sends a heartbeat if one is due, and returns the time of the next call.
+    async fn keep_time(&self, status: &Status, heartbeat_at: &mut Instant) -> Instant {
+        let (timeouts, now) = (&self.shared.timeouts, Instant::now());
+        if self.core.leads() {
+            self.core.keep_time(false);
+            if status.is_leader && status.members.len() == 1 {
+                return now + ALONE_PERIOD;
+            }
+            if *heartbeat_at <= now {
+                // Read first: followers learn of a longer interval from this heartbeat.
+                *heartbeat_at = now + timeouts.heartbeat();
+                self.core.send_heartbeat().await;
+            }
+            return *heartbeat_at;
+        }
+        let contact = status.leader.and_then(|it| self.shared.leader_contact(it));
+        let quiet_until = contact.map(|at| at + timeouts.lease());
+        let quiet_until = quiet_until.filter(|until| *until > now);
+        self.core.keep_time(quiet_until.is_none());
+        quiet_until.unwrap_or_else(|| now + Duration::from_millis(self.options.heartbeat_ms))
+    }
+}

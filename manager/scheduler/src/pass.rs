@@ -1,0 +1,185 @@
+//! One plan of the scheduler: assigns tasks, or explains why they wait.
+
+use store::{Action, State, TASKS_PER_PLAN};
+use types::{NodeId, Task, TaskState, TaskStatus, Timestamp};
+
+use crate::failures::Failures;
+use crate::filter::{RejectionCounts, Requirements};
+use crate::load::{Loads, PlannedNode};
+use crate::order::Orders;
+use crate::queue::{Group, GroupKey};
+use crate::spread::{Nodes, Spread};
+use crate::volumes::{Volumes, has_volumes};
+
+/// Number of nodes whose evaluation takes as long as the assignment of a task.
+const NODES_PER_TASK: usize = 4;
+
+pub(crate) struct Pass<'a> {
+    state: &'a State,
+    now: Timestamp,
+    loads: &'a mut Loads,
+    orders: &'a mut Orders,
+    failures: &'a Failures,
+    volumes: Volumes<'a>,
+    /// The assignments, which count in the loads until the pass ends.
+    claims: Vec<(NodeId, &'a Task)>,
+    actions: Vec<Action>,
+    /// Remaining work of this pass, in tasks.
+    budget: usize,
+}
+
+impl<'a> Pass<'a> {
+    pub(crate) fn new(
+        (state, now): (&'a State, Timestamp),
+        loads: &'a mut Loads,
+        orders: &'a mut Orders,
+        failures: &'a Failures,
+    ) -> Self {
+        Self {
+            state,
+            now,
+            loads,
+            orders,
+            failures,
+            volumes: Volumes::new(state),
+            claims: vec![],
+            actions: vec![],
+            budget: TASKS_PER_PLAN,
+        }
+    }
+
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.budget == 0
+    }
+
+    /// Returns true if the group only has to wait. Otherwise it stays due until its changes are stored: the
+    /// store ignores an assignment if the node has changed.
+    pub(crate) fn decide(&mut self, key: GroupKey, group: &'a Group) -> bool {
+        let Some(first) = group.tasks().next() else {
+            return true;
+        };
+        let keys = self
+            .state
+            .cluster()
+            .map_or(&[][..], |it| &it.spec.trusted_keys);
+        let mut requirements = Requirements::new(first.service_id, &first.spec, &first.host_ports)
+            .trusting(keys, &first.spec);
+        let before = self.claims.len();
+        let reason = if let Some(node) = key.node {
+            self.confirm(first, node, &requirements)
+        } else {
+            let with_volumes = self.volumes.nodes_for(first);
+            requirements.volumes = with_volumes.as_ref();
+            let is_full = self.spread(group, first, &requirements);
+            is_full.then(|| self.explain(&requirements))
+        };
+        let placed = self.claims.len() - before;
+        let Some(reason) = reason else { return false };
+        if !group.shows(&reason) {
+            let rest = group.tasks().skip(placed);
+            // Finding the reason may have used up the budget.
+            let limit = self.budget.max(TASKS_PER_PLAN / 2);
+            for task in rest.filter(|it| it.status.err != reason).take(limit) {
+                self.push(explanation(task, reason.clone(), self.now));
+            }
+            return false;
+        }
+        placed == 0
+    }
+
+    /// Removes the assignments from the loads, which only follow the store.
+    pub(crate) fn finish(self) -> Vec<Action> {
+        for (node, task) in self.claims {
+            self.loads.release(node, task);
+            self.orders.mark_load(node);
+        }
+        self.actions
+    }
+
+    /// Checks the only node on which a preassigned task can run, and returns the reason if it cannot.
+    fn confirm(
+        &mut self,
+        task: &'a Task,
+        node: NodeId,
+        needs: &Requirements<'_>,
+    ) -> Option<String> {
+        let view = self
+            .state
+            .node(node)
+            .map(|it| PlannedNode::new(it, self.loads));
+        if view.is_none_or(|view| needs.check(view).is_err()) {
+            self.budget = self.budget.saturating_sub(1);
+            return Some(RejectionCounts::of(needs, view).explain());
+        }
+        self.loads.claim(node, task);
+        let message = "scheduler confirmed task can run on preassigned node";
+        self.assign(task, node, message);
+        None
+    }
+
+    /// Returns true if a task did not fit. Then the others of its group do not fit either.
+    fn spread(&mut self, group: &'a Group, first: &Task, requirements: &Requirements<'_>) -> bool {
+        let all_failures = self.failures;
+        let failures = |node| all_failures.weight(node, first.service_id, first.spec_version);
+        let order = self
+            .orders
+            .of(&first.spec.placement, self.state, self.loads);
+        let nodes = Nodes {
+            state: self.state,
+            loads: self.loads,
+            requirements,
+            failures: &failures,
+        };
+        let mut spread = Spread::new(order, nodes);
+        let tasks = || group.tasks().take(self.budget);
+        let placed = tasks().map_while(|task| Some((task, spread.place(task)?)));
+        let placed: Vec<_> = placed.collect();
+        let is_full = tasks().nth(placed.len()).is_some();
+        for (task, node) in placed {
+            if has_volumes(&task.spec) {
+                self.volumes.assign(task, node);
+            }
+            self.assign(task, node, "scheduler assigned task to node");
+        }
+        is_full
+    }
+
+    fn explain(&mut self, requirements: &Requirements<'_>) -> String {
+        let nodes = self.state.nodes();
+        let views: Vec<_> = nodes.map(|it| PlannedNode::new(it, self.loads)).collect();
+        self.budget = self.budget.saturating_sub(1 + views.len() / NODES_PER_TASK);
+        match requirements.volumes {
+            Some(nodes) => nodes.explain(requirements, &views),
+            None => RejectionCounts::of(requirements, views).explain(),
+        }
+    }
+
+    fn assign(&mut self, task: &'a Task, node: NodeId, message: &str) {
+        self.claims.push((node, task));
+        self.orders.mark_load(node);
+        let status = TaskStatus {
+            state: TaskState::Assigned,
+            timestamp: self.now,
+            message: message.to_owned(),
+            ..TaskStatus::default()
+        };
+        let task = task.id;
+        self.push(Action::TaskAssign { task, node, status });
+    }
+
+    fn push(&mut self, action: Action) {
+        self.budget = self.budget.saturating_sub(1);
+        self.actions.push(action);
+    }
+}
+
+fn explanation(task: &Task, err: String, now: Timestamp) -> Action {
+    Action::TaskStatus {
+        task: task.id,
+        status: TaskStatus {
+            timestamp: now,
+            err,
+            ..task.status.clone()
+        },
+    }
+}

@@ -1,0 +1,108 @@
+//! The tasks that need a node, in groups of equal ones. A group that does not fit costs the same, however
+//! many tasks it has.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use types::{NodeId, ServiceId, Task, TaskId, Timestamp, Version};
+
+use crate::volumes::has_volumes;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct GroupKey {
+    service: ServiceId,
+    version: Version,
+    /// The only node on which a preassigned task can run.
+    pub(crate) node: Option<NodeId>,
+    /// A task that differs from all others, because it belongs to a node or to the data of its volumes.
+    own: Option<TaskId>,
+}
+
+impl GroupKey {
+    fn of(task: &Task) -> Self {
+        Self {
+            service: task.service_id,
+            version: task.spec_version,
+            node: task.node_id,
+            own: (task.node_id.is_some() || has_volumes(&task.spec)).then_some(task.id),
+        }
+    }
+}
+
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Group {
+    tasks: BTreeMap<(Timestamp, u64, TaskId), Arc<Task>>,
+    /// Number of tasks that show each reason.
+    reasons: HashMap<String, usize>,
+}
+
+impl Group {
+    /// The tasks, the longest waiting one first.
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
+        self.tasks.values()
+    }
+
+    /// True if all tasks show this reason.
+    pub(crate) fn shows(&self, reason: &str) -> bool {
+        self.reasons.get(reason) == Some(&self.tasks.len())
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    pub(crate) groups: BTreeMap<GroupKey, Group>,
+    /// Groups to process in the next plan. The others wait for a change of a node or its load.
+    due: BTreeSet<GroupKey>,
+}
+
+impl Queue {
+    /// Follows a change of a task. Each side is only given if it needs a node.
+    pub(crate) fn replace(&mut self, old: Option<&Arc<Task>>, new: Option<&Arc<Task>>) {
+        let rank = |task: &Task| (task.meta.created_at, task.slot, task.id);
+        let keys = [old, new].map(|task| task.map(|task| GroupKey::of(task)));
+        if let Some((old, key)) = old.zip(keys[0])
+            && let Some(group) = self.groups.get_mut(&key)
+        {
+            group.tasks.remove(&rank(old));
+            if let Some(count) = group.reasons.get_mut(&old.status.err) {
+                *count -= 1;
+            }
+            group.reasons.retain(|_, count| *count > 0);
+            if group.tasks.is_empty() && keys[0] != keys[1] {
+                self.groups.remove(&key);
+                self.due.remove(&key);
+            }
+        }
+        if let Some((new, key)) = new.zip(keys[1]) {
+            let group = self.groups.entry(key).or_default();
+            group.tasks.insert(rank(new), new.clone());
+            *group.reasons.entry(new.status.err.clone()).or_default() += 1;
+            if keys[0] != keys[1] {
+                self.due.insert(key);
+            }
+        }
+    }
+
+    pub(crate) fn retry_all(&mut self) {
+        self.due = self.groups.keys().copied().collect();
+    }
+
+    /// The due groups. Preassigned tasks come first, as in Swarm. If resources are scarce, the longest
+    /// waiting tasks have priority.
+    pub(crate) fn due(&self) -> Vec<(GroupKey, &Group)> {
+        let due = self.due.iter();
+        let mut due: Vec<_> = due
+            .filter_map(|key| Some((*key, self.groups.get(key)?)))
+            .collect();
+        due.sort_by_cached_key(|(key, group)| {
+            let oldest = group.tasks.keys().next().map(|(at, _, _)| *at);
+            (key.node.is_none(), oldest)
+        });
+        due
+    }
+
+    /// The group has no suitable node, and shows why.
+    pub(crate) fn wait(&mut self, key: GroupKey) {
+        self.due.remove(&key);
+    }
+}

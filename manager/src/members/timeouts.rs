@@ -1,0 +1,43 @@
+//! Stores the factor of Raft's timeouts, so that restarted managers begin with it and users can see it.
+
+use std::time::Duration;
+
+use store::Action;
+use types::Cluster;
+
+use crate::loop_context::LoopContext;
+
+/// Time for which a factor must last. Brief changes are not worth a write.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+
+/// Runs until it is dropped, or until the Raft member stops.
+pub(super) async fn store_factor(context: &LoopContext) {
+    let (store, mut status) = (&context.leader.store, context.leader.raft.status());
+    let stored = || {
+        store
+            .state()
+            .cluster()
+            .map_or(1, |it| it.timeout_factor.max(1))
+    };
+    loop {
+        let other = status.wait_for(|it| it.timeout_factor != stored()).await;
+        let Ok(timeout_factor) = other.map(|it| it.timeout_factor) else {
+            return;
+        };
+        tokio::time::sleep(SETTLE_TIME).await;
+        let cluster = store.state().cluster().cloned();
+        let has_lasted = status.borrow().timeout_factor == timeout_factor;
+        let Some(cluster) = cluster.filter(|_| has_lasted) else {
+            continue;
+        };
+        let cluster = Cluster {
+            timeout_factor,
+            ..Cluster::clone(&cluster)
+        };
+        let update = vec![Action::Update(cluster.into())];
+        // After an error, the factors still differ.
+        if context.proposer.propose(update).await.is_ok() {
+            tracing::info!(timeout_factor, "adapted the Raft timeouts to the network");
+        }
+    }
+}

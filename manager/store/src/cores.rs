@@ -1,0 +1,72 @@
+//! Work on large states: on all cores, and without blocking the threads of the runtime.
+
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+/// Number of tasks that a planner handles in one plan, if it can choose. They take less than 50 ms.
+pub const TASKS_PER_PLAN: usize = 5_000;
+
+/// Works on a number of `tasks` that cannot be split. If they are many, another thread takes over the other
+/// work of this one. Otherwise, planners could occupy all threads until the followers elect the next leader.
+pub fn without_delaying_raft<T>(tasks: usize, work: impl FnOnce() -> T) -> T {
+    let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
+    match tasks > TASKS_PER_PLAN && Handle::try_current().is_ok_and(has_threads) {
+        true => tokio::task::block_in_place(work),
+        false => work(),
+    }
+}
+
+/// Splits the items among the cores, and returns the results in order.
+pub(crate) fn in_parts<I: Sync, T: Send>(items: &[I], work: impl Fn(&[I]) -> T + Sync) -> Vec<T> {
+    if items.len() <= TASKS_PER_PLAN {
+        return vec![work(items)];
+    }
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let work = &work;
+    std::thread::scope(|scope| {
+        let parts = items.chunks(items.len().div_ceil(cores));
+        let threads: Vec<_> = parts.map(|part| scope.spawn(move || work(part))).collect();
+        threads.into_iter().map(result_of).collect()
+    })
+}
+
+/// Runs both at the same time if they concern many `tasks`.
+pub(crate) fn both<A: Send, B>(
+    tasks: usize,
+    first: impl FnOnce() -> A + Send,
+    second: impl FnOnce() -> B,
+) -> (A, B) {
+    if tasks <= TASKS_PER_PLAN {
+        return (first(), second());
+    }
+    std::thread::scope(|scope| {
+        let (first, second) = (scope.spawn(first), second());
+        (result_of(first), second)
+    })
+}
+
+fn result_of<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
+    let result = thread.join();
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::task::JoinSet;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn large_state_is_planned_while_other_tasks_run() {
+        let mut planning = JoinSet::new();
+        planning.spawn(async {
+            let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+            let mut heartbeat = JoinSet::new();
+            heartbeat.spawn(async move { sender.send(()) });
+            let plan = || receiver.recv_timeout(Duration::from_secs(60));
+            without_delaying_raft(TASKS_PER_PLAN + 1, plan)
+        });
+        assert_eq!(planning.join_all().await, [Ok(())]);
+    }
+}

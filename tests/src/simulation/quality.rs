@@ -1,0 +1,49 @@
+//! Latency and loss of simulated links, as programs see them through TCP.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// Linux waits this much longer than a round trip before it repeats a packet.
+const RETRANSMISSION_MIN: Duration = Duration::from_millis(200);
+
+/// Clones share the settings.
+#[derive(Clone)]
+pub(super) struct Quality(Arc<Mutex<Settings>>);
+
+struct Settings {
+    round_trip: Duration,
+    /// Percentage of lost packets.
+    loss: u64,
+    dice: u64,
+}
+
+impl Default for Quality {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new(Settings {
+            round_trip: Duration::from_millis(2),
+            loss: 0,
+            dice: 1,
+        })))
+    }
+}
+
+impl Quality {
+    pub(super) fn set(&self, round_trip: Duration, loss: u64) {
+        let mut settings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        (settings.round_trip, settings.loss) = (round_trip, loss);
+    }
+
+    /// Time until a packet arrives. Each loss doubles the time until the next attempt.
+    pub(super) fn delay(&self) -> Duration {
+        let mut settings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut delay = settings.round_trip / 2;
+        let mut pause = settings.round_trip + RETRANSMISSION_MIN;
+        loop {
+            settings.dice = settings.dice * 48_271 % 0x7fff_ffff;
+            if settings.dice % 100 >= settings.loss {
+                return delay;
+            }
+            (delay, pause) = (delay + pause, pause * 2);
+        }
+    }
+}

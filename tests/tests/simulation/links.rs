@@ -1,0 +1,150 @@
+//! Managers on slow, lossy and broken links, and with a large state.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use manager::Manager;
+use swarm_tests::simulation::{Loss, Simulation};
+use tokio::time::{Instant, sleep};
+use types::service::ServiceMode;
+use types::{ServiceSpec, TaskState};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn manager(cluster: &Simulation, index: usize) -> &Manager {
+    cluster.managers[index % 3].manager().unwrap()
+}
+
+fn spec(name: &str, replicas: u64) -> ServiceSpec {
+    let mut spec = ServiceSpec {
+        name: name.to_owned(),
+        mode: ServiceMode::Replicated { replicas },
+        ..ServiceSpec::default()
+    };
+    Arc::make_mut(&mut spec.task).container.image = "web:1".into();
+    spec
+}
+
+/// The timeout factors that the running managers use, and that they have stored.
+fn factors(cluster: &Simulation) -> Vec<u32> {
+    let managers = cluster.managers.iter().filter_map(|it| it.manager());
+    let factors = managers.map(Manager::status).flat_map(|status| {
+        let stored = status.state.cluster().map_or(0, |it| it.timeout_factor);
+        [status.raft.timeout_factor, stored.max(1)]
+    });
+    factors.collect()
+}
+
+/// Writes through each manager in turn, and reads at once through the others.
+async fn write_and_read(cluster: &Simulation, prefix: &str, count: usize, pause: Duration) {
+    for number in 0..count {
+        let name = format!("{prefix}{number}");
+        let writer = manager(cluster, number).api();
+        writer.create_service(spec(&name, 0)).await.unwrap();
+        let read = async |step: usize| {
+            let reader = manager(cluster, number + step);
+            reader.api().catch_up().await.unwrap();
+            assert!(reader.store().state().service_by_name(&name).is_some());
+        };
+        tokio::join!(read(1), read(2));
+        sleep(pause).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_and_lossy_links_keep_their_leader() {
+    for (round_trip, loss) in [(2, 5), (150, 0), (500, 5)] {
+        let what = format!("{round_trip} ms and {loss} % loss");
+        let cluster = Simulation::start(3, 0).await;
+        let network = &cluster.network;
+        network.set_quality(Duration::from_millis(round_trip), loss);
+        // The change itself can cause an election.
+        sleep(SECOND * 30).await;
+        let leader = cluster.wait_for_leader().await;
+        let term = manager(&cluster, leader).status().raft.term;
+        write_and_read(&cluster, "s", 30, SECOND * 5).await;
+        let status = manager(&cluster, leader).status().raft;
+        assert_eq!((status.is_leader, status.term), (true, term), "{what}");
+        let is_enough = |factor: &u32| u64::from(*factor) * 100 > round_trip;
+        assert!(factors(&cluster).iter().all(is_enough), "{what}");
+
+        cluster.network.set_quality(Duration::from_millis(2), 0);
+        let is_fast = |it: &Simulation| factors(it) == [1; 6];
+        cluster.until("the timeouts are short again", is_fast).await;
+        assert_eq!(manager(&cluster, leader).status().raft.term, term, "{what}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn managers_join_and_elect_on_slow_links() {
+    let mut cluster = Simulation::start(1, 0).await;
+    cluster.network.set_quality(Duration::from_millis(500), 5);
+    for _ in 0..2 {
+        cluster.add_manager().await;
+    }
+    let old = cluster.wait_for_leader().await;
+    write_and_read(&cluster, "a", 3, SECOND).await;
+    cluster.crash(old, Loss::Power);
+    assert_ne!(cluster.wait_for_leader().await, old);
+
+    // The links become slow while all managers are off.
+    let mut cluster = Simulation::start(3, 0).await;
+    (0..3).for_each(|index| cluster.crash(index, Loss::Power));
+    cluster.network.set_quality(Duration::from_millis(500), 5);
+    for index in 0..3 {
+        cluster.restart(index).await;
+    }
+    cluster.wait_for_leader().await;
+    sleep(SECOND * 10).await;
+    write_and_read(&cluster, "b", 3, SECOND).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn separated_managers_answer_within_the_election_timeout() {
+    for step in [0, 1] {
+        let cluster = Simulation::start(3, 0).await;
+        write_and_read(&cluster, "before", 3, Duration::ZERO).await;
+        let index = (cluster.wait_for_leader().await + step) % 3;
+        cluster
+            .network
+            .partition(&[&[cluster.managers[index].node_id]]);
+        let api = manager(&cluster, index).api();
+        for number in 0..4 {
+            let start = Instant::now();
+            let created = api.create_service(spec(&format!("s{number}"), 0)).await;
+            assert!(created.is_err());
+            // The timeout, and a heartbeat interval each to notice and to confirm it.
+            let took = start.elapsed();
+            assert!(took.as_millis() <= 1_020, "{step} {number}: {took:?}");
+        }
+        assert!(api.catch_up().await.unwrap_err().age > SECOND);
+    }
+}
+
+/// More tasks than one plan takes.
+#[tokio::test(start_paused = true)]
+async fn new_leader_continues_with_a_large_state() {
+    const REPLICAS: usize = 3_000;
+    let mut cluster = Simulation::start(3, 0).await;
+    let old = cluster.wait_for_leader().await;
+    let waiting = |it: &Simulation, index: usize| {
+        let state = manager(it, index).store().state();
+        let tasks = state
+            .tasks()
+            .filter(|it| it.status.state == TaskState::Pending);
+        tasks.filter(|task| !task.status.err.is_empty()).count()
+    };
+    for name in ["a", "b", "c", "d"] {
+        cluster.create_service(name, REPLICAS as u64).await;
+    }
+    let term = manager(&cluster, old).status().raft.term;
+    cluster.crash(old, Loss::Power);
+    let (start, api) = (Instant::now(), manager(&cluster, old + 1).api());
+    api.create_service(spec("after", 1)).await.unwrap();
+    assert!(start.elapsed() < SECOND, "{:?}", start.elapsed());
+    let new = cluster.wait_for_leader().await;
+    let is_planned = |it: &Simulation| waiting(it, new) == 4 * REPLICAS + 1;
+    cluster.until("all tasks are planned", is_planned).await;
+    assert_eq!(manager(&cluster, new).status().raft.term, term + 1);
+}

@@ -1,9 +1,10 @@
 //! Calls about services.
 
-use control_api::{CREDENTIALS_CONTEXT, ControlApi, ImageOptions, UpdateService};
+use control_api::{CREDENTIALS_CONTEXT, ControlApi, ImageOptions, UpdateService, UpdateTo};
 use http::StatusCode;
 use seal::Plain;
 use serde_json::json;
+use types::image::ImageName;
 
 use crate::credentials;
 use crate::filters::is_selected;
@@ -71,9 +72,26 @@ pub(crate) async fn update(mut request: Request) -> Answer {
         return Err(Error::internal("unsupported registryAuthFrom value"));
     }
     update.image = image_options(&api, &request)?;
-    let changed = Box::pin(api.update_service(update)).await?;
+    // `docker service update --image` of CLI 29 sends the bare tag, for which nodes can have different images.
+    let mut pinning = update.clone();
+    pinning.image.no_resolve &= !loses_digest(&stored.spec, &update.to);
+    let is_unasked = pinning.image.no_resolve != update.image.no_resolve;
+    let changed = match Box::pin(api.update_service(pinning)).await {
+        Err(control_api::Error::NoImage { .. }) if is_unasked => {
+            Box::pin(api.update_service(update)).await?
+        }
+        changed => changed?,
+    };
     let warnings = (!changed.warnings.is_empty()).then_some(changed.warnings);
     ok(&json!({"Warnings": warnings}))
+}
+
+fn loses_digest(stored: &types::ServiceSpec, to: &UpdateTo) -> bool {
+    let is_pinned = |spec: &types::ServiceSpec| {
+        let image = spec.task.container.image.value();
+        matches!(image, Ok(ImageName::Reference(name)) if name.digest().is_some())
+    };
+    matches!(to, UpdateTo::Spec(spec) if is_pinned(stored) && !is_pinned(spec))
 }
 
 pub(crate) async fn remove(request: Request) -> Answer {

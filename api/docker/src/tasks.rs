@@ -1,6 +1,6 @@
 //! Calls about tasks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use control_api::ControlApi;
@@ -35,15 +35,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         tasks.retain(|task| selected.contains(&task.service_id));
     }
     if let Some(wanted) = is_current {
-        // Waiting clients request this five times per second, so it does not list all services.
-        let mut versions = BTreeMap::new();
-        tasks.retain(|task| {
-            let current = versions.entry(task.service_id).or_insert_with(|| {
-                let view = api.get_service(task.service_id.as_str());
-                view.ok().map(|view| view.service.spec_version)
-            });
-            current.is_some_and(|current| wanted == (current == task.spec_version))
-        });
+        tasks.retain(|task| api.is_up_to_date(task) == Some(wanted));
     }
     let networks = networks(&api, &tasks)?;
     let tasks = tasks.iter().map(|task| Task::new(task, &networks));

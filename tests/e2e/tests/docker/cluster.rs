@@ -33,7 +33,18 @@ fn docker_cli_creates_a_swarm_and_runs_a_service() {
     .unwrap();
     let nodes = docker.json("docker node ls --format json").unwrap();
     assert_eq!(nodes[0]["ManagerStatus"], "Leader");
+    // The CLI waits for tasks that an update keeps.
+    let keep = "timeout 100 docker service update -q --update-monitor 1s --label-add a=b \
+                --constraint-add node.role==manager web";
+    docker.sh(keep).unwrap();
     docker.sh("docker service scale -d web=0").unwrap();
-    docker.sh("docker service rm web").unwrap();
+    // Every node must run the same image, also if the client sends only a tag.
+    let update = "docker service create -d --name pinned --replicas 0 busybox:1 >/dev/null
+        docker tag busybox:1 busybox:2
+        docker service update -d --no-resolve-image --image busybox:2 pinned >/dev/null
+        docker service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} pinned";
+    let image = docker.sh(update).unwrap();
+    assert!(image.starts_with("busybox:2@sha256:"), "{image}");
+    docker.sh("docker service rm web pinned").unwrap();
     docker.sh("docker swarm leave --force").unwrap();
 }

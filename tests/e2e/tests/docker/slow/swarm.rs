@@ -221,6 +221,12 @@ fn change_nodes(manager: &Docker, worker: &Docker) {
 
 fn change_keys(lab: &Lab, nodes: &[Docker]) {
     let docker = &nodes[0];
+    let change = |show: &str, rotate: &str| {
+        let show = || docker.sh(&format!("docker {show}")).unwrap();
+        let before = show();
+        docker.sh(&format!("docker {rotate}")).unwrap();
+        assert_ne!(show(), before, "{rotate}");
+    };
     for (show, rotate) in [
         (
             "swarm join-token -q worker",
@@ -231,12 +237,8 @@ fn change_keys(lab: &Lab, nodes: &[Docker]) {
             "swarm unlock-key -q 2>&1 || true",
             "swarm update --autolock",
         ),
-        ("swarm unlock-key -q", "swarm unlock-key --rotate"),
     ] {
-        let show = || docker.sh(&format!("docker {show}")).unwrap();
-        let before = show();
-        docker.sh(&format!("docker {rotate}")).unwrap();
-        assert_ne!(show(), before, "{rotate}");
+        change(show, rotate);
     }
     let key = docker.sh("docker swarm unlock-key -q").unwrap();
     let state = "docker info -f {{.Swarm.LocalNodeState}}";
@@ -253,6 +255,8 @@ fn change_keys(lab: &Lab, nodes: &[Docker]) {
     })
     .unwrap();
     until(&nodes[2], "docker config ls --format {{.Name}}", &["site"]);
+    // Last, because a manager that stops right after it still needs the previous key.
+    change("swarm unlock-key -q", "swarm unlock-key --rotate");
 }
 
 fn remove(nodes: &[Docker]) {

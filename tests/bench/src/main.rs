@@ -17,6 +17,7 @@ mod events;
 mod exec;
 mod failures;
 mod images;
+mod large;
 mod logs;
 mod memory;
 mod names;
@@ -25,15 +26,17 @@ mod propagation;
 mod recovery;
 mod results;
 mod run;
+mod scale;
 mod scrape;
+mod sessions;
 mod stacks;
 mod start;
-mod store;
 mod tasks;
 mod throughput;
 mod tls;
 mod transfer;
 mod upgrade;
+mod writes;
 
 use results::Results;
 
@@ -45,6 +48,11 @@ struct Measurement {
 }
 
 const MEASUREMENTS: &[Measurement] = &[
+    Measurement {
+        name: "scale",
+        peer_tests: &[],
+        run: scale::planners,
+    },
     Measurement {
         name: "tasks",
         peer_tests: &["single"],
@@ -73,12 +81,12 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement {
         name: "store",
         peer_tests: &["store"],
-        run: store::one_manager,
+        run: writes::one_manager,
     },
     Measurement {
         name: "store3",
         peer_tests: &["store3"],
-        run: store::three_managers,
+        run: writes::three_managers,
     },
     Measurement {
         name: "memory",
@@ -179,6 +187,31 @@ const MEASUREMENTS: &[Measurement] = &[
         name: "recovery",
         peer_tests: &[],
         run: recovery::large_swarm,
+    },
+    Measurement {
+        name: "sessions",
+        peer_tests: &[],
+        run: sessions::dispatcher,
+    },
+    Measurement {
+        name: "agents",
+        peer_tests: &[],
+        run: large::agents,
+    },
+    Measurement {
+        name: "large",
+        peer_tests: &[],
+        run: large::failover,
+    },
+    Measurement {
+        name: "reads",
+        peer_tests: &[],
+        run: large::reads,
+    },
+    Measurement {
+        name: "idle",
+        peer_tests: &[],
+        run: memory::idle_swarm,
     },
     Measurement {
         name: "upgrade",

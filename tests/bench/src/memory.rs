@@ -51,6 +51,23 @@ pub(crate) fn idle_and_loaded(programs: &Programs, results: &mut Results) -> Res
     Ok(())
 }
 
+/// Processor time of all processes of three managers and three workers.
+pub(crate) fn idle_swarm(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = swarm(programs, 3, 3)?;
+    let used = || {
+        lab.nodes()
+            .iter()
+            .map(Node::cpu_time)
+            .sum::<Result<Duration>>()
+    };
+    std::thread::sleep(SETTLE);
+    let before = used()?;
+    std::thread::sleep(IDLE);
+    let share = used()?.saturating_sub(before).div_duration_f64(IDLE);
+    results.add("cpu.idle_swarm", "ms_per_s", vec![share * 1e3]);
+    Ok(())
+}
+
 fn idle_cpu(node: &Node) -> Result<f64> {
     let before = node.cpu_time()?;
     std::thread::sleep(IDLE);

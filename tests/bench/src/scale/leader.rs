@@ -1,0 +1,193 @@
+//! The store and all planners of a leader in one thread, without Raft. Its nodes reach each desired state at once.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use manager::loops::planners;
+use store::{
+    Action, Change, PlanContext, Planner, State, TRANSACTION_ACTIONS_MAX, Transaction, codec,
+};
+use types::id::RandomSource;
+use types::resources::Resources;
+use types::service::ServiceMode;
+use types::task::ContainerStatus;
+use types::{
+    Node, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSpec, TaskState, TaskStatus,
+    Timestamp, Version,
+};
+
+/// Random numbers with a fixed seed: the multiplication spreads a counter over all bits.
+pub(super) struct Seeded(u128);
+
+impl RandomSource for Seeded {
+    fn bytes(&mut self) -> [u8; 16] {
+        self.0 += 1;
+        let odd = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
+        self.0.wrapping_mul(odd).to_be_bytes()
+    }
+}
+
+pub(super) struct Leader {
+    pub(super) state: State,
+    pub(super) ids: Seeded,
+    pub(super) nodes: Vec<NodeId>,
+    /// Nodes that report nothing.
+    pub(super) down: BTreeSet<NodeId>,
+    /// The longest time that a planner has needed for one plan.
+    pub(super) longest_plan: Duration,
+    now: Timestamp,
+    planners: Vec<Box<dyn Planner>>,
+    reports: Vec<Action>,
+}
+
+impl Leader {
+    /// A cluster without planners.
+    pub(super) fn new(nodes: usize) -> Result<Self> {
+        let mut leader = Self {
+            state: State::default(),
+            ids: Seeded(0),
+            nodes: vec![],
+            down: BTreeSet::new(),
+            longest_plan: Duration::ZERO,
+            now: Timestamp::from_secs(1_000_000_000),
+            planners: vec![],
+            reports: vec![],
+        };
+        leader.commit([Action::Create(types::testing::cluster().into())])?;
+        (0..nodes).try_for_each(|_| leader.join())?;
+        Ok(leader)
+    }
+
+    /// Starts the planners with these names, as a new leader does.
+    pub(super) fn elect(&mut self, is_wanted: impl Fn(&str) -> bool) {
+        let wanted = planners().filter(|(name, _)| is_wanted(name));
+        self.planners = wanted.map(|(_, planner)| planner).collect();
+        for planner in &mut self.planners {
+            planner.resync(&self.state);
+        }
+        self.reports.clear();
+    }
+
+    /// Adds a node in one of ten zones. Every second one has the label `disk=ssd`.
+    pub(super) fn join(&mut self) -> Result<()> {
+        let number = self.nodes.len();
+        let mut node = Node {
+            id: NodeId::generate(&mut self.ids),
+            ..types::testing::node(number as u128)
+        };
+        let labels = [
+            ("zone", format!("z{}", number % 10)),
+            ("disk", ["ssd", "hdd"][number % 2].to_owned()),
+        ];
+        node.spec.labels = labels.map(|(key, value)| (key.to_owned(), value)).into();
+        node.description.get_or_insert_default().resources = Resources {
+            nano_cpus: 64_000_000_000,
+            memory_bytes: 512 << 30,
+            ..Resources::default()
+        };
+        self.nodes.push(node.id);
+        self.commit([Action::Create(node.into())])
+    }
+
+    /// Adds a service with all of its tasks, which `edit` receives with their numbers.
+    pub(super) fn add_service(
+        &mut self,
+        spec: &TaskSpec,
+        replicas: usize,
+        edit: impl Fn(&mut Task, usize, &[NodeId]),
+    ) -> Result<()> {
+        let id = ServiceId::generate(&mut self.ids);
+        let spec = ServiceSpec {
+            name: format!("s{id}"),
+            task: Arc::new(spec.clone()),
+            mode: ServiceMode::Replicated {
+                replicas: replicas as u64,
+            },
+            ..ServiceSpec::default()
+        };
+        self.commit([Action::Create(Service::new(id, spec).into())])?;
+        let (service, first) = (self.state.service(id), self.state.tasks_count());
+        let mut tasks = vec![];
+        for (slot, service) in (1..=replicas).zip(service.into_iter().cycle()) {
+            let mut task = Task::new(TaskId::generate(&mut self.ids), service, slot as u64);
+            edit(&mut task, first + slot, &self.nodes);
+            tasks.push(Action::Create(task.into()));
+        }
+        self.commit(tasks)
+    }
+
+    /// Does what a manager does with transactions: encodes, decodes, applies and tells the planners.
+    pub(super) fn commit(&mut self, actions: impl IntoIterator<Item = Action>) -> Result<()> {
+        let mut actions = actions.into_iter().peekable();
+        while actions.peek().is_some() {
+            self.now = self.now.plus(Duration::from_millis(1));
+            let bytes = codec::encode_transaction(&Transaction {
+                now: self.now,
+                actions: actions.by_ref().take(TRANSACTION_ACTIONS_MAX).collect(),
+            });
+            let index = self.state.version().index + 1;
+            let transaction = codec::decode_transaction(&bytes)?;
+            for change in self.state.apply(Version { index }, &transaction)? {
+                self.planners.iter_mut().for_each(|it| it.observe(&change));
+                self.reports.extend(report(&change, &self.down));
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs each planner once. Returns false if none has anything left to do.
+    pub(super) fn plan(&mut self) -> Result<bool> {
+        let mut is_busy = false;
+        for index in 0..self.planners.len() {
+            let start = Instant::now();
+            let plan = self.planners[index].plan(&mut PlanContext {
+                state: &self.state,
+                now: self.now,
+                ids: &mut self.ids,
+            });
+            self.longest_plan = self.longest_plan.max(start.elapsed());
+            is_busy |= !plan.transactions.is_empty() || plan.wake_at == Some(self.now);
+            for actions in plan.transactions {
+                self.commit(actions)?;
+            }
+        }
+        Ok(is_busy)
+    }
+
+    /// Runs planners and nodes until nothing changes.
+    pub(super) fn settle(&mut self) -> Result<()> {
+        while self.plan()? || !self.reports.is_empty() {
+            let reports = std::mem::take(&mut self.reports);
+            self.commit(reports)?;
+        }
+        Ok(())
+    }
+}
+
+/// The status that the node of a task reports after a change.
+fn report(change: &Change, down: &BTreeSet<NodeId>) -> Option<Action> {
+    let task = change.new.as_ref()?.as_task()?;
+    let state = task.desired_state.min(TaskState::Shutdown);
+    let is_behind = task.holds_resources() && task.status.state < state;
+    (is_behind && !down.contains(&task.node_id?)).then(|| Action::TaskStatus {
+        task: task.id,
+        status: status(state),
+    })
+}
+
+pub(super) fn status(state: TaskState) -> TaskStatus {
+    let container = ContainerStatus {
+        container_id: "web.1.0123456789abcdefghijklmno".into(),
+        pid: 4242,
+        ..ContainerStatus::default()
+    };
+    TaskStatus {
+        state,
+        timestamp: Timestamp::from_secs(1_000_000_000),
+        message: "started".into(),
+        container_status: (state >= TaskState::Running).then_some(container),
+        ..TaskStatus::default()
+    }
+}

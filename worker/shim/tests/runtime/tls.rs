@@ -131,7 +131,13 @@ async fn syslog_with_tls_continues_after_a_wrong_certificate() {
         for (tls, is_good) in [(&good, true), (&wrong, false), (&good, true)] {
             // The server restarts.
             let listener = listener.take();
-            let listener = listener.unwrap_or_else(|| TcpListener::bind(address).unwrap());
+            // A child of another test can have the previous socket until its program starts.
+            let bind = || {
+                test_machine::wait_for("the port", || {
+                    Ok(TcpListener::bind(address).map_err(|it| it.to_string()))
+                })
+            };
+            let listener = listener.unwrap_or_else(|| bind().unwrap());
             match receive(&listener, tls, 5) {
                 Ok(texts) if is_good => {
                     numbers.extend(texts.iter().map(|text| text.parse::<u32>().unwrap()));

@@ -112,11 +112,11 @@ impl Reaper {
             return;
         };
         for (count, task) in (1..=TASKS_PER_PLAN).zip(state.tasks_after(after)) {
-            if task.is_runnable() && task.status.state != TaskState::Orphaned {
-                // Most tasks: neither they nor their slot need a closer look.
-            } else if is_over(state, task) {
+            if is_removed(task) {
                 self.tasks.insert(task.id);
-            } else {
+            }
+            // Only tasks that no longer run can exceed the history limit.
+            if is_deletable(task) {
                 self.slots.insert((task.service_id, SlotKey::of(task)));
             }
             self.unchecked = (count == TASKS_PER_PLAN).then_some(Bound::Excluded(task.id));
@@ -135,9 +135,7 @@ impl Reaper {
     }
 
     fn observe_task(&mut self, old: Option<&Task>, new: &Task) {
-        let is_removed =
-            new.desired_state == TaskState::Remove || new.status.state == TaskState::Orphaned;
-        if is_removed {
+        if is_removed(new) {
             self.tasks.insert(new.id);
             return;
         }
@@ -148,6 +146,10 @@ impl Reaper {
             self.slots.insert((new.service_id, SlotKey::of(new)));
         }
     }
+}
+
+fn is_removed(task: &Task) -> bool {
+    task.desired_state == TaskState::Remove || task.status.state == TaskState::Orphaned
 }
 
 /// True if a task can be deleted regardless of the history limit, as in Swarm.

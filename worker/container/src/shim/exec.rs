@@ -335,15 +335,13 @@ impl Exec {
         let Some(channel) = &self.channel else { return };
         match read_available_message(channel) {
             None => {}
-            Some(Ok(Some(Message::Ready))) if !self.has_program => match start_program(channel) {
-                Ok(Some(pid)) => {
-                    self.pid = pid;
-                    self.has_program = true;
-                }
-                // The exit of the entering process provides the reason.
-                Ok(None) => {}
-                Err(fault) => self.fault = Some(fault),
-            },
+            Some(Ok(Some(Message::Ready))) if !self.has_program => {
+                let (pid, fault) = start_program(channel);
+                // Without a program, the exit of the entering process is the result.
+                self.pid = pid.unwrap_or(self.pid);
+                self.has_program = pid.is_some();
+                self.fault = fault;
+            }
             Some(Ok(Some(Message::Failed(fault)))) => self.fault = Some(fault),
             Some(Ok(Some(Message::Terminal | Message::Ready | Message::Program { .. }))) => {}
             Some(Ok(None) | Err(_)) => self.finish_start(clients),
@@ -370,20 +368,24 @@ impl Exec {
 }
 
 /// Has the entering process start the program. Returns the PID of its process, which is a child of
-/// this one; `None` if there is none.
-fn start_program(channel: &OwnedFd) -> Result<Option<i32>> {
+/// this one, if there is one; and the reason if it is already known that it is not executed.
+fn start_program(channel: &OwnedFd) -> (Option<i32>, Option<RuntimeError>) {
     if rustix::io::write(channel, &[ADMITTED]).is_err() {
-        return Ok(None);
+        return (None, None);
     }
-    let pid = match read_message(channel) {
+    // The program's process can report its error before the entering process reports the PID.
+    let (message, fault) = match read_message(channel) {
+        Ok(Some(Message::Failed(fault))) => (read_message(channel), Some(fault)),
+        message => (message, None),
+    };
+    let pid = match message {
         Ok(Some(Message::Program { pid })) => Pid::from_raw(pid),
-        Ok(Some(Message::Failed(fault))) => return Err(fault),
         Ok(_) | Err(_) => None,
     };
     // The container could have sent the PID of any process.
     let flags = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     let child = pid.filter(|pid| waitid(WaitId::Pid(*pid), flags).is_ok());
-    Ok(child.map(Pid::as_raw_pid))
+    (child.map(Pid::as_raw_pid), fault)
 }
 
 #[cfg(test)]
@@ -407,6 +409,29 @@ mod tests {
         drop(streams);
         execs.0[0].read();
         assert_eq!(execs.descriptors().count(), 0);
+    }
+
+    /// Otherwise the result would be the exit code 0 of the entering process, and a health check
+    /// whose program does not exist would pass.
+    #[test]
+    fn error_can_arrive_before_the_pid() {
+        let (channel, theirs) = socketpair(
+            AddressFamily::UNIX,
+            SocketType::SEQPACKET,
+            SocketFlags::CLOEXEC,
+            None,
+        )
+        .unwrap();
+        let mut program = std::process::Command::new("true").spawn().unwrap();
+        let pid = i32::try_from(program.id()).unwrap();
+        let fault = RuntimeError::errno(Step::Exec, "/missing", Errno::NOENT);
+        for message in [Message::Failed(fault), Message::Program { pid }] {
+            rustix::io::write(&theirs, &serde_json::to_vec(&message).unwrap()).unwrap();
+        }
+        let (started, fault) = start_program(&channel);
+        program.wait().unwrap();
+        assert_eq!(started, Some(pid));
+        assert!(fault.unwrap().to_string().contains("/missing"));
     }
 
     fn exec(pipe: OwnedFd) -> Exec {

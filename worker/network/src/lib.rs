@@ -21,6 +21,7 @@
 mod command;
 mod container_side;
 mod counters;
+mod deletions;
 mod desired;
 mod encrypted;
 mod ended;

@@ -10,6 +10,7 @@ use netlink_packet_route::link::LinkAttribute;
 use netlink_packet_route::route::{RouteAttribute, RouteMetric};
 use rustix::io::Errno;
 
+use crate::deletions::Deletions;
 use crate::message::{self, ContainerInterface, RemoteNode};
 use crate::observe::{self, Observed};
 use crate::plan::Change;
@@ -35,6 +36,7 @@ pub(crate) struct KernelNetwork {
     socket: Socket,
     /// Interface indices, as last observed.
     indices: BTreeMap<LinkName, u32>,
+    deletions: Deletions,
 }
 
 /// A request with its change, and the errors that do not count.
@@ -50,6 +52,7 @@ impl KernelNetwork {
         Ok(Self {
             socket: Socket::open()?,
             indices: BTreeMap::new(),
+            deletions: Deletions::default(),
         })
     }
 
@@ -144,10 +147,8 @@ impl KernelNetwork {
             _ => None,
         });
         let deleted: Vec<&LinkName> = deleted.collect();
-        if deleted.len() > 1 {
-            // The requests below delete the remaining links, and report why that fails.
-            self.socket.execute(&message::delete_links(&deleted))?;
-        }
+        // The requests below delete the remaining links, and report why that fails.
+        self.deletions.delete(&mut self.socket, &deleted)?;
         let mut steps = Vec::new();
         for change in changes {
             if let Change::DeleteLink(name) = change {

@@ -194,23 +194,23 @@ pub(crate) fn set_port(index: u32, port: &BridgePort) -> Request {
     }
 }
 
-/// Deletes these links with a single request at the end. The kernel waits for all users of deleted
-/// links once per request.
-pub(crate) fn delete_links(names: &[&LinkName]) -> Vec<Request> {
-    /// Unused by others: the number consists of the letters "swrm".
-    const GROUP: u32 = 0x7377_726d;
-    let mut requests = Vec::new();
-    for name in names {
-        let name = LinkAttribute::IfName(name.as_str().to_owned());
-        requests.push(set_link(0, vec![name, LinkAttribute::Group(GROUP)], None));
-    }
+/// Group of the links to delete. Unused by others: the number consists of the letters "swrm".
+const MARKED: LinkAttribute = LinkAttribute::Group(0x7377_726d);
+
+/// Marks a link for [`delete_marked_links`].
+pub(crate) fn mark_link(name: &LinkName) -> Request {
+    let name = LinkAttribute::IfName(name.as_str().to_owned());
+    set_link(0, vec![name, MARKED], None)
+}
+
+/// The kernel waits for all users of deleted links once per request.
+pub(crate) fn delete_marked_links() -> Request {
     let mut message = LinkMessage::default();
-    message.attributes = vec![LinkAttribute::Group(GROUP)];
-    requests.push(Request {
+    message.attributes = vec![MARKED];
+    Request {
         message: RouteNetlinkMessage::DelLink(message),
         flags: 0,
-    });
-    requests
+    }
 }
 
 pub(crate) fn delete_link(name: &LinkName) -> Request {

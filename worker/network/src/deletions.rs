@@ -1,0 +1,91 @@
+//! Deletes links without waiting until the kernel has freed them.
+//!
+//! A link is gone within a millisecond. The request only returns about 30 ms later, after an RCU barrier, and
+//! no container could be attached meanwhile. Therefore other threads send it.
+
+use std::collections::VecDeque;
+use std::io;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use crate::socket::Socket;
+use crate::state::LinkName;
+use crate::{message, observe};
+
+/// Maximum number of requests that the kernel has not answered.
+const THREADS_MAX: usize = 16;
+/// Time between two checks whether a link still exists.
+const CHECK_INTERVAL: Duration = Duration::from_micros(200);
+
+/// The threads that wait for the kernel, the oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct Deletions(VecDeque<JoinHandle<()>>);
+
+impl Deletions {
+    /// Returns when the links no longer exist, or the kernel has refused to delete them.
+    pub(crate) fn delete(&mut self, socket: &mut Socket, names: &[&LinkName]) -> io::Result<()> {
+        // A late request must not delete a new link with the same name, so it only knows the mark.
+        let marks: Vec<_> = names.iter().map(|name| message::mark_link(name)).collect();
+        if socket.execute(&marks)?.len() == names.len() {
+            return Ok(());
+        }
+        self.wait_until_at_most(THREADS_MAX - 1);
+        let delete = || {
+            let request = [message::delete_marked_links()];
+            // The caller finds the links that remain.
+            drop(Socket::open().and_then(|mut socket| socket.execute(&request)));
+        };
+        let named = thread::Builder::new().name("link-deletion".to_owned());
+        let Ok(thread) = named.spawn(delete) else {
+            return Ok(());
+        };
+        for name in names {
+            while !thread.is_finished() && observe::index_of(socket, name).is_ok() {
+                thread::sleep(CHECK_INTERVAL);
+            }
+        }
+        self.0.push_back(thread);
+        Ok(())
+    }
+
+    fn wait_until_at_most(&mut self, count: usize) {
+        self.0.retain(|thread| !thread.is_finished());
+        let surplus = self.0.len().saturating_sub(count);
+        // They do not panic.
+        self.0.drain(..surplus).for_each(|it| drop(it.join()));
+    }
+}
+
+impl Drop for Deletions {
+    fn drop(&mut self) {
+        self.wait_until_at_most(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use test_machine::{Namespace, has_namespaces};
+
+    use super::*;
+
+    /// A container that restarts creates its links again at once.
+    #[test]
+    fn names_are_free_at_once_and_new_links_stay() {
+        if !has_namespaces() {
+            return;
+        }
+        let namespace = Namespace::new().unwrap();
+        let (old, missing) = (LinkName::existing("old"), LinkName::existing("missing"));
+        let replace = || {
+            let (mut socket, mut deletions) = (Socket::open()?, Deletions::default());
+            for _ in 0..2 * THREADS_MAX {
+                deletions.delete(&mut socket, &[&missing, &old])?;
+                assert!(observe::index_of(&mut socket, &old).is_err());
+                namespace.ip("link add old type veth peer name other")?;
+            }
+            Ok(())
+        };
+        namespace.inside(replace).unwrap();
+        namespace.ip("link show old").unwrap();
+    }
+}

@@ -5,6 +5,7 @@
 //! [`swim`] decides, [`service`] handles packets and timers, [`seal`] encrypts. Gossip only carries
 //! liveness: addresses come from the managers.
 
+mod alarms;
 pub mod codec;
 pub mod identity;
 pub mod seal;

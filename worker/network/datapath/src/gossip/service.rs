@@ -1,19 +1,18 @@
 //! Runs gossip with a socket and timers.
 
+use super::alarms::Alarms;
 use super::identity::Identity;
 use super::seal::{Keyring, ShortKeyError};
-use super::swim::{Effect, Swim, TimerEvent};
+use super::swim::{Effect, Swim};
 use datapath_client::{GossipView, Peer, PeerStates};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
+use std::time::Instant;
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use types::{NodeId, Timestamp};
@@ -61,10 +60,7 @@ struct Service {
     keys: Keyring,
     socket: UdpSocket,
     random: StdRng,
-    /// Pending timers; the number keeps equal times in order.
-    alarms: BinaryHeap<Reverse<(Instant, u64)>>,
-    waiting: std::collections::HashMap<u64, TimerEvent>,
-    order: u64,
+    alarms: Alarms,
     states: watch::Sender<PeerStates>,
 }
 
@@ -104,9 +100,7 @@ impl Gossip {
             keys,
             socket,
             random,
-            alarms: BinaryHeap::new(),
-            waiting: std::collections::HashMap::new(),
-            order: 0,
+            alarms: Alarms::new().map_err(listen)?,
             states,
         };
         let token = end.clone();
@@ -155,7 +149,6 @@ impl Service {
     async fn run(mut self, mut changes: mpsc::Receiver<(Vec<Peer>, Keyring)>) {
         self.execute_effects();
         loop {
-            let next = self.alarms.peek().map(|Reverse((at, _))| *at);
             tokio::select! {
                 change = changes.recv() => {
                     let Some((peers, keys)) = change else { return };
@@ -168,10 +161,15 @@ impl Service {
                     }
                     self.take_packets();
                 }
-                () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
-                    self.handle_timer();
+                due = self.alarms.wait(|alarm| self.swim.can_wait(alarm)) => {
+                    if due.is_err() {
+                        return;
+                    }
+                    // After a pause of this process, the response to a probe may be waiting.
+                    self.take_packets();
                 }
             }
+            self.handle_timers();
             self.execute_effects();
         }
     }
@@ -192,15 +190,10 @@ impl Service {
         }
     }
 
-    fn handle_timer(&mut self) {
+    fn handle_timers(&mut self) {
         let now = Instant::now();
-        while let Some(Reverse((at, order))) = self.alarms.peek().copied()
-            && at <= now
-        {
-            self.alarms.pop();
-            if let Some(alarm) = self.waiting.remove(&order) {
-                self.swim.on_timer(alarm);
-            }
+        while let Some(alarm) = self.alarms.take_due(now) {
+            self.swim.on_timer(alarm);
         }
     }
 
@@ -214,11 +207,7 @@ impl Service {
                         let _ = self.socket.try_send_to(&packet, to);
                     }
                 }
-                Effect::CallBack(after, alarm) => {
-                    self.order += 1;
-                    self.alarms.push(Reverse((now + after, self.order)));
-                    self.waiting.insert(self.order, alarm);
-                }
+                Effect::CallBack(after, alarm) => self.alarms.add(now + after, alarm),
             }
         }
         if let Some(states) = self.swim.take_changes() {

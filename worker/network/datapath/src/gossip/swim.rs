@@ -4,7 +4,7 @@ use super::codec::Codec;
 use super::identity::Identity;
 use super::seal::OVERHEAD_BYTES;
 use datapath_client::{Liveness, Peer, PeerStates};
-use foca::{AccumulatingRuntime, Config, Foca, NoCustomBroadcast, Timer};
+use foca::{AccumulatingRuntime, Codec as _, Config, Foca, Message, NoCustomBroadcast, Timer};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, HashMap};
@@ -67,6 +67,10 @@ pub struct Swim {
     has_changed: bool,
     /// Position in the list of dead nodes.
     next_call: usize,
+    /// Peers that are dead or have not answered yet.
+    silent: Vec<Identity>,
+    /// The node and the number of the last probe, until it has answered.
+    unanswered: Option<(NodeId, u8)>,
 }
 
 impl Swim {
@@ -83,6 +87,8 @@ impl Swim {
             spreads_changes: false,
             has_changed: true,
             next_call: 0,
+            silent: Vec::new(),
+            unanswered: None,
         };
         swim.effects
             .push(Effect::CallBack(Duration::ZERO, TimerEvent::Call));
@@ -101,14 +107,29 @@ impl Swim {
         // state.
         let _ = self.foca.set_config(config(peers.len() + 1));
         self.peers = peers;
-        self.has_changed = true;
+        self.note_change();
         self.collect();
     }
 
     /// Handles a received message.
     pub fn receive(&mut self, content: &[u8]) {
+        if let Ok(header) = Codec.decode_header(content)
+            && let Message::Ack(number) = header.message
+        {
+            self.unanswered
+                .take_if(|it| *it == (header.src.node, number));
+        }
         let _ = self.foca.handle_data(content, &mut self.runtime);
         self.collect();
+    }
+
+    /// Whether a timer event would send nothing now, so that it can be delivered with the next event.
+    pub fn can_wait(&self, alarm: &TimerEvent) -> bool {
+        match alarm {
+            TimerEvent::Protocol(Timer::SendIndirectProbe { .. }) => self.unanswered.is_none(),
+            TimerEvent::Call => self.silent.is_empty(),
+            TimerEvent::Protocol(_) | TimerEvent::PeerChanges => false,
+        }
     }
 
     /// Handles a timer event.
@@ -161,29 +182,36 @@ impl Swim {
         self.foca.iter_membership_state().map(member).collect()
     }
 
-    /// Contacts some dead nodes; they respond with the nodes that they know.
-    fn call(&mut self) {
+    fn note_change(&mut self) {
+        self.has_changed = true;
         let known = self.liveness();
         let is_silent = |node: &NodeId| known.get(node) != Some(&Liveness::Up);
-        let silent: Vec<_> = self
+        self.silent = self
             .peers
             .iter()
             .filter(|(node, _)| is_silent(node))
             .map(|(node, address)| Identity::new(*node, 0, *address))
             .collect();
-        let count = silent.len().min(CALLS_MAX);
+    }
+
+    /// Contacts some dead nodes; they respond with the nodes that they know.
+    fn call(&mut self) {
+        let count = self.silent.len().min(CALLS_MAX);
         for index in 0..count {
-            let callee = silent[(self.next_call + index) % silent.len()];
+            let callee = self.silent[(self.next_call + index) % self.silent.len()];
             let _ = self.foca.announce(callee, &mut self.runtime);
         }
         self.next_call = self.next_call.wrapping_add(count);
     }
 
     fn collect(&mut self) {
-        while self.runtime.to_notify().is_some() {
-            self.has_changed = true;
+        if std::iter::from_fn(|| self.runtime.to_notify()).count() > 0 {
+            self.note_change();
         }
         while let Some((to, content)) = self.runtime.to_send() {
+            if let Ok(Message::Ping(number)) = Codec.decode_header(&*content).map(|it| it.message) {
+                self.unanswered = Some((to.node, number));
+            }
             // The managers have the latest address.
             let address = self.peers.get(&to.node).copied().unwrap_or(to.address);
             self.effects.push(Effect::Send(address, content.to_vec()));

@@ -60,6 +60,8 @@ struct Cluster {
     /// Whether packets from one node reach another.
     reaches: Box<dyn Fn(usize, usize) -> bool>,
     packets: u64,
+    /// Timer events that could not wait.
+    wake_ups: u64,
 }
 
 fn id(node: usize) -> NodeId {
@@ -83,6 +85,7 @@ impl Cluster {
             loss: 0.0,
             reaches: Box::new(|_, _| true),
             packets: 0,
+            wake_ups: 0,
         };
         for node in 0..size {
             cluster.start(node);
@@ -182,7 +185,11 @@ impl Cluster {
                     if let Some(swim) = &mut self.nodes[of]
                         && self.incarnations[of] == incarnation
                     {
+                        let can_wait = swim.can_wait(&alarm);
+                        self.wake_ups += u64::from(!can_wait);
                         swim.on_timer(alarm);
+                        let sends = swim.effects.iter().any(|it| matches!(it, Effect::Send(..)));
+                        assert!(!(can_wait && sends), "a packet would be late");
                     }
                     of
                 }
@@ -277,11 +284,13 @@ fn idle_cluster_sends_few_packets() {
     let mut cluster = Cluster::new(5, 3);
     cluster.settle(3 * SECOND_US);
     cluster.run(10 * SECOND_US, |_| false);
-    let before = cluster.packets;
+    let (before, wake_ups) = (cluster.packets, cluster.wake_ups);
     cluster.run(10 * SECOND_US, |_| false);
     let each_second = (cluster.packets - before) / 10 / 5;
     // One probe and one response per period, and no news.
     assert!(each_second <= 11, "{each_second} packets a second and node");
+    let each_second = (cluster.wake_ups - wake_ups) / 10 / 5;
+    assert!(each_second <= 5, "{each_second} timers a second and node");
 }
 
 /// All partitions of five nodes into groups.

@@ -1,0 +1,91 @@
+//! The timers of gossip, which wake the process as rarely as possible: that is most of the cost of an idle
+//! node. A timer of tokio wakes it up to three times.
+#![allow(unsafe_code, reason = "tokio has no safe way to wait for a timerfd")]
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::time::{Duration, Instant};
+
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
+};
+use tokio::io::unix::AsyncFd;
+
+use super::swim::TimerEvent;
+
+pub(super) struct Alarms {
+    /// The number keeps equal times in order.
+    pending: BTreeMap<(Instant, u64), TimerEvent>,
+    count: u64,
+    timer: AsyncFd<OwnedFd>,
+    /// The time for which the timer is set.
+    set_for: Option<Instant>,
+}
+
+impl Alarms {
+    pub(super) fn new() -> io::Result<Self> {
+        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
+        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
+        // SAFETY: an OwnedFd keeps its descriptor open and the same for as long as it lives.
+        let timer = unsafe { AsyncFd::register(timer) }?;
+        Ok(Self {
+            pending: BTreeMap::new(),
+            count: 0,
+            timer,
+            set_for: None,
+        })
+    }
+
+    pub(super) fn add(&mut self, at: Instant, alarm: TimerEvent) {
+        self.count += 1;
+        self.pending.insert((at, self.count), alarm);
+    }
+
+    /// Removes the earliest alarm, if it is due.
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<TimerEvent> {
+        let first = self.pending.first_entry();
+        Some(first.filter(|it| it.key().0 <= now)?.remove())
+    }
+
+    /// Waits for the first alarm that cannot wait for another event. May return earlier. Cancel safe.
+    pub(super) async fn wait(&mut self, can_wait: impl Fn(&TimerEvent) -> bool) -> io::Result<()> {
+        let next = self.pending.iter().find(|(_, alarm)| !can_wait(alarm));
+        if let Some(((at, _), _)) = next
+            && self.set_for != Some(*at)
+        {
+            // Zero would stop the timer.
+            let left = at.saturating_duration_since(Instant::now());
+            let left = left.max(Duration::from_nanos(1));
+            let times = Itimerspec {
+                it_interval: Timespec::default(),
+                it_value: left.try_into().map_err(io::Error::other)?,
+            };
+            timerfd_settime(self.timer.get_ref(), TimerfdTimerFlags::empty(), &times)?;
+            self.set_for = Some(*at);
+        }
+        self.timer.readable().await?.clear_ready();
+        self.set_for = None;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn alarms_that_can_wait_follow_with_the_next_one() {
+        let (mut alarms, start) = (Alarms::new().unwrap(), Instant::now());
+        for round in 1..=3 {
+            let later = start + Duration::from_millis(10) * round;
+            alarms.add(later, TimerEvent::PeerChanges);
+            alarms.add(start, TimerEvent::Call);
+            alarms.wait(|it| *it == TimerEvent::Call).await.unwrap();
+            let now = Instant::now();
+            let due: Vec<_> = std::iter::from_fn(|| alarms.take_due(now)).collect();
+            assert_eq!(due, [TimerEvent::Call, TimerEvent::PeerChanges]);
+        }
+    }
+}

@@ -300,6 +300,7 @@ pub struct ReadLogsRequest {
     #[prost(message, optional, tag = "1")]
     pub options: ::core::option::Option<super::super::logs::v1::LogOptions>,
 }
+/// The lines have no IDs of their service, task and node.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadLogsResponse {
     #[prost(message, repeated, tag = "1")]

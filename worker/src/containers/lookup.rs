@@ -67,7 +67,7 @@ impl ContainersService {
     /// # Errors
     /// If several containers match the key.
     pub async fn find(&self, key: &str) -> Result<Option<FoundContainer>, Status> {
-        if let Some(found) = self.by_task_id(key).await {
+        if let Some(found) = self.by_id(key).await {
             return Ok(Some(FoundContainer {
                 id: found.task.id,
                 is_exact: true,
@@ -83,15 +83,16 @@ impl ContainersService {
 
     /// Avoids reading all containers: usually a key is the ID that a router has found, and the node can have
     /// a thousand tasks.
-    async fn by_task_id(&self, key: &str) -> Option<NodeContainer> {
-        let id: TaskId = key.parse().ok()?;
-        let records = self.records.clone();
-        let task = blocking(move || recorded_task(&records, id)).await;
-        let local = || {
-            let found = self.local.as_ref()?.get(key).ok();
-            found.filter(|it| it.id == id).map(|it| it.task())
+    async fn by_id(&self, key: &str) -> Option<NodeContainer> {
+        let local = self.local.as_ref().and_then(|local| local.get(key).ok());
+        let task = match local.filter(|it| it.id.as_str() == key || container_id(it.id) == key) {
+            Some(local) => local.task(),
+            None => {
+                let (id, records) = (key.parse().ok()?, self.records.clone());
+                blocking(move || recorded_task(&records, id)).await?
+            }
         };
-        task.or_else(local).map(|task| NodeContainer { task })
+        Some(NodeContainer { task })
     }
 
     /// Describes something that happens now to a container of this node.
@@ -113,7 +114,7 @@ impl ContainersService {
 
     /// The container that a request selects, even if it has ended.
     pub(super) async fn any_container(&self, key: &str) -> Result<NodeContainer, Status> {
-        if let Some(found) = self.by_task_id(key).await {
+        if let Some(found) = self.by_id(key).await {
             return Ok(found);
         }
         let containers = self.containers().await;

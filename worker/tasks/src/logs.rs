@@ -1,5 +1,6 @@
 //! Streams the logs of a container to the agent and to users of the node.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use background::blocking;
@@ -17,6 +18,8 @@ use crate::shared::Shared;
 const BATCH_LINES_MAX: usize = 256;
 /// Maximum size of a batch in bytes, except for a single longer line.
 const BATCH_BYTES_MAX: usize = 32 << 10;
+/// Number of batches that are read at once: switching to a blocking thread costs as much as reading one.
+const BATCHES_READ_MAX: usize = 8;
 /// Maximum length of a line. Longer ones are split, because a program may never end its line. Must be
 /// below half the credit of a log reader.
 const LINE_BYTES_MAX: usize = 64 << 10;
@@ -90,6 +93,8 @@ struct Reading {
     options: LogOptions,
     reader: Reader,
     lines: Lines,
+    /// Batches that were read in advance. An empty one is the end.
+    batches: VecDeque<Result<Vec<LogLine>, Error>>,
     /// Whether the container had exited before the log was read to its end.
     has_ended: bool,
 }
@@ -110,12 +115,10 @@ impl StreamState {
                 Ok((Self::Reading(Box::new(reading?)), Vec::new()))
             }
             Self::Reading(mut reading) => {
-                let (reading, lines) = blocking(move || {
-                    let lines = reading.batch();
-                    (reading, lines)
-                })
-                .await;
-                let lines = lines?;
+                if reading.batches.is_empty() {
+                    reading = blocking(move || reading.read_ahead()).await;
+                }
+                let lines = reading.batches.pop_front().transpose()?.unwrap_or_default();
                 if !lines.is_empty() {
                     return Ok((Self::Reading(reading), lines));
                 }
@@ -147,8 +150,21 @@ impl Reading {
             container,
             options,
             lines: Lines::new(options, details),
+            batches: VecDeque::new(),
             has_ended,
         })
+    }
+
+    fn read_ahead(mut self: Box<Self>) -> Box<Self> {
+        for _ in 0..BATCHES_READ_MAX {
+            let batch = self.batch();
+            let has_lines = batch.as_ref().is_ok_and(|lines| !lines.is_empty());
+            self.batches.push_back(batch);
+            if !has_lines {
+                break;
+            }
+        }
+        self
     }
 
     /// Returns the next lines; empty at the end.
@@ -239,6 +255,7 @@ impl Following {
             options,
             reader: follower.into_reader(),
             lines,
+            batches: VecDeque::new(),
             has_ended: true,
         }))
     }

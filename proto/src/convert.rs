@@ -22,6 +22,7 @@ mod task;
 mod tests;
 
 pub use event::{decode_event, encode_event};
+pub use task::{decode_task_with_spec, encode_task_without_spec};
 use types::Meta;
 
 use crate::objects;

@@ -191,7 +191,7 @@ mod tests {
                 ..proto::objects::Cluster::default()
             };
             let object = Object {
-                object: Some(object::Object::Cluster(cluster)),
+                object: Some(object::Object::Cluster(Box::new(cluster))),
             };
             let snapshot = Snapshot {
                 objects: vec![object.encode_to_vec()],

@@ -506,7 +506,7 @@ impl wire::daemon_server::Daemon for Recorder {
 fn backup_state() -> Vec<u8> {
     use prost::Message as _;
     use proto::store::{Object, Snapshot, object};
-    let cluster = object::Object::Cluster(proto::objects::Cluster::default());
+    let cluster = object::Object::Cluster(Box::default());
     let object = Object {
         object: Some(cluster),
     };

@@ -117,7 +117,7 @@ fn is_same_assignment(a: &Task, b: &Task) -> bool {
 
 fn update(task: &Task) -> wire::AssignmentChange {
     wire::AssignmentChange {
-        change: Some(Change::UpdateTask(task.into())),
+        change: Some(Change::UpdateTask(Box::new(task.into()))),
     }
 }
 

@@ -8,6 +8,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
+/// Large variants of messages that are sent by the thousand. Each variant would need the memory of the largest.
+const BOXED: [&str; 6] = [
+    ".swarm.dispatcher.v1.AssignmentChange.change.update_task",
+    ".swarm.store.v1.Action.action.create",
+    ".swarm.store.v1.Action.action.update",
+    ".swarm.store.v1.Object.object.cluster",
+    ".swarm.store.v1.Object.object.service",
+    ".swarm.store.v1.Object.object.stack",
+];
+
 fn main() -> Result<()> {
     let directory = proto_crate().join("src/generated");
     std::fs::remove_dir_all(&directory)
@@ -60,7 +70,10 @@ fn generate(directory: &Path) -> Result<()> {
         directory.join("decode_request.rs"),
         format!("match path {{\n{arms}    _ => None,\n}}\n"),
     )?;
-    tonic_prost_build::configure()
+    let builder = BOXED
+        .iter()
+        .fold(tonic_prost_build::configure(), |it, path| it.boxed(path));
+    builder
         // Ordered maps, because messages are compared by their bytes.
         .btree_map(".")
         .out_dir(directory)

@@ -1,5 +1,7 @@
 //! Conversions of tasks, their resources and their placement.
 
+use std::sync::Arc;
+
 use types::resources::{
     BlockIo, BlockIoKind, BlockIoLimit, CpuOptions, Limits, ResourceRequirements,
 };
@@ -7,6 +9,7 @@ use types::task::{ContainerStatus, Placement, RestartCondition, RestartPolicy};
 use types::{LogDriver, Task, TaskSpec, TaskStatus};
 
 use super::message::{enums, messages};
+use super::{ConvertError, Field, decode};
 use crate::objects;
 
 enums! {
@@ -44,4 +47,26 @@ messages! {
     default BlockIoLimit = objects::BlockIoLimit { path, kind, rate }
     default RestartPolicy = objects::RestartPolicy { condition, delay, max_attempts, window }
     default Placement = objects::Placement { constraints, preferences, max_replicas, platforms }
+}
+
+/// Conversions for readers that already have the spec, which is most of a task.
+macro_rules! without_spec {
+    ($($field:ident),+ $(,)?) => {
+        #[must_use]
+        pub fn encode_task_without_spec(task: &Task) -> objects::Task {
+            objects::Task { spec: None, $($field: Field::encode(&task.$field)),+ }
+        }
+
+        /// Ignores the spec in the message.
+        pub fn decode_task_with_spec(
+            message: objects::Task,
+            spec: Arc<TaskSpec>,
+        ) -> Result<Task, ConvertError> {
+            Ok(Task { spec, $($field: decode(stringify!($field), message.$field)?),+ })
+        }
+    };
+}
+without_spec! {
+    id, meta, service_id, service_name, slot, node_id, spec_version, status, desired_state,
+    attachments, host_ports, service_labels, job_iteration,
 }

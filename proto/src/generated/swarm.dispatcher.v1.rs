@@ -404,7 +404,7 @@ pub mod assignment_change {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Change {
         #[prost(message, tag = "1")]
-        UpdateTask(super::super::super::objects::v1::Task),
+        UpdateTask(::prost::alloc::boxed::Box<super::super::super::objects::v1::Task>),
         /// ID of a task that the node must stop and remove.
         #[prost(string, tag = "2")]
         RemoveTask(::prost::alloc::string::String),

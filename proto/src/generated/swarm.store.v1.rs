@@ -11,11 +11,11 @@ pub mod object {
         #[prost(message, tag = "1")]
         Node(super::super::super::objects::v1::Node),
         #[prost(message, tag = "2")]
-        Service(super::super::super::objects::v1::Service),
+        Service(::prost::alloc::boxed::Box<super::super::super::objects::v1::Service>),
         #[prost(message, tag = "3")]
         Task(super::super::super::objects::v1::Task),
         #[prost(message, tag = "4")]
-        Cluster(super::super::super::objects::v1::Cluster),
+        Cluster(::prost::alloc::boxed::Box<super::super::super::objects::v1::Cluster>),
         #[prost(message, tag = "5")]
         Secret(super::super::super::objects::v1::Secret),
         #[prost(message, tag = "6")]
@@ -23,7 +23,7 @@ pub mod object {
         #[prost(message, tag = "7")]
         Network(super::super::super::objects::v1::Network),
         #[prost(message, tag = "8")]
-        Stack(super::super::super::objects::v1::Stack),
+        Stack(::prost::alloc::boxed::Box<super::super::super::objects::v1::Stack>),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -52,11 +52,11 @@ pub mod action {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Action {
         #[prost(message, tag = "1")]
-        Create(super::Object),
+        Create(::prost::alloc::boxed::Box<super::Object>),
         /// Contains the version that the update is based on. Applied only if it is still the current
         /// one.
         #[prost(message, tag = "2")]
-        Update(super::Object),
+        Update(::prost::alloc::boxed::Box<super::Object>),
         #[prost(message, tag = "3")]
         Remove(super::Removal),
         #[prost(message, tag = "4")]

@@ -70,7 +70,7 @@ impl Cursor {
         };
         for change in set.changes {
             match change.change {
-                Some(Change::UpdateTask(task)) => changes.update(task),
+                Some(Change::UpdateTask(task)) => changes.update(*task),
                 Some(Change::UpdateSecret(content)) => changes.contents.update_secret(content),
                 Some(Change::RemoveSecret(key)) => changes.contents.remove_secret(key),
                 Some(Change::UpdateConfig(content)) => changes.contents.update_config(content),
@@ -165,7 +165,10 @@ mod tests {
             service_id: "no id".to_owned(),
             ..Default::default()
         };
-        let updates = [Change::UpdateTask(task), Change::RemoveTask("?".to_owned())];
+        let updates = [
+            Change::UpdateTask(Box::new(task)),
+            Change::RemoveTask("?".to_owned()),
+        ];
         message.changes = updates
             .map(|c| wire::AssignmentChange { change: Some(c) })
             .into_iter()

@@ -10,8 +10,8 @@ use crate::{Action, ObjectId};
 pub(super) fn action_to_wire(action: &Action) -> wire::Action {
     use wire::action::Action as Wire;
     let action = match action {
-        Action::Create(object) => Wire::Create(object_to_wire(object)),
-        Action::Update(object) => Wire::Update(object_to_wire(object)),
+        Action::Create(object) => Wire::Create(Box::new(object_to_wire(object))),
+        Action::Update(object) => Wire::Update(Box::new(object_to_wire(object))),
         Action::Remove { id, version } => {
             let version = version.map_or(0, |version| version.index);
             Wire::Remove(wire::Removal {
@@ -81,8 +81,8 @@ pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeEr
     use wire::action::Action as Wire;
     Ok(
         match message.action.ok_or(DecodeError::Missing("action"))? {
-            Wire::Create(object) => Action::Create(object_from_wire(object)?),
-            Wire::Update(object) => Action::Update(object_from_wire(object)?),
+            Wire::Create(object) => Action::Create(object_from_wire(*object)?),
+            Wire::Update(object) => Action::Update(object_from_wire(*object)?),
             Wire::Remove(removal) => {
                 let version = (removal.version != 0).then_some(Version {
                     index: removal.version,

@@ -6,8 +6,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use prost::Message as _;
-use prost::bytes::Bytes;
-use proto::{objects, store as wire};
+use prost::encoding::{self, DecodeContext, WireType};
+use proto::convert::{decode_task_with_spec, encode_task_without_spec};
+use proto::store as wire;
 use types::feature_level::{SHARED_SPEC_LEVEL, check_support};
 use types::{ServiceId, Task, TaskSpec, Version};
 
@@ -15,15 +16,11 @@ use super::{DecodeError, object_from_wire, object_to_wire, parse, parse_id};
 use crate::cores::in_parts;
 use crate::{RestoreError, State};
 
-/// Number of tasks whose bytes exist twice during the encoding.
+/// Number of tasks whose bytes or specs exist twice during the encoding or decoding.
 const TASKS_AT_ONCE: usize = 1 << 15;
 
-/// The objects of a [`wire::Snapshot`]. Concatenated messages are one message.
-#[derive(prost::Message)]
-struct Objects {
-    #[prost(bytes = "bytes", repeated, tag = "2")]
-    objects: Vec<Bytes>,
-}
+/// Number of the field `objects` in [`wire::Snapshot`]. Its values are written and read one by one.
+const OBJECTS: u32 = 2;
 
 /// Encodes the complete state as a snapshot.
 #[must_use]
@@ -56,26 +53,19 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
     bytes
 }
 
+/// Returns a snapshot with only these tasks. Concatenated messages are one message.
 fn encode_tasks(state: &State, tasks: &[&Arc<Task>], shares_specs: bool) -> Vec<u8> {
-    let empty = Arc::new(TaskSpec::default());
-    let encode = |task: &&Arc<Task>| {
+    let mut bytes = Vec::new();
+    for task in tasks {
         let service = state.service(task.service_id).filter(|_| shares_specs);
-        let task = match service {
-            Some(service) if Arc::ptr_eq(&service.spec.task, &task.spec) => {
-                let spec = empty.clone();
-                let task = objects::Task::from(&Task {
-                    spec,
-                    ..Task::clone(task)
-                });
-                objects::Task { spec: None, ..task }
-            }
-            Some(_) | None => (&***task).into(),
+        let task = match service.is_some_and(|it| Arc::ptr_eq(&it.spec.task, &task.spec)) {
+            true => encode_task_without_spec(task),
+            false => (&***task).into(),
         };
         let object = Some(wire::object::Object::Task(task));
-        wire::Object { object }.encode_to_vec().into()
-    };
-    let objects = tasks.iter().map(encode).collect();
-    Objects { objects }.encode_to_vec()
+        encoding::message::encode(OBJECTS, &wire::Object { object }, &mut bytes);
+    }
+    bytes
 }
 
 /// Decodes a snapshot.
@@ -85,27 +75,41 @@ fn encode_tasks(state: &State, tasks: &[&Arc<Task>], shares_specs: bool) -> Vec<
 /// version.
 pub fn decode_snapshot(bytes: &[u8]) -> Result<State, RestoreError> {
     let wrong = |error: DecodeError| RestoreError::Invalid(error.to_string());
-    let message = wire::Snapshot::decode(bytes).map_err(|e| wrong(e.into()))?;
+    let (message, objects) = split(bytes).map_err(wrong)?;
     check_support(message.feature_level).map_err(RestoreError::Newer)?;
-    decode_state(message).map_err(wrong)
+    decode_state(message, &objects).map_err(wrong)
 }
 
-fn decode_state(message: wire::Snapshot) -> Result<State, DecodeError> {
+/// Decodes all fields except the objects, which are not copied.
+fn split(mut bytes: &[u8]) -> Result<(wire::Snapshot, Vec<&[u8]>), DecodeError> {
+    let (mut message, mut objects) = (wire::Snapshot::default(), Vec::new());
+    while !bytes.is_empty() {
+        match encoding::decode_key(&mut bytes)? {
+            (OBJECTS, WireType::LengthDelimited) => {
+                let length = prost::decode_length_delimiter(&mut bytes)?;
+                let object = bytes.split_off(..length);
+                objects.push(object.ok_or(DecodeError::Missing("the end of an object"))?);
+            }
+            (tag, kind) => message.merge_field(tag, kind, &mut bytes, DecodeContext::default())?,
+        }
+    }
+    Ok((message, objects))
+}
+
+fn decode_state(message: wire::Snapshot, mut objects: &[&[u8]]) -> Result<State, DecodeError> {
     let mut state = State::default();
-    let mut objects = message.objects.into_iter().peekable();
     // All other objects precede the tasks.
-    while let Some(bytes) = objects.peek() {
-        let object = wire::Object::decode(&**bytes)?;
+    while let Some((bytes, rest)) = objects.split_first() {
+        let object = wire::Object::decode(*bytes)?;
         if matches!(object.object, Some(wire::object::Object::Task(_))) {
             break;
         }
         state.put(object_from_wire(object)?);
-        objects.next();
+        objects = rest;
     }
     let (mut tasks, mut specs) = (Vec::with_capacity(objects.len()), Specs::new());
-    while objects.peek().is_some() {
-        let batch: Vec<_> = objects.by_ref().take(TASKS_AT_ONCE).collect();
-        for part in in_parts(&batch, |part| decode_tasks(&state, part)) {
+    for batch in objects.chunks(TASKS_AT_ONCE) {
+        for part in in_parts(batch, |part| decode_tasks(&state, part)) {
             let part = part?.into_iter();
             tasks.extend(part.map(|task| with_shared_spec(task, &mut specs)));
         }
@@ -126,20 +130,20 @@ fn decode_state(message: wire::Snapshot) -> Result<State, DecodeError> {
     Ok(state)
 }
 
-fn decode_tasks(state: &State, objects: &[Vec<u8>]) -> Result<Vec<Arc<Task>>, DecodeError> {
-    let empty = objects::TaskSpec::from(&TaskSpec::default());
-    let decode = |bytes: &Vec<u8>| {
-        let Some(wire::object::Object::Task(mut task)) = wire::Object::decode(&**bytes)?.object
-        else {
+fn decode_tasks(state: &State, objects: &[&[u8]]) -> Result<Vec<Arc<Task>>, DecodeError> {
+    let decode = |bytes: &&[u8]| {
+        let Some(wire::object::Object::Task(task)) = wire::Object::decode(*bytes)?.object else {
             return Err(DecodeError::Missing("task"));
         };
-        let is_omitted = task.spec.is_none();
-        task.spec.get_or_insert_with(|| empty.clone());
+        let service = state.service(parse_id("service_id", &task.service_id)?);
+        let current = service.map(|it| it.spec.task.clone());
+        if task.spec.is_none() {
+            let spec = current.ok_or(DecodeError::Missing("task.spec"))?;
+            return Ok(Arc::new(decode_task_with_spec(task, spec)?));
+        }
         let mut task = Task::try_from(task)?;
-        match state.service(task.service_id).map(|it| &it.spec.task) {
-            Some(spec) if is_omitted || *spec == task.spec => task.spec = spec.clone(),
-            None if is_omitted => return Err(DecodeError::Missing("task.spec")),
-            Some(_) | None => {}
+        if let Some(spec) = current.filter(|spec| *spec == task.spec) {
+            task.spec = spec;
         }
         Ok(Arc::new(task))
     };

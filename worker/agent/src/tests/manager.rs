@@ -236,7 +236,7 @@ impl Session {
     pub(super) async fn complete(&mut self, tasks: &[Task]) {
         let changes = tasks
             .iter()
-            .map(|task| Change::UpdateTask(task.into()))
+            .map(|task| Change::UpdateTask(Box::new(task.into())))
             .collect();
         self.assign(Kind::Complete, 0, changes).await;
     }

@@ -21,7 +21,7 @@ async fn in_session() -> (Manager, Node, Session) {
 }
 
 fn update(task: types::Task) -> Change {
-    Change::UpdateTask((&task).into())
+    Change::UpdateTask(Box::new((&task).into()))
 }
 
 fn remove(task: u128) -> Change {
@@ -277,6 +277,7 @@ async fn task_of_newer_release_is_rejected() {
 impl Session {
     async fn change_complete(&mut self, task: proto::objects::Task) {
         let kind = proto::dispatcher::assignments::Kind::Complete;
-        self.assign(kind, 0, vec![Change::UpdateTask(task)]).await;
+        self.assign(kind, 0, vec![Change::UpdateTask(Box::new(task))])
+            .await;
     }
 }

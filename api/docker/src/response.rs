@@ -47,6 +47,17 @@ pub(crate) fn ok(value: &impl Serialize) -> Answer {
     Ok(json(StatusCode::OK, value))
 }
 
+/// A successful response with a list. Only one element at a time exists: each is several kilobytes large.
+pub(crate) fn ok_list(elements: impl Iterator<Item: Serialize> + Clone) -> Answer {
+    struct List<I>(I);
+    impl<I: Iterator<Item: Serialize> + Clone> Serialize for List<I> {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            serializer.collect_seq(self.0.clone())
+        }
+    }
+    ok(&List(elements))
+}
+
 pub(crate) fn error(error: &Error) -> Response {
     json(error.status, &json!({"message": error.message}))
 }

@@ -9,7 +9,7 @@ use types::image::ImageName;
 use crate::credentials;
 use crate::filters::is_selected;
 use crate::request::Request;
-use crate::response::{Answer, empty, json as json_response, ok};
+use crate::response::{Answer, empty, json as json_response, ok, ok_list};
 use crate::version::Version;
 use crate::wire::service::{Service, ServiceSpec};
 use crate::{Error, refused};
@@ -26,8 +26,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         false => vec![],
     };
     let with_status = request.query.strict_flag("status")?;
-    let services = services.iter().map(|view| Service::new(view, with_status));
-    ok(&services.collect::<Vec<_>>())
+    ok_list(services.iter().map(|view| Service::new(view, with_status)))
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {

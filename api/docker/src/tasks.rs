@@ -10,7 +10,7 @@ use types::filter::Filter;
 use crate::Error;
 use crate::filters::is_selected;
 use crate::request::Request;
-use crate::response::{Answer, ok};
+use crate::response::{Answer, ok, ok_list};
 use crate::wire::task::{Networks, Task};
 
 pub(crate) async fn list(request: Request) -> Answer {
@@ -39,7 +39,7 @@ pub(crate) async fn list(request: Request) -> Answer {
     }
     let networks = networks(&api, &tasks)?;
     let tasks = tasks.iter().map(|task| Task::new(task, &networks));
-    ok(&tasks.collect::<Vec<_>>())
+    ok_list(tasks)
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {

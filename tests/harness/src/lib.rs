@@ -18,6 +18,7 @@ mod partition;
 pub mod probe;
 pub mod programs;
 pub mod registry;
+pub mod relay;
 
 pub use host::HostOptions;
 pub use lab::{Lab, LabOptions};

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod chaos;
+mod links;
 mod liveness;
 mod lock;
 mod membership;

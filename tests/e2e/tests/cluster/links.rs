@@ -1,0 +1,56 @@
+//! Managers on a slow and lossy network.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod slow {
+    use std::time::Duration;
+
+    use harness::{Lab, Node, eventually};
+
+    const MANAGERS: usize = 3;
+    const WRITES: usize = 15;
+
+    fn factor(node: &Node) -> anyhow::Result<u32> {
+        let factor = node.ctl(&["info", "--format", "{{.Swarm.RaftTimeoutFactor}}"])?;
+        Ok(factor.trim().parse()?)
+    }
+
+    fn elections(lab: &Lab) -> usize {
+        let logs = lab.nodes().iter().map(|node| node.log_tail(usize::MAX));
+        logs.map(|log| log.matches("became leader").count()).sum()
+    }
+
+    #[test]
+    fn daemons_keep_their_leader_behind_a_relay_that_delays_and_drops() {
+        let Some(mut lab) = swarm_e2e::lab() else {
+            return;
+        };
+        lab.form_swarm(MANAGERS, 0).unwrap();
+        let _relay = lab.relay(Duration::from_millis(500), 5).unwrap();
+        // The change itself can cause an election.
+        for node in lab.nodes() {
+            let is_adapted = || {
+                node.ctl(&["node", "update", "--label-add", "link=slow", "self"])?;
+                Ok(factor(node)? >= 8)
+            };
+            eventually("longer timeouts", is_adapted).unwrap();
+        }
+        let before = elections(&lab);
+        for number in 0..WRITES {
+            let [writer, reader] = [0, 1].map(|step| lab.node((number + step) % MANAGERS));
+            let name = format!("net{number}");
+            let create = ["network", "create", "-d", "overlay", &name];
+            writer.ctl(&create).unwrap();
+            reader.ctl(&["network", "inspect", &name]).unwrap();
+        }
+        assert_eq!(elections(&lab), before);
+        let format = "{{.Status}} {{.ManagerStatus}}";
+        let nodes = lab.node(0).ctl(&["node", "ls", "--format", format]);
+        let nodes = nodes.unwrap();
+        let mut nodes: Vec<_> = nodes.lines().collect();
+        nodes.sort_unstable();
+        assert_eq!(
+            nodes,
+            ["Ready Leader", "Ready Reachable", "Ready Reachable"]
+        );
+    }
+}

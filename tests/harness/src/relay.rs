@@ -1,0 +1,135 @@
+//! A slow and lossy network between the nodes, for kernels without netem.
+//!
+//! The nodes route their IPv4 packets for each other to the hub, whose kernel forwards nothing. A thread
+//! reads them there, drops some, and sends the others later.
+
+use std::collections::VecDeque;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketType, ipproto};
+
+use crate::Lab;
+
+/// Interval at which the thread checks whether to stop.
+const IDLE_MAX: Duration = Duration::from_millis(50);
+
+/// Relays packets until it is dropped. The nodes then no longer reach each other.
+pub struct Relay {
+    is_over: Arc<AtomicBool>,
+    thread: Option<JoinHandle<Result<()>>>,
+}
+
+impl Lab {
+    /// Delays the packets between all nodes, and drops some of them.
+    pub fn relay(&self, round_trip: Duration, lost_percent: u64) -> Result<Relay> {
+        let ([hub, _], is_over) = (self.outside_addresses(), Arc::default());
+        let mut link = self.outside(|| {
+            std::fs::write("/proc/sys/net/ipv4/ip_forward", "0")?;
+            // ETH_P_IP in network byte order.
+            let ip = std::num::NonZeroU32::new(0x0800_u16.to_be().into()).map(Protocol::from_raw);
+            let raw = Some(ipproto::RAW);
+            Ok(Link {
+                input: rustix::net::socket(AddressFamily::PACKET, SocketType::DGRAM, ip)?,
+                output: rustix::net::socket(AddressFamily::INET, SocketType::RAW, raw)?,
+                nodes: self.nodes().iter().map(|it| it.address()).collect(),
+                delay: round_trip / 2,
+                lost_percent,
+                random: 1,
+                is_over: Arc::clone(&is_over),
+            })
+        })?;
+        let thread = Some(std::thread::spawn(move || link.run()));
+        let relay = Relay { is_over, thread };
+        for node in self.nodes() {
+            // Otherwise packets are only split when they leave the machine.
+            node.net().ip("link set eth0 gso_max_segs 1")?;
+            for other in self.nodes().iter().filter(|it| it.name() != node.name()) {
+                let route = format!("route replace {} via {hub}", other.address());
+                node.net().ip(&route)?;
+            }
+        }
+        Ok(relay)
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        self.is_over.store(true, Ordering::Relaxed);
+        if let Some(Ok(Err(error))) = self.thread.take().map(JoinHandle::join) {
+            eprintln!("the relay has failed: {error:#}");
+        }
+    }
+}
+
+struct Link {
+    input: OwnedFd,
+    output: OwnedFd,
+    nodes: Vec<std::net::IpAddr>,
+    delay: Duration,
+    lost_percent: u64,
+    random: u64,
+    is_over: Arc<AtomicBool>,
+}
+
+impl Link {
+    fn run(&mut self) -> Result<()> {
+        let mut under_way: VecDeque<(Instant, Ipv4Addr, Vec<u8>)> = VecDeque::new();
+        let mut buffer = vec![0; 1 << 16];
+        while !self.is_over.load(Ordering::Relaxed) {
+            let now = Instant::now();
+            for (_, to, packet) in under_way.drain(..under_way.partition_point(|it| it.0 <= now)) {
+                let to = SocketAddrV4::new(to, 0);
+                // One that is too large is lost, as on a real link.
+                let _ = rustix::net::sendto(&self.output, &packet, SendFlags::empty(), &to);
+            }
+            let wait = under_way.front().map_or(IDLE_MAX, |it| it.0 - now);
+            let mut ready = [PollFd::new(&self.input, PollFlags::IN)];
+            if poll(&mut ready, Some(&wait.min(IDLE_MAX).try_into()?)).unwrap_or(0) == 0 {
+                continue;
+            }
+            let (length, _) = rustix::net::recv(&self.input, &mut buffer[..], RecvFlags::empty())?;
+            let mut packet = buffer[..length].to_vec();
+            let to = Ipv4Addr::from(<[u8; 4]>::try_from(&packet[16..20])?);
+            if self.nodes.contains(&to.into()) && !self.is_lost() {
+                complete_checksum(&mut packet);
+                under_way.push_back((Instant::now() + self.delay, to, packet));
+            }
+        }
+        Ok(())
+    }
+
+    /// Xorshift, so that every run has the same sequence.
+    fn is_lost(&mut self) -> bool {
+        self.random ^= self.random << 13;
+        self.random ^= self.random >> 7;
+        self.random ^= self.random << 17;
+        self.random % 100 < self.lost_percent
+    }
+}
+
+/// Sets the checksum of TCP or UDP, which the kernel omits between virtual devices.
+fn complete_checksum(packet: &mut [u8]) {
+    let (header, content) = packet.split_at_mut(usize::from(packet[0] & 0x0f) * 4);
+    let at = match header[9] {
+        6 => 16,
+        17 => 6,
+        _ => return,
+    };
+    let Some(field) = content.get_mut(at..at + 2) else {
+        return;
+    };
+    field.fill(0);
+    let word = |pair: &[u8]| usize::from(pair[0]) << 8 | usize::from(*pair.get(1).unwrap_or(&0));
+    let words = header[12..20].chunks(2).chain(content.chunks(2)).map(word);
+    let sum = words.sum::<usize>() + usize::from(header[9]) + content.len();
+    // The complement of the sum in one's complement, and never zero.
+    let checksum = 0xffff - sum % 0xffff;
+    content[at..at + 2].copy_from_slice(&checksum.to_be_bytes()[size_of::<usize>() - 2..]);
+}

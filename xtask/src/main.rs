@@ -47,6 +47,7 @@ Usage: cargo xtask COMMAND
   bench           Measure speed and memory
                     NAME...        Only run these measurements
                     --peer         Measure Docker Swarm in the same run
+                    --rounds=N     Repeat each measurement, alternating with Docker's
   recording       Render the demo as docs/demo.svg for the README
   fuzz            Run the fuzz targets with libFuzzer; needs cargo-fuzz
                     TARGET         Only run this target

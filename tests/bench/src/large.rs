@@ -67,6 +67,11 @@ pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()>
         "MiB",
         vec![daemon_mib(lab.node(leader))?],
     );
+    // Three busy daemons on one machine answer late, which raises the timeouts for some seconds.
+    for node in lab.nodes() {
+        let factor = || node.ctl(&["info", "--format", "{{.Swarm.RaftTimeoutFactor}}"]);
+        harness::eventually("the timeouts of a LAN", || Ok(factor()?.trim() == "1"))?;
+    }
     let others = [1, 2].map(|step| (leader + step) % 3);
     let elections = |lab: &Lab| {
         let logs = others.map(|index| lab.node(index).log_tail(usize::MAX));

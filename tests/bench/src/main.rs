@@ -3,7 +3,9 @@
 //! Prints `name: value unit` to standard output, one result per line, and progress to standard
 //! error. Missed targets are reported, but do not change the exit code.
 
-use anyhow::{Result, bail};
+use std::num::NonZeroUsize;
+
+use anyhow::{Context as _, Result, bail};
 use harness::{Lab, LabOptions, Programs};
 
 mod attach;
@@ -25,6 +27,7 @@ mod peer;
 mod propagation;
 mod recovery;
 mod results;
+mod rounds;
 mod run;
 mod scale;
 mod scrape;
@@ -220,17 +223,24 @@ const MEASUREMENTS: &[Measurement] = &[
     },
 ];
 
+/// Repeats each measurement, alternating with Docker's.
+const ROUNDS: &str = "--rounds=";
+
 fn main() -> Result<()> {
-    let mut peer = false;
+    let (mut peer, mut rounds) = (false, 1);
     let mut names = Vec::new();
     for word in std::env::args().skip(1) {
         match word.as_str() {
             "--peer" => peer = true,
+            flag if flag.starts_with(ROUNDS) => {
+                let number = flag[ROUNDS.len()..].parse::<NonZeroUsize>();
+                rounds = number.context("--rounds must be a number from 1")?.get();
+            }
             name if MEASUREMENTS.iter().any(|m| m.name == name) => names.push(word),
             other => {
                 let known: Vec<&str> = MEASUREMENTS.iter().map(|m| m.name).collect();
                 bail!(
-                    "unknown measurement {other:?}: known are {}, and --peer",
+                    "unknown measurement {other:?}: known are {}, --peer and --rounds=N",
                     known.join(", ")
                 );
             }
@@ -239,7 +249,7 @@ fn main() -> Result<()> {
     let programs = Programs::find()?;
     let mut results = Results::default();
     let mut broken = Vec::new();
-    for measurement in MEASUREMENTS {
+    for measurement in MEASUREMENTS.iter().flat_map(|it| vec![it; rounds]) {
         if !names.is_empty() && !names.iter().any(|name| name == measurement.name) {
             continue;
         }
@@ -254,6 +264,7 @@ fn main() -> Result<()> {
         if peer && measurement.name == "build" {
             buildkit::compare(&programs, &mut results)?;
         }
+        results.end_round();
     }
     results.summary();
     if !broken.is_empty() {

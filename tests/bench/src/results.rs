@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::rounds::{Rounds, is_rate};
+
 /// The target of a result.
 struct Target {
     name: &'static str,
@@ -243,6 +245,9 @@ const TARGETS: &[Target] = &[
 pub(crate) struct Results {
     ours: BTreeMap<String, (f64, String)>,
     peer: BTreeMap<String, (f64, String)>,
+    /// Names of our results in the current round.
+    fresh: Vec<String>,
+    rounds: Rounds,
 }
 
 impl Results {
@@ -259,6 +264,7 @@ impl Results {
             println!("{name}.max: {:.4} {unit}", runs[runs.len() - 1]);
         }
         self.ours.insert(name.to_owned(), (median, unit.to_owned()));
+        self.fresh.push(name.to_owned());
     }
 
     /// Adds the ratio of two results.
@@ -303,6 +309,18 @@ impl Results {
         }
     }
 
+    /// Pairs our new results with those of Docker.
+    pub(crate) fn end_round(&mut self) {
+        for name in std::mem::take(&mut self.fresh) {
+            if let Some(target) = TARGETS.iter().find(|it| it.name == name)
+                && let Some((value, unit)) = self.ours.get(&name)
+                && let Some(docker) = self.docker(target, unit)
+            {
+                self.rounds.add(target.name, unit, *value, docker);
+            }
+        }
+    }
+
     /// Prints all targets and results to standard error, and ratios as results.
     pub(crate) fn summary(&self) {
         eprintln!(
@@ -313,7 +331,7 @@ impl Results {
             let Some((value, unit)) = self.ours.get(target.name) else {
                 continue;
             };
-            let is_rate = unit.ends_with("/s") || unit == "times";
+            let is_rate = is_rate(unit);
             let kept = if is_rate {
                 *value >= target.bound
             } else {
@@ -346,6 +364,7 @@ impl Results {
                 println!("ratio.{}: {ratio:.2} times_better", target.name);
             }
         }
+        self.rounds.summary();
     }
 
     /// Docker's result of this run in our unit. Its names end in `.median`, its CPU time is the
@@ -371,6 +390,7 @@ impl Results {
         let value = median.or_else(|| result(peer.to_owned()))?;
         Some(match (target.name, unit) {
             ("tasks100.cpu_per_task" | "overlay_tasks100.cpu_per_task", _) => value * 10.0,
+            ("docker.services1000", _) => value,
             (_, "ms") => value * 1000.0,
             _ => value,
         })

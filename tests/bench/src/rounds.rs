@@ -1,0 +1,49 @@
+//! Compares the rounds in which a measurement alternates with that of Docker Swarm.
+
+use std::collections::BTreeMap;
+
+/// The result of each round, by name.
+#[derive(Default)]
+pub(crate) struct Rounds(BTreeMap<&'static str, Pair>);
+
+#[derive(Default)]
+struct Pair {
+    unit: String,
+    ours: Vec<f64>,
+    docker: Vec<f64>,
+}
+
+/// Whether a larger result is better.
+pub(crate) fn is_rate(unit: &str) -> bool {
+    unit.ends_with("/s") || unit == "times"
+}
+
+impl Rounds {
+    pub(crate) fn add(&mut self, name: &'static str, unit: &str, ours: f64, docker: f64) {
+        let pair = self.0.entry(name).or_default();
+        unit.clone_into(&mut pair.unit);
+        for (all, value) in [(&mut pair.ours, ours), (&mut pair.docker, docker)] {
+            all.insert(all.partition_point(|it| *it < value), value);
+        }
+    }
+
+    /// Prints medians and ranges to standard error, and marks results that are worse than Docker's by more
+    /// than the larger range.
+    pub(crate) fn summary(&self) {
+        for (name, Pair { unit, ours, docker }) in &self.0 {
+            let figures = |all: &[f64]| (all[all.len() / 2], all[0], all[all.len() - 1]);
+            let [(ours, min, max), (docker, docker_min, docker_max)] =
+                [figures(ours), figures(docker)];
+            let loss = match is_rate(unit) {
+                true => docker - ours,
+                false => ours - docker,
+            };
+            let is_slower = loss > (max - min).max(docker_max - docker_min);
+            eprintln!(
+                "# {name:<36} {ours:.3} ({min:.3} to {max:.3}), Docker {docker:.3} \
+                 ({docker_min:.3} to {docker_max:.3}) {unit}{}",
+                if is_slower { "  SLOWER" } else { "" }
+            );
+        }
+    }
+}

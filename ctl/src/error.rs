@@ -140,11 +140,18 @@ fn message(status: &tonic::Status) -> String {
              swarmctl, upgrade it"
         );
     }
+    // Errors of the daemon have no source.
+    let is_of_connection = std::error::Error::source(status).is_some()
+        && matches!(
+            status.code(),
+            tonic::Code::Unavailable | tonic::Code::Unknown
+        );
     match status.message() {
         "" => format!("the daemon returned {:?} without a message", status.code()),
         message if message.starts_with("h2 protocol error") || message == "transport error" => {
             "lost the connection to the daemon: containers keep running".to_owned()
         }
+        message if is_of_connection => format!("lost the connection to the daemon: {message}"),
         message => message.to_owned(),
     }
 }
@@ -155,4 +162,20 @@ fn lines(errors: &[Error]) -> String {
         .map(ToString::to_string)
         .collect::<Vec<_>>()
         .join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_reconnection_names_the_daemon() {
+        let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
+        let status = tonic::Status::from_error(Box::new(tonic::ConnectError(Box::new(refused))));
+        assert!(message(&status).starts_with("lost the connection to the daemon"));
+        assert_eq!(
+            message(&tonic::Status::unavailable("no leader")),
+            "no leader"
+        );
+    }
 }

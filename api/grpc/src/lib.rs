@@ -23,7 +23,7 @@ use proto::control as wire;
 use proto::control::control_server::{Control, ControlServer, SERVICE_NAME};
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use trace::Span;
 use transport::authorize::{self, Caller};
 
@@ -70,11 +70,19 @@ async fn catch_up(api: &ControlApi, metadata: &MetadataMap) -> Option<Unconfirme
 }
 
 /// Tells the caller the age of a state that no quorum has confirmed.
-fn respond<T>(message: T, unconfirmed: Option<Unconfirmed>) -> Response<T> {
-    let mut response = Response::new(message);
-    if let Some(Unconfirmed { age }) = unconfirmed {
+fn respond<T>(
+    result: Result<T, Status>,
+    unconfirmed: Option<Unconfirmed>,
+) -> Result<Response<T>, Status> {
+    let mut response = result.map(Response::new);
+    let metadata = match &mut response {
+        Ok(response) => Some(response.metadata_mut()),
+        // The object can be newer than the state.
+        Err(status) => (status.code() == Code::NotFound).then(|| status.metadata_mut()),
+    };
+    if let Some((metadata, Unconfirmed { age })) = metadata.zip(unconfirmed) {
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        response.metadata_mut().insert(proto::AGE_KEY, age.into());
+        metadata.insert(proto::AGE_KEY, age.into());
     }
     response
 }
@@ -112,7 +120,7 @@ macro_rules! control_service {
                     let span = span(&request, stringify!($request));
                     let unconfirmed = catch_up(&api, request.metadata()).await;
                     let response = span.run($function(&api, request.into_inner())).await;
-                    response.map(|it| respond(it, unconfirmed)).map_err(status::of)
+                    respond(response.map_err(status::of), unconfirmed)
                 }
             )*
             $(
@@ -125,9 +133,8 @@ macro_rules! control_service {
                     let api = self.api(&request, stringify!($query));
                     let unconfirmed = catch_up(&api, request.metadata()).await;
                     let messages = $source(&api, request.into_inner()).await;
-                    let messages = messages.map_err(status::of)?;
-                    let messages = messages.map(|message| message.map_err(status::of));
-                    Ok(respond(messages.boxed(), unconfirmed))
+                    let messages = messages.map(|all| all.map(|it| it.map_err(status::of)).boxed());
+                    respond(messages.map_err(status::of), unconfirmed)
                 }
             )*
         }

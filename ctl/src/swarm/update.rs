@@ -29,7 +29,8 @@ pub(crate) struct Update {
     /// Dispatcher heartbeat period
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     dispatcher_heartbeat: Option<Duration>,
-    /// Time before replacements start for the tasks of an unreachable node
+    /// Time before replacements start for the tasks of an unreachable node, at most --disconnect-grace.
+    /// Jobs, global services and tasks with lasting data or a fixed node wait for the grace
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     replace_after: Option<Duration>,
     /// Time before an unreachable node is down and loses its tasks

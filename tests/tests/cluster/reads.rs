@@ -57,6 +57,8 @@ async fn objects_are_found_at_once_through_other_managers() {
         Ok(())
     };
     eventually("the age of the data", has_age).await.unwrap();
+    let missing = control.clone().get_service(get("new")).await.unwrap_err();
+    assert!(missing.metadata().contains_key(proto::AGE_KEY), "{missing}");
     let mut request = get("last");
     let headers = request.metadata_mut();
     headers.insert(proto::STALE_KEY, "true".parse().unwrap());

@@ -1,5 +1,5 @@
 //! Encrypted overlay networks: WireGuard between nodes in user space, with one TAP device per
-//! network. Used where the kernel has no WireGuard.
+//! network.
 //!
 //! The bridge of an encrypted network has a TAP device as port instead of the kernel's VXLAN
 //! device. Frames for other nodes are read from it, encapsulated in VXLAN (compatible with nodes

@@ -84,15 +84,16 @@ impl ContainersService {
     /// Avoids reading all containers: usually a key is the ID that a router has found, and the node can have
     /// a thousand tasks.
     async fn by_id(&self, key: &str) -> Option<NodeContainer> {
-        let local = self.local.as_ref().and_then(|local| local.get(key).ok());
-        let task = match local.filter(|it| it.id.as_str() == key || container_id(it.id) == key) {
-            Some(local) => local.task(),
-            None => {
-                let (id, records) = (key.parse().ok()?, self.records.clone());
-                blocking(move || recorded_task(&records, id)).await?
-            }
+        let records = self.records.clone();
+        let task = match key.parse() {
+            Ok(id) => blocking(move || recorded_task(&records, id)).await,
+            Err(_) => None,
         };
-        Some(NodeContainer { task })
+        let local = || {
+            let found = self.local.as_ref()?.get(key).ok()?;
+            (found.id.as_str() == key || container_id(found.id) == key).then(|| found.task())
+        };
+        task.or_else(local).map(|task| NodeContainer { task })
     }
 
     /// Describes something that happens now to a container of this node.

@@ -6,9 +6,10 @@ use std::os::fd::BorrowedFd;
 
 use crate::compile::Layout;
 use crate::error::{Error, Result};
+use crate::expression::Expressions;
 use crate::ruleset_sync::{Applied, Difference, RulesetSync, Size};
 use crate::service::{Frontend, Service, Services};
-use crate::table::{Hook, Ruleset};
+use crate::table::{Hook, Ruleset, Table};
 
 /// Name of the tables in the families `ip` and `ip6`.
 const TABLE: &str = "swarm-balancer";
@@ -26,8 +27,8 @@ pub(crate) const PRIORITY_REFUSE: i32 = PRIORITY_TRANSLATE - 1;
 /// data.
 ///
 /// Calls block while the kernel applies the change: 0.25 ms for one service, some tenths of a
-/// second for ten thousand. Each call is one transaction, so packets see either the old or the new
-/// state.
+/// second for ten thousand. Each call is one transaction, and connections use either the old or the
+/// new backends.
 #[derive(Debug)]
 pub struct Balancer {
     forwarder: RulesetSync,
@@ -142,8 +143,18 @@ fn base() -> Ruleset {
         layout.skeleton(table, false);
         let hook = Hook::new("filter", Hook::OUTPUT, PRIORITY_REFUSE);
         table.chain("refuse-output", Some(hook), layout.to_refusal(false));
-        let hook = Hook::new("nat", Hook::OUTPUT, PRIORITY_TRANSLATE);
-        table.chain("output", Some(hook), layout.to_pickers(false));
+        add_translation(table, "output", Hook::OUTPUT, layout.to_pickers(false));
     }
     base
+}
+
+/// Adds the rules that translate destinations to a hook, in two equal chains.
+///
+/// A packet keeps the version of the rules with which it entered a hook's chain, but always sees the
+/// current elements of maps. If a transaction takes effect in between, it finds no backend. The kernel
+/// evaluates the second chain only for packets that the first did not translate, with the new rules.
+pub(crate) fn add_translation(table: &mut Table, name: &str, hook: u32, rules: Vec<Expressions>) {
+    let at = |priority| Some(Hook::new("nat", hook, priority));
+    table.chain(name, at(PRIORITY_TRANSLATE), rules.clone());
+    table.chain(&format!("{name}-again"), at(PRIORITY_TRANSLATE + 1), rules);
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::os::fd::BorrowedFd;
 
 use super::{ETHERNET_DESTINATION, NODE_MAC_PREFIX, clamp_handshake};
-use crate::balancer::{PRIORITY_REFUSE, PRIORITY_TRANSLATE};
+use crate::balancer::{PRIORITY_REFUSE, add_translation};
 use crate::compile::{Layout, address_and_mask, family_of, is_translated};
 use crate::conntrack::Flow;
 use crate::error::{Error, Result};
@@ -216,9 +216,8 @@ fn base(bridges: &NodeBridges) -> Ruleset {
             let refuse = Hook::new("filter", number, PRIORITY_REFUSE);
             let refusal = [exempt(), layout.to_refusal(true)].concat();
             table.chain(&format!("refuse-{name}"), Some(refuse), refusal);
-            let translate = Hook::new("nat", number, PRIORITY_TRANSLATE);
             let translation = [exempt(), layout.to_pickers(true)].concat();
-            table.chain(name, Some(translate), translation);
+            add_translation(table, name, number, translation);
         }
         let hook = Hook::new("filter", Hook::PREROUTING, PRIORITY_RAW);
         table.chain("guard", Some(hook), guard(layout, bridges));

@@ -1,6 +1,7 @@
 //! Tests against the kernel in network namespaces. Requires root.
 
 mod balancer;
+mod changes;
 mod faithful;
 mod lab;
 mod listing;

@@ -1,0 +1,102 @@
+//! Connections that begin at the moment in which the kernel switches to other rules.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use anyhow::Result;
+use swarm_nft::mesh::{NodeBridges, NodeNat};
+use swarm_nft::{Backend, Balancer, Frontend, Protocol, Service, Services};
+use test_machine::network::Subnet;
+use test_machine::{Network, has_namespaces};
+
+use crate::lab::Namespace;
+
+const CLIENT: u8 = 10;
+const PORT: u16 = 80;
+const FLOWS: u16 = 20_000;
+
+fn own_address() -> Ipv4Addr {
+    Subnet::NODES.address(CLIENT)
+}
+
+/// Three backends, of which the first one, two or three accept connections in turn.
+fn service(round: u8) -> Service {
+    Service::new((0..3).map(|number| {
+        let mut backend = Backend::new(Subnet::NODES.address(1 + number).into());
+        backend.weight = u32::from(number <= round % 3);
+        backend
+    }))
+}
+
+/// Begins flows to a service at the client's own address while `change` replaces its backends.
+/// Returns the number of flows that were not translated, and thus arrived at the client.
+fn untranslated(
+    client: &Namespace,
+    mut change: impl FnMut(Service) -> Result<()>,
+) -> Result<usize> {
+    let missed = client.inside(|| Ok(UdpSocket::bind((own_address(), PORT))?))?;
+    let sent = AtomicU16::new(0);
+    change(service(0))?;
+    std::thread::scope(|scope| {
+        let sender = scope.spawn(|| {
+            client.inside(|| {
+                for flow in 0..FLOWS {
+                    let socket = UdpSocket::bind((own_address(), 1024 + flow))?;
+                    socket.send_to(b"?", (own_address(), PORT))?;
+                    sent.fetch_add(1, Ordering::SeqCst);
+                }
+                Ok(())
+            })
+        });
+        for round in (0..=u8::MAX).cycle() {
+            change(service(round))?;
+            // No packet overlaps with two changes, as in a swarm.
+            let before = sent.load(Ordering::SeqCst);
+            while sent.load(Ordering::SeqCst) == before && !sender.is_finished() {
+                std::thread::yield_now();
+            }
+            if sender.is_finished() {
+                break;
+            }
+        }
+        sender.join().expect("the sender does not panic")
+    })?;
+    missed.set_nonblocking(true)?;
+    Ok(std::iter::from_fn(|| missed.recv(&mut [0]).ok()).count())
+}
+
+#[test]
+fn no_connection_to_a_virtual_ip_misses_the_backends() -> Result<()> {
+    if !has_namespaces() {
+        return Ok(());
+    }
+    let network = Network::new()?;
+    let client = Namespace::on(&network, CLIENT)?;
+    let mut balancer = Balancer::open(client.fd(), 1)?;
+    let frontend = Frontend::address(IpAddr::V4(own_address()));
+    let missed = untranslated(&client, |service| {
+        balancer.change(BTreeMap::from([(frontend, Some(service))]))?;
+        Ok(())
+    })?;
+    assert_eq!(missed, 0);
+    Ok(())
+}
+
+#[test]
+fn no_connection_to_a_published_port_misses_the_backends() -> Result<()> {
+    if !has_namespaces() {
+        return Ok(());
+    }
+    let network = Network::new()?;
+    let node = Namespace::on(&network, CLIENT)?;
+    let mut rules = NodeNat::open(node.fd(), 1)?;
+    rules.replace(NodeBridges::default(), Services::new())?;
+    let [frontend, _] = Frontend::published(Protocol::Udp, PORT);
+    let missed = untranslated(&node, |service| {
+        rules.change(BTreeMap::from([(frontend, Some(service))]))?;
+        Ok(())
+    })?;
+    assert_eq!(missed, 0);
+    Ok(())
+}

@@ -54,7 +54,13 @@ fn responds(server: SocketAddr) -> bool {
         socket.set_read_timeout(Some(TIMEOUT))?;
         socket.send(&QUERY)?;
         let mut answer = [0; 512];
-        let length = socket.recv(&mut answer)?;
+        let length = loop {
+            match socket.recv(&mut answer) {
+                // With a timeout, any signal interrupts it.
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                received => break received?,
+            }
+        };
         Ok(length > 2 && answer[..2] == QUERY[..2])
     };
     query().unwrap_or(false)

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use datapath_client::{
     Datapath, NetworkRecords, Options, ProgramSource, RecordSet, SandboxView, TaskRecord,
 };
-use harness::{Namespace, Programs, TIMEOUT};
+use harness::{Namespace, Programs, TIMEOUT, uninterrupted};
 use tokio_util::sync::CancellationToken;
 use types::NetworkId;
 
@@ -148,7 +148,7 @@ fn query(namespace: &Namespace) -> Result<Vec<Duration>> {
         send(number, &mut sent_at)?;
     }
     for number in WINDOW..QUESTIONS + WINDOW {
-        let length = socket.recv(&mut buffer).context("an answer is missing")?;
+        let length = uninterrupted(|| socket.recv(&mut buffer)).context("an answer is missing")?;
         let [a, b, _, code, _, _, _, count, ..] = buffer[..length] else {
             bail!("an answer of {length} bytes");
         };

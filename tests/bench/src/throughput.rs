@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use harness::{Lab, Namespace, Node, Probe, Programs};
+use harness::{Lab, Namespace, Node, Probe, Programs, uninterrupted};
 use tunnel::PrivateKey;
 
 use crate::results::Results;
@@ -226,7 +226,7 @@ fn configure(device: &str, words: &str) -> Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     stream.write_all(format!("set=1\n{words}\n").as_bytes())?;
     let mut response = [0; 256];
-    let length = stream.read(&mut response)?;
+    let length = uninterrupted(|| stream.read(&mut response))?;
     let response = String::from_utf8_lossy(&response[..length]);
     if !response.contains("errno=0") {
         bail!("boringtun answers {response:?}");

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use harness::Namespace;
+use harness::{Namespace, uninterrupted};
 
 /// Timeout for connecting, including tunnel handshakes and address resolution.
 const CONNECT_MAX: Duration = Duration::from_secs(15);
@@ -65,7 +65,7 @@ fn receive(
     let mut block = vec![0; BLOCK_BYTES];
     let (start, mut bytes) = (Instant::now(), 0_u64);
     loop {
-        match stream.read(&mut block)? {
+        match uninterrupted(|| stream.read(&mut block))? {
             0 => break,
             count => bytes += count as u64,
         }

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use harness::uninterrupted;
 use rustix::net::{AddressFamily, SocketType, ipproto};
 
 /// Timeout of a request.
@@ -67,7 +68,7 @@ pub fn whoami_by_udp(at: SocketAddr) -> Result<Caller> {
     socket.connect(at)?;
     socket.send(b"who?")?;
     let mut response = [0; 512];
-    let length = socket.recv(&mut response);
+    let length = uninterrupted(|| socket.recv(&mut response));
     let length = length.with_context(|| format!("an answer by UDP of {at}"))?;
     Caller::parse(&String::from_utf8_lossy(&response[..length]))
 }
@@ -90,7 +91,7 @@ pub fn whoami_by_sctp(at: SocketAddr) -> Result<Caller> {
     let mut stream = TcpStream::from(socket);
     stream.write_all(b"who?")?;
     let mut response = [0; 512];
-    let length = stream.read(&mut response)?;
+    let length = uninterrupted(|| stream.read(&mut response))?;
     Caller::parse(&String::from_utf8_lossy(&response[..length]))
 }
 

@@ -28,5 +28,5 @@ pub use probe::Probe;
 pub use programs::Programs;
 pub use test_machine::{
     Namespace, TIMEOUT, busybox, capture, eventually, has_containers, has_program, leftovers, run,
-    skip, wait_for,
+    skip, uninterrupted, wait_for,
 };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use hickory_proto::op::{Edns, Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
-use test_machine::{Namespace, wait_for};
+use test_machine::{Namespace, uninterrupted, wait_for};
 
 use crate::{Lab, Node, http};
 
@@ -239,9 +239,7 @@ fn resolve(name: &str, of: RecordType) -> Result<Answer> {
     socket.connect(DNS_SERVER)?;
     socket.send(&bytes)?;
     let mut packet = vec![0; usize::from(u16::MAX)];
-    let length = socket
-        .recv(&mut packet)
-        .context("waiting for the response")?;
+    let length = uninterrupted(|| socket.recv(&mut packet)).context("waiting for the response")?;
     let mut reply = Message::from_vec(&packet[..length])?;
     if reply.metadata.truncation {
         let mut stream = TcpStream::connect_timeout(&DNS_SERVER, QUERY_MAX)?;
@@ -286,8 +284,7 @@ pub fn whoami_udp(address: SocketAddr) -> Result<BTreeMap<String, String>> {
     socket.connect(address)?;
     socket.send(b"who?")?;
     let mut packet = [0; 4096];
-    let length = socket
-        .recv(&mut packet)
+    let length = uninterrupted(|| socket.recv(&mut packet))
         .with_context(|| format!("waiting for a datagram from {address}"))?;
     let answer = String::from_utf8_lossy(&packet[..length]);
     Ok(whoami(&answer))

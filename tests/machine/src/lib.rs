@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 
 pub use namespace::Namespace;
 pub use network::Network;
-pub use wait::{TIMEOUT, eventually, until, wait_for, with_timeout};
+pub use wait::{TIMEOUT, eventually, uninterrupted, until, wait_for, with_timeout};
 
 /// Runs a command and returns its output.
 ///

@@ -1,5 +1,6 @@
 //! Waits for conditions. All have the same timeout, which only matters for tests that fail.
 
+use std::io;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
@@ -40,6 +41,17 @@ pub fn eventually(what: &str, mut look: impl FnMut() -> Result<bool>) -> Result<
     wait_for(what, || {
         Ok(look()?.then_some(()).ok_or("not yet".to_owned()))
     })
+}
+
+/// Repeats a system call that a signal interrupts. The end of any child process can interrupt a read from
+/// a socket with a timeout, even if the signal has no handler.
+pub fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
 }
 
 /// Waits until a condition is true, while other tasks of the test run.

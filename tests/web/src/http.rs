@@ -71,7 +71,7 @@ pub(crate) fn serve(client: TcpStream, service: &Service) -> std::io::Result<Opt
 
 /// Waits for the next request. The timeout is shorter during shutdown.
 fn has_more(reader: &mut BufReader<TcpStream>, service: &Service) -> std::io::Result<bool> {
-    use std::io::ErrorKind::{TimedOut, WouldBlock};
+    use std::io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
     const POLL_INTERVAL: Duration = Duration::from_millis(50);
     let (mut waited, mut ending) = (Duration::ZERO, Duration::ZERO);
     reader.get_ref().set_read_timeout(Some(POLL_INTERVAL))?;
@@ -82,7 +82,7 @@ fn has_more(reader: &mut BufReader<TcpStream>, service: &Service) -> std::io::Re
                 reader.get_ref().set_read_timeout(Some(CLIENT_TIMEOUT))?;
                 return Ok(has_more);
             }
-            Err(error) if matches!(error.kind(), TimedOut | WouldBlock) => {}
+            Err(error) if matches!(error.kind(), Interrupted | TimedOut | WouldBlock) => {}
             Err(error) => return Err(error),
         }
         waited += POLL_INTERVAL;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use harness::capture::{Capture, VXLAN_PORT, WIREGUARD_PORT};
 use harness::image::WEB_PORT;
-use harness::{Lab, Node, Probe, TIMEOUT, wait_for};
+use harness::{Lab, Node, Probe, TIMEOUT, uninterrupted, wait_for};
 
 const NODES: usize = 3;
 /// Timeout of an exchange.
@@ -77,14 +77,12 @@ fn exchange(from: &Probe, to: &Probe, subnet: &str, text: &str) -> Result<()> {
     };
     let (server, client) = (to.within(|| bind(to_address))?, from.within(|| bind(any))?);
     client.send_to(text.as_bytes(), to_address)?;
-    let (length, sender) = server
-        .recv_from(&mut received)
-        .context("waiting for a datagram")?;
+    let (length, sender) =
+        uninterrupted(|| server.recv_from(&mut received)).context("waiting for a datagram")?;
     ensure!(&received[..length] == text.as_bytes(), "another datagram");
     server.send_to(text.as_bytes(), sender)?;
-    let length = client
-        .recv(&mut received)
-        .context("waiting for a datagram back")?;
+    let length =
+        uninterrupted(|| client.recv(&mut received)).context("waiting for a datagram back")?;
     ensure!(
         &received[..length] == text.as_bytes(),
         "another datagram back"

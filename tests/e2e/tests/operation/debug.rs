@@ -10,7 +10,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use harness::demo::{Demo, Silent};
-use harness::{Lab, Node, TIMEOUT, wait_for};
+use harness::{Lab, Node, TIMEOUT, uninterrupted, wait_for};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::Value;
 
@@ -195,7 +195,7 @@ impl Notified {
     fn next_within(&self, timeout: Duration) -> Option<String> {
         self.messages.set_read_timeout(Some(timeout)).unwrap();
         let mut buffer = [0; 64];
-        let length = self.messages.recv(&mut buffer).ok()?;
+        let length = uninterrupted(|| self.messages.recv(&mut buffer)).ok()?;
         Some(String::from_utf8_lossy(&buffer[..length]).trim().to_owned())
     }
 

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream,
 use std::process::{Child, ChildStdout, Stdio};
 use std::time::Duration;
 
-use harness::{HostOptions, Lab, Node, TIMEOUT, wait_for};
+use harness::{HostOptions, Lab, Node, TIMEOUT, uninterrupted, wait_for};
 
 /// A lab whose only node runs the service `web`.
 fn lab() -> Option<Lab> {
@@ -194,7 +194,7 @@ fn check_resets(listener: &TcpListener, address: SocketAddr) {
 }
 
 fn assert_reset(mut stream: TcpStream) {
-    let error = stream.read(&mut [0]).unwrap_err();
+    let error = uninterrupted(|| stream.read(&mut [0])).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ConnectionReset);
 }
 
@@ -209,12 +209,12 @@ fn check_datagrams(program: &UdpSocket, address: SocketAddr) {
     });
     for _ in &clients {
         let mut word = [0; 8];
-        let (count, client) = program.recv_from(&mut word).unwrap();
+        let (count, client) = uninterrupted(|| program.recv_from(&mut word)).unwrap();
         program.send_to(&word[..count], client).unwrap();
     }
     for (client, word) in clients {
         let mut response = [0; 8];
-        let count = client.recv(&mut response).unwrap();
+        let count = uninterrupted(|| client.recv(&mut response)).unwrap();
         assert_eq!(&response[..count], word);
     }
 }

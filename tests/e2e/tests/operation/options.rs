@@ -6,7 +6,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use harness::{HostOptions, Lab, TIMEOUT, wait_for};
+use harness::{HostOptions, Lab, TIMEOUT, uninterrupted, wait_for};
 
 fn lab(daemon_args: &[&str]) -> Option<Lab> {
     swarm_e2e::lab_with_busybox(HostOptions::default(), daemon_args)
@@ -103,7 +103,7 @@ fn output_reaches_the_destination_of_its_log_driver() {
     );
     create(&lab, "remote", &flags, "echo hello");
     let mut message = [0; 1000];
-    let count = server.recv(&mut message).unwrap();
+    let count = uninterrupted(|| server.recv(&mut message)).unwrap();
     let message = String::from_utf8_lossy(&message[..count]);
     let is_expected = message.starts_with("<30>") && message.contains(" web[");
     assert!(is_expected && message.ends_with("]: hello"), "{message}");

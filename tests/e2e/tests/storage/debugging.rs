@@ -7,7 +7,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use harness::{Lab, Node, wait_for};
+use harness::{Lab, Node, uninterrupted, wait_for};
 
 /// How to look into the task of a service.
 struct Application {
@@ -150,7 +150,7 @@ fn exchange(connection: &mut TcpStream, (request, expected): (&[u8], &str)) -> R
     connection.set_read_timeout(Some(Duration::from_secs(60)))?;
     connection.write_all(request)?;
     let mut response = [0; 1024];
-    let length = connection.read(&mut response)?;
+    let length = uninterrupted(|| connection.read(&mut response))?;
     let response = String::from_utf8_lossy(&response[..length]);
     ensure!(length > 0 && response.starts_with(expected), "{response:?}");
     Ok(())

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use test_machine::{TIMEOUT, has_namespaces};
+use test_machine::{TIMEOUT, has_namespaces, uninterrupted};
 use types::TaskId;
 use types::network::{PublishMode, PublishedPort};
 
@@ -97,7 +97,7 @@ async fn connections_are_reset_after_task_exit() {
     lab.tasks.remove(0);
     lab.update_nodes();
     for (to, stream) in &mut connections {
-        let error = stream.read(&mut [0]).expect_err(to);
+        let error = uninterrupted(|| stream.read(&mut [0])).expect_err(to);
         assert_eq!(error.kind(), ErrorKind::ConnectionReset, "{to}");
     }
     for (to, writer) in writers {
@@ -125,7 +125,7 @@ fn call_from_outside(lab: &Lab, port: u16) -> (TcpStream, std::thread::JoinHandl
 }
 
 fn assert_reset((mut waiting, writer): (TcpStream, std::thread::JoinHandle<ErrorKind>)) {
-    let error = waiting.read(&mut [0]).expect_err("a reset");
+    let error = uninterrupted(|| waiting.read(&mut [0])).expect_err("a reset");
     assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     assert_eq!(writer.join().unwrap(), ErrorKind::ConnectionReset);
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use test_machine::{TIMEOUT, has_namespaces};
+use test_machine::{TIMEOUT, has_namespaces, uninterrupted};
 use types::network::{Mac, NetworkDriver, endpoint_mac, node_mac};
 
 use crate::lab::{Lab, Namespace, eventually};
@@ -51,7 +51,7 @@ fn payload() -> u16 {
 
 fn received(socket: &UdpSocket, payload: u16) -> bool {
     let mut bytes = [0; 2048];
-    while socket.recv(&mut bytes).is_ok() {
+    while uninterrupted(|| socket.recv(&mut bytes)).is_ok() {
         if bytes.starts_with(&payload.to_be_bytes()) {
             return true;
         }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use machines::{Machine, Machines, inner, is_outer, is_resolution};
 use test_machine::capture::Capture;
-use test_machine::eventually;
+use test_machine::{eventually, uninterrupted};
 use tunnel::PrivateKey;
 
 const MIB: usize = 1 << 20;
@@ -88,7 +88,7 @@ fn no_plaintext_is_sent() {
     eventually("a datagram", || {
         send(&machines);
         let mut buffer = [0; 100];
-        let length = received.recv(&mut buffer)?;
+        let length = uninterrupted(|| received.recv(&mut buffer))?;
         Ok(&buffer[..length] == MARK)
     })
     .unwrap();

@@ -9,13 +9,13 @@ use datapath_client::{
 use hickory_proto::op::{Edns, Message, Query};
 use hickory_proto::rr::{Name, RecordType};
 use rustix::process::{Pid, Signal, kill_process};
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::net::{IpAddr, TcpStream, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tempfile::TempDir;
-use test_machine::{Namespace, TIMEOUT, with_timeout};
+use test_machine::{Namespace, TIMEOUT, uninterrupted, with_timeout};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use types::NetworkId;
@@ -170,13 +170,7 @@ pub(crate) fn resolve(namespace: &OwnedFd, query: &Message) -> Message {
         .send_to(&query.to_vec().unwrap(), "127.0.0.11:53")
         .unwrap();
     let mut packet = [0; 4096];
-    let (length, from) = loop {
-        match socket.recv_from(&mut packet) {
-            // With a timeout, the end of a child process interrupts it.
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            received => break received.unwrap(),
-        }
-    };
+    let (length, from) = uninterrupted(|| socket.recv_from(&mut packet)).unwrap();
     assert_eq!(from, "127.0.0.11:53".parse().unwrap());
     let reply = Message::from_vec(&packet[..length]).unwrap();
     assert_eq!(reply.metadata.id, query.metadata.id);

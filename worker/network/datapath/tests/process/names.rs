@@ -11,7 +11,7 @@ use hickory_proto::rr::{RData, Record, RecordType, rdata::A};
 use std::net::UdpSocket;
 use std::process::Command;
 use std::sync::Arc;
-use test_machine::{TIMEOUT, has_namespaces, has_program, skip};
+use test_machine::{TIMEOUT, has_namespaces, has_program, skip, uninterrupted};
 
 #[tokio::test]
 async fn names_are_resolved_in_the_sandbox() {
@@ -121,7 +121,7 @@ fn outside(address: [u8; 4], broken: &'static str) -> (std::thread::JoinHandle<(
     let port = socket.local_addr().unwrap().port();
     let serve = move || {
         let mut packet = [0; 4096];
-        while let Ok((length, from)) = socket.recv_from(&mut packet) {
+        while let Ok((length, from)) = uninterrupted(|| socket.recv_from(&mut packet)) {
             let query = Message::from_vec(&packet[..length]).unwrap();
             let name = query.queries[0].name().clone();
             let is_last = name.to_string() == "last.example.";

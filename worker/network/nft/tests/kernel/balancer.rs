@@ -9,7 +9,7 @@ use anyhow::Result;
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use swarm_nft::{Backend, Balancer, Frontend, Protocol, Service, Services};
 use test_machine::network::Subnet;
-use test_machine::{Network, has_namespaces, has_program};
+use test_machine::{Network, has_namespaces, has_program, uninterrupted};
 
 use crate::lab::{Namespace, Server, error_kind, request_udp};
 
@@ -203,7 +203,7 @@ fn connections_to_removed_backend_are_reset() -> Result<()> {
         assert!(applied.flows_forgotten >= 2, "{address}");
     }
     for (to, mut conversation) in waiting {
-        let read = conversation.0.read(&mut [0]).expect_err(to);
+        let read = uninterrupted(|| conversation.0.read(&mut [0])).expect_err(to);
         assert_eq!(read.kind(), ErrorKind::ConnectionReset, "{to}");
     }
     Ok(())

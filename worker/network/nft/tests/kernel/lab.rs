@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use test_machine::{Network, has_program};
+use test_machine::{Network, has_program, uninterrupted};
 
 /// Response size for requests with an exclamation mark.
 pub(crate) const BULK_BYTES: usize = 300_000;
@@ -221,7 +221,9 @@ impl Conversation {
         self.0.write_all(b"?")?;
         let mut line = Vec::new();
         let mut byte = [0];
-        while self.0.read(&mut byte).context("reading the answer")? == 1 && byte[0] != b'\n' {
+        while uninterrupted(|| self.0.read(&mut byte)).context("reading the answer")? == 1
+            && byte[0] != b'\n'
+        {
             line.push(byte[0]);
         }
         Ok(line)
@@ -232,7 +234,7 @@ impl Conversation {
 pub(crate) fn request_udp(socket: &UdpSocket) -> Result<(String, IpAddr)> {
     socket.send(b"?")?;
     let mut buffer = [0; 256];
-    let read = socket.recv(&mut buffer).context("receiving a datagram")?;
+    let read = uninterrupted(|| socket.recv(&mut buffer)).context("receiving a datagram")?;
     parse(&buffer[..read])
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use swarm_nft::plaintext_guard::{EncryptedNetworks, PlaintextGuard, TunnelDevice};
-use test_machine::{Network, has_namespaces};
+use test_machine::{Network, has_namespaces, uninterrupted};
 
 use crate::lab::Namespace;
 
@@ -35,7 +35,7 @@ fn arrives(from: &Namespace, to: &str, receiver: &UdpSocket, packet: &[u8]) -> R
         return Ok(false);
     }
     let mut buffer = [0; 64];
-    match receiver.recv(&mut buffer) {
+    match uninterrupted(|| receiver.recv(&mut buffer)) {
         Ok(read) => {
             assert_eq!(buffer[..read], *packet, "another packet came");
             Ok(true)

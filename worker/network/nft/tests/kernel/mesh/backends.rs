@@ -1,5 +1,7 @@
 //! Changed and missing backends.
 
+use test_machine::uninterrupted;
+
 use super::*;
 
 #[test]
@@ -67,7 +69,7 @@ fn connections_to_removed_task_are_reset() -> Result<()> {
     mesh.rules[0].replace(bridges(1), published(&[0]))?;
     assert_eq!(mesh.rules[0].forget_backends(&gone)?, waiting.len());
     for (to, mut conversation) in waiting {
-        let read = conversation.0.read(&mut [0]).expect_err(to);
+        let read = uninterrupted(|| conversation.0.read(&mut [0])).expect_err(to);
         assert_eq!(read.kind(), ErrorKind::ConnectionReset, "{to}");
     }
     Ok(())

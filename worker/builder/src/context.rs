@@ -31,6 +31,8 @@ pub(crate) struct Context {
     pub(crate) files: PathBuf,
     /// Digest of everything in it.
     pub(crate) identity: Digest,
+    /// The files that the client sent one by one.
+    pub(crate) transferred: Copy,
     _owner: Box<dyn Any + Send + Sync>,
 }
 
@@ -40,6 +42,7 @@ impl Context {
         Self {
             files,
             identity,
+            transferred: Copy::new(),
             _owner: Box::new(owner),
         }
     }
@@ -208,6 +211,7 @@ impl Slot {
         Ok(Context {
             identity: Digest::of(&identity),
             files,
+            transferred: self.copy,
             _owner: Box::new(self.lock),
         })
     }

@@ -13,6 +13,7 @@ use crate::error::Error;
 
 /// Maximum number of directories in each other.
 const DEPTH_MAX: usize = 256;
+const READ_BYTES: usize = 128 << 10;
 
 /// A selected file or directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -201,65 +202,106 @@ pub(crate) fn exclusions(patterns: &[String]) -> Result<Vec<PathPattern>, Error>
     parsed.collect()
 }
 
-/// Digest of the selected files without their times, so that equal files have the same one.
+/// Digest of the selected files without their times, so that equal files have the same one. `known` returns the
+/// digests of files that need not be read again.
 pub(crate) fn digest(
     source: &LayerMount,
     selected: &[Selected],
     excluded: &[PathPattern],
+    known: &dyn Fn(&str) -> Option<Digest>,
 ) -> Result<Digest, Error> {
     let descriptors = Descriptors::open();
     let descriptors = descriptors.map_err(|e| Error::file("open", "/proc/self/fd".as_ref(), e))?;
-    let mut hasher = Hasher::default();
+    let mut files = FilesHasher {
+        hasher: Hasher::default(),
+        descriptors,
+        buffer: vec![0; READ_BYTES],
+    };
     for one in selected {
         let mut add = || -> io::Result<()> {
             let start = Node::new(source.open(&one.path, OFlags::PATH)?)?;
             // `--parents` copies the directories in the path, too.
-            add_file(&mut hasher, one.path.as_bytes(), &start, &descriptors)?;
+            files.add(one.path.as_bytes(), &start, known(&one.path))?;
             walk(&start, &mut |path, node| {
                 if is_excluded(excluded, path) {
                     return Ok(node.is_directory());
                 }
-                add_file(&mut hasher, path, node, &descriptors)?;
+                let text = std::str::from_utf8(path).ok();
+                let content = text.and_then(|path| known(&joined(&one.path, path)));
+                files.add(path, node, content)?;
                 Ok(true)
             })
         };
         add().map_err(|e| Error::file("read", one.path.as_ref(), e))?;
     }
-    Ok(hasher.finish().0)
+    Ok(files.hasher.finish().0)
 }
 
-fn add_file(
-    hasher: &mut Hasher,
-    path: &[u8],
-    node: &Node,
-    descriptors: &Descriptors,
-) -> io::Result<()> {
-    let stat = node.stat();
-    let size = if node.is_directory() { 0 } else { stat.st_size };
-    let facts = format!(
-        "{} {:o} {}:{} {size} {}\n",
-        path.len(),
-        stat.st_mode,
-        stat.st_uid,
-        stat.st_gid,
-        stat.st_rdev
-    );
-    hasher.update(facts.as_bytes());
-    hasher.update(path);
-    match node.kind() {
-        FileType::RegularFile => {
-            let mut file = node.open_file(descriptors)?;
-            let mut buffer = vec![0; 128 << 10];
-            loop {
-                let count = io::Read::read(&mut file, &mut buffer)?;
-                if count == 0 {
-                    break;
-                }
-                hasher.update(&buffer[..count]);
+struct FilesHasher {
+    hasher: Hasher,
+    descriptors: Descriptors,
+    buffer: Vec<u8>,
+}
+
+impl FilesHasher {
+    /// Adds a file. It is read unless the digest of its `content` is known.
+    fn add(&mut self, path: &[u8], node: &Node, content: Option<Digest>) -> io::Result<()> {
+        let stat = node.stat();
+        let size = if node.is_directory() { 0 } else { stat.st_size };
+        let facts = format!(
+            "{} {:o} {}:{} {size} {}\n",
+            path.len(),
+            stat.st_mode,
+            stat.st_uid,
+            stat.st_gid,
+            stat.st_rdev
+        );
+        self.hasher.update(facts.as_bytes());
+        self.hasher.update(path);
+        match node.kind() {
+            FileType::RegularFile => {
+                let content = content.map_or_else(|| self.read(node), Ok)?;
+                self.hasher.update(content.hex().as_bytes());
+            }
+            FileType::Symlink => {
+                let target = readlinkat(node, c"", Vec::new())?;
+                self.hasher.update(target.as_bytes());
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, node: &Node) -> io::Result<Digest> {
+        let (mut file, mut hasher) = (node.open_file(&self.descriptors)?, Hasher::default());
+        loop {
+            match io::Read::read(&mut file, &mut self.buffer)? {
+                0 => return Ok(hasher.finish().0),
+                count => hasher.update(&self.buffer[..count]),
             }
         }
-        FileType::Symlink => hasher.update(readlinkat(node, c"", Vec::new())?.as_bytes()),
-        _ => {}
     }
-    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_digests_replace_the_content() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("src")).unwrap();
+        std::fs::write(dir.path().join("src/main.c"), "one").unwrap();
+        let source = LayerMount::directory(dir.path()).unwrap();
+        for text in [".", "src", "src/main.c", "*/*.c"] {
+            let selected = select(&source, text, false).unwrap();
+            let with = |content: Option<&str>| {
+                let content = content.map(|it| Digest::of(it.as_bytes()));
+                let known = |path: &str| content.filter(|_| path == "src/main.c");
+                digest(&source, &selected, &[], &known).unwrap()
+            };
+            assert_eq!(with(Some("one")), with(None), "{text}");
+            assert_ne!(with(Some("two")), with(None), "{text}");
+        }
+    }
 }

@@ -29,6 +29,14 @@ impl Files {
         }
     }
 
+    /// The digest of a file's content, if it was computed during the transfer.
+    pub(crate) fn known_digest(&self, path: &str) -> Option<Digest> {
+        match self {
+            Self::Layers(_) => None,
+            Self::Context(context) => context.transferred.get(path)?.digest,
+        }
+    }
+
     /// Directories of the layers, topmost first.
     pub(crate) fn directories(&self, workshop: &Workshop) -> Result<Vec<PathBuf>, Error> {
         match self {

@@ -94,7 +94,8 @@ fn open(
     let removed = remove_ignored(&fetched, &ignore);
     removed.map_err(|error| Error::file("remove ignored files in", &fetched.files, error))?;
     fetched.complete(workshop)?;
-    let identity = selection::digest(&root, &selection::select(&root, ".", false)?, &[])?;
+    let all = selection::select(&root, ".", false)?;
+    let identity = selection::digest(&root, &all, &[], &|_| None)?;
     Ok((
         Context::temporary(fetched.files, identity, fetched.work),
         dockerfile,

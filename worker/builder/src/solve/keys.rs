@@ -57,7 +57,8 @@ impl Solver<'_> {
             for text in &copy.sources {
                 selected.extend(selection::select(&view, text, copy.keeps_parents)?);
             }
-            selection::digest(&view, &selected, &exclusions(&copy.excluded)?)
+            let known = |path: &str| files.known_digest(path);
+            selection::digest(&view, &selected, &exclusions(&copy.excluded)?, &known)
         });
         let selected = selected.await?;
         cache.put_selection(key, selected);

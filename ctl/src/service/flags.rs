@@ -47,7 +47,7 @@ pub(crate) struct SpecFlags {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, allow_hyphen_values = true)]
     stop_grace_period: Option<Duration>,
     /// Time between removal from load balancing and the stop signal [default: until clients notice,
-    /// about 1s]
+    /// 750ms or 1.75s]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, allow_hyphen_values = true)]
     stop_delay: Option<Duration>,
     /// Endpoint mode [default: vip]

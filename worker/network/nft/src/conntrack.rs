@@ -15,6 +15,20 @@ const CTNETLINK: u16 = 1;
 const GET: u16 = 1;
 const DELETE: u16 = 2;
 
+/// `CTA_STATUS`, `CTA_STATUS_MASK`, `IPS_SEEN_REPLY`
+const STATUS: u16 = 3;
+const STATUS_MASK: u16 = 26;
+const SEEN_REPLY: u32 = 2;
+
+/// The connections that the kernel must list. It needs 3 µs for each. Its filter for addresses is
+/// inverted for IPv6 in most versions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Search {
+    All,
+    /// Kernels before 5.15 list all.
+    Unanswered,
+}
+
 /// A connection, reduced to the relevant fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Flow {
@@ -152,6 +166,7 @@ fn count(socket: &mut Socket) -> Option<u32> {
 /// If some of them were not deleted. The caller must repeat it.
 pub(crate) fn forget(
     socket: &mut Socket,
+    search: Search,
     survivor: impl Fn(&Flow) -> Option<Survivor>,
 ) -> Result<usize> {
     let mut found = Vec::new();
@@ -161,14 +176,19 @@ pub(crate) fn forget(
     dump(
         socket,
         question("reading connections", GET, 0),
-        |_| {},
+        |filter| {
+            if search == Search::Unanswered {
+                filter.number(STATUS, 0).number(STATUS_MASK, SEEN_REPLY);
+            }
+        },
         |response| {
             let Some(response) = response else {
                 found.clear();
                 return Ok(());
             };
             let reader = Reader(response.body);
-            if let Some(flow) = flow_in(reader)
+            if !is_closed(reader)
+                && let Some(flow) = flow_in(reader)
                 && let Some(survivor) = survivor(&flow)
             {
                 found.push((flow, flow.probe(survivor), Entry::of(reader)));
@@ -227,13 +247,23 @@ impl Entry {
     }
 }
 
+/// Whether both ends have closed a TCP connection. The kernel keeps its entry for two minutes, so these are
+/// most entries of a busy node. A new connection with the same ports replaces it, and is balanced anew.
+fn is_closed(reader: Reader<'_>) -> bool {
+    /// `CTA_PROTOINFO`, `CTA_PROTOINFO_TCP`, `CTA_PROTOINFO_TCP_STATE`
+    const PROTOCOL: u16 = 4;
+    const OF_TCP: u16 = 1;
+    const STATE: u16 = 1;
+    /// `TCP_CONNTRACK_TIME_WAIT`
+    const TIME_WAIT: u8 = 7;
+    let state = || reader.nested(PROTOCOL)?.nested(OF_TCP)?.find(STATE);
+    state() == Some(&[TIME_WAIT])
+}
+
 fn flow_in(reader: Reader<'_>) -> Option<Flow> {
     /// `CTA_TUPLE_ORIG`, `CTA_TUPLE_REPLY`
     const ORIGINAL: u16 = 1;
     const REPLY: u16 = 2;
-    /// `CTA_STATUS`, `IPS_SEEN_REPLY`
-    const STATUS: u16 = 3;
-    const SEEN_REPLY: u32 = 2;
     let (original, reply) = (reader.nested(ORIGINAL)?, reader.nested(REPLY)?);
     let addresses = original.nested(1)?;
     let ports = original.nested(2)?;

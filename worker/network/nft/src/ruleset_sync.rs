@@ -9,7 +9,7 @@ use crate::change::{
     Operation, TableChange, change_chain, change_elements, difference, encode, order,
 };
 use crate::compile::{Compiled, MAPS, compile};
-use crate::conntrack::{self, Flow, Survivor};
+use crate::conntrack::{self, Flow, Search, Survivor};
 use crate::dump;
 use crate::error::{Error, Result};
 use crate::service::{Frontend, Service, Services};
@@ -275,7 +275,12 @@ impl RulesetSync {
             .collect();
         let mut forgotten = 0;
         if !suspects.is_empty() || !ended.is_empty() {
-            forgotten = conntrack::forget(&mut self.socket, |flow| {
+            let has_udp = suspects.iter().any(|(frontend, ..)| frontend.carries_udp());
+            let search = match has_udp || !ended.is_empty() {
+                true => Search::All,
+                false => Search::Unanswered,
+            };
+            forgotten = conntrack::forget(&mut self.socket, search, |flow| {
                 let mut suspects = suspects.iter();
                 flow.survivor_of(ended).or_else(|| {
                     suspects.find_map(|(frontend, before, after)| {
@@ -292,7 +297,7 @@ impl RulesetSync {
     /// Deletes the connections for which `is_over` returns true, and notifies their clients.
     pub(crate) fn forget(&mut self, is_over: impl Fn(&Flow) -> bool) -> Result<usize> {
         let survivor = |flow: &Flow| is_over(flow).then_some(Survivor::Client);
-        conntrack::forget(&mut self.socket, survivor)
+        conntrack::forget(&mut self.socket, Search::All, survivor)
     }
 
     /// Compares the kernel with the last applied state.

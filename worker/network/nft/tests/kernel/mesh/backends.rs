@@ -1,6 +1,6 @@
 //! Changed and missing backends.
 
-use test_machine::uninterrupted;
+use test_machine::{eventually, uninterrupted};
 
 use super::*;
 
@@ -72,6 +72,36 @@ fn connections_to_removed_task_are_reset() -> Result<()> {
         let read = uninterrupted(|| conversation.0.read(&mut [0])).expect_err(to);
         assert_eq!(read.kind(), ErrorKind::ConnectionReset, "{to}");
     }
+    Ok(())
+}
+
+/// Deleting them one by one would delay the next change of the rules.
+#[test]
+fn closed_connections_are_left_alone_and_their_ports_are_balanced_anew() -> Result<()> {
+    let Some(mut mesh) = Mesh::new(&[1])? else {
+        return Ok(());
+    };
+    let to: SocketAddr = "10.0.0.1:8080".parse()?;
+    let download = || {
+        mesh.client.inside(|| {
+            let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
+            rustix::net::bind(&socket, &SocketAddr::new(CLIENT.parse()?, 4000))?;
+            rustix::net::connect(&socket, &to)?;
+            let mut conversation = Conversation(socket.into());
+            let (task, _) = conversation.request()?;
+            // The server closes first.
+            conversation.0.write_all(b"!")?;
+            conversation.0.read_to_end(&mut Vec::new())?;
+            Ok(task)
+        })
+    };
+    assert_eq!(download()?, "task1");
+    eventually("the end of the connection", || {
+        Ok(mesh.client.run("ss", "-Htan")?.is_empty())
+    })?;
+    mesh.rules[0].replace(bridges(1), published(&[0]))?;
+    assert_eq!(mesh.rules[0].forget_backends(&[task_v4(1)].into())?, 0);
+    assert_eq!(download()?, "task0");
     Ok(())
 }
 

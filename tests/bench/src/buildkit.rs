@@ -46,9 +46,13 @@ pub(crate) fn compare(programs: &Programs, results: &mut Results) -> Result<()> 
         Ok(run(&mut docker("info")?).map_err(|_| node.log_tail(5)))
     })?;
     run(docker("import")?.arg(image).arg("busybox:1"))?;
-    measure("buildkit", lab.dir(), &|| docker("build"), results)?;
+    // This daemon has no bridge.
+    let build = || docker("build --network none");
+    measure("buildkit", lab.dir(), &build, results)?;
     for result in ["unchanged", "files10000", "one_changed", "file500"] {
-        results.ratio(&format!("buildkit.{result}"), &format!("build.{result}"));
+        let (ours, theirs) = (format!("build.{result}"), format!("buildkit.{result}"));
+        results.ratio(&theirs, &ours);
+        results.pair(&ours, &theirs);
     }
     Ok(())
 }

@@ -309,6 +309,15 @@ impl Results {
         }
     }
 
+    /// Pairs a result of this round with that of the same work in Docker.
+    pub(crate) fn pair(&mut self, name: &str, docker: &str) {
+        if let (Some((value, unit)), Some((docker, _))) =
+            (self.ours.get(name), self.ours.get(docker))
+        {
+            self.rounds.add(name, unit, *value, *docker);
+        }
+    }
+
     /// Pairs our new results with those of Docker.
     pub(crate) fn end_round(&mut self) {
         for name in std::mem::take(&mut self.fresh) {

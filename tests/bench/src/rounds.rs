@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// The result of each round, by name.
 #[derive(Default)]
-pub(crate) struct Rounds(BTreeMap<&'static str, Pair>);
+pub(crate) struct Rounds(BTreeMap<String, Pair>);
 
 #[derive(Default)]
 struct Pair {
@@ -19,8 +19,8 @@ pub(crate) fn is_rate(unit: &str) -> bool {
 }
 
 impl Rounds {
-    pub(crate) fn add(&mut self, name: &'static str, unit: &str, ours: f64, docker: f64) {
-        let pair = self.0.entry(name).or_default();
+    pub(crate) fn add(&mut self, name: &str, unit: &str, ours: f64, docker: f64) {
+        let pair = self.0.entry(name.to_owned()).or_default();
         unit.clone_into(&mut pair.unit);
         for (all, value) in [(&mut pair.ours, ours), (&mut pair.docker, docker)] {
             all.insert(all.partition_point(|it| *it < value), value);

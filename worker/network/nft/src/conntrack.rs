@@ -248,7 +248,7 @@ impl Entry {
 }
 
 /// Whether both ends have closed a TCP connection. The kernel keeps its entry for two minutes, so these are
-/// most entries of a busy node. A new connection with the same ports replaces it, and is balanced anew.
+/// most entries of a busy node. A new connection with the same ports replaces it, and is balanced again.
 fn is_closed(reader: Reader<'_>) -> bool {
     /// `CTA_PROTOINFO`, `CTA_PROTOINFO_TCP`, `CTA_PROTOINFO_TCP_STATE`
     const PROTOCOL: u16 = 4;

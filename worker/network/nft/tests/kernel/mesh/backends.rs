@@ -77,7 +77,7 @@ fn connections_to_removed_task_are_reset() -> Result<()> {
 
 /// Deleting them one by one would delay the next change of the rules.
 #[test]
-fn closed_connections_are_left_alone_and_their_ports_are_balanced_anew() -> Result<()> {
+fn closed_connections_are_left_alone_and_their_ports_are_balanced_again() -> Result<()> {
     let Some(mut mesh) = Mesh::new(&[1])? else {
         return Ok(());
     };

@@ -2,6 +2,7 @@
 
 mod application;
 mod build;
+mod change;
 mod contents;
 mod dependency;
 mod down;
@@ -10,11 +11,13 @@ pub(crate) mod files;
 mod follow;
 mod logs;
 mod network;
+mod plan;
 mod project;
 mod ps;
 mod restart;
 mod run;
 mod up;
+mod volumes;
 
 use clap::{Args, Subcommand};
 

@@ -72,8 +72,7 @@ impl ExecOptions {
     /// Connects the command to the terminal of the user, if there is one.
     pub(crate) fn with_terminal(mut self) -> Self {
         let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-        self.tty |= has_terminal && !self.detach;
-        self.interactive |= !self.detach;
+        self.tty |= has_terminal && self.interactive && !self.detach;
         self
     }
 

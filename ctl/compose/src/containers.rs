@@ -9,7 +9,7 @@ use types::secret::{FileTarget, SECRETS_DIR};
 use types::{Labels, NetworkSpec, SecretBytes};
 
 use crate::attachments::{ContentUse, DEFAULT_NETWORK};
-use crate::objects::{Content, Object};
+use crate::objects::{Content, Object, Volume};
 use crate::project::Project;
 use crate::service::Service;
 
@@ -83,15 +83,17 @@ impl Project {
         default.into_iter().chain(used).collect()
     }
 
-    /// Names of the volumes that services use and that must exist already.
-    pub fn external_volumes(&self) -> Vec<String> {
+    /// Names of the volumes that services use, and whether each one must exist already.
+    pub fn local_volumes(&self) -> Vec<(String, bool)> {
         let services = || self.services.iter();
         let mounts = || services().flat_map(|service| &service.spec.task.container.mounts);
         let is_used = |key: &str| mounts().any(|mount| mount.source == key);
-        let external = self.volumes.iter();
-        let external = external.filter(|volume| volume.spec.is_none() && is_used(&volume.key));
-        external
-            .map(|volume| self.name_in(&self.volumes, &volume.key))
+        let name = |volume: &Object<Volume>| self.name_in(&self.volumes, &volume.key);
+        // Two keys can have the same name.
+        let external = self.volumes.iter().filter(|volume| volume.spec.is_none());
+        let external: Vec<String> = external.map(name).collect();
+        let used = self.volumes.iter().filter(|volume| is_used(&volume.key));
+        used.map(|volume| (name(volume), external.contains(&name(volume))))
             .collect()
     }
 

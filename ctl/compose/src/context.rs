@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::dotenv;
 use crate::node::Map;
 use crate::problem::{File, Position, Problems};
-use crate::source::{Input, Source};
+use crate::source::{Dialect, Input, Source};
 use crate::yaml::Budget;
 
 /// Maximum size of a file with text in bytes. Real applications have some kilobytes.
@@ -110,14 +110,38 @@ impl<'a> Context<'a> {
     /// Adds the variables of an environment file, except for those that are already there.
     pub(crate) fn add_variables(&self, variables: &mut Variables, path: &Path) -> io::Result<()> {
         let text = self.read_text(path)?;
-        let lookup = |name: &str| self.variable_of(name, variables);
-        let added = dotenv::parse(&text, &lookup).map_err(io::Error::other)?;
-        for (name, value) in added {
+        // The name of the project can still be unknown, but the user can have set it.
+        let of_user = |name: &str| self.source.variable(name);
+        let lookup = |name: &str| self.variable_of(name, variables).or_else(|| of_user(name));
+        let added = dotenv::parse(&text, &lookup, &dotenv::Values::new());
+        for (name, value) in added.map_err(io::Error::other)? {
             if let Some(value) = value {
                 variables.entry(name).or_insert(value);
             }
         }
         Ok(())
+    }
+
+    /// Adds the variables of the `.env` in a directory, if it has one.
+    pub(crate) fn add_env_file(&mut self, directory: &Path) {
+        let path = directory.join(".env");
+        if !self.has_file(&path) {
+            return;
+        }
+        let mut variables = self.variables.clone();
+        if let Err(error) = self.add_variables(&mut variables, &path) {
+            self.file_error(&path.display().to_string(), error);
+        }
+        self.variables = variables;
+    }
+
+    /// The items of a list in a variable that only `docker compose` reads.
+    pub(crate) fn setting(&self, name: &str, separator: &str) -> Vec<String> {
+        let list = self.variable(name);
+        let list = list.filter(|_| self.input.dialect == Dialect::Compose);
+        let items = list.iter().flat_map(|list| list.split(separator));
+        let items = items.map(str::trim).filter(|item| !item.is_empty());
+        items.map(str::to_owned).collect()
     }
 
     /// Reports an error about a whole file.

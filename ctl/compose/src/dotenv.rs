@@ -4,13 +4,17 @@ use std::collections::BTreeMap;
 
 use crate::interpolate::interpolate;
 
-/// Parses the variables of a file. A name without `=` has no value, and the last one of several wins. `lookup` returns variables from
-/// elsewhere; those of earlier lines take precedence over them. Errors name the line.
+/// Variables by name. One without `=` has no value.
+pub(crate) type Values = BTreeMap<String, Option<String>>;
+
+/// Parses the variables of a file; the last one of several wins. In values, variables come from `lookup`, then
+/// from earlier lines, then from `earlier` files. Errors name the line.
 pub(crate) fn parse(
     text: &str,
     lookup: &dyn Fn(&str) -> Option<String>,
-) -> Result<BTreeMap<String, Option<String>>, String> {
-    let mut variables: BTreeMap<String, Option<String>> = BTreeMap::new();
+    earlier: &Values,
+) -> Result<Values, String> {
+    let mut variables = Values::new();
     let mut rest = text;
     while !rest.is_empty() {
         let before = &text[..text.len() - rest.len()];
@@ -24,56 +28,53 @@ pub(crate) fn parse(
             rest = following;
             continue;
         }
-        let content = content.strip_prefix("export ").unwrap_or(content);
-        let (name, value) = match content.split_once('=') {
-            Some((name, value)) => (name.trim_end(), Some(value.trim_start())),
-            None => (content, None),
+        let (name, value) = match first.split_once(['=', ':']) {
+            Some((name, value)) => (plain_name(name), Some(value.trim_start())),
+            None => (plain_name(first), None),
         };
         if name.is_empty() || name.contains(char::is_whitespace) {
             return Err(located(format!("{content:?} must be NAME=value")));
         }
         let Some(value) = value else {
-            variables.insert(name.to_owned(), None);
+            let known = variables.entry(name.to_owned()).or_default();
+            *known = lookup(name).or(known.take());
             rest = following;
             continue;
         };
         let quote = value.chars().next().filter(|c| matches!(c, '"' | '\''));
-        let (value, is_literal) = match quote {
-            None => {
-                rest = following;
-                (unquoted(value).to_owned(), false)
-            }
-            Some(quote) => {
-                // The value can have several lines.
-                let start = first.find('=').unwrap_or(0);
-                let start = start + rest[start..].find(quote).unwrap_or(0) + 1;
-                let (value, after) = quoted(&rest[start..], quote).map_err(located)?;
-                rest = after;
-                (value, quote == '\'')
-            }
+        let value = if let Some(quote) = quote {
+            // The value can have several lines.
+            let start = first.len() - value.len() + 1;
+            let (value, after) = quoted(&rest[start..], quote).map_err(located)?;
+            rest = after;
+            value
+        } else {
+            rest = following;
+            let (value, _comment) = value.split_once(" #").unwrap_or((value, ""));
+            value.trim_end().to_owned()
         };
-        let value = match is_literal {
-            true => value,
-            false => {
-                let known = |name: &str| {
-                    let earlier = variables.get(name);
-                    earlier.map_or_else(|| lookup(name), Clone::clone)
-                };
-                interpolate(&value, &known, &mut |_| {}).map_err(located)?
-            }
+        let value = if quote == Some('\'') {
+            value
+        } else {
+            let known = |name: &str| {
+                let of = |values: &Values| values.get(name).cloned().flatten();
+                lookup(name)
+                    .or_else(|| of(&variables))
+                    .or_else(|| of(earlier))
+            };
+            interpolate(&value, &known, &mut |_| {}).map_err(located)?
         };
         variables.insert(name.to_owned(), Some(value));
     }
     Ok(variables)
 }
 
-/// A value without the comment after it.
-fn unquoted(value: &str) -> &str {
-    if value.starts_with('#') {
-        return "";
+/// A name without the `export` of a shell script.
+fn plain_name(text: &str) -> &str {
+    match text.trim().split_once(char::is_whitespace) {
+        Some(("export", name)) => name.trim_start(),
+        _ => text.trim(),
     }
-    let comment = value.find(" #").or_else(|| value.find("\t#"));
-    value[..comment.unwrap_or(value.len())].trim_end()
 }
 
 /// The value up to the closing quote, and the text after its line.
@@ -90,19 +91,23 @@ fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
                 false => Err(format!("unexpected text {line:?} after a quoted value")),
             };
         }
-        if c != '\\' || quote == '\'' {
+        if c != '\\' {
             value.push(c);
             continue;
         }
-        match chars.next() {
-            Some((_, 'n')) => value.push('\n'),
-            Some((_, 'r')) => value.push('\r'),
-            Some((_, 't')) => value.push('\t'),
+        let Some((_, escaped)) = chars.next() else {
+            break;
+        };
+        match escaped {
+            _ if escaped == quote => value.push(quote),
+            _ if quote == '\'' => value.extend(['\\', escaped]),
+            'n' => value.push('\n'),
+            'r' => value.push('\r'),
+            't' => value.push('\t'),
             // Not the start of a variable.
-            Some((_, '$')) => value.push_str("$$"),
-            Some((_, c @ ('"' | '\\'))) => value.push(c),
-            Some((_, c)) => value.extend(['\\', c]),
-            None => break,
+            '$' => value.push_str("$$"),
+            '\\' => value.push('\\'),
+            _ => value.extend(['\\', escaped]),
         }
     }
     Err(format!("a {quote} is not closed"))
@@ -112,32 +117,52 @@ fn quoted(text: &str, quote: char) -> Result<(String, &str), String> {
 mod tests {
     use super::*;
 
+    fn read(text: &str) -> Result<Values, String> {
+        let lookup = |name: &str| (name == "SHELL").then(|| "user".to_owned());
+        let earlier = [("EARLIER".to_owned(), Some("file".to_owned()))];
+        parse(text, &lookup, &earlier.into())
+    }
+
     #[test]
     fn values_are_read_as_by_compose() {
-        let text = "# comment\r\nA=1 # one\r\nexport B = two words\n\nC=\"x\\n$A \\$A\" # end\nD='$A #'\n\
-            E=\"two\nlines\"\nF=#none\nG=a#b\nH\nI=${NO:-$HOME}\nJ=";
-        let lookup = |name: &str| (name == "HOME").then(|| "/root".to_owned());
-        let expected = [
-            ("A", Some("1")),
-            ("B", Some("two words")),
-            ("C", Some("x\n1 $A")),
-            ("D", Some("$A #")),
-            ("E", Some("two\nlines")),
-            ("F", Some("")),
-            ("G", Some("a#b")),
-            ("H", None),
-            ("I", Some("/root")),
-            ("J", Some("")),
-        ];
-        let expected = expected.map(|(name, value)| (name.to_owned(), value.map(str::to_owned)));
-        assert_eq!(parse(text, &lookup).unwrap(), expected.into());
+        for (text, expected) in [
+            ("# comment\r\nP=1 # one\r\n", Some("1")),
+            ("export P = two words\n\n", Some("two words")),
+            ("export\tP=1", Some("1")),
+            ("export=1\nP=$export", Some("1")),
+            ("A=1\nP=\"x\\n$A \\$A\" # end", Some("x\n1 $A")),
+            ("P='$A #'", Some("$A #")),
+            ("P=\"two\nlines\"\nQ=1", Some("two\nlines")),
+            ("P=#ff8800", Some("#ff8800")),
+            ("P= #ff8800\r\n", Some("#ff8800")),
+            ("P=a#b", Some("a#b")),
+            ("P=a\t#b", Some("a\t#b")),
+            ("P: 'a=b'", Some("a=b")),
+            ("P=a:b", Some("a:b")),
+            (r"P='it\'s'", Some("it's")),
+            (r"P='a\n\\'", Some(r"a\n\\")),
+            (r#"P="a\'\"\\""#, Some(r#"a\'"\"#)),
+            ("P", None),
+            ("P=1\nP", Some("1")),
+            ("P=", Some("")),
+            ("P=${NO:-$SHELL}", Some("user")),
+            ("SHELL=own\nP=$SHELL", Some("user")),
+            ("P=$EARLIER", Some("file")),
+            ("EARLIER=own\nP=$EARLIER", Some("own")),
+        ] {
+            assert_eq!(read(text).unwrap()["P"].as_deref(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_line() {
         for (text, words) in [
             ("A=1\nB C=1", "line 2: \"B C=1\" must be"),
             ("A=\"x", "line 1: a \" is not closed"),
             ("A='x' y", "line 1: unexpected text \"y\""),
             ("A=$", "line 1: a $ must be followed"),
         ] {
-            let problem = parse(text, &lookup).unwrap_err();
+            let problem = read(text).unwrap_err();
             assert!(problem.contains(words), "{text}: {problem}");
         }
     }

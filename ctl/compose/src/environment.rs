@@ -68,13 +68,7 @@ fn variables_of(
     };
     let parsed = match format.is_some() || context.input.dialect == Dialect::Stack {
         true => raw(&text, &|name| context.variable(name)),
-        false => {
-            let lookup = |name: &str| match context.variable(name) {
-                Some(value) => Some(value),
-                None => earlier.get(name).cloned().flatten(),
-            };
-            dotenv::parse(&text, &lookup)
-        }
+        false => dotenv::parse(&text, &|name| context.variable(name), earlier),
     };
     let parsed = parsed.unwrap_or_else(|problem| {
         item.error(format_args!("{}: {problem}", file.display()));

@@ -21,6 +21,17 @@ const NAMES: [&str; 4] = [
     "docker-compose.yaml",
 ];
 
+/// Names of the file that changes it on one machine, whatever its own name is.
+const OVERRIDE_NAMES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+];
+
+/// Name of the variable that lists the files.
+const FILES: &str = "COMPOSE_FILE";
+
 /// Files that include each other can be this deep.
 const INCLUDES_MAX: usize = 16;
 
@@ -31,16 +42,53 @@ pub(crate) struct Documents {
     nodes: Vec<Node>,
 }
 
-/// The files of the user: those of the input, or the ones of the directory.
-pub(crate) fn locate(context: &Context) -> Option<Vec<PathBuf>> {
+/// The files of the user: those of the input or of a variable, or the ones of the directory. Adds the
+/// variables of their `.env`.
+pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
     let input = context.input;
-    if !input.files.is_empty() {
-        let path = |name: &String| match name.as_str() {
-            "-" => PathBuf::from("-"),
-            name => input.directory.join(name),
-        };
-        return Some(input.files.iter().map(path).collect());
+    let is_listed = input.files.is_empty() && lists_files(context);
+    if is_listed {
+        context.add_env_file(&input.directory);
     }
+    let names = if input.files.is_empty() {
+        let separator = context.variable("COMPOSE_PATH_SEPARATOR");
+        let separator = separator.filter(|text| !text.is_empty());
+        context.setting(FILES, separator.as_deref().unwrap_or(":"))
+    } else {
+        input.files.clone()
+    };
+    let path = |name: &String| match name.as_str() {
+        "-" => PathBuf::from("-"),
+        name => input.directory.join(name),
+    };
+    let paths = if names.is_empty() {
+        search(context)?
+    } else {
+        names.iter().map(path).collect()
+    };
+    let first = paths.first().filter(|path| path.as_os_str() != "-");
+    let directory = first.and_then(|first| first.parent());
+    let directory = directory.unwrap_or(&input.directory);
+    if !is_listed || directory != input.directory {
+        context.add_env_file(directory);
+    }
+    Some(paths)
+}
+
+/// Whether the `.env` of the working directory selects the files. Otherwise it may belong to another program,
+/// in a directory below the application.
+fn lists_files(context: &Context) -> bool {
+    if context.input.dialect != Dialect::Compose {
+        return false;
+    }
+    let text = context.read_text(&context.input.directory.join(".env"));
+    let sets_files = |line: &str| line.contains(FILES) && !line.trim_start().starts_with('#');
+    text.is_ok_and(|text| text.lines().any(sets_files))
+}
+
+/// The files with the usual names.
+fn search(context: &Context) -> Option<Vec<PathBuf>> {
+    let input = context.input;
     // A deployment must not change the stack of a parent directory by accident.
     let (levels, flag) = match input.dialect {
         Dialect::Stack => (1, "-c"),
@@ -51,13 +99,7 @@ pub(crate) fn locate(context: &Context) -> Option<Vec<PathBuf>> {
         let Some(found) = paths.find(|path| context.has_file(path)) else {
             continue;
         };
-        let name = found
-            .file_stem()
-            .unwrap_or_default()
-            .to_string_lossy()
-            .into_owned();
-        let names = ["yaml", "yml"].map(|extension| format!("{name}.override.{extension}"));
-        let mut later = names.iter().map(|name| found.with_file_name(name));
+        let mut later = OVERRIDE_NAMES.iter().map(|name| directory.join(name));
         // Its settings are for the machine of a developer.
         let is_local = input.dialect == Dialect::Compose;
         let later = later.find(|path| is_local && context.has_file(path));

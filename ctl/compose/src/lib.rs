@@ -42,7 +42,7 @@ pub use containers::{
 };
 pub use origin::{Object, Origin};
 pub use problem::{Errors, Position, Problem};
-pub use project::{Project, load};
+pub use project::{Project, has_files, load, project_name};
 pub use service::{Pull, Service};
 pub use source::{Dialect, Input, Source};
 

@@ -19,6 +19,8 @@ pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, dialect: Dia
         Rule::Names => (keyed(base, name), keyed(over, name)),
         Rule::Build => (with_context(base), with_context(over)),
         Rule::Texts => (listed(base), listed(over)),
+        Rule::Hosts if base.map().is_some() && over.map().is_some() => (base, over),
+        Rule::Hosts => (host_list(base), host_list(over)),
         Rule::Replace | Rule::Append | Rule::Ports | Rule::Volumes | Rule::Sources => (base, over),
     };
     let Node {
@@ -66,6 +68,8 @@ enum Rule {
     Pairs,
     /// A list of names is a map without values.
     Names,
+    /// A map with addresses is a list of `NAME=IP` if the other value is a list.
+    Hosts,
     /// A text is the value of the key `context`.
     Build,
     Ports,
@@ -86,7 +90,9 @@ fn rule(path: &[&str], dialect: Dialect) -> Rule {
             // A variable without a value has that of the user.
             ["environment" | "labels" | "sysctls" | "annotations", _] => Rule::Replace,
             ["build"] => Rule::Build,
-            ["build", "args" | "labels" | "additional_contexts"] => Rule::Pairs,
+            ["build", "args" | "labels" | "additional_contexts" | "ssh"] => Rule::Pairs,
+            ["extra_hosts"] | ["build", "extra_hosts"] => Rule::Hosts,
+            ["extra_hosts", _] => Rule::Texts,
             ["networks" | "depends_on"] => Rule::Names,
             ["networks", _, "aliases"] if is_stack => Rule::Replace,
             ["dns" | "dns_search" | "dns_opt" | "env_file" | "label_file" | "tmpfs"] => Rule::Texts,
@@ -206,6 +212,29 @@ fn listed(node: Node) -> Node {
         },
         Value::Null | Value::List(_) | Value::Map(_) => node,
     }
+}
+
+/// Converts a map with one or more addresses for each name to a list. Invalid values stay, so that they
+/// are reported.
+fn host_list(node: Node) -> Node {
+    let Node {
+        position, value, ..
+    } = without_tags(node);
+    let Value::Map(map) = value else {
+        return Node::new(&position, value);
+    };
+    let mut hosts = vec![];
+    for (name, node) in map {
+        let addresses = match node.value {
+            Value::List(items) => items,
+            _ => vec![node],
+        };
+        hosts.extend(addresses.into_iter().map(|address| match address.text() {
+            Some(text) => Node::new(&address.position, Value::Text(format!("{name}={text}"))),
+            None => address,
+        }));
+    }
+    Node::new(&position, Value::List(hosts))
 }
 
 /// Removes what the tags of a file remove from it.

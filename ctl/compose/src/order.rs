@@ -89,17 +89,38 @@ fn levels(services: &[Service]) -> (Vec<Vec<&Service>>, BTreeMap<&str, &Service>
 }
 
 impl Service {
+    /// Names of the services in whose namespaces it runs.
+    pub fn namespace_owners(&self) -> impl Iterator<Item = &str> {
+        let local = &self.local;
+        let modes = [&local.network_mode, &local.pid_mode, &local.ipc_mode].into_iter();
+        modes.filter_map(|mode| mode.strip_prefix("service:"))
+    }
+
+    /// Names of the services to whose containers its own ones refer, so that they are replaced together.
+    pub fn references(&self) -> impl Iterator<Item = &str> {
+        let named = self.local.links.iter().chain(&self.local.volumes_from);
+        let named = named.filter_map(|text| text.split(':').next());
+        self.namespace_owners().chain(named)
+    }
+
+    /// Whether it restarts when another service is restarted or replaced.
+    pub fn restarts_with(&self, other: &str) -> bool {
+        let explicit = self
+            .dependencies()
+            .iter()
+            .filter(|dependency| dependency.restart);
+        let explicit = explicit.map(|dependency| dependency.service.as_str());
+        let linked = self.local.links.iter();
+        let linked = linked.filter_map(|link| link.split(':').next());
+        let mut all = explicit.chain(linked).chain(self.namespace_owners());
+        all.any(|name| name == other)
+    }
+
     /// Names of all services that must start before it, also for another reason than `depends_on`.
     fn local_dependencies(&self) -> impl Iterator<Item = &str> {
-        let explicit = self.dependencies().iter().map(|it| it.service.as_str());
-        let local = &self.local;
-        let modes = [&local.network_mode, &local.pid_mode, &local.ipc_mode];
-        let shared = modes
-            .into_iter()
-            .filter_map(|mode| mode.strip_prefix("service:"));
-        let named = local.links.iter().chain(&local.volumes_from);
-        let named = named.filter_map(|text| text.split(':').next());
-        explicit.chain(shared).chain(named)
+        let explicit = self.dependencies().iter();
+        let explicit = explicit.map(|dependency| dependency.service.as_str());
+        explicit.chain(self.references())
     }
 }
 

@@ -74,26 +74,31 @@ pub fn load(input: &Input, source: &dyn Source) -> Result<Project, Errors> {
     })
 }
 
-fn read(context: &mut Context) -> Option<Project> {
-    let paths = files::locate(context)?;
-    let directory = match paths.first().filter(|path| path.as_os_str() != "-") {
-        Some(first) => first.parent().unwrap_or(&context.input.directory),
-        None => &context.input.directory,
-    };
-    let env_file = directory.join(".env");
-    if context.has_file(&env_file) {
-        let mut variables = context.variables.clone();
-        if let Err(error) = context.add_variables(&mut variables, &env_file) {
-            context.file_error(&env_file.display().to_string(), error);
-        }
-        context.variables = variables;
-    }
-    let documents = files::parse(context, &paths, None)?;
-    let directory = documents.directory.clone();
+/// Whether the user has selected files or the directory has some, valid or not.
+pub fn has_files(input: &Input, source: &dyn Source) -> bool {
+    files::locate(&mut Context::new(input, source)).is_some()
+}
+
+/// The name that [`load`] gives to the application; `None` if its files cannot be read.
+pub fn project_name(input: &Input, source: &dyn Source) -> Option<String> {
+    let mut context = Context::new(input, source);
+    let paths = files::locate(&mut context)?;
+    let documents = files::parse(&context, &paths, None)?;
+    Some(name(&context, &documents))
+}
+
+fn name(context: &Context, documents: &files::Documents) -> String {
     let name = context.input.name.clone();
     let name = name.or_else(|| context.given_project_name());
     let name = name.or_else(|| documents.name(context));
-    let name = name.unwrap_or_else(|| name_of(&directory));
+    name.unwrap_or_else(|| name_of(&documents.directory))
+}
+
+fn read(context: &mut Context) -> Option<Project> {
+    let paths = files::locate(context)?;
+    let documents = files::parse(context, &paths, None)?;
+    let directory = documents.directory.clone();
+    let name = name(context, &documents);
     if !is_valid_name(&name) {
         let message = "use letters, digits, \"-\" and \"_\", with a letter or digit at the start";
         context.file_error(&format!("project name {name:?}"), message);
@@ -148,11 +153,17 @@ fn services(root: &mut Fields) -> Vec<Service> {
     let entries = root
         .get("services")
         .map_or_else(Vec::new, |item| item.entries());
+    let context = root.item.context;
+    let input = context.input;
+    let selected = if input.profiles.is_empty() {
+        context.setting("COMPOSE_PROFILES", ",")
+    } else {
+        input.profiles.clone()
+    };
     let enabled = entries.into_iter().filter(|(name, item)| {
-        let input = item.context.input;
         let fields = item.fields();
         let profiles = fields.map_or_else(Vec::new, |mut fields| fields.texts("profiles"));
-        let is_enabled = |profile| input.profiles.iter().any(|it| it == "*" || it == profile);
+        let is_enabled = |profile| selected.iter().any(|name| name == "*" || name == profile);
         let is_named = input.services.iter().any(|it| it == name);
         profiles.is_empty() || is_named || profiles.iter().any(is_enabled)
     });

@@ -15,15 +15,16 @@ pub trait Source {
 /// The files of an application, and how to read them.
 #[derive(Clone, Debug, Default)]
 pub struct Input {
-    /// Paths in the order in which they are merged; `-` is standard input. If empty, `compose.yaml` of the
-    /// directory or, under other names, a file that `docker compose` reads.
+    /// Paths in the order in which they are merged; `-` is standard input. If empty, those of
+    /// `COMPOSE_FILE` in [`Dialect::Compose`], or the file of the directory that `docker compose` reads.
     pub files: Vec<String>,
     /// The absolute working directory of the user.
     pub directory: PathBuf,
     pub dialect: Dialect,
     /// Name of the project, instead of the one in the files.
     pub name: Option<String>,
-    /// Profiles whose services are included; `*` includes all.
+    /// Profiles whose services are included; `*` includes all. If empty, those of `COMPOSE_PROFILES` in
+    /// [`Dialect::Compose`].
     pub profiles: Vec<String>,
     /// Services that are included although their profiles are not enabled.
     pub services: Vec<String>,

@@ -5,6 +5,7 @@ mod generated;
 mod hostile;
 mod merging;
 mod samples;
+mod selection;
 mod spellings;
 
 use std::collections::BTreeMap;

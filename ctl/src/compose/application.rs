@@ -1,25 +1,23 @@
-//! The containers of an application on this node: which ones exist, and which ones must change.
+//! The containers of an application on this node.
 
 use compose::{
     Container, NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, Project, Pull, SERVICE_LABEL, Service,
 };
-use prost::Message as _;
-use proto::daemon::ListVolumesRequest;
 use proto::local;
-use proto::local::{CreateRequest, ListRequest, RemoveRequest, StopRequest};
-use types::container_spec::MountKind;
+use proto::local::{
+    CreateRequest, ListRequest, RemoveRequest, RenameRequest, RestartRequest, StopRequest,
+};
 
-use super::{contents, network};
+use super::{network, volumes};
 use crate::connect::Connection;
-use crate::container::foreground;
-use crate::container::ls::is_running;
 use crate::container::new::{Image, PullPolicy};
 use crate::error::Error;
-use crate::object;
 use crate::output;
 
-/// Label with a digest of the settings of a container, as in Docker Compose.
-const HASH_LABEL: &str = "com.docker.compose.config-hash";
+/// End of the name of a new container while another one has its name. It has never run.
+pub(super) const REPLACEMENT: &str = ".replacement";
+/// End of the name of a stopped container until the one that replaces it runs.
+pub(super) const REPLACED: &str = ".replaced";
 
 /// A project and the daemon that runs it.
 pub(super) struct Application {
@@ -27,96 +25,20 @@ pub(super) struct Application {
     pub(super) project: Project,
 }
 
-/// Options of `up` that affect each container.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct UpOptions {
-    pub(super) is_forced: bool,
-    pub(super) is_quiet: bool,
-}
-
 impl Application {
-    /// Checks that external volumes exist, because a container would create an empty one. Then creates the
-    /// networks.
+    /// Checks the external volumes, and creates the networks.
     pub(super) async fn prepare(&self) -> Result<(), Error> {
-        let external = self.project.external_volumes();
-        if !external.is_empty() {
-            let mut volumes = self.connection.volumes()?;
-            let listed = volumes.list(ListVolumesRequest::default()).await?;
-            let volumes = listed.into_inner().volumes;
-            let is_missing = |name: &&String| volumes.iter().all(|it| it.name != **name);
-            if let Some(name) = external.iter().find(is_missing) {
-                return Err(Error::Failed(format!(
-                    "volume {name:?} does not exist: create it with \"swarmctl volume create {name}\""
-                )));
-            }
-        }
+        volumes::check_external(&self.connection, &self.project).await?;
         network::create(&self.connection, &self.project).await
     }
 
-    /// Makes the containers of a service match the files, and starts them.
-    pub(super) async fn up(&self, service: &Service, options: UpOptions) -> Result<(), Error> {
-        for dependency in service.dependencies() {
-            self.wait_for(dependency).await?;
-        }
-        let mut existing = self.containers_of(&service.name).await?;
-        for number in 1..=service.scale() {
-            let number_text = number.to_string();
-            let is_same = |it: &local::Container| it.labels.get(NUMBER_LABEL) == Some(&number_text);
-            let found = existing.iter().position(is_same);
-            let found = found.map(|index| existing.swap_remove(index));
-            let container = self.project.container(service, number);
-            Box::pin(self.ensure(service, container, found, options)).await?;
-        }
-        for surplus in existing {
-            self.remove(&surplus, false).await?;
-        }
-        Ok(())
-    }
-
-    async fn ensure(
-        &self,
-        service: &Service,
-        mut container: Container,
-        found: Option<local::Container>,
-        options: UpOptions,
-    ) -> Result<(), Error> {
-        contents::write(&self.project.name, &mut container)?;
-        let hash = set_hash(&mut container);
-        let mut image = self.image(service, &container, options)?;
-        if let Some(found) = found {
-            image.pull_always().await?;
-            let current = image.inspect().await?;
-            let is_same_image = current.is_some_and(|it| it["Id"] == found.image_id.as_str());
-            let is_same = found.labels.get(HASH_LABEL) == Some(&hash) && is_same_image;
-            if is_same && !options.is_forced {
-                if is_running(&found) {
-                    output::note(format_args!("Container {} is up to date", found.name));
-                    return Ok(());
-                }
-                return self.start(&found.id, &found.name).await;
-            }
-            self.keep_volumes(&found.id, &mut container).await?;
-            self.remove(&found, false).await?;
-        } else {
-            image.pull_always().await?;
-        }
-        let created = self.create(&mut image, container).await?;
-        self.start(&created.id, &created.name).await
-    }
-
-    pub(super) fn image(
-        &self,
-        service: &Service,
-        container: &Container,
-        options: UpOptions,
-    ) -> Result<Image, Error> {
+    pub(super) fn image(&self, service: &Service, is_quiet: bool) -> Result<Image, Error> {
         let policy = match service.pull {
             Pull::Missing => PullPolicy::Missing,
             Pull::Always => PullPolicy::Always,
             Pull::Never => PullPolicy::Never,
         };
-        let name = &container.spec.task.container.image;
-        Image::new(&self.connection, name, policy, options.is_quiet)
+        Image::new(&self.connection, service.image(), policy, is_quiet)
     }
 
     pub(super) async fn create(
@@ -131,44 +53,24 @@ impl Application {
         image.create(&self.connection, request).await
     }
 
-    async fn start(&self, id: &str, name: &str) -> Result<(), Error> {
-        let started = foreground::start(&self.connection, id).await;
-        // The error of a program has an exit code that is only meaningful for a single container.
-        started.map_err(|error| Error::Failed(format!("container {name}: {error}")))?;
-        output::note(format_args!("Container {name} started"));
+    /// Stops a container if it runs, and starts it.
+    pub(super) async fn restart(&self, container: &local::Container) -> Result<(), Error> {
+        let request = RestartRequest {
+            key: container.id.clone(),
+            ..RestartRequest::default()
+        };
+        self.connection.local_containers()?.restart(request).await?;
+        output::note(format_args!("Container {} restarted", container.name));
         Ok(())
     }
 
-    /// Gives a container the unnamed volumes of the one that it replaces, because they have its data.
-    async fn keep_volumes(&self, id: &str, container: &mut Container) -> Result<(), Error> {
-        let document = object::container(&mut self.connection.container(id)?, false).await?;
-        let task = std::sync::Arc::make_mut(&mut container.spec.task);
-        let mounts = &mut task.container.mounts;
-        for old in document["Mounts"].as_array().into_iter().flatten() {
-            let text = |key: &str| old[key].as_str().unwrap_or_default();
-            let target = types::container_spec::plain_path(text("Destination"));
-            if text("Type") != "volume" || text("Name").is_empty() {
-                continue;
-            }
-            let mut given = mounts.iter_mut();
-            match given.find(|it| types::container_spec::plain_path(&it.target) == target) {
-                Some(mount) if mount.kind == MountKind::Volume && mount.source.is_empty() => {
-                    text("Name").clone_into(&mut mount.source);
-                }
-                Some(_) => {}
-                None => mounts.push(types::container_spec::Mount {
-                    kind: MountKind::Volume,
-                    source: text("Name").to_owned(),
-                    target: target.into(),
-                    ..types::container_spec::Mount::default()
-                }),
-            }
-        }
+    pub(super) async fn rename(&self, id: &str, name: &str) -> Result<(), Error> {
+        let request = RenameRequest {
+            key: id.to_owned(),
+            name: name.to_owned(),
+        };
+        self.connection.local_containers()?.rename(request).await?;
         Ok(())
-    }
-
-    async fn remove(&self, container: &local::Container, with_volumes: bool) -> Result<(), Error> {
-        remove(&self.connection, container, with_volumes).await
     }
 
     /// The containers of a service, without those of `compose run`.
@@ -176,56 +78,76 @@ impl Application {
         &self,
         service: &str,
     ) -> Result<Vec<local::Container>, Error> {
-        let mut all = containers(&self.connection, &self.project.name).await?;
-        all.retain(|container| service_of(container) == Some(service));
-        Ok(all)
+        let all = containers(&self.connection, &self.project.name).await?;
+        let own = all
+            .iter()
+            .filter(|container| service_of(container) == Some(service));
+        let own = own.filter(|container| !is_spare(container, &all));
+        Ok(own.cloned().collect())
     }
 
-    /// Removes containers of services that the files no longer have, or reports them.
-    pub(super) async fn remove_orphans(&self, is_removed: bool) -> Result<(), Error> {
-        for container in containers(&self.connection, &self.project.name).await? {
-            let is_known = |service: &str| self.project.has_service(service);
-            if service_of(&container).is_none_or(is_known) {
-                continue;
+    /// Removes the spare containers of an interrupted `up`, and returns their names to the others.
+    pub(super) async fn recover(&self) -> Result<(), Error> {
+        let all = containers(&self.connection, &self.project.name).await?;
+        for container in all
+            .iter()
+            .filter(|container| service_of(container).is_some())
+        {
+            if is_spare(container, &all) {
+                remove(&self.connection, container, false).await?;
+            } else if let Some(name) = container.name.strip_suffix(REPLACED) {
+                self.rename(&container.id, name).await?;
             }
-            if is_removed {
-                self.remove(&container, false).await?;
-                continue;
-            }
-            output::note(format_args!(
-                "warning: container {} belongs to no service of the files: use --remove-orphans",
-                container.name
-            ));
         }
         Ok(())
     }
+
+    /// The containers of services that the files do not have, in any profile.
+    pub(super) async fn orphans(&self) -> Result<Vec<local::Container>, Error> {
+        let mut all = containers(&self.connection, &self.project.name).await?;
+        let is_unknown = |service: &str| !self.project.has_service(service);
+        all.retain(|container| service_of(container).is_some_and(is_unknown));
+        Ok(all)
+    }
+}
+
+pub(super) fn warn_of_orphan(container: &local::Container) {
+    output::note(format_args!(
+        "warning: container {} belongs to no service of the files: use --remove-orphans",
+        container.name
+    ));
 }
 
 /// The service of a container, unless it is one of `compose run`.
 pub(super) fn service_of(container: &local::Container) -> Option<&str> {
-    let is_one_off = container
-        .labels
-        .get(ONE_OFF_LABEL)
-        .is_some_and(|it| it == "True");
     let service = container.labels.get(SERVICE_LABEL)?;
-    (!is_one_off).then_some(service)
+    (!is_one_off(container)).then_some(service)
 }
 
-/// Adds a digest of the settings to the labels, and returns it.
-fn set_hash(container: &mut Container) -> String {
-    let spec = local::ContainerSpec::from(&container.spec);
-    let hash = oci::Digest::of(&spec.encode_to_vec()).hex();
-    let task = std::sync::Arc::make_mut(&mut container.spec.task);
-    task.container
-        .labels
-        .insert(HASH_LABEL.to_owned(), hash.clone());
-    hash
+pub(super) fn is_one_off(container: &local::Container) -> bool {
+    let label = container.labels.get(ONE_OFF_LABEL);
+    label.is_some_and(|value| value == "True")
 }
 
-/// All containers of a project, running or not, sorted by name.
-pub(super) async fn containers(
+/// The number of a container in its service.
+pub(super) fn number_of(container: &local::Container) -> Option<u64> {
+    container.labels.get(NUMBER_LABEL)?.parse().ok()
+}
+
+/// Whether a container only exists during a replacement.
+fn is_spare(container: &local::Container, all: &[local::Container]) -> bool {
+    let is_successor = |other: &local::Container| {
+        (service_of(other), number_of(other)) == (service_of(container), number_of(container))
+            && !other.name.ends_with(REPLACED)
+            && !other.name.ends_with(REPLACEMENT)
+    };
+    container.name.ends_with(REPLACEMENT)
+        || container.name.ends_with(REPLACED) && all.iter().any(is_successor)
+}
+
+/// All containers of this node without a task, running or not, sorted by name.
+pub(super) async fn all_containers(
     connection: &Connection,
-    project: &str,
 ) -> Result<Vec<local::Container>, Error> {
     let request = ListRequest {
         all: true,
@@ -233,11 +155,50 @@ pub(super) async fn containers(
     };
     let listed = connection.local_containers()?.list(request).await?;
     let mut containers = listed.into_inner().containers;
-    let is_own =
-        |it: &local::Container| it.labels.get(PROJECT_LABEL).is_some_and(|it| it == project);
-    containers.retain(|container| !container.is_task && is_own(container));
+    containers.retain(|container| !container.is_task);
     containers.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(containers)
+}
+
+/// All containers of a project.
+pub(super) async fn containers(
+    connection: &Connection,
+    project: &str,
+) -> Result<Vec<local::Container>, Error> {
+    let mut containers = all_containers(connection).await?;
+    containers.retain(|container| is_of(project, container.labels.get(PROJECT_LABEL)));
+    Ok(containers)
+}
+
+/// Whether the value of [`PROJECT_LABEL`] names a project.
+pub(super) fn is_of(project: &str, label: Option<&String>) -> bool {
+    label.is_some_and(|name| name == project)
+}
+
+pub(super) async fn stop(connection: &Connection, id: &str) -> Result<(), Error> {
+    let request = StopRequest {
+        key: id.to_owned(),
+        ..StopRequest::default()
+    };
+    connection.local_containers()?.stop(request).await?;
+    Ok(())
+}
+
+/// Stops and removes a container without a message.
+pub(super) async fn discard(
+    connection: &Connection,
+    id: &str,
+    with_volumes: bool,
+) -> Result<(), Error> {
+    stop(connection, id).await?;
+    let request = RemoveRequest {
+        key: id.to_owned(),
+        force: true,
+        with_volumes,
+        ..RemoveRequest::default()
+    };
+    connection.local_containers()?.remove(request).await?;
+    Ok(())
 }
 
 /// Stops and removes a container.
@@ -246,19 +207,7 @@ pub(super) async fn remove(
     container: &local::Container,
     with_volumes: bool,
 ) -> Result<(), Error> {
-    let mut containers = connection.local_containers()?;
-    let stop = StopRequest {
-        key: container.id.clone(),
-        ..StopRequest::default()
-    };
-    containers.stop(stop).await?;
-    let remove = RemoveRequest {
-        key: container.id.clone(),
-        force: true,
-        with_volumes,
-        ..RemoveRequest::default()
-    };
-    containers.remove(remove).await?;
+    discard(connection, &container.id, with_volumes).await?;
     output::note(format_args!("Container {} removed", container.name));
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use super::application::Application;
 use super::project::{ProjectFlags, select};
 use crate::build::project::build;
 use crate::connect::Host;
@@ -29,7 +30,10 @@ pub(super) struct Build {
 
 impl Build {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let project = flags.load(&self.services)?;
+        let Application {
+            connection,
+            project,
+        } = flags.open(host, &self.services).await?;
         let services = match self.services.is_empty() {
             true => project.services.iter().collect(),
             false => self
@@ -47,7 +51,6 @@ impl Build {
             .into_iter()
             .filter_map(|(is_set, flag)| is_set.then_some(flag))
             .collect();
-        let connection = host.connect().await?;
         for service in services {
             build(&connection, &project, service, &flags).await?;
         }

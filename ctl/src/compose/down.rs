@@ -1,63 +1,106 @@
 //! `swarmctl compose down`
 
+use std::collections::BTreeSet;
+
 use clap::Args;
-use compose::{PROJECT_LABEL, Project};
-use proto::daemon::{ListVolumesRequest, RemoveVolumeRequest};
+use compose::Project;
+use proto::local::Container;
 use tokio::task::JoinSet;
 
-use super::application::{containers, remove, service_of};
+use super::application::{containers, is_one_off, remove, service_of, warn_of_orphan};
 use super::project::ProjectFlags;
-use super::{contents, network};
+use super::{contents, network, volumes};
 use crate::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output;
 
 /// Stop and remove the containers and networks of an application
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl compose down
-  swarmctl compose -p test down --volumes")]
+  swarmctl compose --profile '*' down --volumes --remove-orphans
+
+Only the services of the files and of enabled profiles are removed. With --project-name and
+without any file, all that the project has created is removed.")]
 pub(super) struct Down {
-    /// Remove the volumes of the application too, with their data
+    /// Remove the volumes of the services too, with their data, except for external ones
     #[arg(short, long)]
     volumes: bool,
-    /// No effect: containers of all services are removed
-    #[arg(long, hide = true)]
+    /// Remove containers of services that are not in the files, and those of "compose run"
+    #[arg(long)]
     remove_orphans: bool,
 }
 
 impl Down {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let (name, project) = match (flags.load(&[]), flags.given_name()) {
-            (Ok(project), _) => (project.name.clone(), Some(project)),
-            (Err(_), Some(name)) => (name.to_owned(), None),
-            (Err(error), None) => return Err(error),
+        let error = match flags.open(host, &[]).await {
+            Ok(application) => {
+                let (connection, project) = (&application.connection, &application.project);
+                return self.remove(connection, &project.name, Some(project)).await;
+            }
+            Err(error) => error,
         };
-        let connection = host.connect().await?;
-        let mut remaining = containers(&connection, &name).await?;
+        // Invalid files can still mark volumes as external.
+        let needs_files = flags.selects_files() || self.volumes && flags.has_files()?;
+        match flags.given_name(host).await? {
+            Some(name) if !needs_files => self.remove(&host.connect().await?, &name, None).await,
+            Some(_) | None => Err(error),
+        }
+    }
+
+    async fn remove(
+        &self,
+        connection: &Connection,
+        name: &str,
+        project: Option<&Project>,
+    ) -> Result<(), Error> {
+        let mut remaining = containers(connection, name).await?;
+        let mut take = |is_taken: &dyn Fn(&Container) -> bool| -> Vec<Container> {
+            remaining
+                .extract_if(.., |container| is_taken(container))
+                .collect()
+        };
         // Dependents stop first. Without files, all stop at once.
-        let levels = project
-            .as_ref()
-            .map_or_else(Vec::new, Project::start_levels);
-        for level in levels.into_iter().rev() {
-            let is_in_level = |name: &str| level.iter().any(|it| it.name == name);
-            let (stopped, others) = { remaining.into_iter() }
-                .partition(|container| service_of(container).is_some_and(is_in_level));
-            remaining = others;
-            remove_all(&connection, stopped, self.volumes).await?;
+        let mut groups = vec![];
+        if let Some(project) = project {
+            let is_unknown = |service: &str| !project.has_service(service);
+            let is_orphan = |container: &Container| {
+                is_one_off(container) || service_of(container).is_some_and(is_unknown)
+            };
+            if self.remove_orphans {
+                // The files do not say what their volumes are for.
+                remove_all(connection, take(&is_orphan), false).await?;
+            }
+            for level in project.start_levels().into_iter().rev() {
+                let is_in_level = |name: &str| level.iter().any(|service| service.name == name);
+                groups.push(take(&|container| {
+                    service_of(container).is_some_and(is_in_level)
+                }));
+            }
+            let orphans = remaining.iter().filter(|container| is_orphan(container));
+            orphans.for_each(warn_of_orphan);
+        } else {
+            groups.push(take(&|_| true));
         }
-        remove_all(&connection, remaining, self.volumes).await?;
-        network::remove(&connection, &name).await?;
+        let removed = groups.iter().flatten();
+        let mounted: BTreeSet<String> = removed.flat_map(|old| old.mounts.clone()).collect();
+        for group in groups {
+            remove_all(connection, group, self.volumes).await?;
+        }
+        network::remove(connection, name, project, &remaining).await?;
+        // Others need their secrets when they start again.
+        if remaining.is_empty() {
+            contents::remove(name)?;
+        }
         if self.volumes {
-            remove_volumes(&connection, &name).await?;
+            volumes::remove(connection, name, project, &mounted).await?;
         }
-        contents::remove(&name)
+        Ok(())
     }
 }
 
 async fn remove_all(
     connection: &Connection,
-    containers: Vec<proto::local::Container>,
+    containers: Vec<Container>,
     with_volumes: bool,
 ) -> Result<(), Error> {
     let mut removals = JoinSet::new();
@@ -71,23 +114,4 @@ async fn remove_all(
         errors.extend(removed.err());
     }
     Error::join(errors)
-}
-
-async fn remove_volumes(connection: &Connection, project: &str) -> Result<(), Error> {
-    let mut volumes = connection.volumes()?;
-    let listed = volumes.list(ListVolumesRequest::default()).await?;
-    for volume in listed.into_inner().volumes {
-        if volume
-            .labels
-            .get(PROJECT_LABEL)
-            .is_some_and(|it| it == project)
-        {
-            let name = volume.name;
-            volumes
-                .remove(RemoveVolumeRequest { name: name.clone() })
-                .await?;
-            output::note(format_args!("Volume {name} removed"));
-        }
-    }
-    Ok(())
 }

@@ -1,9 +1,8 @@
 //! `swarmctl compose exec`
 
 use clap::Args;
-use compose::NUMBER_LABEL;
 
-use super::application::Application;
+use super::application::number_of;
 use super::project::ProjectFlags;
 use crate::connect::Host;
 use crate::container::ls::is_running;
@@ -12,9 +11,13 @@ use crate::exec::ExecOptions;
 
 /// Execute a command in a running container of a service
 #[derive(Args, Debug)]
-#[command(after_help = "Examples:
+#[command(
+    mut_arg("interactive", |flag| flag.default_value("true").help("Connect standard input, unless it is --interactive=false")),
+    after_help = "Examples:
   swarmctl compose exec db psql
-  swarmctl compose exec --index 2 web sh")]
+  swarmctl compose exec -T db psql <dump.sql
+  swarmctl compose exec --index 2 web sh"
+)]
 pub(super) struct Exec {
     /// Number of the container if the service has several
     #[arg(long, value_name = "NUMBER", default_value = "1", value_parser = clap::value_parser!(u64).range(1..))]
@@ -31,24 +34,21 @@ pub(super) struct Exec {
 impl Exec {
     pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
         let services = [self.service.clone()];
-        let application = Application {
-            project: project.load(&services)?,
-            connection: host.connect().await?,
-        };
+        let application = project.open(host, &services).await?;
         let name = &self.service;
         let running = application.containers_of(name).await?;
         let mut running = running.into_iter().filter(is_running);
-        let number = self.index.to_string();
-        let container = running.find(|it| it.labels.get(NUMBER_LABEL) == Some(&number));
+        let container = running.find(|container| number_of(container) == Some(self.index));
         let container = container.ok_or_else(|| {
             Error::Failed(format!(
                 "service {name:?} has no running container {}: run \"swarmctl compose up -d {name}\"",
                 self.index
             ))
         })?;
-        let options = match self.no_tty {
-            true => self.options,
-            false => self.options.with_terminal(),
+        let options = if self.no_tty {
+            self.options
+        } else {
+            self.options.with_terminal()
         };
         options.run(host, &container.id).await
     }

@@ -1,45 +1,62 @@
 //! Reads the files of an application on this machine.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use compose::{Input, Project, Source};
 
 use crate::error::Error;
 use crate::output;
 
-/// Reads an application with paths that start at the current directory, and prints its warnings.
-pub(crate) fn load(input: Input) -> Result<Project, Error> {
-    let directory = std::env::current_dir().map_err(|source| Error::File {
+/// The directory at which relative paths start.
+pub(crate) fn current_directory() -> Result<PathBuf, Error> {
+    std::env::current_dir().map_err(|source| Error::File {
         path: ".".into(),
         source,
-    })?;
-    let loaded = compose::load(&Input { directory, ..input }, &Machine);
-    let project = loaded.map_err(|errors| {
-        let errors = errors
-            .0
-            .iter()
-            .map(|error| Error::Failed(error.to_string()));
-        Error::Several(errors.collect())
-    })?;
-    for warning in &project.warnings {
-        output::note(format_args!("warning: {warning}"));
-    }
-    Ok(project)
+    })
 }
 
 /// The files and variables of this machine.
-struct Machine;
+#[derive(Default)]
+pub(crate) struct Machine {
+    /// Results by path and limit, because a pipe has its content only once.
+    contents: RefCell<BTreeMap<(PathBuf, usize), Vec<u8>>>,
+}
+
+impl Machine {
+    /// Reads an application, and prints its warnings.
+    pub(crate) fn load(&self, input: &Input) -> Result<Project, Error> {
+        let project = compose::load(input, self).map_err(|errors| {
+            let errors = errors
+                .0
+                .iter()
+                .map(|error| Error::Failed(error.to_string()));
+            Error::Several(errors.collect())
+        })?;
+        for warning in &project.warnings {
+            output::note(format_args!("warning: {warning}"));
+        }
+        Ok(project)
+    }
+}
 
 impl Source for Machine {
     fn read(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
+        let key = (path.to_owned(), bytes_max);
+        if let Some(bytes) = self.contents.borrow().get(&key) {
+            return Ok(bytes.clone());
+        }
         let mut bytes = vec![];
         let limit = bytes_max as u64;
-        match path == Path::new("-") {
-            true => io::stdin().take(limit).read_to_end(&mut bytes)?,
-            false => File::open(path)?.take(limit).read_to_end(&mut bytes)?,
-        };
+        if path == Path::new("-") {
+            io::stdin().take(limit).read_to_end(&mut bytes)?;
+        } else {
+            File::open(path)?.take(limit).read_to_end(&mut bytes)?;
+        }
+        self.contents.borrow_mut().insert(key, bytes.clone());
         Ok(bytes)
     }
 

@@ -2,7 +2,6 @@
 
 use clap::Args;
 
-use super::application::Application;
 use super::follow;
 use super::project::ProjectFlags;
 use crate::connect::Host;
@@ -25,11 +24,7 @@ pub(super) struct Logs {
 impl Logs {
     pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
         let options = self.logs.options()?;
-        let project = project.load(self.logs.keys())?;
-        let application = Application {
-            connection: host.connect().await?,
-            project,
-        };
+        let application = project.open(host, self.logs.keys()).await?;
         let all = application
             .project
             .services

@@ -22,9 +22,15 @@ pub(super) struct Ps {
 
 impl Ps {
     pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
-        let name = match project.given_name() {
-            Some(name) => name.to_owned(),
-            None => project.load(self.service.as_slice())?.name,
+        let name = match project.given_name(host).await? {
+            Some(name) => name,
+            None => {
+                project
+                    .open(host, self.service.as_slice())
+                    .await?
+                    .project
+                    .name
+            }
         };
         let mut list = self.list.with_label(PROJECT_LABEL, &name);
         if let Some(service) = &self.service {

@@ -1,19 +1,20 @@
 //! `swarmctl compose restart`
 
 use clap::Args;
-use proto::local::RestartRequest;
 
-use super::application::Application;
 use super::project::ProjectFlags;
 use crate::connect::Host;
+use crate::container::ls::is_running;
 use crate::error::Error;
-use crate::output;
 
 /// Restart the containers of an application, without changes of its files
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl compose restart
-  swarmctl compose restart web")]
+  swarmctl compose restart web
+
+Running services restart too if they depend on these with \"restart: true\", link to them or share
+their namespaces.")]
 pub(super) struct Restart {
     /// Services [default: all]
     #[arg(value_name = "SERVICE")]
@@ -22,24 +23,27 @@ pub(super) struct Restart {
 
 impl Restart {
     pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
-        let application = Application {
-            project: project.load(&self.services)?,
-            connection: host.connect().await?,
-        };
-        let mut containers = application.connection.local_containers()?;
-        let is_selected = |name: &String| self.services.is_empty() || self.services.contains(name);
+        let application = project.open(host, &self.services).await?;
+        let mut restarted: Vec<&str> = vec![];
         for service in application.project.start_order() {
-            if !is_selected(&service.name) {
+            let mut containers = application.containers_of(&service.name).await?;
+            let is_cause = |name: &str| restarted.contains(&name) && service.restarts_with(name);
+            if !self.services.is_empty() && !self.services.contains(&service.name) {
+                let is_affected = restarted.iter().any(|name| is_cause(name));
+                containers.retain(|container| is_affected && is_running(container));
+            }
+            if containers.is_empty() {
                 continue;
             }
-            for container in application.containers_of(&service.name).await? {
-                let request = RestartRequest {
-                    key: container.id,
-                    ..RestartRequest::default()
-                };
-                containers.restart(request).await?;
-                output::note(format_args!("Container {} restarted", container.name));
+            for dependency in service.dependencies() {
+                if is_cause(&dependency.service) {
+                    application.wait_for(dependency).await?;
+                }
             }
+            for container in &containers {
+                application.restart(container).await?;
+            }
+            restarted.push(&service.name);
         }
         Ok(())
     }

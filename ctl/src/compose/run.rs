@@ -9,8 +9,8 @@ use types::TaskId;
 use types::id::OsRandom;
 use types::local::RestartPolicy;
 
-use super::application::{Application, UpOptions};
 use super::contents;
+use super::plan::UpOptions;
 use super::project::{ProjectFlags, select};
 use crate::build::project::build;
 use crate::connect::Host;
@@ -78,10 +78,7 @@ pub(super) struct Run {
 impl Run {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let services = [self.service.clone()];
-        let application = Application {
-            project: flags.load(&services)?,
-            connection: host.connect().await?,
-        };
+        let application = flags.open(host, &services).await?;
         let (connection, project) = (&application.connection, &application.project);
         let service = select(project, &self.service)?;
         let needed = project.with_dependencies(&services);
@@ -92,12 +89,11 @@ impl Run {
             build(connection, project, other, &[]).await?;
         }
         application.prepare().await?;
-        let options = UpOptions::default();
         if !self.no_deps {
-            let needed = project.with_dependencies(&services);
-            for dependency in needed.into_iter().filter(|it| it.name != service.name) {
-                application.up(dependency, options).await?;
-            }
+            let mut needed = needed;
+            needed.retain(|other| other.name != service.name);
+            application.recover().await?;
+            application.up(&needed, &UpOptions::default()).await?;
             for dependency in service.dependencies() {
                 application.wait_for(dependency).await?;
             }
@@ -110,7 +106,7 @@ impl Run {
         let mut container = project.container(service, 1);
         self.apply(&project.name, &mut container, has_terminal)?;
         contents::write(&project.name, &mut container)?;
-        let mut image = application.image(service, &container, options)?;
+        let mut image = application.image(service, false)?;
         image.pull_always().await?;
         let id = application.create(&mut image, container).await?.id;
         if is_detached {

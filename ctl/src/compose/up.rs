@@ -3,8 +3,9 @@
 use clap::Args;
 use types::Timestamp;
 
-use super::application::{Application, UpOptions};
+use super::application::warn_of_orphan;
 use super::follow;
+use super::plan::UpOptions;
 use super::project::ProjectFlags;
 use crate::build::project::build;
 use crate::connect::Host;
@@ -44,26 +45,24 @@ pub(super) struct Up {
 
 impl Up {
     pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
-        let project = project.load(&self.services)?;
-        let connection = host.connect().await?;
-        let application = Application {
-            connection,
-            project,
-        };
+        let application = project.open(host, &self.services).await?;
         let services = application.project.with_dependencies(&self.services);
         for service in services.iter().filter(|_| !self.no_build) {
             build(&application.connection, &application.project, service, &[]).await?;
         }
         application.prepare().await?;
-        application.remove_orphans(self.remove_orphans).await?;
+        application.recover().await?;
+        let mut orphans = application.orphans().await?;
+        if !self.remove_orphans {
+            orphans.drain(..).for_each(|orphan| warn_of_orphan(&orphan));
+        }
         let options = UpOptions {
             is_forced: self.force_recreate,
             is_quiet: self.quiet_pull,
+            orphans,
         };
         let since = Timestamp::now();
-        for service in &services {
-            application.up(service, options).await?;
-        }
+        application.up(&services, &options).await?;
         if self.detach {
             return Ok(());
         }

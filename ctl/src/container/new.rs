@@ -121,6 +121,12 @@ impl Image {
         }
     }
 
+    /// Downloads the image as the policy requires, before a container needs it.
+    pub(crate) async fn obtain(&mut self) -> Result<(), Error> {
+        self.pull_always().await?;
+        self.pull_missing().await.map(drop)
+    }
+
     async fn pull(&mut self) -> Result<(), Error> {
         image::pull(&mut self.images, &self.name, self.is_quiet).await
     }

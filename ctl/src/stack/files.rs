@@ -3,7 +3,7 @@
 use clap::Args;
 use compose::{Input, Project};
 
-use crate::compose::files::load;
+use crate::compose::files::{Machine, current_directory};
 use crate::error::Error;
 
 #[derive(Args, Debug)]
@@ -28,12 +28,13 @@ impl FileFlags {
     ) -> Result<Project, Error> {
         let input = Input {
             files: self.compose_file.clone(),
+            directory: current_directory()?,
             name,
             profiles: self.profile.clone(),
             ignored: self.ignore.clone(),
             keeps_variables,
             ..Input::default()
         };
-        load(input)
+        Machine::default().load(&input)
     }
 }

@@ -102,3 +102,29 @@ fn anchors_and_profiles() {
     };
     assert_eq!(load(&input, &machine).unwrap().services.len(), 2);
 }
+
+#[test]
+fn hosts_are_combined_in_both_forms() {
+    let file = |hosts: &str| format!("services: {{a: {{image: x, extra_hosts: {hosts}}}}}");
+    for (base, later, expected) in [
+        ("['x:1.1.1.1']", "{y: 2.2.2.2}", "1.1.1.1 x, 2.2.2.2 y"),
+        (
+            "{x: [1.1.1.1, '::1']}",
+            "[y=2.2.2.2]",
+            "1.1.1.1 x, ::1 x, 2.2.2.2 y",
+        ),
+        ("{x: 1.1.1.1}", "{x: 2.2.2.2}", "1.1.1.1 x, 2.2.2.2 x"),
+        ("{x: 1.1.1.1}", "{x: !override 2.2.2.2}", "2.2.2.2 x"),
+        ("[x=1.1.1.1]", "!override {y: 2.2.2.2}", "2.2.2.2 y"),
+    ] {
+        let machine = Machine::new(&file(base)).file("later.yaml", file(later));
+        let project = machine.load_files(Dialect::Compose, &["compose.yaml", "later.yaml"]);
+        let spec = project.unwrap().stack().services.remove(0);
+        let hosts = spec.task.container.hosts.iter().map(ToString::to_string);
+        assert_eq!(
+            hosts.collect::<Vec<_>>().join(", "),
+            expected,
+            "{base} {later}"
+        );
+    }
+}

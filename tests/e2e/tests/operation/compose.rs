@@ -1,6 +1,8 @@
 //! Applications of compose files on a machine without a swarm.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod changes;
+
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -144,9 +146,11 @@ fn applications_run_without_a_swarm() {
 
     check_special_services(node, directory);
 
-    succeeds("down --volumes");
+    succeeds("down --volumes --remove-orphans");
     assert_eq!(node.ctl(&["ps", "--all", "--quiet"]).unwrap(), "");
     assert_eq!(node.ctl(&["volume", "ls", "--quiet"]).unwrap(), "");
     assert!(!node.ctl(&["network", "ls"]).unwrap().contains("shop"));
     assert!(!directory.join(".swarm/compose/shop").exists());
+
+    changes::check(node, directory);
 }

@@ -1,0 +1,64 @@
+//! The files, profiles and names that directories and variables select.
+
+use super::*;
+
+/// The images of all services, which show the files that were read.
+fn images(machine: &Machine, dialect: Dialect, files: &[&str]) -> String {
+    let project = machine.load_files(dialect, files).unwrap();
+    let images: Vec<&str> = project.services.iter().map(crate::Service::image).collect();
+    images.join(" ")
+}
+
+fn application(env: &str) -> Machine {
+    Machine::new("services: {a: {image: base}, b: {image: backup, profiles: [nightly]}}")
+        .file("production.yaml", "services: {a: {image: production}}")
+        .file("sub/x.yaml", "services: {a: {image: $V-$W}}")
+        .file("sub/.env", "V=sub\nW=sub\n")
+        .file(".env", env)
+}
+
+#[test]
+fn env_file_selects_files_and_profiles() {
+    let both = "COMPOSE_FILE=compose.yaml:production.yaml\nCOMPOSE_PROFILES=a, nightly\n";
+    let separated = "COMPOSE_PATH_SEPARATOR=;\nCOMPOSE_FILE=compose.yaml;production.yaml";
+    for (env, expected) in [
+        (both, "production backup"),
+        ("\u{feff}COMPOSE_FILE=production.yaml\r\n", "production"),
+        (separated, "production"),
+        ("COMPOSE_FILE=sub/x.yaml\nV=top", "top-sub"),
+        ("COMPOSE_FILE=\n", "base"),
+    ] {
+        assert_eq!(
+            images(&application(env), Dialect::Compose, &[]),
+            expected,
+            "{env}"
+        );
+    }
+    let machine = application(both);
+    assert_eq!(images(&machine, Dialect::Stack, &[]), "base");
+    assert_eq!(
+        images(&machine, Dialect::Compose, &["compose.yaml"]),
+        "base backup"
+    );
+    let machine = machine
+        .variable("COMPOSE_FILE", "compose.yaml")
+        .variable("COMPOSE_PROFILES", "");
+    assert_eq!(images(&machine, Dialect::Compose, &[]), "base");
+    let errors = application("COMPOSE_FILE=gone.yaml").errors(Dialect::Compose);
+    assert!(errors.contains("gone.yaml"), "{errors}");
+}
+
+#[test]
+fn override_file_has_any_of_four_names() {
+    let mut machine = Machine::new("services: {a: {image: base}}");
+    // Each one takes precedence over those before it.
+    for name in [
+        "docker-compose.override.yaml",
+        "docker-compose.override.yml",
+        "compose.override.yaml",
+        "compose.override.yml",
+    ] {
+        machine = machine.file(name, format!("services: {{a: {{image: {name}}}}}"));
+        assert_eq!(images(&machine, Dialect::Compose, &[]), name);
+    }
+}

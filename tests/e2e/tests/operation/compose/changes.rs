@@ -1,0 +1,280 @@
+//! The containers, volumes and networks that changes of an application must keep or replace.
+
+use std::path::Path;
+
+use harness::Node;
+
+/// The user of the project `app`.
+struct User<'a> {
+    node: &'a Node,
+    directory: &'a Path,
+}
+
+impl User<'_> {
+    /// Writes the file. `*box` has the settings of a container that runs until it is stopped.
+    fn write(&self, text: &str) {
+        let start = "name: app\nx-box: &box {image: 'box:1', stop_signal: KILL}\nservices:";
+        let text = [start, text].concat();
+        std::fs::write(self.directory.join("compose.yaml"), text).unwrap();
+    }
+
+    fn succeeds(&self, words: &str) -> String {
+        let (is_success, text) = super::run(self.node, self.directory, words);
+        assert!(is_success, "{words}: {text}");
+        text
+    }
+
+    fn fails(&self, words: &str) -> String {
+        let (is_success, text) = super::run(self.node, self.directory, words);
+        assert!(!is_success, "{words}: {text}");
+        text
+    }
+
+    /// The sorted words of the output of `swarmctl`.
+    fn ctl(&self, words: &str) -> String {
+        let words: Vec<&str> = words.split(' ').collect();
+        let text = self.node.ctl(&words).unwrap();
+        let mut words: Vec<&str> = text.split_whitespace().collect();
+        words.sort_unstable();
+        words.join(" ")
+    }
+
+    fn names(&self) -> String {
+        self.ctl("ps --all --format {{.Names}}")
+    }
+
+    fn states(&self) -> String {
+        self.ctl("ps --all --format {{.Names}}/{{.ID}}/{{.State}}")
+    }
+
+    fn clear(&self) {
+        self.succeeds("--profile * down --volumes --remove-orphans");
+        assert_eq!(self.names(), "");
+    }
+}
+
+pub(super) fn check(node: &Node, directory: &Path) {
+    let archive = directory.join("box.tar");
+    std::fs::write(&archive, harness::busybox::archive(&[]).unwrap()).unwrap();
+    let changes = [
+        "--change",
+        "CMD [\"sleep\", \"999\"]",
+        "--change",
+        "VOLUME /own",
+    ];
+    let archive = archive.to_str().unwrap();
+    node.ctl(&[&["image", "import"], &changes[..], &[archive, "box:1"]].concat())
+        .unwrap();
+    let user = User { node, directory };
+    up_keeps_what_it_cannot_replace(&user);
+    up_keeps_data_and_drops_mounts(&user);
+    up_recovers_from_an_interruption(&user);
+    dependents_follow_their_dependency(&user);
+    deletions_keep_what_is_not_named(&user);
+    projects_with_capitals_keep_their_volumes(&user);
+}
+
+fn up_keeps_what_it_cannot_replace(user: &User) {
+    let file = |settings: &str| {
+        format!(
+            "
+  db: {{<<: *box, {settings}}}
+volumes: {{gone: {{external: true}}}}
+networks: {{gone: {{external: true}}}}"
+        )
+    };
+    user.write(&file("volumes: [/data]"));
+    user.succeeds("up -d");
+    let before = (user.states(), user.ctl("volume ls -q"));
+    for (settings, problem) in [
+        ("image: 'box:typo', pull_policy: never", "box:typo"),
+        ("mem_limit: 1k", "memory"),
+        ("volumes: ['gone:/gone']", "volume \"gone\""),
+        ("networks: [gone]", "network \"gone\""),
+        (
+            "volumes: [{type: bind, source: /gone, target: /a, bind: {create_host_path: false}}]",
+            "/gone",
+        ),
+        ("command: /typo, volumes: [/data, /more]", "/typo"),
+    ] {
+        user.write(&file(settings));
+        let text = user.fails("up -d");
+        assert!(text.contains(problem), "{text}");
+        assert_eq!((user.states(), user.ctl("volume ls -q")), before, "{text}");
+    }
+}
+
+fn up_keeps_data_and_drops_mounts(user: &User) {
+    std::fs::write(user.directory.join("dump"), "rows\n").unwrap();
+    let dump = std::fs::File::open(user.directory.join("dump")).unwrap();
+    let mut restore = super::command(
+        user.node,
+        user.directory,
+        "exec -T db busybox tee /data/f /own/f",
+    );
+    assert_eq!(restore.stdin(dump).output().unwrap().stdout, b"rows\n");
+    user.write("\n  db: {<<: *box, volumes: [/data, 'named:/named:ro']}\nvolumes: {named: }");
+    user.succeeds("up -d");
+    user.write("\n  db: {<<: *box, volumes: [/data]}");
+    user.succeeds("up -d");
+    assert_eq!(user.succeeds("exec db cat /data/f /own/f"), "rows\nrows\n");
+    user.fails("exec db ls /named");
+    user.ctl("volume rm app_named");
+}
+
+fn up_recovers_from_an_interruption(user: &User) {
+    let before = user.states();
+    user.ctl("container rename app-db-1 app-db-1.replaced");
+    user.ctl("stop app-db-1.replaced");
+    let labels = "-l com.docker.compose.project=app -l com.docker.compose.service=db";
+    user.ctl(&format!(
+        "create --name app-db-1.replacement {labels} busybox:1"
+    ));
+    user.succeeds("up -d");
+    assert_eq!(user.states(), before);
+    user.clear();
+    assert_eq!(user.ctl("volume ls -q"), "");
+}
+
+fn dependents_follow_their_dependency(user: &User) {
+    let write = |region: &str, command: &str| {
+        user.write(&format!(
+            "
+  vpn: {{<<: *box, environment: [REGION={region}]}}
+  web: {{<<: *box, network_mode: 'service:vpn', command: {command}}}
+  files: {{<<: *box, network_mode: none, volumes_from: [vpn]}}
+  linked: {{<<: *box, links: [vpn]}}
+  client: {{<<: *box, network_mode: none, depends_on: {{vpn: {{condition: service_started, restart: true}}}}}}
+  other: {{<<: *box, network_mode: none, depends_on: [vpn]}}"
+        ));
+    };
+    let services = |text: &str, start: &str, end: &str| {
+        let lines = text.lines();
+        let names = lines.filter_map(|line| line.strip_prefix(start)?.strip_suffix(end));
+        names.collect::<Vec<_>>().join(" ")
+    };
+    let replaced = |text: &str| services(text, "Replacing container app-", "-1");
+    let restarted = |text: &str| services(text, "Container app-", "-1 restarted");
+    let assert_connected = || {
+        let namespace = |name| user.ctl(&format!("exec app-{name}-1 readlink /proc/1/ns/net"));
+        assert_eq!(namespace("web"), namespace("vpn"));
+    };
+    write("north", "sleep 999");
+    user.succeeds("up -d");
+    write("south", "sleep 999");
+    let text = user.succeeds("up -d vpn");
+    assert_eq!(replaced(&text), "vpn web files linked", "{text}");
+    assert_eq!(restarted(&text), "client", "{text}");
+    assert_connected();
+    let text = user.succeeds("up -d");
+    assert_eq!(text.matches("is up to date").count(), 6, "{text}");
+    let text = user.succeeds("restart vpn");
+    assert_eq!(restarted(&text), "vpn web linked client", "{text}");
+
+    // The old container can only run in the namespace of the old one.
+    let before = user.states();
+    write("east", "/typo");
+    let text = user.fails("up -d");
+    assert_eq!(user.states(), before, "{text}");
+    assert_connected();
+
+    user.ctl("stop app-files-1");
+    let shared = "run --rm --no-deps files touch /own/kept";
+    user.succeeds(shared);
+    user.ctl("stop app-vpn-1");
+    assert_eq!(user.succeeds("run --rm --no-deps files ls /own"), "kept\n");
+    assert_eq!(user.succeeds("run --rm --no-deps files ls /own"), "kept\n");
+    user.clear();
+}
+
+fn deletions_keep_what_is_not_named(user: &User) {
+    let archive = "archive: {<<: *box, profiles: [old], volumes: ['letters:/l'], configs: [text]}";
+    let write = |services: &str, db: &str| {
+        user.write(&format!(
+            "\n  {archive}\n  {services}\nconfigs: {{text: {{content: text}}}}
+volumes: {{cache: , letters: , left: , db: {db}}}"
+        ));
+    };
+    let web = "web: {<<: *box, volumes: ['cache:/c', 'db:/d']}";
+    let gone = "gone: {<<: *box, volumes: ['left:/l']}";
+    write(&format!("{web}\n  {gone}"), "{}");
+    user.succeeds("--profile old up -d");
+    user.ctl("create --name foreign -l com.docker.compose.project=other busybox:1");
+    let named = || user.ctl("volume ls -q --filter label=com.docker.compose.project");
+    let all = user.ctl("volume ls -q");
+    write(web, "{external: true, name: app_db}");
+
+    let before = user.states();
+    user.succeeds("run --rm web true");
+    assert_eq!(
+        (user.states(), user.ctl("volume ls -q")),
+        (before, all.clone()),
+        "run --rm"
+    );
+
+    assert!(
+        user.succeeds("down")
+            .contains("app-gone-1 belongs to no service")
+    );
+    assert_eq!(user.names(), "app-archive-1 app-gone-1 foreign", "down");
+    assert_eq!(user.ctl("volume ls -q"), all, "down");
+    // It needs its network and its config.
+    user.ctl("restart app-archive-1");
+
+    user.succeeds("down --volumes");
+    assert_eq!(named(), "app_db app_left app_letters", "down --volumes");
+    let all = user.ctl("volume ls -q");
+    user.succeeds("down --volumes --remove-orphans");
+    assert_eq!(
+        user.names(),
+        "app-archive-1 foreign",
+        "down --remove-orphans"
+    );
+    assert_eq!(user.ctl("volume ls -q"), all, "down --remove-orphans");
+
+    write(gone, "{}");
+    user.succeeds("up -d");
+    write(
+        "renamed: {<<: *box, image: 'box:typo', pull_policy: never}",
+        "{}",
+    );
+    user.fails("up -d --remove-orphans");
+    assert_eq!(
+        user.names(),
+        "app-archive-1 app-gone-1 foreign",
+        "a failed up"
+    );
+    write("renamed: {<<: *box, container_name: app-gone-1}", "{}");
+    user.succeeds("up -d --remove-orphans");
+    user.succeeds("exec renamed true");
+    assert_eq!(
+        user.names(),
+        "app-archive-1 app-gone-1 foreign",
+        "up --remove-orphans"
+    );
+
+    user.write(" invalid");
+    user.fails("-p app down --volumes");
+    assert_eq!(named(), "app_db app_left app_letters", "invalid files");
+    std::fs::remove_file(user.directory.join("compose.yaml")).unwrap();
+    user.succeeds("-p app down --volumes");
+    assert_eq!(
+        (user.names(), named()),
+        ("foreign".to_owned(), String::new())
+    );
+    user.ctl("rm foreign");
+}
+
+fn projects_with_capitals_keep_their_volumes(user: &User) {
+    user.write("\n  db: {<<: *box, network_mode: none, volumes: ['db:/d']}\nvolumes: {db: }");
+    let mounted = || {
+        user.succeeds("-p MyApp up -d");
+        let mounts = user.ctl("ps --no-trunc --format {{.Names}}:{{.Mounts}}");
+        user.succeeds("-p MyApp down");
+        mounts.split(',').next().unwrap().to_owned()
+    };
+    assert_eq!(mounted(), "myapp-db-1:myapp_db");
+    // As earlier releases have created it.
+    user.ctl("volume create --label com.docker.compose.project=MyApp MyApp_db");
+    assert_eq!(mounted(), "MyApp-db-1:MyApp_db");
+}

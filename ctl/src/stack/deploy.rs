@@ -1,12 +1,10 @@
 //! `swarmctl stack deploy`
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 
 use super::progress::WaitFlags;
 use super::report;
-use super::request::DeployFlags;
+use super::request::{DeployFlags, outcome};
 use crate::build::project::build;
 use crate::connect::Host;
 use crate::error::Error;
@@ -32,15 +30,17 @@ impl Deploy {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let project = self.deploy.load()?;
         let connection = host.connect().await?;
-        let mut built = BTreeMap::new();
-        for service in project.services.iter().filter(|_| !self.no_build) {
-            let digest = build(&connection, &project, service, &[]).await?;
-            built.extend(digest.map(|digest| (project.full_name(&service.name), digest)));
+        let mut spec = project.stack();
+        for (service, spec) in project.services.iter().zip(&mut spec.services) {
+            if !self.no_build
+                && let Some(digest) = build(&connection, &project, service, &[]).await?
+            {
+                self.deploy.pin(spec, &digest);
+            }
         }
-        let plan = self
-            .deploy
-            .send(&connection, &project, &built, false)
-            .await?;
+        let request = self.deploy.request(&connection, spec).await?;
+        let response = connection.control().deploy_stack(request).await?;
+        let plan = outcome(&project, response.into_inner())?;
         let name = &project.name;
         report::changes(&connection, name, &plan).await?;
         let wait = self.wait.wait(&connection, name, &plan, Operation::Update);

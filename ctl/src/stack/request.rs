@@ -6,7 +6,7 @@ use std::sync::Arc;
 use clap::{Args, ValueEnum};
 use compose::{Object, Project};
 use prost::Message as _;
-use proto::control::{DeployStackRequest, ObjectProblem, ResolveImages};
+use proto::control::{DeployStackRequest, DeployStackResponse, ObjectProblem, ResolveImages};
 use types::image::ImageName;
 use types::stack::STACK_IMAGE_LABEL;
 use types::{ChangePlan, ServiceSpec, StackSpec};
@@ -53,21 +53,12 @@ impl DeployFlags {
         self.files.load(self.name.clone(), false)
     }
 
-    /// Sends the application to a manager. Errors name the position in the files. `built` has the digests of
-    /// new images by service, which a registry with the same name must not replace.
-    pub(super) async fn send(
+    /// The request for the objects of a stack, with sealed secrets.
+    pub(super) async fn request(
         &self,
         connection: &Connection,
-        project: &Project,
-        built: &BTreeMap<String, String>,
-        dry_run: bool,
-    ) -> Result<ChangePlan, Error> {
-        let mut spec = project.stack();
-        for service in &mut spec.services {
-            if let Some(digest) = built.get(&service.name) {
-                self.pin(service, digest);
-            }
-        }
+        mut spec: StackSpec,
+    ) -> Result<DeployStackRequest, Error> {
         let credentials = self.credentials(&spec)?;
         let mut sealed = BTreeMap::new();
         if !spec.secrets.is_empty() || !credentials.is_empty() {
@@ -89,7 +80,7 @@ impl DeployFlags {
         let request = DeployStackRequest {
             spec: Some((&spec).into()),
             prune: self.prune,
-            dry_run,
+            dry_run: false,
             resolve_images: resolve_images.into(),
             credentials: sealed,
             store_credentials: self.with_registry_auth,
@@ -103,17 +94,11 @@ impl DeployFlags {
                 REQUEST_BYTES_MAX / 1024
             )));
         }
-        let response = connection.control().deploy_stack(request).await?;
-        let response = response.into_inner();
-        if !response.problems.is_empty() {
-            let problems = response.problems.iter();
-            let errors = problems.map(|it| Error::Failed(located(project, it)));
-            return Err(Error::Several(errors.collect()));
-        }
-        Ok(response.plan.unwrap_or_default().try_into()?)
+        Ok(request)
     }
 
-    fn pin(&self, service: &mut ServiceSpec, digest: &str) {
+    /// Selects an image that was just built, which a registry with the same name must not replace.
+    pub(super) fn pin(&self, service: &mut ServiceSpec, digest: &str) {
         let image = &mut Arc::make_mut(&mut service.task).container.image;
         let Ok(ImageName::Reference(name)) = image.value() else {
             return;
@@ -144,6 +129,19 @@ impl DeployFlags {
         }
         Ok(found)
     }
+}
+
+/// The plan of a response, or its problems with their positions in the files.
+pub(super) fn outcome(
+    project: &Project,
+    response: DeployStackResponse,
+) -> Result<ChangePlan, Error> {
+    if !response.problems.is_empty() {
+        let problems = response.problems.iter();
+        let errors = problems.map(|problem| Error::Failed(located(project, problem)));
+        return Err(Error::Several(errors.collect()));
+    }
+    Ok(response.plan.unwrap_or_default().try_into()?)
 }
 
 /// A problem with its position in the files.

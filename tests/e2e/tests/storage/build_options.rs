@@ -233,6 +233,11 @@ secrets:
         };
         wait_for("the new image runs", runs).unwrap();
     }
+    let plan = user.run(
+        "ctl stack plan",
+        &["shop_web: updated", "(new build)", "1 start"],
+    );
+    assert!(!plan.contains("Labels"), "{plan}");
     assert_eq!(user.run("ctl secret ls -q", &[]), "");
     let script = "sed -i /deploy/d compose.yaml; echo four >app/f; ctl compose up -d; ctl compose exec web cat /f";
     user.run(script, &["four"]);

@@ -1,11 +1,12 @@
-//! Task lists of `service ps` and `node ps`. The newest task of a slot comes first. Older ones
-//! follow with the prefix ` \_ `.
+//! Task lists of `service ps` and `node ps`. The task that should run in a slot comes first. The others
+//! follow with the prefix ` \_ `, newest first.
 
 use std::collections::BTreeMap;
 
 use clap::Args;
 use proto::control::{ListNodesRequest, ListTasksRequest};
 use types::network::PublishedPort;
+use types::node::{NodeState, NodeStatus};
 use types::{Node, NodeId, Task, Timestamp, filter};
 
 use crate::connect::Connection;
@@ -75,7 +76,7 @@ impl TaskListOptions {
         for view in list {
             if let Some(node) = view.node {
                 let node = Node::try_from(node)?;
-                nodes.0.insert(node.id, node.hostname());
+                nodes.0.insert(node.id, (node.hostname(), node.status));
             }
         }
         let rows = self.rows(tasks, &nodes, Timestamp::now());
@@ -88,6 +89,8 @@ impl TaskListOptions {
             tasks.into_iter().map(|task| (task.name(), task)).collect();
         tasks.sort_by(|(name_a, a), (name_b, b)| {
             natural::order(name_a, name_b)
+                // After a rollback, it can be older than the tasks that have failed.
+                .then(b.is_runnable().cmp(&a.is_runnable()))
                 .then(b.meta.created_at.cmp(&a.meta.created_at))
                 .then(b.meta.version.cmp(&a.meta.version))
         });
@@ -135,7 +138,7 @@ impl TaskListOptions {
                 image.into(),
                 node.into(),
                 capital(task.desired_state.as_str()).into(),
-                state.trim_end().into(),
+                format!("{}{}", state.trim_end(), nodes.doubt(task)).into(),
                 self.error(&task.status.err).into(),
                 ports(task).into(),
             ],
@@ -174,14 +177,29 @@ fn ports(task: &Task) -> String {
     texts.join(",")
 }
 
-/// Hostnames by node ID.
+/// Hostnames and statuses by node ID.
 #[derive(Debug, Default)]
-struct Nodes(BTreeMap<NodeId, String>);
+struct Nodes(BTreeMap<NodeId, (String, NodeStatus)>);
 
 impl Nodes {
     /// The hostname of a node, or the ID if the node was removed.
     fn name(&self, id: NodeId) -> String {
-        self.0.get(&id).cloned().unwrap_or_else(|| id.to_string())
+        let node = self.0.get(&id);
+        node.map_or_else(|| id.to_string(), |(name, _)| name.clone())
+    }
+
+    /// A remark if the state of a task is only the last one that its node has reported.
+    fn doubt(&self, task: &Task) -> &'static str {
+        let node = task.node_id.and_then(|id| self.0.get(&id));
+        let Some((_, status)) = node.filter(|_| task.holds_resources()) else {
+            return "";
+        };
+        match status.state {
+            NodeState::Down => " (node down)",
+            _ if status.is_unreachable => " (node unreachable)",
+            NodeState::Disconnected => " (node disconnected)",
+            NodeState::Unknown | NodeState::Ready => "",
+        }
     }
 }
 

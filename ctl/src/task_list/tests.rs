@@ -64,7 +64,7 @@ fn tasks() -> Vec<Task> {
 fn nodes() -> Nodes {
     Nodes(BTreeMap::from([(
         NodeId::from_number(1),
-        "alpha".to_owned(),
+        ("alpha".to_owned(), NodeStatus::default()),
     )]))
 }
 
@@ -125,4 +125,33 @@ fn template_names_have_no_prefix() {
         "web.1 Running 40 seconds ago\nweb.2 Running 50 seconds ago\nweb.2 Failed about a minute \
          ago\nweb.10 Pending 20 seconds ago\n"
     );
+}
+
+#[test]
+fn running_task_heads_its_slot_and_shows_a_lost_node() {
+    let options = options(false, Some("{{.CurrentState}}"));
+    for (state, is_unreachable, remark) in [
+        (NodeState::Ready, false, ""),
+        (NodeState::Unknown, false, ""),
+        (NodeState::Unknown, true, " (node unreachable)"),
+        (NodeState::Disconnected, false, " (node disconnected)"),
+        (NodeState::Down, false, " (node down)"),
+    ] {
+        let status = NodeStatus {
+            state,
+            is_unreachable,
+            ..NodeStatus::default()
+        };
+        let nodes = Nodes([(NodeId::from_number(1), (String::new(), status))].into());
+        // An update has failed beside the task that it was to replace.
+        let tasks = vec![
+            task(4, 1, 140, TaskState::Failed, TaskState::Shutdown),
+            task(2, 1, 120, TaskState::Running, TaskState::Running),
+        ];
+        let rows = options.rows(tasks, &nodes, Timestamp::from_secs(160));
+        assert_eq!(
+            list(&COLUMNS, rows, options.list.format.as_ref(), false).unwrap(),
+            format!("Running 40 seconds ago{remark}\nFailed 20 seconds ago\n")
+        );
+    }
 }

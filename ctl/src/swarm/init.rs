@@ -115,11 +115,12 @@ impl Init {
             return force_new_cluster::run(host, request, is_confirmed).await;
         }
         let connection = host.connect().await?;
-        let response = connection
-            .daemon()?
-            .init(self.request())
-            .await?
-            .into_inner();
+        let request = self.request();
+        let spec = ClusterSpec::try_from(request.spec.clone().unwrap_or_default())?;
+        let response = connection.daemon()?.init(request).await?.into_inner();
+        if let Some(warning) = super::update::replace_after_warning(&spec) {
+            output::note(warning);
+        }
         output::text(format!(
             "Swarm initialized: current node ({}) is now a manager.\n",
             response.node_id

@@ -11,6 +11,7 @@ use super::trusted_keys::TrustedKeyFlags;
 use super::unlock_instructions;
 use crate::connect::Host;
 use crate::error::Error;
+use crate::human::go_duration;
 use crate::{output, signing_keys};
 
 /// Update the swarm
@@ -94,6 +95,11 @@ impl Update {
                 return Err(Error::Failed(problem.to_owned()));
             }
         }
+        if self.replace_after.or(self.disconnect_grace).is_some() {
+            replace_after_warning(&spec)
+                .into_iter()
+                .for_each(output::note);
+        }
         output::line("Swarm updated.")?;
         if self.trusted_keys.is_used() {
             for key in &spec.trusted_keys {
@@ -117,5 +123,38 @@ impl Update {
         spec.task_history_limit = self.task_history_limit.unwrap_or(spec.task_history_limit);
         spec.autolock_managers = self.autolock.unwrap_or(spec.autolock_managers);
         spec
+    }
+}
+
+/// A warning if the grace ends before the time for replacements, which then has no effect.
+pub(super) fn replace_after_warning(spec: &ClusterSpec) -> Option<String> {
+    let grace = spec.disconnect_grace;
+    let time = spec.replace_after.filter(|time| *time > grace)?;
+    Some(format!(
+        "warning: --replace-after {} is longer than --disconnect-grace {1}, so replacements start after {1}",
+        go_duration(time),
+        go_duration(grace)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replace_after_above_the_grace_is_reported() {
+        let warning = |seconds| {
+            replace_after_warning(&ClusterSpec {
+                replace_after: Some(Duration::from_secs(seconds)),
+                disconnect_grace: Duration::from_secs(10),
+                ..ClusterSpec::default()
+            })
+        };
+        assert_eq!(warning(10), None);
+        assert!(
+            warning(30)
+                .unwrap()
+                .ends_with("replacements start after 10s")
+        );
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct Cli {
     #[arg(short, long, value_name = "NAME")]
     context: Option<String>,
     /// Let the manager answer from its own copy of the cluster state, which can lack the latest changes
-    #[arg(long)]
+    #[arg(long, global = true, display_order = 900)]
     stale: bool,
     #[command(subcommand)]
     command: Command,

@@ -212,6 +212,34 @@ mod tests {
     }
 
     #[test]
+    fn stale_is_accepted_at_every_level() {
+        for (line, expected) in [
+            ("--stale service ls", true),
+            ("service --stale ls", true),
+            ("service ls --stale", true),
+            ("service ls --stale=false", false),
+            ("service ls", false),
+            ("run web:1 --stale", false),
+        ] {
+            assert_eq!(parse(line).unwrap().get_flag("stale"), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn every_wait_has_a_timeout() {
+        fn check(command: &Command) {
+            let has = |name: &str| command.get_arguments().any(|flag| flag.get_id() == name);
+            assert!(
+                !has("wait") || has("wait_timeout"),
+                "{}",
+                command.get_name()
+            );
+            command.get_subcommands().for_each(check);
+        }
+        check(&Cli::command());
+    }
+
+    #[test]
     fn help_shows_boolean_flags_without_a_value() {
         let help = parse("node rm --help").unwrap_err().to_string();
         assert!(

@@ -77,6 +77,7 @@ mod top;
 mod version;
 mod volume;
 mod wait;
+mod wait_timeout;
 
 use std::process::ExitCode;
 

@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::output;
 use crate::parse::key_value;
 use crate::swarm::{AvailabilityFlag, RoleFlag};
+use crate::wait_timeout::WaitTimeout;
 
 /// Update a node
 #[derive(Args, Debug)]
@@ -27,6 +28,8 @@ pub(crate) struct Update {
     /// Wait until a drained node has no tasks
     #[arg(long)]
     wait: bool,
+    #[command(flatten)]
+    timeout: WaitTimeout,
     /// Role of the node
     #[arg(long, value_enum, ignore_case = true)]
     role: Option<RoleFlag>,
@@ -39,7 +42,8 @@ pub(crate) struct Update {
 }
 
 impl Update {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+    pub(crate) async fn run(mut self, host: &Host) -> Result<(), Error> {
+        self.wait |= self.timeout.is_set();
         if self.availability.is_none()
             && self.role.is_none()
             && self.label_add.is_empty()
@@ -57,7 +61,12 @@ impl Update {
         change(&connection, &self.node, |spec| self.apply(spec)).await?;
         output::line(&self.node)?;
         match self.wait {
-            true => drain::wait(&connection, &self.node).await,
+            true => {
+                let wait = drain::wait(&connection, &self.node);
+                self.timeout
+                    .limit(wait, &format!("node ps {}", self.node))
+                    .await
+            }
             false => Ok(()),
         }
     }

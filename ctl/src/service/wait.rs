@@ -15,6 +15,7 @@ use crate::connect::Connection;
 use crate::error::Error;
 use crate::human::go_duration;
 use crate::output;
+use crate::wait_timeout::WaitTimeout;
 
 /// Maximum number of slots that are shown individually.
 const SLOTS_SHOWN_MAX: usize = 20;
@@ -32,6 +33,8 @@ pub(crate) struct WaitFlags {
     /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
+    #[command(flatten)]
+    timeout: WaitTimeout,
 }
 
 /// The operation to wait for.
@@ -62,8 +65,10 @@ impl WaitFlags {
             return Ok(());
         }
         let mut display = ProgressOutput::new(self.quiet);
+        let watch = watch(connection, service, operation, &mut display);
+        let check = format!("service ps {}", service.spec.name);
         tokio::select! {
-            result = watch(connection, service, operation, &mut display) => result,
+            result = self.timeout.limit(watch, &check) => result,
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(format!(
                 "\nOperation continuing in background.\nUse `swarmctl service ps {}` to check \
                  progress.",

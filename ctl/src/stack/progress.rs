@@ -45,8 +45,10 @@ impl WaitFlags {
         if !self.detach.waits() {
             return Ok(());
         }
+        let watch = self.watch_all(connection, stack, plan, operation);
+        let check = format!("stack ps {stack}");
         tokio::select! {
-            result = self.watch_all(connection, stack, plan, operation) => result,
+            result = self.detach.timeout.limit(watch, &check) => result,
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(format!(
                 "\nOperation continuing in background.\nUse `swarmctl stack ps {stack}` to check progress."
             ))),
@@ -107,7 +109,7 @@ impl WaitFlags {
                 format!("return to the previous deployment with `swarmctl stack rollback {stack}`")
             }
         };
-        let way_back = Error::Failed(format!("not all services run: {way_back}"));
+        let way_back = Error::Failed(format!("the deployment is incomplete: {way_back}"));
         Err(Error::Several(vec![error, way_back]))
     }
 }

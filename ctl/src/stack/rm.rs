@@ -8,6 +8,7 @@ use super::report;
 use crate::connect::Host;
 use crate::error::Error;
 use crate::output;
+use crate::wait_timeout::WaitTimeout;
 
 /// Remove one or more stacks
 #[derive(Args, Debug)]
@@ -34,11 +35,13 @@ pub(super) struct DetachFlags {
     /// Wait until the operation is complete, the same as --detach=false
     #[arg(long, overrides_with = "detach")]
     wait: bool,
+    #[command(flatten)]
+    pub(super) timeout: WaitTimeout,
 }
 
 impl DetachFlags {
     pub(super) fn waits(self) -> bool {
-        self.wait || !self.detach
+        self.wait || !self.detach || self.timeout.is_set()
     }
 }
 
@@ -52,8 +55,10 @@ impl Rm {
                 wait: self.detach.waits(),
             };
             let mut control = connection.control();
+            let removal = async { Ok(control.remove_stack(request).await?) };
+            let check = format!("stack ps {name}");
             let removed = tokio::select! {
-                removed = control.remove_stack(request) => removed,
+                removed = self.detach.timeout.limit(removal, &check) => removed,
                 _ = tokio::signal::ctrl_c() => {
                     let text = "\nOperation continuing in background.".to_owned();
                     return Err(Error::Interrupted(text));
@@ -61,8 +66,8 @@ impl Rm {
             };
             let plan: ChangePlan = match removed {
                 Ok(removed) => removed.into_inner().plan.unwrap_or_default().try_into()?,
-                Err(status) => {
-                    errors.push(status.into());
+                Err(error) => {
+                    errors.push(error);
                     continue;
                 }
             };

@@ -14,6 +14,7 @@ use crate::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
 use crate::parse::csv;
+use crate::wait_timeout::WaitTimeout;
 
 /// Time between status requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -52,6 +53,8 @@ pub(crate) struct Ca {
     /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
+    #[command(flatten)]
+    timeout: WaitTimeout,
 }
 
 impl Ca {
@@ -78,8 +81,9 @@ impl Ca {
             return Ok(());
         }
         let target = TargetRoot::of(&cluster);
+        let follow = self.follow(&connection, &target);
         tokio::select! {
-            root = self.follow(&connection, &target) => Ok(output::write(&root?)?),
+            root = self.timeout.limit(follow, "swarm ca") => Ok(output::write(&root?)?),
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(
                 "root rotation continues in the background; to cancel it, run `swarmctl swarm ca \
                  --rotate` with the current root CA"

@@ -115,6 +115,22 @@ fn waiting_shows_reasons_and_can_be_interrupted() {
 }
 
 #[test]
+fn waiting_ends_at_its_timeout() {
+    let daemon = Daemon::start();
+    daemon.set_tasks(TaskState::Pending, "no suitable node");
+    let error = fails(
+        &daemon,
+        "service create --name web --wait-timeout 50ms web:1",
+        1,
+    );
+    assert!(error.contains("timed out after 50ms"), "{error}");
+    assert_eq!(
+        ok(&daemon, "service ls --format {{.Name}} --stale"),
+        "web\n"
+    );
+}
+
+#[test]
 fn missing_credential_helper_only_matters_if_credentials_are_sent() {
     let daemon = Daemon::start();
     let docker = tempfile::tempdir().expect("a directory");

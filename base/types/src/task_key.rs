@@ -10,7 +10,8 @@ const CANDIDATES_MAX: usize = 10;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Selected<'a> {
     pub task: &'a Task,
-    /// The key is its ID or its name. Otherwise, other nodes can have tasks that it also matches.
+    /// No other node can have a better match: the key is its ID, or its name while it is the running task
+    /// of its slot.
     pub is_exact: bool,
 }
 
@@ -42,7 +43,7 @@ pub fn select<'a>(tasks: &[&'a Task], key: &str) -> Result<Option<Selected<'a>>,
         let task = only(&named, key, |task| task.id.to_string())?.or(latest.copied());
         return Ok(task.map(|task| Selected {
             task,
-            is_exact: true,
+            is_exact: task.is_local() || task.is_runnable() && has_container(task),
         }));
     }
     let of_service = only(&matching(tasks, is_of_service), key, Task::name)?;
@@ -143,7 +144,8 @@ mod tests {
             ("api.1", Ok(Some((5, true)))),
             (id(2), Ok(Some((2, true)))),
             (prefix(2), Ok(Some((2, false)))),
-            ("job.1", Ok(Some((7, true)))),
+            ("job.1", Ok(Some((7, false)))),
+            ("job.2", Ok(Some((8, false)))),
             ("job", Ok(None)),
             ("web.3", Ok(None)),
             ("", Ok(None)),

@@ -155,6 +155,11 @@ fn select<'a>(
     let tasks: Vec<&Task> = containers.iter().map(|it| &it.task).collect();
     let selected = task_key::select(&tasks, key).map_err(|error| failed(error.to_string()))?;
     if let Some(selected) = selected {
+        let task = selected.task;
+        if !task.is_local() && !has_container(task) && task.name().eq_ignore_ascii_case(key) {
+            // Only the managers know whether a later task on another node has taken over the slot.
+            return Ok(None);
+        }
         let mut all = containers.iter();
         let found = all.find(|it| it.task.id == selected.task.id);
         return Ok(found.map(|found| (found, selected.is_exact)));
@@ -201,6 +206,7 @@ mod tests {
             container(1, "web", 1, TaskState::Running),
             container(2, "web", 2, TaskState::Running),
             local,
+            container(4, "web", 4, TaskState::Shutdown),
         ];
         let docker_id = all[1].docker_id();
         for (key, expected) in [
@@ -213,6 +219,9 @@ mod tests {
             ("/percy", Ok(Some((2, true)))),
             ("web", Err("matches 2 tasks")),
             ("web.3", Ok(None)),
+            ("web.4", Ok(None)),
+            (all[3].id(), Ok(Some((3, true)))),
+            (&all[3].docker_name(), Ok(Some((3, true)))),
             ("", Ok(None)),
         ] {
             match (select(&all, key), expected) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use store::State;
 use types::filter::{self as keys, Filter, Filters};
-use types::{NodeId, ServiceId, Task, TaskState};
+use types::{NodeId, ServiceId, Task};
 
 use crate::{ControlApi, Error, filter, key};
 
@@ -76,10 +76,7 @@ impl ControlApi {
 
 /// The task with the reason why it waits for another service, if it does.
 pub(crate) fn explained(state: &State, task: &Arc<Task>) -> Arc<Task> {
-    let is_ready = task.status.state == TaskState::Ready && task.status.err.is_empty();
-    let waits = is_ready && task.desired_state == TaskState::Ready;
-    let service = state.service(task.service_id).filter(|_| waits);
-    match service.and_then(|service| state.unmet_dependency(service)) {
+    match state.awaited_dependency(task) {
         None => task.clone(),
         Some(reason) => {
             let mut task = Task::clone(task);

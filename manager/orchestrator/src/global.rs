@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashMap};
 
 use types::node::{Availability, NodeState};
-use types::{Node, TaskId, TaskState, Timestamp};
+use types::{Node, TaskId, Timestamp};
 
 use crate::replicated::{fill, remove};
 use crate::service_context::{ServiceContext, SlotState, is_valid};
-use crate::service_plan::{ServicePlan, SlotKey, desire};
+use crate::service_plan::{ServicePlan, SlotKey};
 use crate::slot::Slot;
 use crate::supervise::supervise;
 use crate::update;
@@ -24,7 +24,7 @@ pub(crate) fn plan(
         let key = SlotKey::Node(node.id);
         let slot = slots.remove(&key).unwrap_or_default();
         match eligibility(view, node) {
-            Eligibility::Unfit => stop(&slot, plan),
+            Eligibility::Unfit => stop(view, &slot, plan),
             Eligibility::Paused => supervise(view, key, &slot, false, plan),
             Eligibility::Fit if view.slot_state(&slot) == SlotState::Vacant => {
                 fill(view, key, &slot, plan);
@@ -75,12 +75,8 @@ pub(crate) fn eligibility(view: &ServiceContext<'_>, node: &Node) -> Eligibility
 }
 
 /// Stops the tasks of a slot whose node must not run one.
-pub(crate) fn stop(slot: &Slot<'_>, plan: &mut ServicePlan<'_>) {
-    plan.add(
-        slot.live()
-            .map(|task| desire(task, TaskState::Shutdown))
-            .collect(),
-    );
+pub(crate) fn stop(view: &ServiceContext<'_>, slot: &Slot<'_>, plan: &mut ServicePlan<'_>) {
+    plan.add(slot.live().map(|task| view.cancel(slot, task)).collect());
 }
 
 #[cfg(test)]

@@ -202,7 +202,7 @@ fn plan_global(
             continue;
         }
         match eligibility(view, node) {
-            Eligibility::Unfit => stop(&slot, plan),
+            Eligibility::Unfit => stop(view, &slot, plan),
             Eligibility::Paused => supervise(view, key, &slot, false, plan),
             Eligibility::Fit if view.slot_state(&slot) == SlotState::Vacant => {
                 fill(view, key, &slot, plan);

@@ -9,6 +9,7 @@ use store::{
     Action, Change, Object, ObjectId, Plan, PlanContext, Planner, State, TASKS_PER_PLAN,
     without_delaying_raft,
 };
+use types::container_spec::{Mount, MountKind};
 use types::update::UpdateState;
 use types::{ClusterSpec, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 
@@ -197,6 +198,7 @@ fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<Ta
     // The first replacement of a task that still runs shows how long that one has been waiting.
     let pairs = tasks.windows(2).filter(|pair| pair[0].is_runnable());
     let replacements: BTreeSet<TaskId> = pairs.map(|pair| pair[1].id).collect();
+    let last_start = last_start(service, &tasks);
     // The last task of a slot without restarts shows that the slot is complete, so it is always
     // kept.
     let newest = tasks.pop();
@@ -207,7 +209,30 @@ fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<Ta
         .filter(|task| is_deletable(task) && !replacements.contains(&task.id))
         .take(surplus)
         .map(|task| task.id)
+        // It exceeds the limit, because the newer tasks determine restart delays and attempts.
+        .filter(|id| Some(*id) != last_start)
         .collect()
+}
+
+/// The last task with a container, if its successors depend on it: it shows where the volumes of the slot
+/// are, and that the slot no longer waits for other services.
+fn last_start(service: &Service, tasks: &[&Task]) -> Option<TaskId> {
+    let is_named_volume =
+        |mount: &Mount| mount.kind == MountKind::Volume && !mount.source.is_empty();
+    let has_volumes = service
+        .spec
+        .task
+        .container
+        .mounts
+        .iter()
+        .any(is_named_volume);
+    if !has_volumes && service.spec.depends_on.is_empty() {
+        return None;
+    }
+    let has_started = |task: &&&Task| {
+        task.desired_state != TaskState::Ready && task.status.container_status.is_some()
+    };
+    tasks.iter().rfind(has_started).map(|task| task.id)
 }
 
 /// Maximum number of tasks to keep per slot; `None` means unlimited.

@@ -66,7 +66,7 @@ pub(crate) fn fill(
     history: &Slot<'_>,
     plan: &mut ServicePlan<'_>,
 ) {
-    let desired = if view.has_stopping(history) || view.unmet_dependency.is_some() {
+    let desired = if view.has_stopping(history) || view.awaits_dependency(history) {
         TaskState::Ready
     } else {
         TaskState::Running

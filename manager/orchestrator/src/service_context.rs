@@ -1,13 +1,13 @@
 //! A service with its spec, nodes and tasks at a certain time.
 
-use store::State;
+use store::{Action, State};
 use types::node::{Availability, NodeState};
 use types::update::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Node, Service, Task, TaskState, Timestamp};
 
 use crate::restart;
 use crate::revision::Revision;
-use crate::service_plan::TaskTemplate;
+use crate::service_plan::{TaskTemplate, desire};
 use crate::slot::{Slot, has_ended, has_ended_on_its_own};
 
 /// A service with everything that is needed to evaluate its tasks.
@@ -16,7 +16,7 @@ pub(crate) struct ServiceContext<'s> {
     pub(crate) service: &'s Service,
     pub(crate) revision: Revision,
     pub(crate) now: Timestamp,
-    /// The reason why new tasks wait for another service.
+    /// The reason why updates and first starts wait for another service.
     pub(crate) unmet_dependency: Option<String>,
 }
 
@@ -118,6 +118,21 @@ impl<'s> ServiceContext<'s> {
     /// True if any canceled task in this slot may still be running.
     pub(crate) fn has_stopping(&self, slot: &Slot<'_>) -> bool {
         self.stopping(slot).next().is_some()
+    }
+
+    /// True if the next task of the slot has to wait for another service.
+    pub(crate) fn awaits_dependency(&self, slot: &Slot<'_>) -> bool {
+        self.unmet_dependency.is_some()
+            && store::is_first_start(slot.tasks.iter().copied(), self.service.job_iteration())
+    }
+
+    /// Stops a task. One that waits for another service leaves no history, so that its successor waits too.
+    pub(crate) fn cancel(&self, slot: &Slot<'_>, task: &Task) -> Action {
+        if self.awaits_dependency(slot) && !has_ended_on_its_own(task) {
+            desire(task, TaskState::Remove)
+        } else {
+            desire(task, TaskState::Shutdown)
+        }
     }
 
     pub(crate) fn slot_state(&self, slot: &Slot<'_>) -> SlotState {

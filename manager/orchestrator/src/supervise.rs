@@ -115,7 +115,7 @@ fn replace(
             return vec![];
         }
     }
-    let mut actions = vec![desire(task, TaskState::Shutdown)];
+    let mut actions = vec![view.cancel(slot, task)];
     if !may_replace || (on_its_own && !restart::is_allowed(slot, task)) {
         return actions;
     }
@@ -124,7 +124,7 @@ fn replace(
     } else {
         !has_ended(task) && view.is_stopping(task)
     };
-    let desired = if waits || view.has_stopping(slot) || view.unmet_dependency.is_some() {
+    let desired = if waits || view.has_stopping(slot) || view.awaits_dependency(slot) {
         TaskState::Ready
     } else {
         TaskState::Running
@@ -134,8 +134,8 @@ fn replace(
     actions
 }
 
-/// Starts a prepared task after its restart delay, when its predecessor has stopped and the services on
-/// which it depends are up. A change of these services triggers the next plan.
+/// Starts a prepared task after its restart delay, when its predecessor has stopped and, for a first
+/// start, the services on which it depends are up. A change of these services triggers the next plan.
 fn release(
     view: &ServiceContext<'_>,
     key: SlotKey,
@@ -155,8 +155,7 @@ fn release(
             return None;
         }
     }
-    let is_ready = view.unmet_dependency.is_none();
-    is_ready.then(|| desire(task, TaskState::Running))
+    (!view.awaits_dependency(slot)).then(|| desire(task, TaskState::Running))
 }
 
 /// Time after which a canceled task does not respond, for example because its node hangs.

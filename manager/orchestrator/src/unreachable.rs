@@ -40,7 +40,7 @@ pub(crate) fn begin(
     plan: &mut ServicePlan<'_>,
 ) {
     let is_given_up = |task: &Task| has_ended_on_its_own(task) && !restart::is_allowed(slot, task);
-    if view.unmet_dependency.is_none() && !slot.newest().is_some_and(is_given_up) {
+    if !view.awaits_dependency(slot) && !slot.newest().is_some_and(is_given_up) {
         let template = view.template_like(old);
         let create = plan.create(view.service, key, template, TaskState::Running, view.now);
         plan.add(vec![create]);

@@ -5,15 +5,33 @@ use std::sync::Arc;
 
 use types::dependency::DependencyCondition;
 use types::node::NodeState;
-use types::service::ServiceMode;
+use types::service::{JobIteration, ServiceMode};
 use types::update::UpdateState;
 use types::{NodeId, Service, Task, TaskState};
 
 use crate::State;
 
 impl State {
-    /// The reason why new tasks of the service have to wait, such as `waiting for db to be healthy`. They
-    /// do not wait for services that were removed or scaled to 0.
+    /// The reason why a prepared task waits for another service, if it does.
+    pub fn awaited_dependency(&self, task: &Task) -> Option<String> {
+        let service = self.service(task.service_id)?;
+        let is_prepared = task.status.state == TaskState::Ready && task.status.err.is_empty();
+        if !is_prepared
+            || task.desired_state != TaskState::Ready
+            || service.spec.depends_on.is_empty()
+        {
+            return None;
+        }
+        let tasks = self
+            .tasks_in_slot(service.id, task.slot)
+            .map(|other| &**other);
+        // The slots of a global service are nodes.
+        let slot = tasks.filter(|other| task.slot != 0 || other.node_id == task.node_id);
+        is_first_start(slot, task.job_iteration).then(|| self.unmet_dependency(service))?
+    }
+
+    /// The reason why updates and first starts of the service have to wait, such as `waiting for db to be
+    /// healthy`. They do not wait for services that were removed or scaled to 0.
     pub fn unmet_dependency(&self, service: &Service) -> Option<String> {
         service.spec.depends_on.iter().find_map(|dependency| {
             let other = self.service_by_name(&dependency.service)?;
@@ -78,6 +96,24 @@ impl State {
         let mut tasks = self.tasks_of_service(service.id);
         !is_paused && tasks.any(|task| task.is_runnable() && !is_current(service, task))
     }
+}
+
+/// Whether no task of a slot was started yet, in this run if it belongs to a job. Only then does the slot
+/// wait for other services: otherwise their outage would spread.
+///
+/// A canceled task does not show whether its container was started or only prepared. So the orchestrator
+/// removes the tasks that it cancels while they wait, and the reaper keeps the last one with a container.
+pub fn is_first_start<'t>(
+    slot: impl IntoIterator<Item = &'t Task>,
+    run: Option<JobIteration>,
+) -> bool {
+    let was_started = |task: &Task| match task.desired_state {
+        TaskState::Ready | TaskState::Remove => false,
+        _ => task.is_runnable() || task.status.container_status.is_some(),
+    };
+    !slot
+        .into_iter()
+        .any(|task| task.job_iteration == run && was_started(task))
 }
 
 fn is_current(service: &Service, task: &Task) -> bool {

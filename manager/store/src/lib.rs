@@ -30,6 +30,7 @@ pub use address_range::AddressRange;
 pub use allocations::{AddressOwner, Allocations, allocated_port};
 pub use conflict::PREDEFINED;
 pub use cores::{TASKS_PER_PLAN, without_delaying_raft};
+pub use dependencies::is_first_start;
 pub use object::{Kind, Object, ObjectId};
 pub use planner::{Plan, PlanContext, Planner};
 pub use progress::{LoopMonitor, Progress};

@@ -49,10 +49,7 @@ pub(super) fn tasks(state: &State, service: Option<&str>) -> String {
 
 /// The error of a task, or the service for which it waits.
 fn explanation(state: &State, task: &Task) -> String {
-    let service = state.service(task.service_id);
-    let waits = task.desired_state == TaskState::Ready && task.status.state == TaskState::Ready;
-    let reason = service.filter(|_| waits && task.status.err.is_empty());
-    let reason = reason.and_then(|service| state.unmet_dependency(service));
+    let reason = state.awaited_dependency(task);
     reason.unwrap_or_else(|| task.status.err.clone())
 }
 

@@ -47,6 +47,7 @@ struct Local {
     since: Timestamp,
     stopping_since: Option<Timestamp>,
     err: String,
+    has_container: bool,
 }
 
 /// A node with its containers.
@@ -155,6 +156,7 @@ impl Worker {
                 since: now,
                 stopping_since: None,
                 err: String::new(),
+                has_container: false,
             });
             local.desired = local.desired.max(task.desired_state);
         }
@@ -180,6 +182,7 @@ impl Worker {
                         timestamp: now,
                         message: local.state.to_string(),
                         err: local.err.clone(),
+                        container_status: local.has_container.then(Default::default),
                         ..TaskStatus::default()
                     },
                 });
@@ -192,6 +195,7 @@ impl Local {
     fn enter(&mut self, state: TaskState, now: Timestamp) {
         self.state = state;
         self.since = now;
+        self.has_container |= state == TaskState::Ready;
     }
 
     fn fail(&mut self, state: TaskState, err: &str, now: Timestamp) {

@@ -200,3 +200,30 @@ fn lower_limit_applies_to_existing_tasks() {
     let later = fixture.later(GATHER);
     assert_eq!(later.plan_with(&mut reaper).transactions.concat().len(), 3);
 }
+
+#[test]
+fn last_task_with_a_container_is_kept_in_addition_to_the_limit() {
+    let rejected = |made| slot(1).is(TaskState::Rejected).wanted(Shutdown).made(made);
+    for (depends_on, expected) in [
+        (vec![], &["delete 1", "delete 2"][..]),
+        (
+            vec![types::dependency::Dependency::default()],
+            &["delete 2"],
+        ),
+    ] {
+        let mut fixture = limited(Fixture::replicated(1, 1), 1)
+            .service(|service| service.spec.depends_on = depends_on)
+            .task(slot(1).wanted(Shutdown))
+            .task(rejected(1))
+            .task(rejected(2))
+            .task(slot(1).is(Ready).wanted(Ready).made(3));
+        let status = types::TaskStatus {
+            state: Shutdown,
+            container_status: Some(types::task::ContainerStatus::default()),
+            ..types::TaskStatus::default()
+        };
+        let task = Fixture::task_id(1);
+        fixture.apply(at(0), vec![Action::TaskStatus { task, status }]);
+        assert_eq!(deleted(&fixture), expected);
+    }
+}

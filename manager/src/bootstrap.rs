@@ -87,6 +87,7 @@ impl InitialState {
             content_key: types::SecretBytes::default(),
             gossip_keys_at: Timestamp::default(),
             timeout_factor: 0,
+            lost_volumes: vec![],
             access: types::access::Access::default(),
         };
         let role = NodeRole::Manager;

@@ -162,7 +162,9 @@ control_service! {
         list_nodes(ListNodesRequest) -> ListNodesResponse = node::list;
         get_node(GetNodeRequest) -> GetNodeResponse = node::get;
         update_node(UpdateNodeRequest) -> UpdateNodeResponse = node::update;
+        plan_node(PlanNodeRequest) -> PlanNodeResponse = node::plan;
         remove_node(RemoveNodeRequest) -> RemoveNodeResponse = node::remove;
+        abandon_volumes(AbandonVolumesRequest) -> AbandonVolumesResponse = node::abandon_volumes;
 
         create_service(CreateServiceRequest) -> CreateServiceResponse = service::create;
         list_services(ListServicesRequest) -> ListServicesResponse = service::list;

@@ -35,13 +35,33 @@ pub(crate) async fn update(
     Ok(wire::UpdateNodeResponse { node })
 }
 
+pub(crate) async fn plan(
+    api: &ControlApi,
+    request: wire::PlanNodeRequest,
+) -> Result<wire::PlanNodeResponse, Error> {
+    let spec = object("spec", request.spec)?;
+    let plan = api.plan_node_update(&request.key, spec).await?;
+    let plan = Some((&plan).into());
+    Ok(wire::PlanNodeResponse { plan })
+}
+
 pub(crate) async fn remove(
     api: &ControlApi,
     request: wire::RemoveNodeRequest,
 ) -> Result<wire::RemoveNodeResponse, Error> {
     let id = api.remove_node(&request.key, request.force).await?;
-    let id = id.to_string();
-    Ok(wire::RemoveNodeResponse { id })
+    Ok(wire::RemoveNodeResponse {
+        id: id.to_string(),
+        lost_volumes: api.lost_volumes(id).iter().map(Into::into).collect(),
+    })
+}
+
+pub(crate) async fn abandon_volumes(
+    api: &ControlApi,
+    request: wire::AbandonVolumesRequest,
+) -> Result<wire::AbandonVolumesResponse, Error> {
+    api.abandon_volumes(&request.key, &request.volumes).await?;
+    Ok(wire::AbandonVolumesResponse {})
 }
 
 fn view(view: &NodeView) -> wire::NodeView {

@@ -39,6 +39,23 @@ pub struct Cluster {
     pub feature_level: u32,
     /// Multiplies the timeouts of Raft on slow networks. 0 means 1.
     pub timeout_factor: u32,
+    /// Volumes of removed nodes that no user has given up yet.
+    pub lost_volumes: Vec<LostVolume>,
+}
+
+/// A volume of a service whose node was removed. Tasks wait for it, so that none starts on an empty one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LostVolume {
+    pub name: String,
+    pub node: NodeId,
+    /// The last hostname of the node.
+    pub hostname: String,
+}
+
+/// The command that lets tasks start without these volumes of a removed node.
+#[must_use]
+pub fn abandon_command(node: NodeId, volumes: &[&str]) -> String {
+    format!("swarmctl node abandon {node} {}", volumes.join(" "))
 }
 
 /// The value of [`ClusterSpec::replace_after`] in a new cluster.

@@ -5,8 +5,9 @@
 //! previous version can be installed again. The level never falls: a manager that does not support it
 //! must not apply any changes. Tasks only run on nodes that support all of their options.
 //!
-//! Three hints need no level, because a manager that loses them only behaves as its version always does: the
-//! default of `replace_after`, `is_unreachable` of a node, and `timeout_factor`.
+//! Hints need no level, because a manager that loses them only behaves as its version always does: the
+//! default of `replace_after`, `is_unreachable` of a node, `timeout_factor` and `lost_volumes` of the cluster,
+//! and `credentials` and `removed` of the previous objects of a stack.
 
 use crate::cluster::REPLACE_AFTER_DEFAULT;
 use crate::container_spec::{HostAddress, Mount, MountKind, Privileges};

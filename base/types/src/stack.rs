@@ -3,7 +3,8 @@
 
 use crate::secret::ContentSpec;
 use crate::{
-    Config, Meta, Network, NetworkId, NetworkSpec, Secret, SecretBytes, ServiceSpec, StackId,
+    Config, Meta, Network, NetworkId, NetworkSpec, Secret, SecretBytes, ServiceId, ServiceSpec,
+    StackId,
 };
 
 /// Label that contains the name of the stack, on each of its objects, as in Docker.
@@ -55,4 +56,18 @@ pub struct StackObjects {
     /// As for secrets.
     pub configs: Vec<Config>,
     pub services: Vec<ServiceSpec>,
+    /// The credentials of those services that had some.
+    pub credentials: Vec<ServiceCredentials>,
+    /// IDs of the objects that the change after this time removes. If one of them still exists, that change
+    /// was interrupted.
+    pub removed: Vec<String>,
+}
+
+/// The credentials of a service for the registry of its image.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ServiceCredentials {
+    pub service_name: String,
+    /// The ID to which the encryption is bound.
+    pub service_id: ServiceId,
+    pub sealed: SecretBytes,
 }

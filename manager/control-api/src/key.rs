@@ -133,7 +133,7 @@ fn by_prefix<'a, T>(
 }
 
 /// The only match. `None` without a match, and an error for several ones.
-fn only<T>(
+pub(crate) fn only<T>(
     mut matches: impl Iterator<Item = T>,
     kind: Kind,
     key: &str,

@@ -1,5 +1,6 @@
 //! Lists, updates and removes nodes. Rejects demotions and removals that would lose quorum.
 
+mod lost_volumes;
 mod undeclared;
 
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use store::{Action, Object, ObjectId, State, TRANSACTION_ACTIONS_MAX};
 use types::filter::{self, Filter, Filters};
 use types::node::NodeState;
 use types::{
-    Cluster, Node, NodeId, NodeRole, NodeSpec, Task, TaskState, TaskStatus, Timestamp, Version,
+    ChangePlan, Cluster, Node, NodeId, NodeRole, NodeSpec, Task, TaskState, TaskStatus, Timestamp,
+    Version,
 };
 
 use crate::api::STALE_RETRIES_MAX;
@@ -104,7 +106,27 @@ impl ControlApi {
         }
     }
 
-    /// Removes a node: revokes its certificate and marks its tasks as orphaned.
+    /// Returns what the update of a node would do. Its warnings name the services that would stay down.
+    ///
+    /// # Errors
+    /// Fails like the update.
+    pub async fn plan_node_update(&self, key: &str, spec: NodeSpec) -> Result<ChangePlan, Error> {
+        validate::node_spec(&spec)?;
+        let state = self.state();
+        let node = key::node(&state, key, self.status.self_id())?;
+        if node.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker {
+            self.check_demotion(&state, node)?;
+        }
+        let changed = Node {
+            spec,
+            ..Node::clone(node)
+        };
+        self.plan_node(state, changed).await
+    }
+
+    /// Removes a node: revokes its certificate and marks its tasks as orphaned. Their replacements keep
+    /// waiting for its volumes, unless `force` gives them up, which it also does for a node that was removed
+    /// before.
     ///
     /// # Errors
     /// Fails if the node is a manager, or if it is not down and `force` is not set.
@@ -112,19 +134,25 @@ impl ControlApi {
         if let Some(member) = self.undeclared_member(&self.state(), key) {
             return self.remove_undeclared(&member).await;
         }
-        let id = self.get_node(key)?.node.id;
+        let id = match self.get_node(key) {
+            Err(Error::NotFound { .. }) if force => return self.abandon_all_volumes(key).await,
+            found => found?.node.id,
+        };
         self.wait_for_release(id).await;
         let mut tries = 0;
         loop {
             let state = self.state();
             let node = key::node(&state, id.as_str(), self.status.self_id())?;
             check_removal(node, force)?;
+            let mut cluster = Cluster::clone(state.cluster().ok_or(Error::NotReady)?);
+            if !force {
+                lost_volumes::record(&mut cluster, &state, node)?;
+            }
             let (live, now) = (live_tasks(&state, id), self.system.now());
             if live.len() > ORPHANS_MAX {
                 self.propose(orphan(&live[..ORPHANS_MAX], now)).await?;
                 continue;
             }
-            let cluster = state.cluster().ok_or(Error::NotReady)?;
             let mut actions = vec![revoke(cluster, id, now)];
             actions.extend(orphan(&live, now));
             let version = Some(node.meta.version);
@@ -298,8 +326,7 @@ fn orphan(tasks: &[Arc<Task>], now: Timestamp) -> Vec<Action> {
 const REVOKED_SLACK: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Revokes the certificate of a node until it expires, and removes expired revocations.
-fn revoke(cluster: &Cluster, node: NodeId, now: Timestamp) -> Action {
-    let mut cluster = cluster.clone();
+fn revoke(mut cluster: Cluster, node: NodeId, now: Timestamp) -> Action {
     // The certificate can be older than the current validity setting.
     let expiry = cluster
         .spec

@@ -1,6 +1,7 @@
 //! Plans changes: what the leader would do after a transaction that is not written.
 
 pub(crate) mod fields;
+mod node;
 mod simulation;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -19,3 +19,4 @@ mod volumes;
 mod fixture;
 
 pub use scheduler::Scheduler;
+pub use volumes::needed_volumes;

@@ -1,7 +1,7 @@
 //! Conversions of the cluster object.
 
 use types::cluster::{
-    ClusterLock, ClusterNetworkSpec, ExternalCa, RootCaState, RootRotation, SubnetPool,
+    ClusterLock, ClusterNetworkSpec, ExternalCa, LostVolume, RootCaState, RootRotation, SubnetPool,
 };
 use types::trust::{Signature, TrustedKey};
 use types::{Cluster, ClusterSpec};
@@ -12,8 +12,9 @@ use crate::objects;
 messages! {
     required Cluster = objects::Cluster {
         id, meta, spec, root_ca, revoked, gossip_keys, gossip_keys_at, access, lock, content_key,
-        feature_level, timeout_factor,
+        feature_level, timeout_factor, lost_volumes,
     }
+    required LostVolume = objects::LostVolume { name, node, hostname }
     required ClusterSpec = objects::ClusterSpec {
         labels, task_history_limit, heartbeat_period, disconnect_grace, snapshot_interval,
         node_cert_expiry, autolock_managers, network, external_cas, trusted_keys, replace_after,

@@ -1,6 +1,6 @@
 //! Conversions of stacks.
 
-use types::stack::{Stack, StackContent, StackObjects, StackSpec};
+use types::stack::{ServiceCredentials, Stack, StackContent, StackObjects, StackSpec};
 use types::{ConfigSpec, SecretBytes, SecretSpec};
 
 use super::ConvertError;
@@ -11,7 +11,10 @@ use crate::objects::{self, StackConfig, StackSecret};
 messages! {
     required StackSpec = objects::StackSpec { name, networks, secrets, configs, services }
     required Stack = objects::Stack { id, meta, name, previous, leaving }
-    default StackObjects = objects::StackObjects { networks, secrets, configs, services }
+    default StackObjects = objects::StackObjects {
+        networks, secrets, configs, services, credentials, removed,
+    }
+    required ServiceCredentials = objects::ServiceCredentials { service_name, service_id, sealed }
 }
 
 impl Field<StackSecret> for StackContent {

@@ -293,6 +293,19 @@ pub struct UpdateNodeResponse {
     #[prost(message, optional, tag = "1")]
     pub node: ::core::option::Option<NodeView>,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlanNodeRequest {
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub spec: ::core::option::Option<super::super::objects::v1::NodeSpec>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlanNodeResponse {
+    #[prost(message, optional, tag = "1")]
+    pub plan: ::core::option::Option<ChangePlan>,
+}
+/// `force` also gives up the volumes of the node, even if it was removed before.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveNodeRequest {
     #[prost(string, tag = "1")]
@@ -300,11 +313,24 @@ pub struct RemoveNodeRequest {
     #[prost(bool, tag = "2")]
     pub force: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RemoveNodeResponse {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
+    /// Volumes of the node for which tasks keep waiting.
+    #[prost(message, repeated, tag = "2")]
+    pub lost_volumes: ::prost::alloc::vec::Vec<super::super::objects::v1::LostVolume>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbandonVolumesRequest {
+    /// Full ID or hostname of a removed node.
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbandonVolumesResponse {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceView {
     #[prost(message, optional, tag = "1")]
@@ -1525,6 +1551,31 @@ pub mod control_client {
                 .insert(GrpcMethod::new("swarm.control.v1.Control", "UpdateNode"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns what an update would do, without doing it.
+        pub async fn plan_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PlanNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PlanNodeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.control.v1.Control/PlanNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.control.v1.Control", "PlanNode"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn remove_node(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveNodeRequest>,
@@ -1547,6 +1598,31 @@ pub mod control_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarm.control.v1.Control", "RemoveNode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Gives up volumes of a removed node, so that the tasks that wait for them start.
+        pub async fn abandon_volumes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AbandonVolumesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbandonVolumesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.control.v1.Control/AbandonVolumes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.control.v1.Control", "AbandonVolumes"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn create_service(
@@ -2537,11 +2613,27 @@ pub mod control_server {
             tonic::Response<super::UpdateNodeResponse>,
             tonic::Status,
         >;
+        /// Returns what an update would do, without doing it.
+        async fn plan_node(
+            &self,
+            request: tonic::Request<super::PlanNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PlanNodeResponse>,
+            tonic::Status,
+        >;
         async fn remove_node(
             &self,
             request: tonic::Request<super::RemoveNodeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RemoveNodeResponse>,
+            tonic::Status,
+        >;
+        /// Gives up volumes of a removed node, so that the tasks that wait for them start.
+        async fn abandon_volumes(
+            &self,
+            request: tonic::Request<super::AbandonVolumesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AbandonVolumesResponse>,
             tonic::Status,
         >;
         async fn create_service(
@@ -3515,6 +3607,49 @@ pub mod control_server {
                     };
                     Box::pin(fut)
                 }
+                "/swarm.control.v1.Control/PlanNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct PlanNodeSvc<T: Control>(pub Arc<T>);
+                    impl<T: Control> tonic::server::UnaryService<super::PlanNodeRequest>
+                    for PlanNodeSvc<T> {
+                        type Response = super::PlanNodeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PlanNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::plan_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PlanNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/swarm.control.v1.Control/RemoveNode" => {
                     #[allow(non_camel_case_types)]
                     struct RemoveNodeSvc<T: Control>(pub Arc<T>);
@@ -3545,6 +3680,51 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.control.v1.Control/AbandonVolumes" => {
+                    #[allow(non_camel_case_types)]
+                    struct AbandonVolumesSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::AbandonVolumesRequest>
+                    for AbandonVolumesSvc<T> {
+                        type Response = super::AbandonVolumesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AbandonVolumesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::abandon_volumes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AbandonVolumesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -700,6 +700,19 @@ pub struct Cluster {
     /// Multiplies the timeouts of Raft on slow networks. 0 means 1.
     #[prost(uint32, tag = "171")]
     pub timeout_factor: u32,
+    /// Volumes of removed nodes that no user has given up yet.
+    #[prost(message, repeated, tag = "172")]
+    pub lost_volumes: ::prost::alloc::vec::Vec<LostVolume>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LostVolume {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// ID and last hostname of the removed node.
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub hostname: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RegistryLogin {
@@ -1048,6 +1061,22 @@ pub struct StackObjects {
     pub configs: ::prost::alloc::vec::Vec<Config>,
     #[prost(message, repeated, tag = "4")]
     pub services: ::prost::alloc::vec::Vec<ServiceSpec>,
+    #[prost(message, repeated, tag = "5")]
+    pub credentials: ::prost::alloc::vec::Vec<ServiceCredentials>,
+    /// IDs of the objects that the last deployment removes.
+    #[prost(string, repeated, tag = "6")]
+    pub removed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The credentials that a service had for the registry of its image.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServiceCredentials {
+    #[prost(string, tag = "1")]
+    pub service_name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service_id: ::prost::alloc::string::String,
+    /// Encrypted with the content key, and bound to the ID. Never part of a response.
+    #[prost(bytes = "vec", tag = "3")]
+    pub sealed: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Network {

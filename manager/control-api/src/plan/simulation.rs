@@ -2,9 +2,10 @@
 //! at once.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use allocator::Allocator;
-use orchestrator::Orchestrator;
+use orchestrator::{Enforcer, Orchestrator};
 use scheduler::Scheduler;
 use store::{Action, Change, Object, PlanContext, Planner, Refusal, State, Transaction};
 use types::id::RandomSource;
@@ -22,7 +23,7 @@ pub(super) struct Simulation<'a> {
     state: State,
     now: Timestamp,
     ids: &'a mut dyn RandomSource,
-    planners: [Box<dyn Planner>; 3],
+    planners: [Box<dyn Planner>; 4],
     /// Services whose tasks the nodes run.
     services: BTreeSet<ServiceId>,
 }
@@ -37,6 +38,7 @@ impl<'a> Simulation<'a> {
             now,
             ids,
             planners: [
+                Box::new(Enforcer::default()),
                 Box::new(Orchestrator::default()),
                 Box::new(Allocator::default()),
                 Box::new(scheduler),
@@ -51,6 +53,15 @@ impl<'a> Simulation<'a> {
         exact.apply(next_version(&exact), &self.transaction(actions.to_vec()))?;
         self.apply(actions.iter().cloned().map(with_few_steps).collect())?;
         Ok(exact)
+    }
+
+    /// Plans a service even if no change concerns it.
+    pub(super) fn include(&mut self, service: &Arc<Service>) {
+        let side = || Some(Object::Service(service.clone()));
+        self.observe(&Change {
+            old: side(),
+            new: side(),
+        });
     }
 
     /// Runs until nothing changes, and returns the last state.
@@ -112,7 +123,7 @@ impl<'a> Simulation<'a> {
     fn reports(&self) -> Vec<Action> {
         let services = self.services.iter();
         let tasks = services.flat_map(|id| self.state.tasks_of_service(*id));
-        let report = |task: &std::sync::Arc<Task>| {
+        let report = |task: &Arc<Task>| {
             let state = self.next_state(task)?;
             let status = TaskStatus {
                 state,

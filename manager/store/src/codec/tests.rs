@@ -52,6 +52,12 @@ fn stack() -> types::Stack {
         name: "shop".into(),
         previous: Some(types::stack::StackObjects {
             services: vec![service().spec],
+            credentials: vec![types::stack::ServiceCredentials {
+                service_name: service().spec.name,
+                service_id: service().id,
+                sealed: types::SecretBytes::new(vec![7]),
+            }],
+            removed: vec![service().id.to_string()],
             ..Default::default()
         }),
         leaving: vec![types::NetworkId::from_number(5)],

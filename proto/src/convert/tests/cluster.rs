@@ -94,6 +94,11 @@ fn node_and_cluster_roundtrip() {
         gossip_keys: vec![types::SecretBytes::new(vec![1; 32])],
         gossip_keys_at: Timestamp(7),
         timeout_factor: 3,
+        lost_volumes: vec![types::cluster::LostVolume {
+            name: "db".into(),
+            node: NodeId::from_number(8),
+            hostname: "n8".into(),
+        }],
         content_key: types::SecretBytes::new(vec![7; 32]),
         feature_level: types::FEATURE_LEVEL,
         access: access(),

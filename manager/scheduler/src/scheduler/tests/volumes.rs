@@ -109,7 +109,7 @@ fn replacement_returns_before_the_volume_is_reported() {
     }]);
     assert!(
         bench.node_of(2).is_some(),
-        "the data of a removed node is lost"
+        "no volume of the removed node is awaited"
     );
 }
 

@@ -1,0 +1,103 @@
+//! Volumes of removed nodes: tasks wait for them until a user gives them up.
+
+use std::collections::BTreeSet;
+
+use store::{Kind, State};
+use types::cluster::LostVolume;
+use types::{Cluster, Node, NodeId};
+
+use crate::{ControlApi, Error, Invalid, key};
+
+/// Maximum number of lost volumes. Every change of the cluster settings contains all of them.
+const LOST_VOLUMES_MAX: usize = 2_000;
+
+impl ControlApi {
+    /// The volumes of a removed node that were not given up.
+    pub fn lost_volumes(&self, node: NodeId) -> Vec<LostVolume> {
+        let state = self.state();
+        let all = state
+            .cluster()
+            .into_iter()
+            .flat_map(|cluster| &cluster.lost_volumes);
+        all.filter(|lost| lost.node == node).cloned().collect()
+    }
+
+    /// Gives up volumes of a removed node, so that their tasks start on other nodes.
+    ///
+    /// # Errors
+    /// Fails if the node was not removed, or has no such volume. None is given up then.
+    pub async fn abandon_volumes(&self, key: &str, names: &[String]) -> Result<(), Error> {
+        if names.is_empty() {
+            return Err(Invalid::new("Volumes", "name at least one volume").into());
+        }
+        self.change_cluster(|cluster| {
+            let node = removed_node(cluster, key)?.ok_or_else(|| self.has_no_lost_volumes(key))?;
+            let of_node = cluster.lost_volumes.iter().filter(|lost| lost.node == node);
+            let known: Vec<_> = of_node.map(|lost| lost.name.as_str()).collect();
+            if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
+                return Err(Error::Precondition(format!(
+                    "no task waits for volume {name} of node {key}: select one of {}",
+                    known.join(", ")
+                )));
+            }
+            cluster
+                .lost_volumes
+                .retain(|lost| lost.node != node || !names.contains(&lost.name));
+            Ok(())
+        })
+        .await
+    }
+
+    /// Gives up all volumes of a removed node, and returns its ID.
+    pub(super) async fn abandon_all_volumes(&self, key: &str) -> Result<NodeId, Error> {
+        self.change_cluster(|cluster| {
+            let node =
+                removed_node(cluster, key)?.ok_or_else(|| key::not_found(Kind::Node, key))?;
+            cluster.lost_volumes.retain(|lost| lost.node != node);
+            Ok(node)
+        })
+        .await
+    }
+
+    fn has_no_lost_volumes(&self, key: &str) -> Error {
+        Error::Precondition(if self.get_node(key).is_ok() {
+            format!(
+                "node {key} is part of the swarm: remove it first with `swarmctl node rm {key}`"
+            )
+        } else {
+            format!(
+                "no task waits for a volume of node {key}: `swarmctl service ps --no-trunc SERVICE` \
+                 shows for what a task waits"
+            )
+        })
+    }
+}
+
+/// Records the volumes for which tasks keep waiting after the removal of their node.
+pub(super) fn record(cluster: &mut Cluster, state: &State, node: &Node) -> Result<(), Error> {
+    let names = scheduler::needed_volumes(state, node);
+    cluster
+        .lost_volumes
+        .extend(names.into_iter().map(|name| LostVolume {
+            name,
+            node: node.id,
+            hostname: node.hostname(),
+        }));
+    if cluster.lost_volumes.len() > LOST_VOLUMES_MAX {
+        return Err(Error::Precondition(format!(
+            "tasks would wait for more than {LOST_VOLUMES_MAX} volumes of removed nodes: give up those \
+             of node {} with --force, or those of another one with `swarmctl node abandon`",
+            node.id
+        )));
+    }
+    Ok(())
+}
+
+/// Finds a removed node with lost volumes by its ID or hostname.
+fn removed_node(cluster: &Cluster, key: &str) -> Result<Option<NodeId>, Error> {
+    let is_match =
+        |lost: &&LostVolume| lost.node.as_str() == key || lost.hostname.eq_ignore_ascii_case(key);
+    let matches = cluster.lost_volumes.iter().filter(is_match);
+    let nodes: BTreeSet<_> = matches.map(|lost| lost.node).collect();
+    key::only(nodes.into_iter(), Kind::Node, key)
+}

@@ -1,0 +1,91 @@
+//! Plans the update of a node, and names the services that would stay down.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use store::{Action, ProposeError, State};
+use types::container_spec::MountKind;
+use types::{ChangePlan, Node, NodeId, Service, ServiceId};
+
+use super::simulation::Simulation;
+use super::{active, objects, tasks};
+use crate::{ControlApi, Error};
+
+impl ControlApi {
+    /// Returns what the leader would do after this change of a node in `state`.
+    pub(crate) async fn plan_node(
+        &self,
+        state: Arc<State>,
+        node: Node,
+    ) -> Result<ChangePlan, Error> {
+        let system = self.system.clone();
+        background::blocking(move || {
+            let (id, mut ids) = (node.id, system.random());
+            let mut simulation = Simulation::new(&state, system.now(), &mut ids);
+            let globals = state
+                .services()
+                .filter(|service| service.spec.mode.is_global());
+            globals.for_each(|service| simulation.include(service));
+            let actions = [Action::Update(node.into())];
+            let changed = simulation
+                .begin(&actions)
+                .map_err(|refusal| Error::from_propose(ProposeError::Refused(refusal)))?;
+            let objects = objects(&state, &changed, &actions);
+            let after = simulation.run();
+            let on_node = state.tasks_on_node(id).chain(after.tasks_on_node(id));
+            let on_node = on_node.filter_map(|task| state.service(task.service_id));
+            let services: BTreeMap<ServiceId, _> =
+                on_node.map(|service| (service.id, service)).collect();
+            let mut plan = tasks(&state, &after, &services.keys().copied().collect(), objects);
+            for service in services.values() {
+                plan.warnings.extend(outages(&state, &after, service, id));
+            }
+            plan.warnings.sort_unstable();
+            Ok(plan)
+        })
+        .await
+    }
+}
+
+/// Tells why tasks of a service that belong to this node would run nowhere.
+fn outages(before: &State, after: &State, service: &Service, node: NodeId) -> Vec<String> {
+    let name = &service.spec.name;
+    let remaining = active(after, service.id);
+    if service.spec.mode.is_global() {
+        let ends = remaining.is_empty() && !active(before, service.id).is_empty();
+        let reason = || format!("it runs on no other node{}", volumes(service));
+        return Vec::from_iter(
+            ends.then(|| format!("service {name} will stay down: {}", reason())),
+        );
+    }
+    let was_here = |slot| {
+        before
+            .tasks_in_slot(service.id, slot)
+            .any(|task| task.node_id == Some(node))
+    };
+    let waiting = remaining
+        .values()
+        .filter(|task| !task.holds_resources() && was_here(task.slot));
+    let reasons: BTreeSet<_> = waiting.map(|task| &task.status.err).collect();
+    let running = remaining
+        .values()
+        .filter(|task| task.holds_resources())
+        .count();
+    let effect = match running {
+        0 => "stay down".to_owned(),
+        _ => format!("run {running} of {} tasks", remaining.len()),
+    };
+    let line = |reason| format!("service {name} will {effect}: {reason}");
+    reasons.into_iter().map(line).collect()
+}
+
+/// The end of a sentence that names the volumes of a service, if it has any.
+fn volumes(service: &Service) -> String {
+    let mounts = service.spec.task.container.mounts.iter();
+    let named = mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty());
+    match named.map(|mount| &*mount.source).collect::<Vec<_>>()[..] {
+        [] => String::new(),
+        [only] => format!(", and uses volume {only}"),
+        ref several => format!(", and uses volumes {}", several.join(", ")),
+    }
+}

@@ -9,6 +9,7 @@ mod deploy;
 mod draft;
 mod images;
 mod inputs;
+mod previous;
 mod restore;
 mod write;
 
@@ -24,6 +25,7 @@ use crate::{ControlApi, Error};
 
 use draft::{Changes, Draft};
 use inputs::Inputs;
+use write::{Recording, Transactions};
 
 /// A deployment of a stack.
 #[derive(Clone, Debug, Default)]
@@ -68,7 +70,9 @@ impl ControlApi {
             draft.finish()?;
             inputs.vault = Vault::new(Some(self.store_key().await?));
         }
-        let changes = self.change_stack(&name, dry_run, |draft| deploy::plan(draft, &inputs));
+        let changes = self.change_stack(&name, dry_run, Recording::AtOnce, |draft| {
+            deploy::plan(draft, &inputs)
+        });
         let mut plan = changes.await?.0;
         plan.warnings.splice(0..0, inputs.warnings);
         Ok(plan)
@@ -76,14 +80,14 @@ impl ControlApi {
 
     /// Restores the objects of a stack before its last deployment or rollback.
     pub async fn roll_back_stack(&self, name: &str, dry_run: bool) -> Result<ChangePlan, Error> {
-        let changes = self.change_stack(name, dry_run, restore::plan);
+        let changes = self.change_stack(name, dry_run, Recording::Last, restore::plan);
         changes.await.map(|(plan, _)| plan)
     }
 
     /// Removes all objects of a stack. Networks follow when no task uses them. `waits` returns
     /// after that.
     pub async fn remove_stack(&self, name: &str, waits: bool) -> Result<ChangePlan, Error> {
-        let removed = self.change_stack(name, false, |draft| {
+        let removed = self.change_stack(name, false, Recording::AtOnce, |draft| {
             draft.forget_previous();
             draft.remove_others(&Default::default());
             Ok(())
@@ -105,14 +109,18 @@ impl ControlApi {
         &self,
         name: &str,
         dry_run: bool,
+        recording: Recording,
         plan: impl Fn(&mut Draft<'_>) -> Result<(), Error>,
     ) -> Result<(ChangePlan, Vec<ObjectId>), Error> {
         let mut tries = 0;
+        let mut attempted = Changes::default();
         loop {
             let mut draft = Draft::new(self, name);
             plan(&mut draft)?;
-            let (changes, actions) = draft.finish()?;
-            write::check_size(&actions)?;
+            let before = draft.before.clone();
+            let (mut changes, actions) = draft.finish()?;
+            changes.add_completed_removals(attempted, &before);
+            let transactions = Transactions::new(&before, actions.clone(), recording)?;
             if dry_run {
                 return Ok((self.with_effects(changes, actions).await?, vec![]));
             }
@@ -120,11 +128,12 @@ impl ControlApi {
                 return Ok(changes.into_plan());
             }
             self.permit_actions(&actions).await?;
-            match self.write_stack(actions).await {
+            match self.write_stack(transactions).await {
                 Ok(()) => return Ok(changes.into_plan()),
                 // The draft was valid, so that the state has changed since.
                 Err(error) if tries < STALE_RETRIES_MAX && !matches!(error, Error::Propose(_)) => {
                     tries += 1;
+                    attempted = changes;
                 }
                 Err(error) => return Err(error),
             }

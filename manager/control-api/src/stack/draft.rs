@@ -6,7 +6,7 @@ use std::sync::Arc;
 use store::{Action, Kind, Object, ObjectId, ProposeError, State, Transaction};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 use types::secret::ContentId;
-use types::stack::{STACK_LABEL, Stack, StackObjects};
+use types::stack::{STACK_LABEL, Stack};
 use types::{Labels, NetworkId, Service, StackId, Timestamp, Version};
 
 use crate::plan::name as name_of;
@@ -32,6 +32,14 @@ pub(super) struct Changes {
 }
 
 impl Changes {
+    /// Adds the objects that an earlier attempt has removed before it was rejected.
+    pub(super) fn add_completed_removals(&mut self, earlier: Self, state: &State) {
+        let removed = earlier.objects.into_iter().filter(|(id, plan)| {
+            plan.effect == ObjectEffect::Remove && state.object(*id).is_none()
+        });
+        self.objects.extend(removed);
+    }
+
     /// The effects, and the IDs of the objects.
     pub(super) fn into_plan(self) -> (ChangePlan, Vec<ObjectId>) {
         let (ids, objects) = self.objects.into_iter().unzip();
@@ -51,10 +59,10 @@ pub(super) struct Draft<'a> {
     pub(super) api: &'a ControlApi,
     pub(super) now: Timestamp,
     pub(super) stack: String,
-    before: Arc<State>,
+    pub(super) before: Arc<State>,
     /// The state after the changes so far.
     pub(super) state: State,
-    actions: Vec<Action>,
+    pub(super) actions: Vec<Action>,
     pub(super) changes: Changes,
     pub(super) problems: Vec<ObjectProblem>,
     /// Versions of the stack's secrets and configs that its services use.
@@ -274,12 +282,7 @@ impl<'a> Draft<'a> {
         if self.actions.is_empty() && leaving == known && self.keeps_previous {
             return Ok((self.changes, vec![]));
         }
-        let previous = match &stored {
-            _ if !self.keeps_previous => None,
-            // Another attempt with the same files must not replace the way back.
-            Some(stored) if self.only_resumes() => stored.previous.clone(),
-            _ => Some(self.objects_before()).filter(|it| *it != StackObjects::default()),
-        };
+        let previous = self.keeps_previous.then(|| self.previous()).flatten();
         match stored {
             Some(stored) if previous.is_none() && leaving.is_empty() => {
                 let id = ObjectId::Stack(stored.id);
@@ -303,48 +306,10 @@ impl<'a> Draft<'a> {
         }
         Ok((self.changes, self.actions))
     }
-
-    /// Whether the changes only resume updates or replace credentials.
-    fn only_resumes(&self) -> bool {
-        let has_same_spec = |action: &Action| match action {
-            Action::Update(Object::Service(new)) => {
-                let old = self.before.service(new.id);
-                old.is_some_and(|old| old.spec == new.spec)
-            }
-            _ => false,
-        };
-        !self.actions.is_empty() && self.actions.iter().all(has_same_spec)
-    }
-
-    /// The objects before the change, for a rollback.
-    fn objects_before(&self) -> StackObjects {
-        let mut objects = StackObjects::default();
-        let known = self.stored().map_or(&[][..], |stack| &stack.leaving);
-        for kind in [Kind::Network, Kind::Secret, Kind::Config, Kind::Service] {
-            for object in members(&self.before, &self.stack, kind) {
-                match object {
-                    Object::Network(it) if !known.contains(&it.id) => {
-                        objects.networks.push(it.as_ref().clone());
-                    }
-                    Object::Secret(it) => objects.secrets.push(match self.state.secret(it.id) {
-                        Some(_) => it.without_data(),
-                        None => it.as_ref().clone(),
-                    }),
-                    Object::Config(it) => objects.configs.push(match self.state.config(it.id) {
-                        Some(_) => it.without_data(),
-                        None => it.as_ref().clone(),
-                    }),
-                    Object::Service(it) => objects.services.push(it.spec.clone()),
-                    _ => {}
-                }
-            }
-        }
-        objects
-    }
 }
 
 /// The objects of this kind that belong to a stack.
-fn members(state: &State, stack: &str, kind: Kind) -> Vec<Object> {
+pub(super) fn members(state: &State, stack: &str, kind: Kind) -> Vec<Object> {
     let is_member = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|it| it == stack);
     match kind {
         Kind::Service => {

@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 
-use store::{Kind, Object};
+use seal::StoreKey;
+use store::{Kind, Object, State};
+use types::image::ImageName;
 use types::secret::Content;
 use types::service::JobStatus;
-use types::{Meta, Network, Service, ServiceId, ServiceSpec};
+use types::stack::ServiceCredentials;
+use types::{Meta, Network, SecretBytes, Service, ServiceId, ServiceSpec};
 
 use super::draft::{Draft, numbered};
 use crate::Error;
 use crate::content::ContentKind;
+use crate::image::seal_credentials;
 use crate::service::{check_change, rolled_back};
 
 pub(super) fn plan(draft: &mut Draft<'_>) -> Result<(), Error> {
@@ -50,7 +54,15 @@ pub(super) fn plan(draft: &mut Draft<'_>) -> Result<(), Error> {
     for config in &previous.configs {
         restore_content(draft, config);
     }
-    for (spec, error) in draft.attempt_all(&previous.services, restore_service) {
+    let restore = |draft: &mut Draft<'_>, spec: &ServiceSpec| {
+        let mut credentials = previous.credentials.iter();
+        restore_service(
+            draft,
+            spec,
+            credentials.find(|kept| kept.service_name == spec.name),
+        )
+    };
+    for (spec, error) in draft.attempt_all(&previous.services, restore) {
         draft.attempt(Kind::Service, &spec.name, |_| Err(error));
     }
     draft.remove_others(&names);
@@ -97,11 +109,17 @@ fn restore_content<Id: ContentKind>(draft: &mut Draft<'_>, previous: &Content<Id
     });
 }
 
-fn restore_service(draft: &mut Draft<'_>, spec: &ServiceSpec) -> Result<(), Error> {
+fn restore_service(
+    draft: &mut Draft<'_>,
+    spec: &ServiceSpec,
+    credentials: Option<&ServiceCredentials>,
+) -> Result<(), Error> {
     let Some(stored) = draft.state.service_by_name(&spec.name).cloned() else {
         let id = ServiceId::generate(&mut draft.api.system.random());
         let status = || JobStatus::new(spec.schedule.as_ref(), draft.now);
+        let registry_auth = credentials.map(|kept| reseal(&draft.state, kept, id));
         return draft.create(Object::from(Service {
+            registry_auth: registry_auth.transpose()?.unwrap_or_default(),
             job_status: spec.mode.is_job().then(status),
             ..Service::new(id, spec.clone())
         }));
@@ -113,6 +131,28 @@ fn restore_service(draft: &mut Draft<'_>, spec: &ServiceSpec) -> Result<(), Erro
         draft.keep(&old);
         return Ok(());
     }
-    let restored = rolled_back(&stored, spec.clone(), draft.now);
+    let mut restored = rolled_back(&stored, spec.clone(), draft.now);
+    // For the same registry, the newer credentials are more likely to be valid.
+    if let Some(kept) = credentials.filter(|_| registry(spec) != registry(&stored.spec)) {
+        restored.registry_auth = reseal(&draft.state, kept, stored.id)?;
+    }
     draft.update(restored.into())
+}
+
+fn registry(spec: &ServiceSpec) -> Option<String> {
+    match spec.task.container.image.value() {
+        Ok(ImageName::Reference(name)) => Some(name.domain().to_owned()),
+        Ok(ImageName::Id(_)) | Err(_) => None,
+    }
+}
+
+/// Binds credentials to the ID that their service has now.
+fn reseal(state: &State, kept: &ServiceCredentials, id: ServiceId) -> Result<SecretBytes, Error> {
+    let cluster = state.cluster().ok_or(Error::NotReady)?;
+    let key = StoreKey::try_from(cluster.content_key.bytes()).map_err(Error::Seal)?;
+    let json = key.open(
+        &Service::registry_context(kept.service_id),
+        kept.sealed.bytes(),
+    );
+    seal_credentials(&key, id, json.map_err(Error::Seal)?)
 }

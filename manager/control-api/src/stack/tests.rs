@@ -1,5 +1,6 @@
 //! Deployments and removals of stacks.
 
+mod removal;
 mod rollback;
 
 use std::sync::Arc;

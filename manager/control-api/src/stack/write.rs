@@ -1,35 +1,102 @@
-//! Writes the changes of a stack, completely or not at all.
+//! Writes the changes of a stack, completely or not at all. Only many removals can be interrupted.
+
+use std::collections::BTreeSet;
 
 use store::codec::encode_transaction;
 use store::{
-    Action, Object, ObjectId, TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX, Transaction,
+    Action, Object, ObjectId, State, TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX, Transaction,
 };
-use types::Timestamp;
+use types::{Service, Timestamp};
 
 use crate::{ControlApi, Error};
 
-impl ControlApi {
-    /// Writes everything in one transaction. If that is too large, networks, secrets and configs come
-    /// first: they start nothing, and are removed again if the rest is rejected.
-    pub(super) async fn write_stack(&self, actions: Vec<Action>) -> Result<(), Error> {
-        if fits(&actions) {
-            return self.propose(actions).await.map(drop);
+/// The transactions of a change, in their order.
+#[derive(Default)]
+pub(super) struct Transactions {
+    /// Networks, secrets and configs. They start nothing, and are removed again if `main` is rejected.
+    first: Vec<Action>,
+    /// The services that start or change, all at once.
+    main: Vec<Action>,
+    /// Removals. If they are interrupted, the same command completes them.
+    last: Vec<Action>,
+}
+
+/// The time at which a change that needs several transactions replaces the previous objects of its stack.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Recording {
+    /// With the services, so that a rollback is possible from then on.
+    AtOnce,
+    /// After the removals, so that a repeated rollback has the same target.
+    Last,
+}
+
+impl Transactions {
+    /// Uses one transaction if possible, and otherwise keeps as much as possible in the main one.
+    ///
+    /// # Errors
+    /// Fails if the services that start or change do not fit into one transaction.
+    pub(super) fn new(
+        state: &State,
+        actions: Vec<Action>,
+        recording: Recording,
+    ) -> Result<Self, Error> {
+        let mut parts = Self {
+            main: actions,
+            ..Self::default()
+        };
+        if !fits(&parts.main) {
+            (parts.first, parts.main) = parts.main.into_iter().partition(starts_nothing);
         }
-        let (first, rest): (Vec<_>, Vec<_>) = actions.into_iter().partition(starts_nothing);
+        if !fits(&parts.main) {
+            let ports = published_ports(&parts.main);
+            let can_follow = |action: &Action| match action {
+                Action::Remove {
+                    id: ObjectId::Service(id),
+                    ..
+                } => !state
+                    .service(*id)
+                    .is_some_and(|service| holds_any(service, &ports)),
+                Action::Remove {
+                    id: ObjectId::Stack(_),
+                    ..
+                }
+                | Action::Create(Object::Stack(_))
+                | Action::Update(Object::Stack(_)) => recording == Recording::Last,
+                action => matches!(action, Action::Remove { .. }),
+            };
+            (parts.last, parts.main) = parts.main.into_iter().partition(can_follow);
+        }
+        if fits(&parts.main) && parts.last.chunks(1).all(fits) {
+            return Ok(parts);
+        }
+        Err(Error::Precondition(format!(
+            "the change is too large: deploy it in parts, each with less than {TRANSACTION_ACTIONS_MAX} \
+             services and {} KiB",
+            TRANSACTION_BYTES_MAX / 1024
+        )))
+    }
+}
+
+impl ControlApi {
+    pub(super) async fn write_stack(&self, transactions: Transactions) -> Result<(), Error> {
+        let Transactions { first, main, last } = transactions;
         let created = first.iter().filter_map(|action| match action {
             Action::Create(object) => Some(object.id()),
             _ => None,
         });
         let created: Vec<ObjectId> = created.collect();
-        let written = async {
-            for batch in batches(first) {
-                self.propose(batch).await?;
-            }
-            self.propose(rest).await.map(drop)
-        };
-        if let Err(error) = written.await {
+        let mut written = batches(first);
+        written.extend((!main.is_empty()).then_some(main));
+        if let Err(error) = self.propose_all(written).await {
             self.withdraw(created).await;
             return Err(error);
+        }
+        self.propose_all(batches(last)).await
+    }
+
+    async fn propose_all(&self, batches: Vec<Vec<Action>>) -> Result<(), Error> {
+        for batch in batches {
+            self.propose(batch).await?;
         }
         Ok(())
     }
@@ -47,18 +114,27 @@ impl ControlApi {
     }
 }
 
-/// Checks that the actions that start or stop something fit into one transaction.
-pub(super) fn check_size(actions: &[Action]) -> Result<(), Error> {
-    let rest = actions.iter().filter(|action| !starts_nothing(action));
-    let rest: Vec<_> = rest.cloned().collect();
-    if fits(&rest) {
-        return Ok(());
-    }
-    Err(Error::Precondition(format!(
-        "the change is too large: deploy it in parts, each with less than {TRANSACTION_ACTIONS_MAX} \
-         services and {} KiB",
-        TRANSACTION_BYTES_MAX / 1024
-    )))
+/// The ports that the services in these actions request.
+fn published_ports(actions: &[Action]) -> BTreeSet<u16> {
+    let services = actions.iter().filter_map(|action| match action {
+        Action::Create(object) | Action::Update(object) => object.as_service(),
+        _ => None,
+    });
+    let ports = services.flat_map(|service| &service.spec.endpoint.ports);
+    ports
+        .map(|port| port.published_port)
+        .filter(|port| *port != 0)
+        .collect()
+}
+
+fn holds_any(service: &Service, ports: &BTreeSet<u16>) -> bool {
+    let mut held = service
+        .spec
+        .endpoint
+        .ports
+        .iter()
+        .chain(&service.endpoint.ports);
+    held.any(|port| ports.contains(&port.published_port))
 }
 
 fn starts_nothing(action: &Action) -> bool {
@@ -70,7 +146,7 @@ fn starts_nothing(action: &Action) -> bool {
 }
 
 /// Whether the store accepts the actions as one transaction.
-fn fits(actions: &[Action]) -> bool {
+pub(super) fn fits(actions: &[Action]) -> bool {
     actions.len() <= TRANSACTION_ACTIONS_MAX && bytes(actions) <= TRANSACTION_BYTES_MAX
 }
 
@@ -82,7 +158,7 @@ fn bytes(actions: &[Action]) -> usize {
     .len()
 }
 
-/// Divides independent actions into transactions.
+/// Divides actions into transactions, in the same order.
 fn batches(actions: Vec<Action>) -> Vec<Vec<Action>> {
     let mut batches: Vec<Vec<Action>> = vec![];
     let mut used = usize::MAX;

@@ -98,3 +98,55 @@ async fn rollback_replaces_no_foreign_service() {
     let error = error.unwrap_err().to_string();
     assert!(error.contains("does not belong to stack shop"), "{error}");
 }
+
+#[tokio::test]
+async fn rollback_restores_registry_credentials() {
+    let fixture = Fixture::new(1, 0).await;
+    let deploy = async |services: &[(&str, &str)], password: &str| {
+        let plain = Plain::new(password.as_bytes().to_vec());
+        let sealed = fixture
+            .api
+            .seal_key()
+            .seal(crate::CREDENTIALS_CONTEXT.as_bytes(), plain);
+        let sealed = sealed.unwrap();
+        let mut request = DeployStack {
+            prune: true,
+            images: ResolveImages::Never,
+            store_credentials: true,
+            ..DeployStack::default()
+        };
+        request.spec.name = "shop".into();
+        for (name, registry) in services {
+            let mut service = spec(name);
+            container(&mut service).image = format!("{registry}/web:{password}").as_str().into();
+            request.spec.services.push(service);
+            request
+                .credentials
+                .insert((*registry).to_owned(), sealed.clone());
+        }
+        fixture.api.deploy_stack(request).await.unwrap();
+    };
+    deploy(
+        &[
+            ("pruned", "a.test"),
+            ("moved", "a.test"),
+            ("renewed", "a.test"),
+        ],
+        "old",
+    )
+    .await;
+    deploy(&[("moved", "b.test"), ("renewed", "a.test")], "new").await;
+    fixture.api.roll_back_stack("shop", false).await.unwrap();
+    let (state, key) = (
+        fixture.store.state(),
+        fixture.api.store_key().await.unwrap(),
+    );
+    for (name, password) in [("pruned", "old"), ("moved", "old"), ("renewed", "new")] {
+        let service = state.service_by_name(name).unwrap();
+        let opened = key.open(
+            &Service::registry_context(service.id),
+            service.registry_auth.bytes(),
+        );
+        assert_eq!(**opened.unwrap(), *password.as_bytes(), "{name}");
+    }
+}

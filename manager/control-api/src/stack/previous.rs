@@ -1,0 +1,101 @@
+//! The objects of a stack before a change, which a rollback restores.
+
+use store::{Action, Kind, Object};
+use types::stack::{ServiceCredentials, Stack, StackObjects};
+use types::{Meta, StackId};
+
+use super::draft::{Draft, members};
+use super::write::fits;
+
+impl Draft<'_> {
+    /// The target of a rollback after this change.
+    pub(super) fn previous(&mut self) -> Option<StackObjects> {
+        if let Some(stored) = self.stored()
+            && self.only_resumes(stored)
+        {
+            // Another attempt with the same files must not replace the way back.
+            return stored.previous.clone();
+        }
+        let objects = self.objects_before();
+        if !self.removed_contents_fit(&objects) {
+            let warning = "the removed secrets and configs are too large to keep: this change cannot be \
+                           rolled back";
+            self.changes.warnings.push(warning.to_owned());
+            return None;
+        }
+        (objects != StackObjects::default()).then_some(objects)
+    }
+
+    /// Whether the changes only resume updates, replace credentials or complete interrupted removals.
+    fn only_resumes(&self, stored: &Stack) -> bool {
+        let planned = stored
+            .previous
+            .as_ref()
+            .map_or(&[][..], |objects| &objects.removed);
+        let resumes = |action: &Action| match action {
+            Action::Update(Object::Service(new)) => {
+                let old = self.before.service(new.id);
+                old.is_some_and(|old| old.spec == new.spec)
+            }
+            Action::Remove { id, .. } => planned.iter().any(|planned| planned == id.text()),
+            _ => false,
+        };
+        !self.actions.is_empty() && self.actions.iter().all(resumes)
+    }
+
+    fn objects_before(&self) -> StackObjects {
+        let mut objects = StackObjects::default();
+        let known = self.stored().map_or(&[][..], |stack| &stack.leaving);
+        for kind in [Kind::Network, Kind::Secret, Kind::Config, Kind::Service] {
+            for object in members(&self.before, &self.stack, kind) {
+                let id = object.id();
+                let is_removed = self.state.object(id).is_none();
+                match object {
+                    Object::Network(network) if !known.contains(&network.id) => {
+                        objects.networks.push(network.as_ref().clone());
+                    }
+                    Object::Secret(secret) if is_removed => {
+                        objects.secrets.push(secret.as_ref().clone())
+                    }
+                    Object::Secret(secret) => objects.secrets.push(secret.without_data()),
+                    Object::Config(config) if is_removed => {
+                        objects.configs.push(config.as_ref().clone())
+                    }
+                    Object::Config(config) => objects.configs.push(config.without_data()),
+                    Object::Service(service) => {
+                        objects.services.push(service.spec.clone());
+                        if !service.registry_auth.is_empty() {
+                            objects.credentials.push(ServiceCredentials {
+                                service_name: service.spec.name.clone(),
+                                service_id: service.id,
+                                sealed: service.registry_auth.clone(),
+                            });
+                        }
+                    }
+                    _ => continue,
+                }
+                objects
+                    .removed
+                    .extend(is_removed.then(|| id.text().to_owned()));
+            }
+        }
+        objects
+    }
+
+    /// Whether a transaction can store the data of the secrets and configs that this change removes.
+    fn removed_contents_fit(&self, objects: &StackObjects) -> bool {
+        let secrets = objects.secrets.iter().flat_map(|secret| &secret.versions);
+        let configs = objects.configs.iter().flat_map(|config| &config.versions);
+        let record = || Stack {
+            id: StackId::MAX,
+            meta: Meta::default(),
+            name: self.stack.clone(),
+            previous: Some(objects.clone()),
+            leaving: self.leaving.clone(),
+        };
+        secrets
+            .chain(configs)
+            .all(|version| version.data.is_empty())
+            || fits(&[Action::Create(record().into())])
+    }
+}

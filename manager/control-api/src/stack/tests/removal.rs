@@ -1,0 +1,186 @@
+//! Removals of many objects, and the objects that removals keep.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use async_trait::async_trait;
+use store::{Object, Propose, ProposeError};
+use types::Version;
+
+use super::*;
+
+fn config(name: String, bytes: usize) -> StackContent {
+    StackContent {
+        spec: SecretSpec {
+            name,
+            ..SecretSpec::default()
+        },
+        data: Some(SecretBytes::new(vec![7; bytes])),
+    }
+}
+
+/// A stack in which each of these services has its own config.
+fn numbered(numbers: Range<usize>) -> StackSpec {
+    let service = |number| {
+        let mut service = spec(&format!("big_s{number}"));
+        container(&mut service).configs = vec![ConfigReference {
+            config_id: ConfigId::MIN,
+            config_name: format!("big_c{number}"),
+            version: 0,
+            target: file("site"),
+        }];
+        service
+    };
+    StackSpec {
+        name: "big".into(),
+        configs: numbers
+            .clone()
+            .map(|number| config(format!("big_c{number}"), 1))
+            .collect(),
+        services: numbers.map(service).collect(),
+        ..StackSpec::default()
+    }
+}
+
+/// Numbers of services and configs.
+fn counts(fixture: &Fixture) -> (usize, usize) {
+    let state = fixture.store.state();
+    (state.services().count(), state.configs().count())
+}
+
+/// Loses its leader after a number of transactions.
+struct Interrupting(Arc<dyn Propose>, AtomicUsize);
+
+#[async_trait]
+impl Propose for Interrupting {
+    async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
+        assert!(write::fits(&actions));
+        let take = |left: usize| left.checked_sub(1);
+        let left = self
+            .1
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, take);
+        left.map_err(|_| ProposeError::NoLeader)?;
+        self.0.propose(actions).await
+    }
+
+    async fn read_barrier(&self) -> Result<(), ProposeError> {
+        Ok(())
+    }
+}
+
+fn interrupted_after(fixture: &Fixture, transactions: usize) -> ControlApi {
+    let mut api = fixture.api.clone();
+    api.proposer = Arc::new(Interrupting(api.proposer.clone(), transactions.into()));
+    api
+}
+
+#[tokio::test]
+async fn large_stack_is_removed_also_after_an_interruption() {
+    let fixture = Fixture::new(1, 0).await;
+    for part in [0..150, 150..300] {
+        try_deploy(&fixture, numbered(part), false).await.unwrap();
+    }
+    let api = interrupted_after(&fixture, 2);
+    api.remove_stack("big", false).await.unwrap_err();
+    assert_eq!(counts(&fixture), (100, 300));
+    let api = interrupted_after(&fixture, usize::MAX);
+    let removed = api.remove_stack("big", false).await.unwrap();
+    assert_eq!((removed.objects.len(), counts(&fixture)), (400, (0, 0)));
+    assert!(fixture.store.state().stack_by_name("big").is_none());
+}
+
+#[tokio::test]
+async fn repeated_prune_and_rollback_keep_their_target() {
+    let fixture = Fixture::new(1, 0).await;
+    deploy(&fixture, numbered(0..120)).await;
+    let prune = DeployStack {
+        spec: numbered(0..1),
+        prune: true,
+        ..DeployStack::default()
+    };
+    let api = interrupted_after(&fixture, 2);
+    api.deploy_stack(prune.clone()).await.unwrap_err();
+    assert_eq!(counts(&fixture), (1, 39));
+    fixture.api.deploy_stack(prune).await.unwrap();
+    assert_eq!(counts(&fixture), (1, 1));
+    fixture.api.roll_back_stack("big", false).await.unwrap();
+    assert_eq!(counts(&fixture), (120, 120));
+
+    let api = interrupted_after(&fixture, 1);
+    api.roll_back_stack("big", false).await.unwrap_err();
+    assert_eq!(counts(&fixture), (1, 39));
+    fixture.api.roll_back_stack("big", false).await.unwrap();
+    assert_eq!(counts(&fixture), (1, 1));
+}
+
+#[tokio::test]
+async fn large_prune_releases_ports_for_new_services() {
+    let fixture = Fixture::new(1, 0).await;
+    let ingress = NetworkSpec {
+        name: "ingress".into(),
+        ingress: true,
+        ..NetworkSpec::default()
+    };
+    fixture.api.create_network(ingress).await.unwrap();
+    for numbers in [0..110, 110..111] {
+        let mut stack = numbered(numbers);
+        publish(&mut stack.services[0], 80);
+        deploy(&fixture, stack).await;
+    }
+    assert_eq!(counts(&fixture), (1, 1));
+}
+
+#[tokio::test]
+async fn contents_that_are_too_large_for_a_rollback_are_pruned_with_a_warning() {
+    let fixture = Fixture::new(1, 0).await;
+    let mut stack = numbered(0..1);
+    stack
+        .configs
+        .extend((0..3).map(|number| config(format!("big_large{number}"), 900_000)));
+    deploy(&fixture, stack).await;
+    let pruned = try_deploy(&fixture, numbered(0..1), true).await.unwrap();
+    assert!(
+        pruned.warnings[0].contains("cannot be rolled back"),
+        "{pruned:?}"
+    );
+    assert_eq!(counts(&fixture), (1, 1));
+}
+
+#[tokio::test]
+async fn prune_and_removal_keep_objects_of_others() {
+    let fixture = Fixture::new(1, 0).await;
+    // The stack `shop` uses the network, the secret and the config of a stack with a similar name.
+    let mut owner = shop(&fixture, "a", "1");
+    let services = std::mem::take(&mut owner.services);
+    owner.name = "shop_base".into();
+    deploy(&fixture, owner).await;
+    fixture.service("shop_manual").await;
+    let members = || {
+        let objects: Vec<_> = fixture.store.state().objects().collect();
+        let is_member = |object: &Object| !matches!(object, Object::Stack(_) | Object::Cluster(_));
+        objects.into_iter().filter(is_member).collect::<Vec<_>>()
+    };
+    let others = members();
+    let user = |services: &[ServiceSpec]| StackSpec {
+        name: "shop".into(),
+        services: services.to_vec(),
+        ..StackSpec::default()
+    };
+    deploy(&fixture, user(&services)).await;
+    let unpruned = try_deploy(&fixture, user(&services[1..]), false).await;
+    assert_eq!(shown(unpruned.unwrap()), ["=shop_db"]);
+    assert_eq!(
+        deploy(&fixture, user(&services[1..])).await,
+        ["=shop_db", "-shop_web"]
+    );
+    let removed = fixture.api.remove_stack("shop", false).await.unwrap();
+    assert_eq!(shown(removed), ["-shop_db"]);
+    assert_eq!(members(), others);
+
+    // Its own objects remain while another stack uses them.
+    deploy(&fixture, user(&services)).await;
+    let used = members();
+    let removed = fixture.api.remove_stack("shop_base", false).await.unwrap();
+    assert_eq!((removed.objects.len(), removed.warnings.len()), (0, 3));
+    assert_eq!(members(), used);
+}

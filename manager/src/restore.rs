@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use identity::{Identity, PrivateKey, RootBundle, Subject, csr_key_digest};
 use store::{Action, State, Transaction, codec};
-use types::node::{ManagerStatus, NodeCertificate, NodeStatus};
+use types::node::{ManagerStatus, NodeCertificate, NodeStatus, NodeVolume};
 use types::{ClusterId, Node, NodeId, NodeRole, System, Version};
 
 use crate::Error;
@@ -50,10 +50,12 @@ pub struct RestoredState {
 
 impl RestoredState {
     /// Decodes the state of a backup and issues a certificate to this machine. A manager with the
-    /// same hostname continues on this machine, with its labels and availability.
+    /// same hostname continues on this machine, with its labels and availability, unless `volumes` lacks one
+    /// that its tasks need: they would start on an empty one.
     pub fn new(
         encoded: Vec<u8>,
         hostname: &str,
+        volumes: &[NodeVolume],
         cert_expiry_min: Duration,
         system: System,
     ) -> Result<Self, RestoreError> {
@@ -67,7 +69,7 @@ impl RestoredState {
             .ok_or_else(|| invalid(&"the cluster object is missing"))?;
         let key = PrivateKey::generate()?;
         let csr_pem = key.csr_pem()?;
-        let (node, is_known) = match previous(&state, hostname) {
+        let (node, is_known) = match previous(&state, hostname, volumes) {
             Some(node) => (Node::clone(node), true),
             None => (Node::new(NodeId::generate(&mut system.random())), false),
         };
@@ -151,13 +153,15 @@ impl RestoredState {
     }
 }
 
-/// The manager with this hostname, if there is exactly one.
-fn previous<'a>(state: &'a State, hostname: &str) -> Option<&'a Node> {
+/// The manager with this hostname, if there is exactly one and this machine has its volumes.
+fn previous<'a>(state: &'a State, hostname: &str, volumes: &[NodeVolume]) -> Option<&'a Node> {
     let nodes = state.nodes().map(|node| &**node);
     let mut managers =
         nodes.filter(|it| it.spec.role == NodeRole::Manager && it.hostname() == hostname);
     let found = managers.next()?;
-    managers.next().is_none().then_some(found)
+    let is_here = |name: &String| volumes.iter().any(|volume| volume.name == *name);
+    let has_data = scheduler::needed_volumes(state, found).iter().all(is_here);
+    (managers.next().is_none() && has_data).then_some(found)
 }
 
 /// The first transaction of a cluster whose other managers were lost: `node` is the only manager.
@@ -171,11 +175,38 @@ pub fn recovery(node: NodeId, member: ManagerStatus, system: &System) -> Vec<u8>
 
 #[cfg(test)]
 mod tests {
+    use types::container_spec::{Mount, MountKind};
     use types::node::Availability;
-    use types::{ClusterSpec, FEATURE_LEVEL};
+    use types::{ClusterSpec, FEATURE_LEVEL, Service, ServiceId, ServiceSpec, Timestamp};
 
     use super::*;
     use crate::InitialState;
+
+    #[test]
+    fn manager_continues_only_on_a_machine_with_its_volumes() {
+        let volumes = vec![NodeVolume {
+            name: "db".to_owned(),
+            is_shared: false,
+        }];
+        let mut node = types::testing::node(1);
+        node.spec.role = NodeRole::Manager;
+        node.description.as_mut().unwrap().volumes = volumes.clone();
+        let mut spec = ServiceSpec::default();
+        std::sync::Arc::make_mut(&mut spec.task).container.mounts = vec![Mount {
+            kind: MountKind::Volume,
+            source: "db".to_owned(),
+            ..Mount::default()
+        }];
+        let service = Service::new(ServiceId::MAX, spec);
+        let transaction = Transaction {
+            now: Timestamp::default(),
+            actions: vec![Action::Create(node.into()), Action::Create(service.into())],
+        };
+        let mut state = State::default();
+        state.apply(Version { index: 1 }, &transaction).unwrap();
+        assert!(previous(&state, "n1", &volumes).is_some());
+        assert!(previous(&state, "n1", &[]).is_none());
+    }
 
     #[test]
     fn backup_of_a_newer_version_is_not_restored() {
@@ -195,7 +226,7 @@ mod tests {
             };
             state.apply(Version { index: 1 }, &transaction).unwrap();
             let encoded = codec::encode_snapshot(&state);
-            let restored = RestoredState::new(encoded, "m1", validity, System::host());
+            let restored = RestoredState::new(encoded, "m1", &[], validity, System::host());
             let error = restored.err().map(|error| error.to_string());
             match expected {
                 None => assert_eq!(error, None),

@@ -1,5 +1,6 @@
 //! `swarmctl node`: nodes of the swarm.
 
+mod abandon;
 mod demote;
 mod drain;
 pub(crate) mod inspect;
@@ -18,6 +19,7 @@ use crate::error::Error;
 /// The subcommands of `swarmctl node`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    Abandon(abandon::Abandon),
     Demote(demote::Demote),
     Inspect(inspect::Inspect),
     #[command(alias = "list")]
@@ -32,6 +34,7 @@ pub(crate) enum Command {
 impl Command {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
+            Self::Abandon(command) => command.run(host).await,
             Self::Demote(command) => command.run(host).await,
             Self::Inspect(command) => command.run(host).await,
             Self::Ls(command) => command.run(host).await,

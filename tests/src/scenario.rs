@@ -3,6 +3,7 @@
 //! ```text
 //! node add 3 [--label k=v] [--cpus 4] [--memory 8G]      node down|up|drain|pause|activate|rm n2
 //! node disconnect n2                                     (its daemon fails, its containers run)
+//! node abandon n2 db                                     (a volume of a removed node)
 //! node label n2 k=v      node unlabel n2 k      node resources n2 --cpus 1
 //! service create web [flags]      service update web [flags]      service scale web 5
 //! service rollback web      service rm web
@@ -109,6 +110,11 @@ fn node(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
             let id = node_named(world, name)?;
             world.remove_node(id);
         }
+        ["abandon", name, volume] => world.edit_cluster(|cluster| {
+            cluster
+                .lost_volumes
+                .retain(|lost| lost.hostname != *name || lost.name != *volume);
+        }),
         ["drain", name] => set_availability(world, name, Availability::Drain)?,
         ["pause", name] => set_availability(world, name, Availability::Pause)?,
         ["activate", name] => set_availability(world, name, Availability::Active)?,

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use proto::control::{GetNodeRequest, ListTasksRequest};
+use proto::control::ListTasksRequest;
+use types::Task;
 use types::node::{Availability, NodeState};
-use types::{Node, Task};
 
+use super::update_spec::read;
 use crate::connect::Connection;
 use crate::error::Error;
 use crate::output;
@@ -29,11 +30,7 @@ async fn watch(connection: &Connection, key: &str) -> Result<(), Error> {
     let mut control = connection.control();
     let mut shown = String::new();
     loop {
-        let request = GetNodeRequest {
-            key: key.to_owned(),
-        };
-        let view = control.get_node(request).await?.into_inner().node;
-        let node = Node::try_from(view.and_then(|view| view.node).unwrap_or_default())?;
+        let node = read(connection, key).await?;
         if node.spec.availability != Availability::Drain {
             let problem = format!("node {key} is {} again", node.spec.availability);
             return Err(Error::Failed(problem));

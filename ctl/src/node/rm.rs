@@ -2,6 +2,7 @@
 
 use clap::Args;
 use proto::control::RemoveNodeRequest;
+use types::cluster::{LostVolume, abandon_command};
 
 use crate::connect::Host;
 use crate::error::Error;
@@ -11,12 +12,12 @@ use crate::output;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl node rm n4
-  swarmctl node rm --force n4      Remove a node that is not down")]
+  swarmctl node rm --force n4      Remove a node that is not down, or give up its volumes")]
 pub(crate) struct Rm {
     /// Node ID, hostname or unique ID prefix
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
-    /// Remove nodes that are not down
+    /// Remove nodes that are not down, and let their tasks start on empty volumes
     #[arg(short, long)]
     force: bool,
 }
@@ -26,7 +27,18 @@ impl Rm {
         let mut control = host.connect().await?.control();
         output::each(self.nodes, async |key| {
             let force = self.force;
-            control.remove_node(RemoveNodeRequest { key, force }).await
+            let removed = control.remove_node(RemoveNodeRequest { key, force }).await?;
+            let lost = removed.into_inner().lost_volumes.into_iter();
+            for lost in lost.flat_map(LostVolume::try_from) {
+                output::note(format!(
+                    "warning: tasks keep waiting for volume {} of node {}: to start them without its \
+                     data, run `{}`",
+                    lost.name,
+                    lost.hostname,
+                    abandon_command(lost.node, &[&lost.name])
+                ));
+            }
+            Ok(())
         })
         .await
     }

@@ -4,7 +4,8 @@ use clap::Args;
 use types::NodeSpec;
 
 use super::drain;
-use super::update_spec::change;
+use super::update_spec::{change, plan};
+use crate::change_plan::PlanFlags;
 use crate::connect::Host;
 use crate::error::Error;
 use crate::output;
@@ -17,6 +18,7 @@ use crate::wait_timeout::WaitTimeout;
 #[command(after_help = "Examples:
   swarmctl node update --availability drain n2      Reschedule its tasks
   swarmctl node update --availability drain --wait n2     Return when it has no tasks
+  swarmctl node update --availability drain --plan n2     Show which services would stay down
   swarmctl node update --label-add zone=a --label-add ssd n2
   swarmctl node update --role manager n2")]
 pub(crate) struct Update {
@@ -26,7 +28,7 @@ pub(crate) struct Update {
     #[arg(long, value_enum, ignore_case = true)]
     availability: Option<AvailabilityFlag>,
     /// Wait until a drained node has no tasks
-    #[arg(long)]
+    #[arg(long, conflicts_with = "plan")]
     wait: bool,
     #[command(flatten)]
     timeout: WaitTimeout,
@@ -39,6 +41,8 @@ pub(crate) struct Update {
     /// Remove a node label
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
+    #[command(flatten)]
+    plan: PlanFlags,
 }
 
 impl Update {
@@ -58,17 +62,29 @@ impl Update {
             let problem = "--wait needs --availability drain";
             return Err(Error::Usage(problem.to_owned()));
         }
-        change(&connection, &self.node, |spec| self.apply(spec)).await?;
-        output::line(&self.node)?;
-        match self.wait {
-            true => {
-                let wait = drain::wait(&connection, &self.node);
-                self.timeout
-                    .limit(wait, &format!("node ps {}", self.node))
-                    .await
-            }
-            false => Ok(()),
+        let apply = |spec: &mut NodeSpec| self.apply(spec);
+        if self.plan.plan {
+            return self.plan.print(plan(&connection, &self.node, apply).await?);
         }
+        let mut warnings = vec![];
+        if self.availability == Some(AvailabilityFlag::Drain) {
+            // Managers of earlier versions cannot plan it, which must not prevent a drain.
+            warnings = match plan(&connection, &self.node, apply).await {
+                Ok(plan) => plan.unwrap_or_default().warnings,
+                Err(error) => vec![format!("failed to check which services stay down: {error}")],
+            };
+        }
+        change(&connection, &self.node, apply).await?;
+        output::line(&self.node)?;
+        for warning in warnings {
+            output::note(format!("warning: {warning}"));
+        }
+        if self.wait {
+            let wait = drain::wait(&connection, &self.node);
+            let check = format!("node ps {}", self.node);
+            self.timeout.limit(wait, &check).await?;
+        }
+        Ok(())
     }
 
     fn apply(&self, spec: &mut NodeSpec) -> Result<(), Error> {

@@ -1,6 +1,6 @@
 //! Updates node specs. Retries if the node changes concurrently.
 
-use proto::control::{GetNodeRequest, UpdateNodeRequest};
+use proto::control::{ChangePlan, GetNodeRequest, PlanNodeRequest, UpdateNodeRequest};
 use types::{Node, NodeRole, NodeSpec};
 
 use crate::connect::Connection;
@@ -26,11 +26,7 @@ pub(crate) async fn change(
     let mut control = connection.control();
     let mut tries = 0;
     loop {
-        let request = GetNodeRequest {
-            key: key.to_owned(),
-        };
-        let node = control.get_node(request).await?.into_inner().node;
-        let node = Node::try_from(node.and_then(|view| view.node).unwrap_or_default())?;
+        let node = read(connection, key).await?;
         let mut spec = node.spec.clone();
         change(&mut spec)?;
         if spec == node.spec {
@@ -47,6 +43,41 @@ pub(crate) async fn change(
             Err(error) => return Err(error),
         }
     }
+}
+
+/// Returns what [`change`] would do.
+pub(super) async fn plan(
+    connection: &Connection,
+    key: &str,
+    change: impl Fn(&mut NodeSpec) -> Result<(), Error>,
+) -> Result<Option<ChangePlan>, Error> {
+    let mut node = read(connection, key).await?;
+    change(&mut node.spec)?;
+    let request = PlanNodeRequest {
+        key: node.id.to_string(),
+        spec: Some((&node.spec).into()),
+    };
+    Ok(connection
+        .control()
+        .plan_node(request)
+        .await?
+        .into_inner()
+        .plan)
+}
+
+pub(super) async fn read(connection: &Connection, key: &str) -> Result<Node, Error> {
+    let request = GetNodeRequest {
+        key: key.to_owned(),
+    };
+    let view = connection
+        .control()
+        .get_node(request)
+        .await?
+        .into_inner()
+        .node;
+    Ok(Node::try_from(
+        view.and_then(|view| view.node).unwrap_or_default(),
+    )?)
 }
 
 /// Sets the role of nodes and prints the result for each.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
+use types::container_spec::{Mount, MountKind};
 use types::schedule::Overlap;
 use types::service::ServiceMode;
 use types::task::RestartCondition;
@@ -83,6 +84,11 @@ fn apply_to_task(task: &mut TaskSpec, flag: &str, value: &str) -> anyhow::Result
     match flag {
         "--image" => task.container.image = value.into(),
         "--env" => task.container.env.push(value.to_owned()),
+        "--volume" => task.container.mounts.push(Mount {
+            kind: MountKind::Volume,
+            source: value.to_owned(),
+            ..Mount::default()
+        }),
         "--reserve-cpu" => reserved.nano_cpus = values::nano_cpus(value)?,
         "--reserve-memory" => reserved.memory_bytes = values::bytes(value)?,
         "--constraint-rm" => placement

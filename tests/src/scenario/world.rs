@@ -1,6 +1,5 @@
 //! A cluster without network, disk and clock: the store, all leader loops, and simulated workers.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use manager::loops::planners;
@@ -8,14 +7,15 @@ use store::{
     Action, Change, Object, ObjectId, PlanContext, Planner, Refusal, State,
     TRANSACTION_ACTIONS_MAX, Transaction,
 };
+use types::cluster::LostVolume;
 use types::id::RandomSource;
 use types::node::{NodeDescription, NodeState, NodeStatus};
 use types::resources::Resources;
 use types::service::JobStatus;
 use types::update::{UpdateState, UpdateStatus};
 use types::{
-    ClusterSpec, Node, NodeId, NodeSpec, Platform, Service, ServiceId, ServiceSpec, TaskId,
-    TaskState, TaskStatus, Timestamp, Version,
+    Cluster, Node, NodeId, NodeSpec, Platform, Service, ServiceId, ServiceSpec, TaskId, TaskState,
+    TaskStatus, Timestamp, Version,
 };
 
 use super::audit::Audit;
@@ -269,6 +269,7 @@ impl World {
                 hostname: format!("n{}", self.nodes_made),
                 platform: Platform::new("linux", "x86_64"),
                 resources: machine.resources.clone(),
+                feature_level: types::FEATURE_LEVEL,
                 ..NodeDescription::default()
             }),
             status: NodeStatus {
@@ -310,8 +311,22 @@ impl World {
         self.must(vec![Action::Update(node.into())]);
     }
 
-    /// Removes a node. Its tasks become ORPHANED.
+    /// Removes a node. Its tasks become ORPHANED, and its volumes lost.
     pub fn remove_node(&mut self, id: NodeId) {
+        let node = self
+            .state
+            .node(id)
+            .expect("only existing nodes are removed");
+        let names = scheduler::needed_volumes(&self.state, node).into_iter();
+        let lost = names.map(|name| LostVolume {
+            name,
+            node: id,
+            hostname: node.hostname(),
+        });
+        let lost: Vec<_> = lost.collect();
+        if !lost.is_empty() {
+            self.edit_cluster(|cluster| cluster.lost_volumes.extend(lost));
+        }
         let live = self
             .state
             .tasks_on_node(id)
@@ -387,20 +402,18 @@ impl World {
 
     /// Sets the task history limit.
     pub fn set_history_limit(&mut self, limit: i64) {
-        let spec = ClusterSpec {
-            task_history_limit: limit,
-            ..ClusterSpec::default()
-        };
-        let action = match self.state.cluster() {
-            Some(cluster) => {
-                let mut cluster = types::Cluster::clone(cluster);
-                cluster.spec = spec;
-                Action::Update(Object::Cluster(Arc::new(cluster)))
-            }
-            None => Action::Create(Object::from(types::Cluster {
-                spec,
-                ..types::testing::cluster()
-            })),
+        self.edit_cluster(|cluster| cluster.spec.task_history_limit = limit);
+    }
+
+    /// Changes the cluster object, which only exists from then on.
+    pub fn edit_cluster(&mut self, edit: impl FnOnce(&mut Cluster)) {
+        let stored = self.state.cluster();
+        let mut cluster =
+            stored.map_or_else(types::testing::cluster, |stored| Cluster::clone(stored));
+        edit(&mut cluster);
+        let action = match stored {
+            Some(_) => Action::Update(Object::from(cluster)),
+            None => Action::Create(Object::from(cluster)),
         };
         self.must(vec![action]);
     }

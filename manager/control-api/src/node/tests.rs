@@ -1,5 +1,7 @@
 //! Tests for node updates and the protection of the quorum.
 
+mod volumes;
+
 use store::{Action, Object};
 use types::node::{Availability, NodeState};
 use types::{NodeId, NodeRole, NodeSpec, Task, TaskState, Timestamp};

@@ -6,6 +6,7 @@ mod builds;
 mod debugging;
 mod dockerfiles;
 mod images;
+mod node_commands;
 mod pulls;
 mod secrets;
 mod signatures;

@@ -1,0 +1,162 @@
+//! Drains and removals of nodes that have data.
+
+use std::sync::Arc;
+
+use store::Action;
+use types::container_spec::{Mount, MountKind};
+use types::node::{Availability, NodeState, NodeVolume};
+use types::service::ServiceMode;
+use types::{Node, NodeId, NodeSpec, TaskState};
+
+use crate::testing::{Fixture, spec};
+
+/// Three nodes, and services with a volume of the same name on n2. `db` and `agent` run there, `off` has no
+/// replicas, and no service uses the volume `old`. `web` has no volume, and runs on n2 and n3.
+async fn cluster() -> Fixture {
+    let fixture = Fixture::new(1, 2).await;
+    for number in 1..=3 {
+        let mut node = Node::clone(&fixture.api.get_node(&format!("n{number}")).unwrap().node);
+        let description = node.description.as_mut().unwrap();
+        description.feature_level = types::FEATURE_LEVEL;
+        if number == 2 {
+            let volume = |name: &str| NodeVolume {
+                name: name.to_owned(),
+                is_shared: false,
+            };
+            description.volumes = ["agent", "db", "off", "old"].map(volume).into();
+        }
+        fixture.act(Action::Update(node.into())).await;
+    }
+    let replicas = |replicas| ServiceMode::Replicated { replicas };
+    // Each task has a slot and a node.
+    let services = [
+        ("db", replicas(1), &[(1, 2)][..]),
+        ("off", replicas(0), &[]),
+        ("agent", ServiceMode::Global {}, &[(0, 2)]),
+        ("web", replicas(2), &[(1, 2), (2, 3)]),
+    ];
+    let mut number = 0;
+    for (name, mode, tasks) in services {
+        let mut spec = spec(name);
+        spec.mode = mode;
+        let task = Arc::make_mut(&mut spec.task);
+        if name != "web" {
+            task.container.mounts = vec![Mount {
+                kind: MountKind::Volume,
+                source: name.to_owned(),
+                target: "/data".into(),
+                ..Mount::default()
+            }];
+        }
+        if mode.is_global() {
+            task.placement.constraints = vec!["node.hostname==n2".into()];
+        }
+        let service = fixture.api.create_service(spec).await.unwrap().service;
+        for (slot, node) in tasks {
+            number += 1;
+            fixture
+                .task(number, &service, *slot, *node, TaskState::Running)
+                .await;
+        }
+    }
+    fixture
+}
+
+fn lost(fixture: &Fixture) -> Vec<String> {
+    let lost = fixture.api.lost_volumes(NodeId::from_number(2));
+    lost.into_iter().map(|lost| lost.name).collect()
+}
+
+#[tokio::test]
+async fn plan_of_a_drain_names_services_that_stay_down() {
+    let fixture = cluster().await;
+    let version = fixture.store.state().version();
+    let plan = async |node, availability| {
+        let spec = NodeSpec {
+            availability,
+            ..NodeSpec::default()
+        };
+        fixture.api.plan_node_update(node, spec).await
+    };
+    let drain = plan("n2", Availability::Drain).await.unwrap();
+    assert_eq!(
+        drain.warnings,
+        [
+            "service agent will stay down: it runs on no other node, and uses volume agent",
+            "service db will stay down: waiting for volume db on node n2, whose availability is drain",
+        ]
+    );
+    let tasks = drain
+        .tasks
+        .iter()
+        .filter(|task| !task.name.starts_with("agent"));
+    let tasks: Vec<_> = tasks
+        .map(|task| format!("{:?} {}", task.effect, task.name))
+        .collect();
+    assert_eq!(
+        tasks,
+        ["Stop db.1", "Wait db.1", "Stop web.1", "Start web.1"]
+    );
+    for (node, availability) in [("n2", Availability::Pause), ("n3", Availability::Drain)] {
+        assert_eq!(plan(node, availability).await.unwrap().warnings, [""; 0]);
+    }
+    let demotion = plan("n1", Availability::Active).await.unwrap_err();
+    assert!(demotion.to_string().contains("last manager"), "{demotion}");
+    assert_eq!(fixture.store.state().version(), version);
+}
+
+#[tokio::test]
+async fn node_removal_keeps_volumes_and_everything_of_other_nodes() {
+    let fixture = cluster().await;
+    fixture.node_state(2, NodeState::Down).await;
+    let before = fixture.store.state();
+    fixture.api.remove_node("n2", false).await.unwrap();
+    assert_eq!(lost(&fixture), ["db", "off"]);
+    let after = fixture.store.state();
+    let other = NodeId::from_number(3);
+    assert!(after.services().eq(before.services()));
+    assert!(after.tasks_on_node(other).eq(before.tasks_on_node(other)));
+    assert_eq!(after.node(other), before.node(other));
+
+    assert!(fixture.api.remove_node("n2", false).await.is_err());
+    fixture.api.remove_node("n3", true).await.unwrap();
+    assert_eq!(lost(&fixture), ["db", "off"]);
+}
+
+#[tokio::test]
+async fn only_named_volumes_of_removed_nodes_are_given_up() {
+    let fixture = cluster().await;
+    fixture.node_state(2, NodeState::Down).await;
+    let id = fixture.api.remove_node("n2", false).await.unwrap();
+    let abandon = async |node: &str, names: &[&str]| {
+        let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
+        fixture.api.abandon_volumes(node, &names).await
+    };
+    for (node, names, problem) in [
+        ("n2", &["db", "old"][..], "select one of db, off"),
+        ("n2", &[], "at least one volume"),
+        ("n3", &["db"], "remove it first"),
+        ("n9", &["db"], "no task waits for a volume of node n9"),
+    ] {
+        let error = abandon(node, names).await.unwrap_err().to_string();
+        assert!(error.contains(problem), "{error}");
+        assert_eq!(lost(&fixture), ["db", "off"]);
+    }
+    abandon(id.as_str(), &["db"]).await.unwrap();
+    assert_eq!(lost(&fixture), ["off"]);
+}
+
+#[tokio::test]
+async fn forced_removal_gives_up_volumes_also_afterward() {
+    for was_removed in [false, true] {
+        let fixture = cluster().await;
+        fixture.node_state(2, NodeState::Down).await;
+        if was_removed {
+            fixture.api.remove_node("n2", false).await.unwrap();
+        }
+        fixture.api.remove_node("n2", true).await.unwrap();
+        assert_eq!(lost(&fixture), [""; 0]);
+        let error = fixture.api.remove_node("n2", true).await.unwrap_err();
+        assert_eq!(error.to_string(), "node n2 not found");
+    }
+}

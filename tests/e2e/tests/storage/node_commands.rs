@@ -1,0 +1,82 @@
+//! Commands reach the task that moved to another node, and those for nodes keep its data.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use harness::{HostOptions, Node, wait_for};
+
+/// Returns whether `swarmctl` succeeds, and its output and errors.
+fn run(node: &Node, command: &str) -> (bool, String) {
+    let words: Vec<&str> = command.split_whitespace().collect();
+    let output = node.ctl_command(&words).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat());
+    (output.status.success(), text.unwrap())
+}
+
+/// Repeats a command until it succeeds with this text.
+fn until(node: &Node, command: &str, expected: &str) -> String {
+    let attempt = || match run(node, command) {
+        (true, text) if text.contains(expected) => Ok(Ok(text)),
+        (_, text) => Ok(Err(text)),
+    };
+    wait_for(command, attempt).unwrap()
+}
+
+fn succeeds(node: &Node, command: &str, expected: &str) {
+    let (is_success, text) = run(node, command);
+    assert!(is_success && text.contains(expected), "{command}: {text}");
+}
+
+#[test]
+fn commands_follow_tasks_and_keep_their_data() {
+    let Some(mut lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+        return;
+    };
+    let index = lab.add_node().unwrap();
+    lab.node(index).start_daemon().unwrap();
+    lab.join(index, "worker").unwrap();
+    let (manager, worker) = (lab.node(0), lab.node(index));
+    let name = worker.name();
+    let create = "service create -d --name db --stop-signal KILL --env NODE={{.Node.Hostname}} \
+                  --constraint node.role==manager busybox:1";
+    succeeds(manager, create, "");
+    let (exec, on) = ("exec db.1 /bin/busybox env", |node: &Node| {
+        format!("NODE={}", node.name())
+    });
+    until(manager, exec, &on(manager));
+
+    // The manager still has the container of the previous task.
+    let update = "service update -d --constraint-rm node.role==manager --constraint-add node.role==worker \
+                  --mount-add source=data,target=/data db";
+    succeeds(manager, update, "");
+    until(manager, exec, &on(worker));
+    succeeds(worker, exec, &on(worker));
+    let tasks = "service ps --no-trunc --format {{.Node}}:{{.CurrentState}}:{{.Error}} db";
+    until(manager, tasks, &format!("{name}:Running"));
+    succeeds(
+        manager,
+        "service update -d --constraint-rm node.role==worker db",
+        "",
+    );
+
+    let warning = format!("service db will stay down: waiting for volume data on node {name}");
+    let drain = format!("node update --availability drain {name}");
+    succeeds(manager, &format!("{drain} --plan"), &warning);
+    succeeds(
+        manager,
+        &format!("node inspect -f {{{{.Spec.Availability}}}} {name}"),
+        "active",
+    );
+    succeeds(manager, &format!("{drain} --wait"), &warning);
+    let (is_success, text) = run(worker, "inspect --type container db.1");
+    assert!(!is_success && text.contains("on a manager"), "{text}");
+
+    succeeds(worker, "leave", "");
+    until(
+        manager,
+        &format!("node rm {name}"),
+        "keep waiting for volume data",
+    );
+    let status = until(manager, tasks, "which was removed");
+    let command = status.split('`').nth(1).unwrap();
+    succeeds(manager, command.strip_prefix("swarmctl ").unwrap(), "data");
+    until(manager, exec, &on(manager));
+}

@@ -106,8 +106,11 @@ impl StateMachine for StoreStateMachine {
             Some(decoded) => decoded.state,
             None => codec::decode_snapshot(data)?,
         };
+        // Its events are not part of a snapshot. The store is empty when a manager starts or joins.
+        if self.store.state().cluster().is_some() {
+            self.events.skip();
+        }
         self.store.replace(state);
-        // Its events are not part of a snapshot.
         drop(
             self.applied
                 .lock()

@@ -15,14 +15,21 @@ use prost::Message as _;
 use proto::convert::{decode_event, encode_event};
 use proto::events::WatchResponse;
 use seal::{StoreKey, Zeroizing};
-use types::{EventIndex, EventKind, EventQuery, Timestamp};
+use types::{Event, EventIndex, EventQuery, Timestamp};
 
 use crate::segments::Series;
+use crate::unwritten::{Unwritten, missed, missed_before, series_of};
 
 const EVENTS: &str = "events";
 const AUDIT: &str = "audit";
 /// Largest block: a batch of events, each of which is limited.
 const BLOCK_BYTES_MAX: usize = 16 << 20;
+/// Maximum number of events in a block.
+const BLOCK_EVENTS_MAX: usize = 500;
+
+const TOO_SLOW: &str = "they arrived faster than this manager could store them";
+const NOT_STORED: &str = "this manager failed to store them";
+const DAMAGED: &str = "a file with events on this manager is damaged";
 
 /// Where a manager keeps events.
 #[derive(Clone)]
@@ -68,10 +75,9 @@ pub(crate) struct Files {
 struct State {
     keys: Arc<Vec<StoreKey>>,
     series: [Series; 2],
-    /// Index of the last event on disk.
+    /// Index of the last event on disk or in `unwritten`.
     written: EventIndex,
-    /// Number of events that could not be written since.
-    lost: u64,
+    unwritten: Unwritten,
 }
 
 /// Part of the events on disk.
@@ -87,20 +93,17 @@ impl Files {
         let dir = options.dir;
         durable::create_private_dir(&dir).map_err(failed_to("create", &dir))?;
         let open = |name, limit| Series::open(&dir, name, limit).map_err(failed_to("read", &dir));
-        let series = [open(EVENTS, options.events)?, open(AUDIT, options.audit)?];
+        let mut series = [open(EVENTS, options.events)?, open(AUDIT, options.audit)?];
         let keys = Arc::new(store_keys(&options.keys));
-        let last = series.iter().filter_map(|series| {
-            let path = series.paths().pop()?;
-            let last = read(&path, &keys).events.last().map(|event| event.index);
-            // A file without events that can be read still proves that there were some.
-            last.or_else(|| path.to_str()?.rsplit_once('-')?.1.parse().ok())
-        });
-        let written = last.max().unwrap_or_default();
+        let mut written = EventIndex::default();
+        for series in &mut series {
+            written = written.max(last_index(series, &keys).map_err(failed_to("repair", &dir))?);
+        }
         let state = State {
             keys,
             series,
             written,
-            lost: 0,
+            unwritten: Unwritten::default(),
         };
         Ok(Self {
             dir,
@@ -112,38 +115,37 @@ impl Files {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Index of the last event on disk.
+    /// Index of the last event that was appended.
     pub(crate) fn written(&self) -> EventIndex {
         self.lock().written
     }
 
-    /// Appends events. Blocks. After an error, they are lost.
-    pub(crate) fn append(&self, batch: &Batch) -> Result<(), FileError> {
+    /// Appends events. They remain in memory until [`Self::flush`] succeeds.
+    pub(crate) fn append(&self, batch: Batch) {
         let mut state = self.lock();
-        state.lost += batch.missed;
-        let mut result = Ok(());
-        for number in 0..state.series.len() {
-            let is_audit = state.series[number].name == AUDIT;
-            let events = batch.events.iter();
-            let events = events.filter(|event| (event.kind == EventKind::Audit) == is_audit);
-            let events: Vec<&Recorded> = events.map(|event| &**event).collect();
-            let Some(first) = events.first() else {
-                continue;
-            };
-            let missed = if is_audit { 0 } else { state.lost };
-            match state.append(number, first.index, missed, &events) {
-                Ok(()) if !is_audit => state.lost = 0,
-                Ok(()) => {}
-                Err(error) => {
-                    state.lost += u64::try_from(events.len()).unwrap_or(u64::MAX);
-                    result = Err(error);
-                }
-            }
+        let after = state.written;
+        let notes = batch.events.first().filter(|_| batch.missed > 0);
+        let notes = notes.map(|first| missed_before(first.index, first.time, TOO_SLOW));
+        let notes = notes.into_iter().flatten().map(recorded);
+        state.written = batch
+            .events
+            .last()
+            .map_or(after, |last| last.index.max(after));
+        let events = notes.chain(batch.events);
+        state
+            .unwritten
+            .extend(events.filter(|event| event.index > after));
+    }
+
+    /// Writes the appended events. Blocks. After an error, the next call continues with the same ones.
+    pub(crate) fn flush(&self) -> Result<(), FileError> {
+        let mut state = self.lock();
+        while !state.unwritten.events().is_empty() {
+            let written = state.write_next();
+            written.map_err(failed_to("write events in", &self.dir))?;
         }
-        if let Some(last) = batch.events.last() {
-            state.written = last.index;
-        }
-        result.map_err(failed_to("write events in", &self.dir))
+        let pruned = state.series.iter_mut().try_for_each(Series::prune);
+        pruned.map_err(failed_to("delete events in", &self.dir))
     }
 
     /// Whether events after this index were deleted.
@@ -156,30 +158,40 @@ impl Files {
     pub(crate) fn read(&self, after: EventIndex, query: &EventQuery) -> Chunk {
         let state = self.lock();
         let (mut reached, mut files) = (state.written.max(after), vec![]);
-        for series in &state.series {
+        for (number, series) in state.series.iter().enumerate() {
             if (series.name != AUDIT || query.with_audit)
                 && let Some((path, end)) = series.next_after(after)
             {
                 reached = end.map_or(reached, |end| reached.min(end));
-                files.push(path);
+                files.push((path, number));
             }
         }
         let keys = Arc::clone(&state.keys);
+        let is_next = |event: &Recorded| {
+            after < event.index && event.index <= reached && query.selects(event)
+        };
+        let unwritten = state.unwritten.events().iter();
+        let mut events: Vec<_> = unwritten.filter(|event| is_next(event)).cloned().collect();
         drop(state);
-        let mut batch = Batch::default();
-        for path in files {
+        for (path, series) in files {
             if query.since.is_some_and(|since| ends_before(&path, since)) {
                 continue;
             }
-            let mut found = read(&path, &keys);
-            let is_next = |index| after < index && index <= reached;
-            found
-                .events
-                .retain(|event| is_next(event.index) && query.selects(event));
-            batch.missed += found.missed;
-            batch.events.append(&mut found.events);
+            let found = read(&path, &keys).unwrap_or_else(|error| {
+                if error.kind() == io::ErrorKind::NotFound {
+                    // It has reached its age or the size limit in the meantime.
+                    return vec![];
+                }
+                tracing::warn!(path = %path.display(), %error, "failed to read stored events");
+                let time = query.since.or(query.until).unwrap_or_default();
+                vec![recorded(missed(reached, time, DAMAGED)[series].clone())]
+            });
+            events.extend(found.into_iter().filter(|event| is_next(event)));
         }
-        batch.events.sort_by_key(|event| event.index);
+        // Those that were unwritten may be in the files by now.
+        events.sort_by_key(|event| (event.index, event.kind, event.time));
+        events.dedup_by(|second, first| ***second == ***first);
+        let batch = Batch { missed: 0, events };
         Chunk { batch, reached }
     }
 
@@ -197,16 +209,34 @@ impl Files {
 }
 
 impl State {
-    fn append(
-        &mut self,
-        series: usize,
-        first: EventIndex,
-        missed: u64,
-        events: &[&Recorded],
-    ) -> io::Result<()> {
-        let events = events.iter().map(|it| it.encoded(encode_event).to_vec());
+    /// Writes the first unwritten events to both series, or to none: after a restart, the Raft log only
+    /// repeats the events after the last one on disk.
+    fn write_next(&mut self) -> io::Result<()> {
+        let count = self.unwritten.events().len().min(BLOCK_EVENTS_MAX);
+        let ends = self.series.each_ref().map(Series::end);
+        let written = (0..ends.len()).try_for_each(|series| self.write_block(series, count));
+        if written.is_ok() {
+            self.unwritten.remove(count);
+            return written;
+        }
+        for (series, end) in self.series.iter_mut().zip(ends) {
+            if let Err(error) = series.truncate(end) {
+                tracing::debug!(%error, "failed to remove incomplete events");
+            }
+        }
+        written
+    }
+
+    /// Writes those of the first `count` unwritten events that belong to a series.
+    fn write_block(&mut self, series: usize, count: usize) -> io::Result<()> {
+        let events = self.unwritten.events().iter().take(count);
+        let mut events = events.filter(|event| series_of(event) == series).peekable();
+        let Some(first) = events.peek().map(|event| event.index) else {
+            return Ok(());
+        };
+        let events = events.map(|event| event.encoded(encode_event).to_vec());
         let message = WatchResponse {
-            missed,
+            missed: 0,
             events: events.collect(),
         };
         let block = sealed(&self.keys, message.encode_to_vec())?;
@@ -217,6 +247,29 @@ impl State {
             _ => Ok(()),
         }
     }
+}
+
+/// The index of the last event of a series. Deletes the files at its end that a crash or a full disk has
+/// left without an event.
+fn last_index(series: &mut Series, keys: &[StoreKey]) -> io::Result<EventIndex> {
+    while let Some(path) = series.paths().pop() {
+        match read(&path, keys).map(|events| events.last().map(|event| event.index)) {
+            Ok(Some(last)) => return Ok(last),
+            Ok(None) => series.remove_last()?,
+            Err(_) => {
+                // A file that cannot be read still proves that there was an event.
+                let first = path
+                    .to_str()
+                    .and_then(|path| path.rsplit_once('-')?.1.parse().ok());
+                return Ok(first.unwrap_or_default());
+            }
+        }
+    }
+    Ok(EventIndex::default())
+}
+
+fn recorded(event: Event) -> Arc<Recorded> {
+    Arc::new(Recorded::new(event))
 }
 
 fn store_keys(keys: &[Zeroizing<[u8; 32]>]) -> Vec<StoreKey> {
@@ -258,27 +311,21 @@ fn blocks(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Zeroizing<Vec<u8>>>>
     Ok(blocks)
 }
 
-/// Reads all events of a file. Without its damaged part, the reader has missed something.
-fn read(path: &Path, keys: &[StoreKey]) -> Batch {
-    let decode = || -> io::Result<Batch> {
-        let mut batch = Batch::default();
-        for block in blocks(path, keys)? {
-            let message = WatchResponse::decode(&block[..])?;
-            batch.missed += message.missed;
-            for event in message.events {
-                let event = decode_event(&event).map_err(io::Error::other)?;
-                batch.events.push(Arc::new(Recorded::new(event)));
-            }
+/// Reads all events of a file.
+fn read(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Arc<Recorded>>> {
+    let mut all = vec![];
+    for block in blocks(path, keys)? {
+        let message = WatchResponse::decode(&block[..])?;
+        let events = message.events.iter().map(|event| decode_event(event));
+        let events: Vec<Event> = events.collect::<Result<_, _>>().map_err(io::Error::other)?;
+        // Earlier versions have only stored the number of lost events, of both series together.
+        if let Some(first) = events.first().filter(|_| message.missed > 0) {
+            let notes = missed(first.index, first.time, NOT_STORED);
+            all.extend(notes.map(|note| recorded(note.with("events", message.missed))));
         }
-        Ok(batch)
-    };
-    decode().unwrap_or_else(|error| {
-        tracing::warn!(path = %path.display(), %error, "failed to read stored events");
-        Batch {
-            missed: 1,
-            events: vec![],
-        }
-    })
+        all.extend(events.into_iter().map(recorded));
+    }
+    Ok(all)
 }
 
 fn reencrypt(path: &Path, old: &[StoreKey], new: &[StoreKey]) -> io::Result<()> {

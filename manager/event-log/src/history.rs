@@ -42,7 +42,7 @@ pub(crate) fn read(
                 tokio::time::sleep(WRITE_PAUSE).await;
             }
             let batch = Some(chunk.batch);
-            let batch = batch.filter(|batch| batch.missed > 0 || !batch.events.is_empty());
+            let batch = batch.filter(|batch| !batch.events.is_empty());
             let batch = futures::stream::iter(batch);
             Some((batch.boxed(), Some(chunk.reached)))
         }

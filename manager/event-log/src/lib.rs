@@ -15,9 +15,10 @@ mod files;
 mod history;
 mod log;
 mod segments;
+mod unwritten;
 mod writer;
 
-pub use events::{Batch, Deleted, EventStream};
+pub use events::{Batch, Deleted, EventStream, Recorded};
 pub use files::{DiskOptions, Limit};
 pub use log::{Entry, EventLog};
 pub use writer::{EventWriter, Written};

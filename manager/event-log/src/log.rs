@@ -1,6 +1,7 @@
 //! The events of the cluster on this manager.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,10 +15,13 @@ use tokio_util::sync::CancellationToken;
 use types::{Event, EventIndex, EventQuery, NodeId, Timestamp, Version};
 
 use crate::files::{DiskOptions, Files};
+use crate::unwritten::missed_before;
 use crate::{audit, changes, history};
 
 /// Pause between two writes to disk. The Raft log still contains what a crash prevents.
 const WRITE_PAUSE: Duration = Duration::from_millis(200);
+
+const SKIPPED: &str = "this manager has caught up with a snapshot: other managers may have them";
 
 /// An applied entry of the Raft log.
 pub struct Entry<'a> {
@@ -38,6 +42,8 @@ pub struct EventLog {
     files: Option<Arc<Files>>,
     /// The last event of each node, with the index that the node has given it.
     nodes: Arc<Mutex<BTreeMap<NodeId, EventIndex>>>,
+    /// Whether entries are missing before the next one.
+    has_gap: Arc<AtomicBool>,
     /// Canceled when the manager stops. Readers continue on another one.
     end: CancellationToken,
 }
@@ -55,6 +61,7 @@ impl EventLog {
             journal: Journal::after(last.unwrap_or_default()),
             files: files.map(Arc::new),
             nodes: Arc::default(),
+            has_gap: Arc::default(),
             end: CancellationToken::new(),
         }
     }
@@ -85,7 +92,17 @@ impl EventLog {
             let index = EventIndex { entry, number };
             Event { index, ..event }
         });
+        if self.has_gap.swap(false, Ordering::Relaxed) {
+            let entry = entry.version.index;
+            let first = EventIndex { entry, number: 0 };
+            self.journal.record(missed_before(first, now, SKIPPED));
+        }
         self.journal.record(events);
+    }
+
+    /// Notes that a snapshot replaces the entries before the next one, whose events it does not contain.
+    pub fn skip(&self) {
+        self.has_gap.store(true, Ordering::Relaxed);
     }
 
     /// Removes the events that were already recorded: a node repeats those for which the previous leader has
@@ -128,28 +145,15 @@ impl EventLog {
         Ok(history::read(files, journal, after, query, now).boxed())
     }
 
-    /// Writes events to disk until `stopping`.
-    pub async fn run(self, stopping: CancellationToken) {
-        let Some(files) = self.files else { return };
-        // Created before any event: the first entries follow after the start of the Raft member.
-        let mut unwritten = self.journal.follow_all();
-        let mut was_written = true;
-        while let Some(batch) = stopping.run_until_cancelled(unwritten.next()).await {
-            let files = Arc::clone(&files);
-            let written = blocking(move || files.append(&batch)).await;
-            if let Err(error) = &written
-                && was_written
-            {
-                let error = failure::chain(error);
-                tracing::error!(error, "failed to store events: they are only in memory");
-            }
-            was_written = written.is_ok();
-            tokio::select! {
-                () = stopping.cancelled() => {}
-                () = tokio::time::sleep(WRITE_PAUSE) => {}
+    /// Writes events to disk until `stopping`. Repeats writes that fail.
+    pub fn run(self, stopping: CancellationToken) -> impl Future<Output = ()> + Send {
+        // Created before the future runs, and thus before the Raft member repeats its entries.
+        let follower = self.journal.follow_all();
+        async move {
+            if let Some(files) = self.files {
+                write(files, follower, stopping).await;
             }
         }
-        write_rest(files, unwritten).await;
     }
 
     /// Encrypts the stored events with a new key.
@@ -161,15 +165,34 @@ impl EventLog {
     }
 }
 
-async fn write_rest(files: Arc<Files>, mut unwritten: Follower) {
-    let rest = move || -> Result<(), FileError> {
-        while let Some(batch) = unwritten.take() {
-            files.append(&batch)?;
+async fn write(files: Arc<Files>, mut follower: Follower, stopping: CancellationToken) {
+    let mut has_failed = false;
+    loop {
+        let mut batches = vec![];
+        if !has_failed {
+            batches.extend(stopping.run_until_cancelled(follower.next()).await);
         }
-        Ok(())
-    };
-    if let Err(error) = blocking(rest).await {
-        let error = failure::chain(&error);
-        tracing::warn!(error, "failed to store the last events");
+        let is_last = stopping.is_cancelled();
+        batches.extend(std::iter::from_fn(|| follower.take()));
+        let files = Arc::clone(&files);
+        let written = blocking(move || {
+            batches.into_iter().for_each(|batch| files.append(batch));
+            files.flush()
+        });
+        let error = written.await.err().map(|error| failure::chain(&error));
+        match &error {
+            Some(error) if !has_failed => {
+                tracing::error!(error, "failed to store events, retrying")
+            }
+            None if has_failed => tracing::info!("events are stored again"),
+            Some(_) | None => {}
+        }
+        has_failed = error.is_some();
+        if is_last {
+            return;
+        }
+        stopping
+            .run_until_cancelled(tokio::time::sleep(WRITE_PAUSE))
+            .await;
     }
 }

@@ -81,7 +81,7 @@ impl Series {
         first.is_some_and(|(number, segment)| *number > 0 && after < segment.first.previous())
     }
 
-    /// Appends a block, whose first event has this index.
+    /// Appends a block, whose first event has this index. After an error, a part of it can remain.
     pub(crate) fn append(&mut self, first: EventIndex, block: &[u8]) -> io::Result<()> {
         let last = self.segments.last_key_value();
         let (mut number, segment) = last.map_or((0, None), |(number, it)| (*number, Some(*it)));
@@ -100,15 +100,40 @@ impl Series {
                 self.current.insert(file)
             }
         };
-        if let Err(error) = file.write_all(block) {
-            // The file ends with an incomplete block now.
-            self.current = None;
-            return Err(error);
-        }
+        file.write_all(block)?;
         if let Some(segment) = self.segments.get_mut(&number) {
             segment.bytes += u64::try_from(block.len()).unwrap_or(u64::MAX);
         }
-        self.prune()
+        Ok(())
+    }
+
+    /// The end of the series, for [`Self::truncate`].
+    pub(crate) fn end(&self) -> Option<(u64, u64)> {
+        let last = self.segments.last_key_value();
+        last.map(|(number, segment)| (*number, segment.bytes))
+    }
+
+    /// Removes what the last [`Self::append`] has written after `end`, also a part of a block.
+    pub(crate) fn truncate(&mut self, end: Option<(u64, u64)>) -> io::Result<()> {
+        let (Some(mut last), Some(file)) = (self.segments.last_entry(), self.current.take()) else {
+            return Ok(());
+        };
+        let Some((_, bytes)) = end.filter(|(number, _)| number == last.key()) else {
+            return self.remove_last();
+        };
+        file.set_len(bytes)?;
+        last.get_mut().bytes = bytes;
+        self.current = Some(file);
+        Ok(())
+    }
+
+    /// Deletes the last file, which must not be open.
+    pub(crate) fn remove_last(&mut self) -> io::Result<()> {
+        if let Some((number, segment)) = self.segments.last_key_value() {
+            std::fs::remove_file(self.path(*number, segment.first))?;
+        }
+        self.segments.pop_last();
+        Ok(())
     }
 
     /// Continues with a new file.

@@ -1,6 +1,7 @@
 //! Stored events: across restarts, key rotations, deletions and crashes.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -9,7 +10,8 @@ use store::{EventRecord, State};
 use tokio_util::sync::CancellationToken;
 use types::{Event, EventIndex, EventKind, EventQuery, NodeId, Timestamp, Version};
 
-use crate::{DiskOptions, Entry, EventLog, Limit};
+use crate::files::Files;
+use crate::{Batch, DiskOptions, Entry, EventLog, Limit, Recorded};
 
 const NOW: Timestamp = Timestamp(1_000_000_000);
 
@@ -43,7 +45,7 @@ async fn write(log: &EventLog) {
     log.clone().run(stop).await;
 }
 
-/// The indexes of all events after this one, and the number of missed ones.
+/// The indexes of all events after this one, and the number of reports about lost ones.
 async fn read(log: &EventLog, after: &str, with_audit: bool) -> (Vec<EventIndex>, u64) {
     let query = EventQuery {
         after: Some(after.parse().unwrap()),
@@ -54,8 +56,13 @@ async fn read(log: &EventLog, after: &str, with_audit: bool) -> (Vec<EventIndex>
     let (mut events, mut missed) = (vec![], 0);
     let mut batches = log.watch(query, NOW).unwrap();
     while let Some(batch) = batches.next().await {
-        missed += batch.missed;
-        events.extend(batch.events.iter().map(|event| event.index));
+        assert_eq!(batch.missed, 0, "the reader is not slow");
+        for event in batch.events {
+            match event.action.as_str() {
+                "missed" => missed += 1,
+                _ => events.push(event.index),
+            }
+        }
     }
     (events, missed)
 }
@@ -153,6 +160,68 @@ async fn old_events_are_deleted_but_not_the_audit_log() {
     let (audit, others): (Vec<_>, Vec<_>) = events.partition(|it| it.kind == EventKind::Audit);
     assert_eq!(audit.len(), 199);
     assert!((10..150).contains(&others.len()), "{}", others.len());
+}
+
+/// Makes the creation of a file of the audit log fail, and returns the obstacle.
+fn block(dir: &Path, name: &str) -> std::path::PathBuf {
+    let path = dir.join("events").join(name);
+    std::fs::create_dir(&path).unwrap();
+    path
+}
+
+#[tokio::test]
+async fn failed_writes_are_repeated_also_after_a_restart() {
+    for is_restarted in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || EventLog::open(options(dir.path(), &[1])).unwrap();
+        let mut log = open();
+        let obstacle = block(dir.path(), "audit-00000000-1.1");
+        record(&log, 1..4);
+        write(&log).await;
+        std::fs::remove_dir(obstacle).unwrap();
+        if is_restarted {
+            // Earlier versions leave empty files on a full disk.
+            std::fs::write(dir.path().join("events/audit-00000000-3.1"), "").unwrap();
+            log = open();
+        }
+        record(&log, 1..6);
+        write(&log).await;
+        assert_eq!(read(&open(), "0.0", true).await, (indexes(1..6, 0..2), 0));
+    }
+}
+
+#[test]
+fn events_beyond_the_limit_of_a_failed_disk_are_counted() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = Files::open(options(dir.path(), &[1])).unwrap();
+    for entry in 1..8 {
+        let event = Event {
+            index: EventIndex { entry, number: 0 },
+            ..Event::local(NOW, EventKind::Audit, "tag", "x".repeat(1 << 20))
+        };
+        let events = vec![Arc::new(Recorded::new(event))];
+        files.append(Batch { missed: 0, events });
+    }
+    let query = EventQuery {
+        with_audit: true,
+        ..EventQuery::default()
+    };
+    let events = files.read(EventIndex::default(), &query).batch.events;
+    let found: Vec<_> = events.iter().map(|event| event.index).collect();
+    assert_eq!(found, indexes(1..6, 0..1));
+    assert_eq!(
+        events[4].to_string(),
+        r#"audit "missed"  cause="this manager could not write them to its disk" events="3""#
+    );
+}
+
+#[tokio::test]
+async fn entries_that_a_snapshot_replaces_are_reported() {
+    let log = EventLog::default();
+    record(&log, 1..2);
+    log.skip();
+    record(&log, 9..11);
+    assert_eq!(read(&log, "1.1", true).await, (indexes(9..11, 0..2), 2));
 }
 
 #[tokio::test]

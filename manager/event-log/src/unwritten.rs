@@ -1,0 +1,98 @@
+//! Events that wait for space on the disk, and the events that report lost ones.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use events::Recorded;
+use types::{Event, EventIndex, EventKind, Timestamp};
+
+/// Approximate maximum size of the waiting events of the audit log, and that of all others.
+const BYTES_MAX: usize = 4 << 20;
+
+const MISSED: &str = "missed";
+const DISK_FAILED: &str = "this manager could not write them to its disk";
+
+/// Events in order that are not on disk yet.
+#[derive(Default)]
+pub(crate) struct Unwritten {
+    events: VecDeque<Arc<Recorded>>,
+    /// Size of the events of each series.
+    bytes: [usize; 2],
+}
+
+impl Unwritten {
+    /// Appends events. An event with their number replaces those beyond the limit.
+    pub(crate) fn extend(&mut self, events: impl IntoIterator<Item = Arc<Recorded>>) {
+        let mut lost: [Vec<Arc<Recorded>>; 2] = Default::default();
+        for event in events {
+            let series = series_of(&event);
+            if self.bytes[series] < BYTES_MAX {
+                self.bytes[series] += event.bytes();
+                self.events.push_back(event);
+            } else {
+                lost[series].push(event);
+            }
+        }
+        for events in lost {
+            if let Some(first) = events.first() {
+                self.count_lost(first, events.len());
+            }
+        }
+    }
+
+    fn count_lost(&mut self, first: &Event, count: usize) {
+        let series = series_of(first);
+        let last = self
+            .events
+            .iter_mut()
+            .rfind(|event| series_of(event) == series);
+        let mut note = missed(first.index, first.time, DISK_FAILED)[series].clone();
+        match last.filter(|last| last.node.is_none() && last.attribute("cause") == DISK_FAILED) {
+            Some(last) => {
+                let earlier: usize = last.attribute("events").parse().unwrap_or_default();
+                note.index = last.index;
+                *last = Arc::new(Recorded::new(note.with("events", earlier + count)));
+            }
+            None => {
+                let note = note.with("events", count);
+                self.bytes[series] += note.bytes();
+                let position = self
+                    .events
+                    .partition_point(|event| event.index < note.index);
+                self.events.insert(position, Arc::new(Recorded::new(note)));
+            }
+        }
+    }
+
+    pub(crate) fn events(&self) -> &VecDeque<Arc<Recorded>> {
+        &self.events
+    }
+
+    /// Removes the first events, which were written.
+    pub(crate) fn remove(&mut self, count: usize) {
+        for event in self.events.drain(..count) {
+            let bytes = &mut self.bytes[series_of(&event)];
+            *bytes = bytes.saturating_sub(event.bytes());
+        }
+    }
+}
+
+/// The series of files for an event: 1 is the audit log.
+pub(crate) fn series_of(event: &Event) -> usize {
+    usize::from(event.kind == EventKind::Audit)
+}
+
+/// The events that report lost ones, for each series.
+pub(crate) fn missed(index: EventIndex, time: Timestamp, cause: &str) -> [Event; 2] {
+    [EventKind::Daemon, EventKind::Audit].map(|kind| Event {
+        index,
+        ..Event::of_cluster(time, kind, MISSED, "").with("cause", cause)
+    })
+}
+
+/// Like [`missed`], with the two indexes before this one.
+pub(crate) fn missed_before(index: EventIndex, time: Timestamp, cause: &str) -> [Event; 2] {
+    let mut events = missed(index.previous(), time, cause);
+    events[0].index = events[1].index.previous();
+    events
+}

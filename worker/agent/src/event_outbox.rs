@@ -1,52 +1,190 @@
 //! Events of this node on their way to the leader.
 
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex as SyncMutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use events::{Follower, Journal};
+use background::blocking;
+use events::{Batch, Follower, Journal};
 use proto::dispatcher as wire;
-use proto::events::Event as WireEvent;
 use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio_util::sync::CancellationToken;
 use types::{Event, EventKind, Timestamp};
+
+use crate::audit_backlog::{self, Backlog, Extent, NO_MANAGER, missed};
+
+/// Time after which unconfirmed audit events are saved. The leader usually confirms them earlier, and nothing
+/// is written.
+const SAVE_DELAY: Duration = Duration::from_millis(250);
+/// Maximum number of events of the backlog in a message.
+const BACKLOG_BATCH_MAX: usize = 500;
+/// The extent of a backlog without events.
+const EMPTY: Extent = (None, 0);
 
 /// The events that the leader has not received yet. Clones share them, so that the next agent continues.
 #[derive(Clone, Debug)]
-pub struct NodeEvents(Arc<Mutex<Outbox>>);
+pub struct NodeEvents {
+    outbox: Arc<Mutex<Outbox>>,
+    backlog: SharedBacklog,
+    /// The directory of the agent, which only exists while the machine is in a swarm.
+    dir: Option<PathBuf>,
+    /// Locked while the file is written.
+    saving: Arc<Mutex<()>>,
+}
+
+#[derive(Clone, Debug)]
+struct SharedBacklog(Arc<SyncMutex<Backlog>>);
+
+impl SharedBacklog {
+    fn lock(&self) -> MutexGuard<'_, Backlog> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// The events of this node, while an agent sends them.
 #[derive(Debug)]
 pub(crate) struct Outbox {
-    journal: Journal,
     follower: Follower,
+    backlog: SharedBacklog,
+    /// The next events of the journal, while earlier ones of the backlog are sent.
+    held: Option<Batch>,
     /// The events in the last message, until it is acknowledged.
-    sent: Vec<WireEvent>,
+    sent: Vec<Event>,
     is_waiting: bool,
     /// Number of the last message.
     sequence: u64,
 }
 
 impl NodeEvents {
-    /// Sends everything in the journal.
+    /// Sends everything in the journal, and saves nothing.
     #[must_use]
     pub fn new(journal: &Journal) -> Self {
-        Self(Arc::new(Mutex::new(Outbox {
-            journal: journal.clone(),
-            follower: journal.follow_all(),
+        Self::with_backlog(Backlog::new(journal), None)
+    }
+
+    /// Creates the journal of a daemon that starts now. The audit events that the previous one has left in
+    /// the directory of the agent are sent first. Blocks.
+    #[must_use]
+    pub fn restore(dir: PathBuf, now: Timestamp) -> Self {
+        match Backlog::restore(&dir, now) {
+            Ok(backlog) => Self::with_backlog(backlog, Some(dir)),
+            Err(error) => {
+                tracing::error!(%error, dir = %dir.display(), "failed to read unsent audit events");
+                let journal = Journal::starting_at(now);
+                let cause = format!("the node failed to read its unsent audit events: {error}");
+                journal.report(missed(EventKind::Audit, now, &cause));
+                Self::new(&journal)
+            }
+        }
+    }
+
+    fn with_backlog(backlog: Backlog, dir: Option<PathBuf>) -> Self {
+        let follower = backlog.journal().follow_all();
+        let backlog = SharedBacklog(Arc::new(SyncMutex::new(backlog)));
+        let outbox = Outbox {
+            follower,
+            backlog: backlog.clone(),
+            held: None,
             sent: vec![],
             is_waiting: false,
             sequence: 0,
-        })))
+        };
+        Self {
+            outbox: Arc::new(Mutex::new(outbox)),
+            backlog,
+            dir,
+            saving: Arc::default(),
+        }
+    }
+
+    /// The journal whose events are sent.
+    pub fn journal(&self) -> Journal {
+        self.backlog.lock().journal().clone()
     }
 
     /// Begins with new events, because the node joins another swarm.
     pub async fn forget(&self) {
-        let mut outbox = self.0.lock().await;
-        outbox.follower = outbox.journal.follow();
+        let mut outbox = self.outbox.lock().await;
+        let mut backlog = self.backlog.lock();
+        outbox.follower = backlog.journal().follow();
+        backlog.forget();
+        outbox.held = None;
         outbox.sent.clear();
     }
 
     /// Waits until the previous agent has ended.
     pub(crate) async fn open(&self) -> OwnedMutexGuard<Outbox> {
-        Arc::clone(&self.0).lock_owned().await
+        Arc::clone(&self.outbox).lock_owned().await
+    }
+
+    /// Saves unconfirmed audit events until `stopping`.
+    pub async fn keep_saving(self, stopping: CancellationToken) {
+        let mut news = self.journal().follow();
+        let (mut saved, mut has_failed) = (None, false);
+        loop {
+            let this = self.clone();
+            let result = self
+                .without_saving(blocking(move || this.save(saved)))
+                .await;
+            if let Err(error) = &result
+                && !has_failed
+            {
+                tracing::error!(%error, "failed to save unsent audit events, retrying");
+            }
+            has_failed = result.is_err();
+            saved = result.unwrap_or_default();
+            let is_idle = !has_failed && saved.is_none_or(|saved| saved == EMPTY);
+            let due = async {
+                if is_idle {
+                    news.next().await;
+                }
+                tokio::time::sleep(SAVE_DELAY).await;
+                while news.take().is_some() {}
+            };
+            if stopping.run_until_cancelled(due).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Runs `work` while nothing else writes to the directory, which could not be removed otherwise.
+    pub async fn without_saving<T>(&self, work: impl Future<Output = T>) -> T {
+        let _saving = self.saving.lock().await;
+        work.await
+    }
+
+    /// Saves the rest for the next daemon, after [`Self::keep_saving`] and the agent have ended.
+    pub async fn close(&self) {
+        let this = self.clone();
+        let closed = blocking(move || {
+            let saved = this.save(None);
+            if this.backlog.lock().extent() != EMPTY {
+                saved?;
+            }
+            this.member_dir().map_or(Ok(()), audit_backlog::close)
+        });
+        if let Err(error) = closed.await {
+            tracing::error!(%error, "failed to save unsent audit events");
+        }
+    }
+
+    fn member_dir(&self) -> Option<&Path> {
+        self.dir.as_deref().filter(|dir| dir.is_dir())
+    }
+
+    /// Writes the file unless it contains `saved`. Returns what it contains, `None` without a swarm. Blocks.
+    fn save(&self, saved: Option<Extent>) -> std::io::Result<Option<Extent>> {
+        let Some(dir) = self.member_dir() else {
+            return Ok(None);
+        };
+        let mut backlog = self.backlog.lock();
+        let extent = Some(backlog.extent());
+        if extent != saved {
+            let content = backlog.encode();
+            drop(backlog);
+            audit_backlog::write(dir, &content)?;
+        }
+        Ok(extent)
     }
 }
 
@@ -57,29 +195,51 @@ impl Outbox {
             return std::future::pending().await;
         }
         if self.sent.is_empty() {
-            let batch = self.follower.next().await;
-            // They happened before the first one that remains.
-            let time = batch
-                .events
-                .first()
-                .map_or(Timestamp(0), |event| event.time);
-            let missed = (batch.missed > 0).then(|| missed(batch.missed, time));
-            let events = batch.events.iter().map(|event| (&***event).into());
-            self.sent = missed.into_iter().chain(events).collect();
+            self.sent = self.next_events().await;
         }
         self.is_waiting = true;
         self.sequence += 1;
         wire::NodeEvents {
             sequence: self.sequence,
-            events: self.sent.clone(),
+            events: self.sent.iter().map(Into::into).collect(),
         }
+    }
+
+    /// The next events in the order of their indexes: first the audit events that only the backlog has.
+    async fn next_events(&mut self) -> Vec<Event> {
+        let start = self.backlog.lock().start();
+        let restored = self.backlog.lock().until(start, BACKLOG_BATCH_MAX);
+        if !restored.is_empty() {
+            return restored;
+        }
+        let mut batch = match self.held.take() {
+            Some(batch) => batch,
+            None => self.follower.next().await,
+        };
+        let Some(first) = batch.events.first() else {
+            return vec![];
+        };
+        // Missed events happened before the first one that remains.
+        let (before, time) = (first.index.previous(), first.time);
+        let displaced = self.backlog.lock().until(before, BACKLOG_BATCH_MAX);
+        if !displaced.is_empty() {
+            batch.missed = batch.missed.saturating_sub(displaced.len() as u64);
+            self.held = Some(batch);
+            return displaced;
+        }
+        let note = (batch.missed > 0).then(|| Event {
+            index: before,
+            ..missed(EventKind::Daemon, time, NO_MANAGER).with("events", batch.missed)
+        });
+        let events = batch.events.iter().map(|event| Event::clone(event));
+        note.into_iter().chain(events).collect()
     }
 
     /// The leader has stored this message.
     pub(crate) fn acknowledge(&mut self, sequence: u64) {
         if sequence == self.sequence && self.is_waiting {
             self.is_waiting = false;
-            self.sent.clear();
+            self.backlog.lock().confirm(&std::mem::take(&mut self.sent));
         }
     }
 
@@ -89,73 +249,5 @@ impl Outbox {
     }
 }
 
-/// The event that replaces those that the leader was too slow to receive.
-fn missed(count: u64, time: Timestamp) -> WireEvent {
-    let event = Event::local(time, EventKind::Daemon, "missed", "");
-    (&event.with("events", count)).into()
-}
-
 #[cfg(test)]
-mod tests {
-    use futures::FutureExt as _;
-
-    use super::*;
-
-    fn report(journal: &Journal, ids: std::ops::Range<usize>) {
-        for id in ids {
-            journal.report(Event::local(Timestamp(1), EventKind::Image, "tag", id));
-        }
-    }
-
-    fn ids(message: &wire::NodeEvents) -> Vec<&str> {
-        message.events.iter().map(|event| &*event.id).collect()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn events_are_sent_until_a_leader_acknowledges_them() {
-        let journal = Journal::default();
-        report(&journal, 0..1);
-        let events = NodeEvents::new(&journal);
-        report(&journal, 1..3);
-        let mut outbox = events.open().await;
-        let first = outbox.next().await;
-        assert_eq!(ids(&first), ["0", "1", "2"]);
-        report(&journal, 3..4);
-        assert!(
-            outbox.next().now_or_never().is_none(),
-            "one message at a time"
-        );
-        // The leader has changed before it responded, and the agent starts again.
-        drop(outbox);
-        let mut outbox = events.open().await;
-        outbox.resend();
-        let second = outbox.next().await;
-        assert_eq!(second.events, first.events);
-        outbox.acknowledge(first.sequence);
-        assert!(outbox.next().now_or_never().is_none());
-        outbox.acknowledge(second.sequence);
-        assert_eq!(ids(&outbox.next().await), ["3"]);
-        drop(outbox);
-        events.forget().await;
-        let mut outbox = events.open().await;
-        outbox.resend();
-        assert!(
-            outbox.next().now_or_never().is_none(),
-            "another swarm receives nothing"
-        );
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn leader_learns_how_many_events_are_missing() {
-        let journal = Journal::default();
-        let events = NodeEvents::new(&journal);
-        report(&journal, 0..20_000);
-        let mut outbox = events.open().await;
-        let message = outbox.next().await;
-        assert_eq!(
-            (&*message.events[0].action, &*message.events[1].id),
-            ("missed", "15000")
-        );
-        assert_eq!(message.events[0].attributes["events"], "15000");
-    }
-}
+mod tests;

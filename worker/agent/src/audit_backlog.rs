@@ -1,0 +1,223 @@
+//! Audit events of this node that the leader has not confirmed, and their file.
+//!
+//! The file is written in the background, and not synced. Its name shows whether it is complete: a daemon
+//! renames it when it starts, and again when it has stopped and saved everything. Renaming also works on a
+//! full disk.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use events::{Follower, Journal};
+use prost::Message;
+use proto::convert::{decode_event, encode_event};
+use types::{Event, EventIndex, EventKind, Timestamp};
+
+/// Version of the file's format.
+const VERSION: u32 = 1;
+/// Name of the file between two daemons, and while one runs.
+const CLOSED: &str = "audit";
+const OPEN: &str = "audit.open";
+/// Maximum size of the encoded events. Beyond it, the oldest are only counted.
+const BYTES_MAX: usize = 2 << 20;
+
+const NOT_CLOSED: &str =
+    "the daemon crashed or could not write to its disk, so its last events may be missing";
+pub(crate) const NO_MANAGER: &str = "the node could not send them to a manager in time";
+
+/// The content of the file.
+#[derive(Clone, PartialEq, Message)]
+struct Stored {
+    #[prost(uint32, tag = "1")]
+    version: u32,
+    /// First part of the indexes of the daemon that wrote it.
+    #[prost(uint64, tag = "2")]
+    entry: u64,
+    #[prost(uint64, tag = "3")]
+    dropped: u64,
+    #[prost(bytes = "vec", repeated, tag = "4")]
+    events: Vec<Vec<u8>>,
+}
+
+/// Equal for equal contents of a backlog: the first and last index, and the number of dropped events.
+pub(crate) type Extent = (Option<(EventIndex, EventIndex)>, u64);
+
+/// Copies of the audit events in a journal, which keeps them neither long enough nor across restarts.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    journal: Journal,
+    follower: Follower,
+    /// The index before the first event of this daemon.
+    start: EventIndex,
+    /// Encoded events in order.
+    events: VecDeque<(EventIndex, Vec<u8>)>,
+    bytes: usize,
+    /// Number of events that exceeded the limit, and were not reported yet.
+    dropped: u64,
+}
+
+impl Backlog {
+    pub(crate) fn new(journal: &Journal) -> Self {
+        let start = EventIndex {
+            number: 0,
+            ..journal.last()
+        };
+        Self {
+            journal: journal.clone(),
+            follower: journal.follow_all(),
+            start,
+            events: VecDeque::new(),
+            bytes: 0,
+            dropped: 0,
+        }
+    }
+
+    /// Continues the backlog of the previous daemon, with a new journal. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be used, and remains as it is.
+    pub(crate) fn restore(dir: &Path, now: Timestamp) -> io::Result<Self> {
+        let (bytes, is_closed) = match (read(&dir.join(CLOSED))?, read(&dir.join(OPEN))?) {
+            (Some(bytes), _) => (bytes, true),
+            (None, Some(bytes)) => (bytes, false),
+            (None, None) => return Ok(Self::new(&Journal::starting_at(now))),
+        };
+        // A power failure can leave an empty or incomplete file.
+        let stored = Stored::decode(&bytes[..]).unwrap_or_default();
+        if stored.version > VERSION {
+            return Err(io::Error::other("a newer version of swarmd has written it"));
+        }
+        if is_closed {
+            std::fs::rename(dir.join(CLOSED), dir.join(OPEN))?;
+            durable::sync_dir(dir)?;
+        }
+        // The leader recognizes repeated events by their index, so indexes rise even if the clock does not.
+        let entry = Journal::starting_at(now).last().entry;
+        let entry = entry.max(stored.entry.saturating_add(1));
+        let mut backlog = Self::new(&Journal::after(EventIndex { entry, number: 0 }));
+        backlog.dropped = stored.dropped;
+        let events = stored.events.iter();
+        for event in events.filter_map(|event| decode_event(event).ok()) {
+            backlog.push(&event);
+        }
+        if !is_closed || stored.version == 0 {
+            for kind in [EventKind::Daemon, EventKind::Audit] {
+                backlog.journal.report(missed(kind, now, NOT_CLOSED));
+            }
+        }
+        Ok(backlog)
+    }
+
+    pub(crate) fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    pub(crate) fn start(&self) -> EventIndex {
+        self.start
+    }
+
+    /// Begins with new events.
+    pub(crate) fn forget(&mut self) {
+        self.follower = self.journal.follow();
+        self.events.clear();
+        (self.bytes, self.dropped) = (0, 0);
+    }
+
+    /// Copies the new audit events of the journal.
+    fn collect(&mut self) {
+        while let Some(batch) = self.follower.take() {
+            if let Some(next) = batch.events.first().filter(|_| batch.missed > 0) {
+                let cause = "the node had more events than it could keep";
+                let event = missed(EventKind::Audit, next.time, cause);
+                self.journal.report(event);
+            }
+            let events = batch.events.iter();
+            for event in events.filter(|event| event.kind == EventKind::Audit) {
+                self.push(event);
+            }
+        }
+    }
+
+    fn push(&mut self, event: &Event) {
+        let encoded = encode_event(event);
+        self.bytes += encoded.len();
+        self.events.push_back((event.index, encoded));
+        while self.bytes > BYTES_MAX {
+            self.pop();
+            self.dropped += 1;
+        }
+    }
+
+    fn pop(&mut self) {
+        let popped = self.events.pop_front();
+        self.bytes -= popped.map_or(0, |(_, encoded)| encoded.len());
+    }
+
+    /// The oldest events, up to an index.
+    pub(crate) fn until(&mut self, last: EventIndex, count_max: usize) -> Vec<Event> {
+        self.collect();
+        let events = self.events.iter().take(count_max);
+        let events = events.take_while(|(index, _)| *index <= last);
+        events
+            .filter_map(|(_, encoded)| decode_event(encoded).ok())
+            .collect()
+    }
+
+    /// Removes the events that the leader has stored, and reports those that it will never receive.
+    pub(crate) fn confirm(&mut self, stored: &[Event]) {
+        self.collect();
+        for event in stored.iter().filter(|event| event.kind == EventKind::Audit) {
+            match self.events.front() {
+                Some((first, _)) if *first == event.index => self.pop(),
+                // It was dropped while it was on its way.
+                _ => self.dropped = self.dropped.saturating_sub(1),
+            }
+        }
+        if let Some(next) = stored.first().filter(|_| self.dropped > 0) {
+            let event = missed(EventKind::Audit, next.time, NO_MANAGER);
+            let count = std::mem::take(&mut self.dropped);
+            self.journal.report(event.with("events", count));
+        }
+    }
+
+    pub(crate) fn extent(&mut self) -> Extent {
+        self.collect();
+        let ends = self.events.front().zip(self.events.back());
+        (ends.map(|(first, last)| (first.0, last.0)), self.dropped)
+    }
+
+    /// The content of the file.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let events = self.events.iter().map(|(_, encoded)| encoded.clone());
+        let stored = Stored {
+            version: VERSION,
+            entry: self.start.entry,
+            dropped: self.dropped,
+            events: events.collect(),
+        };
+        stored.encode_to_vec()
+    }
+}
+
+/// Replaces the file. Blocks.
+pub(crate) fn write(dir: &Path, content: &[u8]) -> io::Result<()> {
+    durable::replace_volatile(&dir.join(OPEN), content)
+}
+
+/// Marks the file as complete. Blocks.
+pub(crate) fn close(dir: &Path) -> io::Result<()> {
+    std::fs::File::open(dir.join(OPEN))?.sync_data()?;
+    std::fs::rename(dir.join(OPEN), dir.join(CLOSED))
+}
+
+fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    match std::fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// An event that reports lost ones.
+pub(crate) fn missed(kind: EventKind, time: Timestamp, cause: &str) -> Event {
+    Event::local(time, kind, "missed", "").with("cause", cause)
+}

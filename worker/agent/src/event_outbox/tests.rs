@@ -1,0 +1,162 @@
+//! Events reach the leader in order, or it learns that they are lost.
+
+use futures::FutureExt as _;
+
+use super::*;
+
+fn report(journal: &Journal, ids: std::ops::Range<usize>) {
+    for id in ids {
+        journal.report(Event::local(Timestamp(1), EventKind::Image, "tag", id));
+    }
+}
+
+fn ids(message: &wire::NodeEvents) -> Vec<&str> {
+    message.events.iter().map(|event| &*event.id).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_are_sent_until_a_leader_acknowledges_them() {
+    let journal = Journal::default();
+    report(&journal, 0..1);
+    let events = NodeEvents::new(&journal);
+    report(&journal, 1..3);
+    let mut outbox = events.open().await;
+    let first = outbox.next().await;
+    assert_eq!(ids(&first), ["0", "1", "2"]);
+    report(&journal, 3..4);
+    assert!(
+        outbox.next().now_or_never().is_none(),
+        "one message at a time"
+    );
+    // The leader has changed before it responded, and the agent starts again.
+    drop(outbox);
+    let mut outbox = events.open().await;
+    outbox.resend();
+    let second = outbox.next().await;
+    assert_eq!(second.events, first.events);
+    outbox.acknowledge(first.sequence);
+    assert!(outbox.next().now_or_never().is_none());
+    outbox.acknowledge(second.sequence);
+    assert_eq!(ids(&outbox.next().await), ["3"]);
+    drop(outbox);
+    events.forget().await;
+    let mut outbox = events.open().await;
+    outbox.resend();
+    assert!(
+        outbox.next().now_or_never().is_none(),
+        "another swarm receives nothing"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_learns_how_many_events_are_missing() {
+    let journal = Journal::default();
+    let events = NodeEvents::new(&journal);
+    report(&journal, 0..20_000);
+    // The report that audit events may be among them displaces one more.
+    let mut outbox = events.open().await;
+    let message = outbox.next().await;
+    assert_eq!(
+        (&*message.events[0].action, &*message.events[1].id),
+        ("missed", "15001")
+    );
+    assert_eq!(message.events[0].attributes["events"], "15001");
+}
+
+const NOW: Timestamp = Timestamp(5_000_000_000);
+
+fn audit(events: &NodeEvents, id: &str) {
+    events
+        .journal()
+        .report(Event::local(NOW, EventKind::Audit, "exec_start", id));
+}
+
+/// Confirms all events, and returns those of the audit log.
+async fn deliver(events: &NodeEvents) -> Vec<Event> {
+    let (mut outbox, mut all) = (events.open().await, vec![]);
+    outbox.resend();
+    while let Some(message) = outbox.next().now_or_never() {
+        outbox.acknowledge(message.sequence);
+        all.extend(
+            message
+                .events
+                .into_iter()
+                .map(|event| Event::try_from(event).unwrap()),
+        );
+    }
+    assert!(all.is_sorted_by(|first, second| first.index < second.index));
+    all.retain(|event| event.kind == EventKind::Audit);
+    all
+}
+
+async fn delivered(events: &NodeEvents) -> Vec<String> {
+    let events = deliver(events).await.into_iter();
+    events
+        .map(|event| format!("{} {}", event.action, event.id))
+        .collect()
+}
+
+#[tokio::test]
+async fn unconfirmed_audit_events_survive_restarts() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = || NodeEvents::restore(dir.path().to_owned(), NOW);
+    let events = start();
+    audit(&events, "confirmed");
+    deliver(&events).await;
+    audit(&events, "first");
+    events.close().await;
+    let events = start();
+    audit(&events, "second");
+    events.close().await;
+    let events = start();
+    assert_eq!(
+        delivered(&events).await,
+        ["exec_start first", "exec_start second"]
+    );
+
+    // The daemon crashes.
+    audit(&events, "saved");
+    events.save(None).unwrap();
+    audit(&events, "lost");
+    let events = start();
+    assert_eq!(delivered(&events).await, ["exec_start saved", "missed "]);
+    audit(&events, "of another swarm");
+    events.forget().await;
+    events.close().await;
+    assert!(delivered(&start()).await.is_empty());
+}
+
+#[tokio::test]
+async fn damaged_and_newer_backlogs_are_reported() {
+    // The last one has the version 2.
+    for (content, remains) in [(&[][..], false), (&[0xff], false), (&[8, 2], true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit");
+        std::fs::write(&path, content).unwrap();
+        let events = NodeEvents::restore(dir.path().to_owned(), NOW);
+        assert_eq!(delivered(&events).await, ["missed "]);
+        events.close().await;
+        assert_eq!(std::fs::read(path).unwrap() == content, remains);
+    }
+}
+
+#[tokio::test]
+async fn audit_events_are_not_displaced_and_counted_beyond_their_limit() {
+    let events = NodeEvents::new(&Journal::default());
+    let collect = || events.backlog.lock().extent();
+    audit(&events, "early");
+    for _ in 0..10 {
+        report(&events.journal(), 0..1000);
+        collect();
+    }
+    assert_eq!(delivered(&events).await, ["exec_start early"]);
+
+    for _ in 0..30 {
+        audit(&events, &"x".repeat(100 << 10));
+        collect();
+    }
+    let mut all = deliver(&events).await;
+    let note = all.pop().unwrap();
+    assert_eq!((all.len(), note.attribute("events")), (20, "10"));
+    assert_eq!(note.attribute("cause"), NO_MANAGER);
+}

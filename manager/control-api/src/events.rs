@@ -9,12 +9,14 @@ use types::{Author, EventQuery};
 use crate::{ControlApi, Error};
 
 impl ControlApi {
-    /// The events of the cluster and of all nodes that match a query, in the same order on every manager.
+    /// The events of the cluster and of all nodes that match a query, in the same order on every manager,
+    /// as far as the caller may see them.
     ///
     /// # Errors
     /// If the first requested events were already deleted.
     pub fn watch_events(&self, query: EventQuery) -> Result<EventStream, Error> {
-        let events = self.events.watch(query, self.system.now());
+        let watch = |query| self.events.watch(query, self.system.now());
+        let events = crate::watch_as(self.caller, query, watch);
         events.map_err(|deleted| Error::Precondition(deleted.to_string()))
     }
 

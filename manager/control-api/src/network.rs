@@ -103,7 +103,14 @@ impl ControlApi {
         }
         let state = self.state();
         let network = key::network(&state, key)?;
-        Ok(NetworkDetails::of(&state, network))
+        let mut details = NetworkDetails::of(&state, network);
+        if self.caller == transport::authorize::Caller::Reader {
+            // These are containers without a service.
+            details
+                .services
+                .retain(|service| service.id != types::ServiceId::MIN);
+        }
+        Ok(details)
     }
 
     pub async fn remove_network(&self, key: &str) -> Result<Arc<Network>, Error> {

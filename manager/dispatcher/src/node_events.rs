@@ -15,8 +15,14 @@ use crate::writer::unwritten;
 const EVENT_BYTES_MAX: usize = 8 << 10;
 /// Time between two events of a node on average, so that a single one cannot fill the Raft log.
 const INTERVAL: Duration = Duration::from_micros(500);
-/// Attributes that remain without labels.
-const NAMES: [&str; 4] = ["name", "image", "user", "exitCode"];
+/// Attributes that remain without labels. Readers only see the containers that have a task.
+const NAMES: [&str; 5] = [
+    "name",
+    "image",
+    "user",
+    "exitCode",
+    "com.docker.swarm.task.id",
+];
 
 /// Events that are being stored.
 pub(crate) struct PendingEvents {

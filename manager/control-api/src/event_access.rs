@@ -1,0 +1,131 @@
+//! The part of the events that a caller may see.
+
+use std::sync::Arc;
+
+use event_log::{EventStream, Recorded};
+use futures::StreamExt as _;
+use transport::authorize::Caller;
+use types::{Event, EventKind, EventQuery};
+
+/// A label that only the containers of tasks have.
+const TASK_LABEL: &str = "com.docker.swarm.task.id";
+
+/// The events of `watch` as this caller may see them. Readers see neither the audit log, nor commands, nor
+/// containers without a service.
+pub fn watch_as<E>(
+    caller: Caller,
+    mut query: EventQuery,
+    watch: impl FnOnce(EventQuery) -> Result<EventStream, E>,
+) -> Result<EventStream, E> {
+    if matches!(caller, Caller::Local | Caller::Operator) {
+        return watch(query);
+    }
+    // Filters apply to the visible part only. Otherwise a reader could test guesses of a command.
+    let filter = std::mem::take(&mut query.filter);
+    let batches = watch(query)?.filter_map(move |mut batch| {
+        let events = batch.events.into_iter().filter_map(for_readers);
+        batch.events = events.filter(|event| filter.matches(event)).collect();
+        std::future::ready((batch.missed > 0 || !batch.events.is_empty()).then_some(batch))
+    });
+    Ok(batches.boxed())
+}
+
+/// Decides by the content of an event, because stored events and those of earlier versions have no mark.
+fn for_readers(event: Arc<Recorded>) -> Option<Arc<Recorded>> {
+    let is_visible = match event.kind {
+        EventKind::Audit => false,
+        EventKind::Container => !event.attribute(TASK_LABEL).is_empty(),
+        // They do not say whether the container has a service.
+        EventKind::Network | EventKind::Volume => event.attribute("container").is_empty(),
+        // The task of a container without a service has the name of the container twice.
+        EventKind::Task => event.attribute("name") != event.attribute("service"),
+        EventKind::Builder
+        | EventKind::Config
+        | EventKind::Daemon
+        | EventKind::Image
+        | EventKind::Node
+        | EventKind::Secret
+        | EventKind::Service => true,
+    };
+    match event.action.split_once(':') {
+        _ if !is_visible => None,
+        Some((action, _command)) if action.starts_with("exec_") => {
+            Some(Arc::new(Recorded::new(Event {
+                action: action.to_owned(),
+                ..Event::clone(&event)
+            })))
+        }
+        _ => Some(event),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use event_log::Batch;
+    use types::{EventFilter, Timestamp};
+
+    use super::*;
+
+    async fn visible(caller: Caller, filters: &[&str]) -> Vec<String> {
+        let event =
+            |kind, action, name| Event::local(Timestamp(1), kind, action, "5a").with("name", name);
+        let of_task = |action| event(EventKind::Container, action, "db.1.x").with(TASK_LABEL, "x");
+        let all = [
+            event(EventKind::Audit, "exec_start", "db.1.x"),
+            of_task("exec_start: true hunter2"),
+            of_task("health_status: healthy"),
+            event(EventKind::Container, "start", "private").with("owner", "alice"),
+            event(EventKind::Network, "connect", "net").with("container", "5a"),
+            event(EventKind::Volume, "mount", "data").with("container", "5a"),
+            event(EventKind::Volume, "create", "data"),
+            event(EventKind::Task, "update", "private").with("service", "private"),
+            event(EventKind::Task, "update", "db.1").with("service", "db"),
+        ];
+        let filters = filters.iter().map(|text| text.parse().unwrap());
+        let query = EventQuery {
+            filter: EventFilter::new(filters.collect()).unwrap(),
+            with_audit: true,
+            ..EventQuery::default()
+        };
+        let batches = watch_as(caller, query, |query| {
+            let events = all.into_iter().filter(|event| query.selects(event));
+            let events = events.map(|event| Arc::new(Recorded::new(event))).collect();
+            Ok::<_, Infallible>(futures::stream::iter([Batch { missed: 0, events }]).boxed())
+        });
+        let batches: Vec<Batch> = batches.unwrap().collect().await;
+        let events = batches.iter().flat_map(|batch| &batch.events);
+        events
+            .map(|event| format!("{} {}", event.action, event.attribute("name")))
+            .collect()
+    }
+
+    #[tokio::test]
+    async fn readers_see_neither_commands_nor_containers_without_a_service() {
+        let expected = [
+            "exec_start db.1.x",
+            "health_status: healthy db.1.x",
+            "create data",
+            "update db.1",
+        ];
+        assert_eq!(visible(Caller::Reader, &[]).await, expected);
+        assert_eq!(
+            visible(Caller::Reader, &["event=exec_start"]).await,
+            expected[..1]
+        );
+        assert_eq!(visible(Caller::Operator, &[]).await.len(), 9);
+        for filter in [
+            "event=exec_start: true hunter2",
+            "label=owner=alice",
+            "container=private",
+            "type=audit",
+        ] {
+            assert_eq!(visible(Caller::Local, &[filter]).await.len(), 1, "{filter}");
+            assert!(
+                visible(Caller::Reader, &[filter]).await.is_empty(),
+                "{filter}"
+            );
+        }
+    }
+}

@@ -1,27 +1,41 @@
-//! Audit events of requests that were refused. Permitted changes are recorded together with the change, and
-//! sessions in containers on their node.
+//! Audit events of requests that were authorized or refused. Changes of the cluster are recorded together with
+//! the change, and sessions in containers on their node.
+
+mod rpcs;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+pub(crate) use api_docker::AuditObject as Object;
 use proto::{CONTAINER_KEY, NODE_KEY};
 use tokio::time::Instant;
 use transport::authorize::{CallerIdentity, Denial, DenialObserver, Origin, Refused};
-use types::{Author, Event, EventKind, Timestamp};
+use types::container_request::shortened;
+use types::{Author, ClusterId, Event, EventKind, Timestamp};
 use worker::events::Journal;
 
 use crate::control_proxy::ControlProxy;
+
+pub(crate) use rpcs::Gate;
 
 /// Maximum number of refusals in a period. The next one after it contains the number of all others.
 const REFUSALS_MAX: u32 = 20;
 const PERIOD: Duration = Duration::from_secs(10);
 
-/// Records refused requests. Clones share the limit.
+/// Records requests. Clones share the limit of refusals.
 #[derive(Clone)]
 pub(crate) struct Audit {
     control: ControlProxy,
     journal: Journal,
     recent: Arc<Mutex<Recent>>,
+}
+
+/// A request that was recorded, and has not ended yet.
+pub(crate) struct Record {
+    audit: Audit,
+    event: Event,
+    /// The swarm of this machine before the request.
+    cluster: Option<ClusterId>,
 }
 
 struct Recent {
@@ -60,13 +74,30 @@ impl Audit {
         }
     }
 
+    /// Records an authorized request before it has any effect.
+    pub(crate) fn permit(&self, origin: &Origin, request: &str, object: Object) -> Record {
+        // The leader drops events that are too large.
+        let event = Event::local(Timestamp::now(), EventKind::Audit, "request", "")
+            .with("type", object.kind)
+            .with("name", shortened(object.name))
+            .with("subject", shortened(object.subject))
+            .by(&self.author(origin, request));
+        self.journal.report(event.clone());
+        Record {
+            audit: self.clone(),
+            event,
+            cluster: self.control.cluster_id(),
+        }
+    }
+
     /// Records that a request about an object was refused.
     pub(crate) fn refuse(&self, author: &Author, object: &str, reason: &str) {
         let Some(others) = self.recent().add(Instant::now()) else {
             return;
         };
         let event = Event::local(Timestamp::now(), EventKind::Audit, "refuse", "");
-        let event = event.with("name", object).with("error", reason);
+        let event = event.with("name", shortened(object.to_owned()));
+        let event = event.with("error", shortened(reason.to_owned()));
         let others = if others > 0 {
             others.to_string()
         } else {
@@ -108,6 +139,25 @@ impl Audit {
                 );
             }
         })
+    }
+}
+
+impl Record {
+    /// Records the end of the request, if it adds something.
+    pub(crate) fn finish(self, error: Option<&str>) {
+        let (journal, cluster) = (&self.audit.journal, self.audit.control.cluster_id());
+        // A swarm does not receive the events before the request that has made this machine a member.
+        if cluster.is_some() && cluster != self.cluster {
+            journal.report(self.event.clone());
+        }
+        if let Some(error) = error {
+            let event = Event {
+                time: Timestamp::now(),
+                action: "fail".to_owned(),
+                ..self.event
+            };
+            journal.report(event.with("error", shortened(error.to_owned())));
+        }
     }
 }
 

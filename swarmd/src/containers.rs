@@ -24,6 +24,7 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::Service;
 
+pub(crate) use first_message::peek;
 pub(crate) use local::LocalContainers;
 pub(crate) use permitted::PermittedContainers;
 pub(crate) use router::ContainerRouter;

@@ -20,7 +20,7 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 use tonic::service::Routes;
 use tower::Service;
-use types::NodeRole;
+use types::{ClusterId, NodeRole};
 
 use crate::LocalNodeStatus;
 use crate::local_status::LocalNodeState;
@@ -66,11 +66,27 @@ impl ControlProxy {
         self.api.load().as_deref().cloned()
     }
 
-    /// Like [`Self::current`], but waits for the manager if it is starting, and until its state is up to date.
-    pub(crate) async fn api(&self) -> Result<ControlApi, Status> {
+    /// The swarm of this machine.
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
+        let status = self.status.borrow();
+        status.member.as_ref().map(|member| member.cluster_id)
+    }
+
+    /// Whether this node is a manager, also while it starts or stops.
+    pub(crate) fn is_manager(&self) -> bool {
+        self.status.borrow().is_manager()
+    }
+
+    /// Like [`Self::current`], but waits for the manager if it is starting.
+    pub(crate) async fn started(&self) -> Result<ControlApi, Status> {
         self.routes().await?;
-        let stopped = || no_manager(&self.status.borrow());
-        let api = self.current().ok_or_else(stopped)?;
+        self.current()
+            .ok_or_else(|| no_manager(&self.status.borrow()))
+    }
+
+    /// Like [`Self::started`], and waits until its state is up to date if there is a quorum.
+    pub(crate) async fn api(&self) -> Result<ControlApi, Status> {
+        let api = self.started().await?;
         // Without a quorum, users still reach containers and read what this manager knows.
         let _ = api.catch_up().await;
         Ok(api)
@@ -80,6 +96,7 @@ impl ControlProxy {
     pub(crate) async fn api_for_container(&self, key: &str) -> Result<ControlApi, Status> {
         let refused = match self.api().await {
             Ok(api) => return Ok(api),
+            Err(refused) if self.is_manager() => return Err(refused),
             Err(refused) => refused,
         };
         Err(match self.status.borrow().state {

@@ -12,7 +12,9 @@ use tokio_util::sync::CancellationToken;
 use transport::identity::NodeFiles;
 use types::{Activity, NodeId, Timestamp};
 use worker::events::Journal;
-use worker::{Files, Images, ImagesService, PluginOptions, VolumeStore, VolumesService};
+use worker::{
+    Files, Images, ImagesService, NodeEvents, PluginOptions, VolumeStore, VolumesService,
+};
 
 use crate::advertise::listen;
 use crate::containers::ContainerRouter;
@@ -44,7 +46,8 @@ impl Daemon {
         let state_dir = StateDir::open(&options.state_dir, &options.run_dir)?;
         let files = NodeFiles::open(state_dir.certificates())?;
         let tasks = Arc::new(TaskGroup::default());
-        let journal = Journal::starting_at(Timestamp::now());
+        let outgoing = NodeEvents::restore(state_dir.agent(), Timestamp::now());
+        let journal = outgoing.journal();
         let wireguard = options.engine.wireguard();
         let image_transfer = ImageTransfer::default();
         let peers = Arc::new(image_transfer.clone());
@@ -64,7 +67,7 @@ impl Daemon {
         let view = watch::Sender::new(LocalNodeStatus::default());
         let control = ControlProxy::new(view.subscribe());
         let containers = engine.service_for_users(Files::in_dir(state_dir.task_records()));
-        let events = EventSource::new(&control, &journal);
+        let events = EventSource::start(&control, outgoing, &tasks);
         let nodes = (&control, &image_transfer);
         let builds = engine.build_service(images.clone());
         let containers = ContainerRouter::new((containers, builds), nodes, &events, &tasks);
@@ -170,6 +173,7 @@ impl Daemon {
         }
         self.stop.cancel();
         self.membership.environment.tasks.stop(STOP_TIMEOUT).await;
+        self.membership.environment.events.outgoing.close().await;
         self.membership.environment.state_dir.unlock();
     }
 }

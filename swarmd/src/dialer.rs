@@ -1,5 +1,6 @@
 //! Connections to managers with this node's identity, for Raft and for the agent.
 
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use proto::ca::GetRootCertificateRequest;
@@ -9,6 +10,9 @@ use tonic::Code;
 use tonic::transport::Channel;
 use transport::Tls;
 use transport::tls::{DialOptions, ExpectRole};
+use types::NodeRole;
+
+use crate::state_dir::Settings;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -48,13 +52,23 @@ pub(crate) enum Rejection {
 #[derive(Clone)]
 pub(crate) struct AgentDialer {
     tls: Tls,
+    /// The advertised address of this node, and the address at which it reaches its own manager.
+    own: (String, String),
     rejected: watch::Sender<Option<Rejection>>,
 }
 
 impl AgentDialer {
     /// `rejected` receives the latest rejection.
-    pub(crate) fn new(tls: Tls, rejected: watch::Sender<Option<Rejection>>) -> Self {
-        Self { tls, rejected }
+    pub(crate) fn new(
+        tls: Tls,
+        settings: &Settings,
+        rejected: watch::Sender<Option<Rejection>>,
+    ) -> Self {
+        let advertised = settings.advertise_addr.clone();
+        let direct = direct_addr(&advertised, &settings.listen_addr);
+        let direct = direct.map_or_else(|| advertised.clone(), |addr| addr.to_string());
+        let own = (advertised, direct);
+        Self { tls, own, rejected }
     }
 
     fn report_rejection(&self, error: &(dyn std::error::Error + 'static)) {
@@ -68,6 +82,17 @@ impl AgentDialer {
 impl worker::ManagerDialer for AgentDialer {
     async fn dial(&self, addr: &str) -> Result<Channel, worker::DialError> {
         let options = DialOptions::default();
+        // A worker can advertise the same public address as a manager.
+        let is_manager = self
+            .tls
+            .identity()
+            .is_some_and(|own| own.role() == NodeRole::Manager);
+        let (advertised, direct) = &self.own;
+        let addr = if is_manager && addr == advertised {
+            direct
+        } else {
+            addr
+        };
         let connected = self.tls.connect(addr, ExpectRole::Manager, &options).await;
         let channel = connected.inspect_err(|error| self.report_rejection(error))?;
         // Permitted for everyone except removed nodes, which distinguishes the two cases.
@@ -86,5 +111,39 @@ impl worker::ManagerDialer for AgentDialer {
             }
         }
         Ok(channel)
+    }
+}
+
+/// The address of the own listener if another port is advertised. A forwarded port often does not work from the
+/// machine behind it.
+fn direct_addr(advertised: &str, listen: &str) -> Option<SocketAddr> {
+    let (advertised, mut listen): (SocketAddr, SocketAddr) =
+        (advertised.parse().ok()?, listen.parse().ok()?);
+    if listen.ip().is_unspecified() {
+        listen.set_ip(if listen.is_ipv6() && advertised.is_ipv6() {
+            Ipv6Addr::LOCALHOST.into()
+        } else {
+            Ipv4Addr::LOCALHOST.into()
+        });
+    }
+    (listen.port() != advertised.port()).then_some(listen)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn manager_behind_a_forwarded_port_dials_its_listener() {
+        for (advertised, listen, expected) in [
+            ("10.0.0.2:2377", "0.0.0.0:2377", None),
+            ("10.0.0.2:12377", "0.0.0.0:2377", Some("127.0.0.1:2377")),
+            ("10.0.0.2:12377", "[::]:2377", Some("127.0.0.1:2377")),
+            ("[fd00::2]:12377", "[::]:2377", Some("[::1]:2377")),
+            ("192.0.2.1:12377", "10.0.0.2:2377", Some("10.0.0.2:2377")),
+        ] {
+            let found = direct_addr(advertised, listen).map(|addr| addr.to_string());
+            assert_eq!(found.as_deref(), expected, "{advertised} {listen}");
+        }
     }
 }

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api_docker::{Daemon, Error as ApiError, LocalNode, LocalState, NewSwarm, Parts};
+use api_docker::{
+    AuditObject, AuditResult, Daemon, Error as ApiError, LocalNode, LocalState, NewSwarm, Parts,
+};
 use async_trait::async_trait;
 use futures::stream::SelectAll;
 use http::StatusCode;
@@ -11,6 +13,7 @@ use manager::control_api::ControlApi;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use transport::Tls;
+use transport::authorize::Origin;
 use transport::tls::CertificateStatus;
 use transport::unix::Access;
 use types::{NodeId, NodeRole};
@@ -101,12 +104,22 @@ impl Daemon for DockerDaemon {
         }
     }
 
+    fn audit(&self, origin: &Origin, operation: &str, object: AuditObject) -> AuditResult {
+        let record = self
+            .0
+            .environment
+            .events
+            .audit
+            .permit(origin, operation, object);
+        Box::new(|error| record.finish(error))
+    }
+
     fn cluster(&self) -> Option<ControlApi> {
         self.0.environment.control.current()
     }
 
     async fn started_cluster(&self) -> Option<ControlApi> {
-        self.0.environment.control.api().await.ok()
+        self.0.environment.control.started().await.ok()
     }
 
     async fn init(&self, request: NewSwarm) -> Result<NodeId, ApiError> {

@@ -97,11 +97,11 @@ impl Environment {
     /// ignored after a restart.
     pub(crate) async fn forget(self: &Arc<Self>) -> Result<(), Error> {
         let environment = self.clone();
-        blocking(move || {
+        let removal = blocking(move || {
             environment.files.remove()?;
             Ok(environment.state_dir.remove_membership()?)
-        })
-        .await
+        });
+        self.events.outgoing.without_saving(removal).await
     }
 }
 

@@ -1,10 +1,13 @@
 //! Events: those of the cluster on a manager, otherwise those of this machine.
 
+use manager::TaskGroup;
+use manager::control_api::watch_as;
 use manager::event_log::{Batch, EventStream};
 use proto::convert::encode_event;
 use proto::events as wire;
 use proto::events::events_server::{Events as Rpc, EventsServer};
 use tonic::{Request, Response, Status};
+use transport::authorize::{self, Caller};
 use types::filter::Filter;
 use types::{EventFilter, EventQuery, Timestamp};
 use worker::NodeEvents;
@@ -25,28 +28,37 @@ pub(crate) struct EventSource {
 }
 
 impl EventSource {
-    pub(crate) fn new(control: &ControlProxy, journal: &Journal) -> Self {
+    /// Saves unsent audit events until `tasks` stop.
+    pub(crate) fn start(control: &ControlProxy, outgoing: NodeEvents, tasks: &TaskGroup) -> Self {
+        let saving = outgoing.clone().keep_saving(tasks.stopping());
+        tasks.spawn("saving audit events", async move {
+            saving.await;
+            Ok(())
+        });
+        let journal = outgoing.journal();
         Self {
             control: control.clone(),
-            journal: journal.clone(),
-            outgoing: NodeEvents::new(journal),
-            audit: Audit::new(control, journal),
+            audit: Audit::new(control, &journal),
+            journal,
+            outgoing,
         }
     }
 
-    /// The events that match a query, in order.
-    pub(crate) async fn watch(&self, query: EventQuery) -> Result<EventStream, Status> {
+    /// The events that match a query and that the caller may see, in order.
+    async fn watch(&self, caller: Caller, query: EventQuery) -> Result<EventStream, Status> {
         match self.control.api().await {
-            Ok(api) => api.watch_events(query).map_err(api_grpc::status::of),
-            // This machine is a worker, or in no swarm.
-            Err(_) => self.watch_machine(query),
+            Ok(api) => api
+                .as_caller(caller)
+                .watch_events(query)
+                .map_err(api_grpc::status::of),
+            // The events of this machine would pass for those of the cluster.
+            Err(unavailable) if self.control.is_manager() => Err(unavailable),
+            Err(_) => {
+                let watch = |query| self.journal.watch(query, Timestamp::now());
+                let events = watch_as(caller, query, watch);
+                events.map_err(|deleted| Status::failed_precondition(deleted.to_string()))
+            }
         }
-    }
-
-    /// The events of this machine only, also on a manager.
-    pub(crate) fn watch_machine(&self, query: EventQuery) -> Result<EventStream, Status> {
-        let events = self.journal.watch(query, Timestamp::now());
-        events.map_err(|deleted| Status::failed_precondition(deleted.to_string()))
     }
 
     /// The gRPC service.
@@ -56,11 +68,13 @@ impl EventSource {
 
     async fn respond(
         &self,
-        request: wire::WatchRequest,
+        request: Request<wire::WatchRequest>,
         with_audit: bool,
     ) -> Result<Response<Responses>, Status> {
         use futures::StreamExt as _;
-        let events = self.watch(query(request, with_audit)?).await?;
+        let caller = authorize::caller(&request)?;
+        let query = query(request.into_inner(), with_audit)?;
+        let events = self.watch(caller, query).await?;
         Ok(Response::new(
             events.map(|batch| Ok(response(&batch))).boxed(),
         ))
@@ -78,14 +92,14 @@ impl Rpc for EventSource {
         &self,
         request: Request<wire::WatchRequest>,
     ) -> Result<Response<Responses>, Status> {
-        self.respond(request.into_inner(), false).await
+        self.respond(request, false).await
     }
 
     async fn watch_audit(
         &self,
         request: Request<wire::WatchRequest>,
     ) -> Result<Response<Responses>, Status> {
-        self.respond(request.into_inner(), true).await
+        self.respond(request, true).await
     }
 }
 

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 use transport::Tls;
-use transport::authorize::{Authorize, Policy};
+use transport::authorize::Policy;
 use transport::tls::CertificateStatus;
 use transport::unix::Access;
 use types::ClusterSpec;
@@ -33,6 +33,7 @@ use types::node::Availability;
 use worker::{Files, ImagesService, VolumesService};
 
 use crate::advertise::Addresses;
+use crate::audit::Gate;
 use crate::containers::Server as ContainersServer;
 use crate::local_status::LocalNodeState;
 use crate::membership::Membership;
@@ -89,9 +90,7 @@ pub(crate) fn serve(
         Arc::new(|_| CertificateStatus::Removed),
     )
     .expect("a test holds that no RPC has two rules");
-    let layer = Authorize::from(Arc::new(
-        policy.with_observer(environment.events.audit.observer()),
-    ));
+    let layer = Gate::new(policy, &environment.events.audit);
     let records = Files::in_dir(environment.state_dir.task_records());
     let containers = environment.engine.service_for_users(records);
     let local = environment.engine.local_service(containers);

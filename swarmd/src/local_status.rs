@@ -32,6 +32,15 @@ pub struct LocalNodeStatus {
     pub managers: Vec<String>,
 }
 
+impl LocalNodeStatus {
+    /// Whether this node is a manager that works, starts or stops.
+    pub(crate) fn is_manager(&self) -> bool {
+        let role = self.member.as_ref().map(|member| member.role);
+        let is_up = matches!(self.state, LocalNodeState::Pending | LocalNodeState::Active);
+        is_up && role == Some(NodeRole::Manager)
+    }
+}
+
 /// Identity of a node in a swarm.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeMembership {
@@ -47,10 +56,15 @@ pub struct NodeMembership {
     pub certificate_renewal: Timestamp,
 }
 
-/// Response to cluster requests on a node that is not a manager.
+/// Response to cluster requests on a node without a running manager.
 pub(crate) fn no_manager(view: &LocalNodeStatus) -> Status {
     if view.state == LocalNodeState::Locked {
         return Status::unavailable(LOCKED);
+    }
+    if view.is_manager() {
+        return Status::unavailable(
+            "this manager is stopping, starting or joining the Raft group: try again, or use another manager",
+        );
     }
     let what_to_do = match (&view.state, view.error.as_str()) {
         (LocalNodeState::Error, error) => error.to_owned(),
@@ -68,4 +82,47 @@ pub(crate) fn no_manager(view: &LocalNodeStatus) -> Status {
         }
     };
     Status::failed_precondition(format!("this node is not a swarm manager: {what_to_do}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+
+    #[test]
+    fn manager_that_restarts_is_unavailable_and_no_worker() {
+        for (state, role, code) in [
+            (LocalNodeState::Active, NodeRole::Manager, Code::Unavailable),
+            (
+                LocalNodeState::Pending,
+                NodeRole::Manager,
+                Code::Unavailable,
+            ),
+            (
+                LocalNodeState::Active,
+                NodeRole::Worker,
+                Code::FailedPrecondition,
+            ),
+        ] {
+            let member = NodeMembership {
+                node_id: NodeId::from_number(1),
+                cluster_id: ClusterId::from_number(1),
+                role,
+                advertise_addr: String::new(),
+                certificate_expiry: Timestamp(0),
+                certificate_renewal: Timestamp(0),
+            };
+            let status = no_manager(&LocalNodeStatus {
+                state,
+                member: Some(member),
+                ..LocalNodeStatus::default()
+            });
+            assert_eq!(status.code(), code, "{status}");
+            assert_eq!(
+                status.message().contains("promote"),
+                role == NodeRole::Worker
+            );
+        }
+    }
 }

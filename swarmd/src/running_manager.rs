@@ -25,11 +25,12 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 use tonic::transport::Server;
 use transport::Tls;
-use transport::authorize::{Authorize, Policy};
+use transport::authorize::Policy;
 use transport::identity::NodeFiles;
 use transport::tls::{AcceptPolicy, Connections};
 use types::{NodeId, System, Timestamp};
 
+use crate::audit::Gate;
 use crate::containers::{ContainerRouter, Server as ContainersServer};
 use crate::dialer::RaftDialer;
 use crate::environment::ManagerAccess;
@@ -183,7 +184,7 @@ impl RunningManager {
         let connections = Connections::new(registry.clone());
         let policy = Policy::new(authorize::RULES.iter().copied(), tls.clone(), registry)
             .expect("a test holds that no RPC has two rules");
-        let layer = Authorize::from(Arc::new(policy.with_observer(events.audit.observer())));
+        let layer = Gate::new(policy, &events.audit);
         let router = Server::builder()
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE))

@@ -2,8 +2,9 @@
 
 use async_trait::async_trait;
 use control_api::ControlApi;
+use transport::authorize::Origin;
 use types::node::Availability;
-use types::{ClusterSpec, NodeId};
+use types::{ClusterSpec, EventKind, NodeId};
 
 use crate::Error;
 
@@ -66,12 +67,29 @@ pub struct Join {
     pub availability: Availability,
 }
 
-/// The daemon, as far as requests concern the membership of its machine.
+/// The object of a request, for the audit log.
+#[derive(Clone, Debug)]
+pub struct AuditObject {
+    pub kind: EventKind,
+    /// As the user has named it; empty if the request names none.
+    pub name: String,
+    /// A second name, such as the image of a new container.
+    pub subject: String,
+}
+
+/// Records the end of a request, with its error.
+pub type AuditResult = Box<dyn FnOnce(Option<&str>) + Send>;
+
+/// The daemon, as far as requests concern the membership of its machine and the audit log.
 #[async_trait]
 pub trait Daemon: Send + Sync + 'static {
     fn node(&self) -> LocalNode;
 
-    /// The API of the cluster, if this machine is a manager at the moment.
+    /// Records an authorized request.
+    fn audit(&self, origin: &Origin, operation: &str, object: AuditObject) -> AuditResult;
+
+    /// The API of the cluster, if this machine is a manager at the moment. Its state can be old and it has no
+    /// caller, so handlers get it from their request.
     fn cluster(&self) -> Option<ControlApi>;
 
     /// Like [`Self::cluster`], but waits for a manager that is starting.

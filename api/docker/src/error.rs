@@ -80,6 +80,12 @@ impl Kind {
     }
 }
 
+impl From<control_api::Unconfirmed> for Error {
+    fn from(_: control_api::Unconfirmed) -> Self {
+        Kind::Unavailable.error(NO_LEADER)
+    }
+}
+
 impl From<ControlError> for Error {
     /// The codes and prefixes are those of Docker, which clients search for.
     fn from(error: ControlError) -> Self {

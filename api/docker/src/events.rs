@@ -32,11 +32,12 @@ struct WithOldFields<'a> {
 
 pub(crate) async fn watch(request: Request) -> Answer {
     let query = query(&request.query)?;
-    let here = request.api.events.watch(query.clone(), Timestamp::now());
+    let watch = |query| request.api.events.watch(query, Timestamp::now());
+    let here = control_api::watch_as(request.origin.peer.caller(), query.clone(), watch);
     let here = here.map_err(|deleted| Error::internal(deleted.to_string()))?;
     let here = here.map(|batch| batch.events);
     let with_tasks = query.filter.requests(EventKind::Task);
-    let cluster = request.api.daemon.cluster();
+    let cluster = request.unconfirmed_cluster();
     let cluster = cluster
         .map(|cluster| cluster.watch_events(query))
         .transpose()?;

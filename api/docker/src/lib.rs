@@ -13,6 +13,7 @@
 //! | session with a program in a container | with the program, an attached client, or `stop` |
 
 mod api;
+mod audit;
 mod build;
 mod buildkit;
 mod compatibility;
@@ -60,7 +61,7 @@ mod wire;
 pub use api::Parts;
 pub use buildkit::builds::Builds;
 pub use compatibility::rendered;
-pub use daemon::{Daemon, Join, LocalNode, LocalState, NewSwarm};
+pub use daemon::{AuditObject, AuditResult, Daemon, Join, LocalNode, LocalState, NewSwarm};
 pub use error::Error;
 pub use migration::check_object;
 pub use server::{rules, serve};

@@ -7,6 +7,7 @@ use control_api::ControlApi;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
+use transport::authorize::Caller;
 use types::filter::{self, Filters as Checked};
 use types::id::ID_LEN;
 use types::network::NetworkDriver;
@@ -119,9 +120,35 @@ fn find(all: Vec<Found>, key: &str, scope: &str) -> Result<Found, Error> {
     }
 }
 
+/// Finds the network in the path of a request, with the cluster if it was needed. The networks of this
+/// machine are also found without a quorum.
+async fn lookup(request: &Request, scope: &str) -> Result<(Found, Option<ControlApi>), Error> {
+    let (api, key) = (&request.api, request.key());
+    let own = match find(all(api, None)?, key, scope) {
+        Ok(own) if own.wire.id == key || own.wire.name == key => return Ok((own, None)),
+        own if scope == "local" => return Ok((own?, None)),
+        own => own,
+    };
+    match request.cluster_of_manager().await {
+        Ok(cluster) => Ok((find(all(api, cluster.as_ref())?, key, scope)?, cluster)),
+        Err(unavailable) => own.map(|own| (own, None)).map_err(|_| unavailable),
+    }
+}
+
 pub(crate) async fn list(request: Request) -> Answer {
-    let cluster = request.api.daemon.cluster();
     let filters = request.query.filters()?;
+    let mut given = filters.as_slice().iter();
+    let needs_cluster = given.any(|filter| {
+        matches!(
+            (&*filter.key, &*filter.value),
+            ("scope", "swarm") | ("driver", "overlay")
+        )
+    });
+    let cluster = match request.cluster_of_manager().await {
+        // As in Docker, the list only has the networks of this machine then.
+        Err(_) if !needs_cluster => None,
+        cluster => cluster?,
+    };
     let filters = Checked::new(filters.as_slice(), filter::NETWORK);
     let filters = filters.map_err(|error| Error::invalid(error.to_string()))?;
     let mut all = all(&request.api, cluster.as_ref())?;
@@ -148,9 +175,10 @@ pub(crate) async fn list(request: Request) -> Answer {
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
-    let cluster = request.api.daemon.cluster();
-    let all = all(&request.api, cluster.as_ref())?;
-    let found = find(all, request.key(), request.query.get("scope"))?;
+    let (mut found, cluster) = lookup(&request, request.query.get("scope")).await?;
+    if request.origin.peer.caller() == Caller::Reader {
+        hide_local_containers(&request.api, &mut found.wire).await;
+    }
     let (NetworkScope::Cluster(id), Some(cluster)) = (found.place, cluster) else {
         return ok(&found.wire);
     };
@@ -160,10 +188,20 @@ pub(crate) async fn inspect(request: Request) -> Answer {
         .with_details(&details, request.query.flag("verbose")))
 }
 
+async fn hide_local_containers(api: &Parts, network: &mut Network) {
+    let tasks = api.containers.service.tasks().await;
+    let tasks = tasks.iter().filter(|task| !task.is_local());
+    let ids: Vec<String> = tasks.map(|task| worker::container_id(task.id)).collect();
+    network.containers.retain(|id, _| ids.contains(id));
+}
+
 pub(crate) async fn create(mut request: Request) -> Answer {
     let (spec, is_global) = request.json::<NewNetwork>().await?.into_spec()?;
     let name = spec.name.clone();
-    let cluster = request.api.daemon.cluster();
+    let cluster = match request.cluster_of_manager().await {
+        Err(_) if !is_global => request.unconfirmed_cluster(),
+        cluster => cluster?,
+    };
     let taken = all(&request.api, cluster.as_ref())?
         .iter()
         .any(|it| it.wire.name == name);
@@ -190,8 +228,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
 }
 
 pub(crate) async fn remove(request: Request) -> Answer {
-    let cluster = request.api.daemon.cluster();
-    let found = find(all(&request.api, cluster.as_ref())?, request.key(), "")?;
+    let (found, cluster) = lookup(&request, "").await?;
     let name = &found.wire.name;
     match (found.place, cluster) {
         (NetworkScope::Cluster(id), Some(cluster)) => remove_global(&cluster, id.as_str()).await?,
@@ -279,10 +316,7 @@ struct Connection {
 
 pub(crate) async fn connect(mut request: Request) -> Answer {
     let connection: Connection = request.json().await?;
-    let cluster = request.api.daemon.cluster();
-    let network = find(all(&request.api, cluster.as_ref())?, request.key(), "")?
-        .wire
-        .name;
+    let network = lookup(&request, "").await?.0.wire.name;
     let settings = connection.endpoint_config.unwrap_or_default();
     let endpoint = settings.into_endpoint(network)?;
     let connected = request
@@ -295,7 +329,9 @@ pub(crate) async fn connect(mut request: Request) -> Answer {
 
 pub(crate) async fn disconnect(mut request: Request) -> Answer {
     let connection: Connection = request.json().await?;
-    let cluster = request.api.daemon.cluster();
+    // A container of this machine also leaves a network of the cluster without a quorum.
+    let cluster = request.cluster_of_manager().await;
+    let cluster = cluster.unwrap_or_else(|_| request.unconfirmed_cluster());
     let network = find(all(&request.api, cluster.as_ref())?, request.key(), "")?
         .wire
         .name;

@@ -200,7 +200,7 @@ pub(crate) async fn describe(request: Request) -> Answer {
         }
         Err(failure) => failure,
     };
-    let digest = match request.api.daemon.cluster() {
+    let digest = match request.cluster_of_manager().await? {
         Some(cluster) => cluster.digest_on_nodes(name).await,
         None => None,
     };

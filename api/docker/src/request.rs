@@ -36,6 +36,8 @@ pub(crate) struct Request {
     /// Values of the parameters in its path.
     pub(crate) params: Vec<String>,
     pub(crate) body: Incoming,
+    /// The result of [`Self::object`], if the server has read the body.
+    pub(crate) read_ahead: Option<Result<Map<String, Value>, Error>>,
     /// The connection after a response with status 101, if the client has requested it.
     pub(crate) upgrade: Option<hyper::upgrade::OnUpgrade>,
 }
@@ -46,25 +48,46 @@ impl Request {
         self.params.first().map_or("", String::as_str)
     }
 
-    /// The API of the cluster on behalf of the caller.
+    /// The API of the cluster on behalf of the caller, with all changes that any manager has accepted.
     ///
     /// # Errors
-    /// Docker's texts if this machine is not a manager.
+    /// Docker's texts if this machine is not a manager, or no quorum confirms its state.
     pub(crate) async fn cluster(&self) -> Result<ControlApi, Error> {
-        let daemon = &self.api.daemon;
-        let cluster = daemon.started_cluster().await;
-        let cluster = cluster.ok_or_else(|| {
-            let node = daemon.node();
-            Error::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                no_manager(node.state, node.is_manager),
-            )
-        })?;
+        let cluster = self.api.daemon.started_cluster().await;
+        let cluster = cluster.ok_or_else(|| self.no_manager())?;
+        // Docker's clients have no way to show that an answer is old.
+        cluster.catch_up().await?;
         Ok(cluster.on_behalf_of(&self.origin, self.operation))
+    }
+
+    /// Like [`Self::cluster`], but `None` on a machine that does not answer for a cluster.
+    pub(crate) async fn cluster_of_manager(&self) -> Result<Option<ControlApi>, Error> {
+        let (daemon, node) = (&self.api.daemon, self.api.daemon.node());
+        let is_up = matches!(node.state, LocalState::Pending | LocalState::Active);
+        if node.is_manager && is_up || daemon.cluster().is_some() {
+            self.cluster().await.map(Some)
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// Like [`Self::cluster_of_manager`], but does not wait, and the state can be old.
+    pub(crate) fn unconfirmed_cluster(&self) -> Option<ControlApi> {
+        let cluster = self.api.daemon.cluster()?;
+        Some(cluster.on_behalf_of(&self.origin, self.operation))
+    }
+
+    fn no_manager(&self) -> Error {
+        let node = self.api.daemon.node();
+        let text = no_manager(node.state, node.is_manager);
+        Error::new(StatusCode::SERVICE_UNAVAILABLE, text)
     }
 
     /// Reads the body as a JSON object; an empty one is an empty object.
     pub(crate) async fn object(&mut self) -> Result<Map<String, Value>, Error> {
+        if let Some(object) = self.read_ahead.take() {
+            return object;
+        }
         let body = Limited::new(&mut self.body, JSON_BYTES_MAX).collect();
         let body = tokio::time::timeout(JSON_TIMEOUT, body).await;
         let body = body.map_err(|_| {

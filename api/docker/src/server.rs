@@ -18,7 +18,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 use transport::authorize::{Origin, Policy, Rule};
 
-use crate::Error;
 use crate::api::Parts;
 use crate::half_close::{HalfClose, Unanswered};
 use crate::request::{Query, Request};
@@ -27,6 +26,7 @@ use crate::route::{Action, Route};
 use crate::routes::ROUTES;
 use crate::unsupported::UnsupportedCalls;
 use crate::version::Version;
+use crate::{Error, audit};
 
 /// Maximum number of connections at the same time. Further ones wait.
 const CONNECTIONS_MAX: usize = 2000;
@@ -132,6 +132,14 @@ impl Server {
     }
 
     async fn answer(&self, mut request: http::Request<Incoming>) -> Answer {
+        // The limit of the buffer is not exact: one read can exceed it.
+        if head_bytes(&request) > HEADERS_BYTES_MAX {
+            let text = format!("the request line and headers exceed {HEADERS_BYTES_MAX} bytes");
+            return Err(Error::new(
+                StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+                text,
+            ));
+        }
         if request.method() == Method::OPTIONS {
             return Ok(response::empty(StatusCode::OK));
         }
@@ -157,7 +165,7 @@ impl Server {
         let origin = request.extensions().get::<Origin>().copied();
         let origin = origin.ok_or_else(|| Error::internal("the caller is unknown"))?;
         let (mut head, body) = request.into_parts();
-        handle(Request {
+        let mut request = Request {
             operation: route.operation,
             api: Arc::clone(&self.api),
             version,
@@ -166,15 +174,33 @@ impl Server {
             headers: head.headers,
             params,
             body,
+            read_ahead: None,
             upgrade: head.extensions.remove(),
-        })
-        .await
-        .inspect_err(|error| {
+        };
+        let mut record = None;
+        if audit::is_recorded(route) {
+            let object = audit::object(route, &mut request).await;
+            record = Some(self.api.daemon.audit(&origin, route.operation, object));
+        }
+        let answer = handle(request).await;
+        if let Some(record) = record {
+            record(answer.as_ref().err().map(|error| error.message.as_str()));
+        }
+        answer.inspect_err(|error| {
             if error.status == StatusCode::NOT_IMPLEMENTED {
                 self.unsupported.report(route.operation);
             }
         })
     }
+}
+
+/// Size of the request line and the headers, with their separators.
+fn head_bytes(request: &http::Request<Incoming>) -> usize {
+    let target = request.uri().path_and_query();
+    let line = request.method().as_str().len() + target.map_or(0, |target| target.as_str().len());
+    let headers = request.headers().iter();
+    let headers = headers.map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len());
+    line + "  HTTP/1.1\r\n\r\n".len() + headers.sum::<usize>()
 }
 
 /// Finds the call of a request. `HEAD` is answered like `GET`.

@@ -75,7 +75,7 @@ pub(crate) async fn info(request: Request) -> Answer {
     let machine = sysinfo();
     let names = uname();
     let text = |text: &std::ffi::CStr| text.to_string_lossy().into_owned();
-    let swarm = swarm_info(&request);
+    let swarm = swarm_info(&request).await;
     let is_unified = std::fs::exists("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
     let info = Info {
         id: match swarm.node_id.as_str() {
@@ -132,7 +132,7 @@ fn operating_system() -> String {
         .to_owned()
 }
 
-fn swarm_info(request: &Request) -> SwarmInfo {
+async fn swarm_info(request: &Request) -> SwarmInfo {
     let daemon = &request.api.daemon;
     let node = daemon.node();
     let mut info = SwarmInfo {
@@ -147,10 +147,18 @@ fn swarm_info(request: &Request) -> SwarmInfo {
         addr: addr.clone(),
     };
     info.remote_managers = node.managers.iter().map(manager).collect();
-    let Some(api) = daemon.cluster() else {
+    let Some(api) = request.unconfirmed_cluster() else {
+        if node.is_manager && node.state == LocalState::Active {
+            // Its manager stops. Clients take an active node without one for a worker.
+            info.local_node_state = LocalState::Pending.as_str();
+        }
         return info;
     };
     info.control_available = true;
+    if let Err(unconfirmed) = api.catch_up().await {
+        info.error = crate::Error::from(unconfirmed).message;
+        return info;
+    }
     if let (Ok(cluster), Ok(list)) = (api.cluster(), api.list_nodes(&[])) {
         let managers = list
             .nodes

@@ -36,7 +36,7 @@ pub(super) async fn subject(method: &str, body: Body) -> Result<(String, Body), 
 }
 
 /// Reads a body up to the end of its first message.
-async fn peek(mut body: Body) -> Result<(Vec<u8>, Body), Status> {
+pub(crate) async fn peek(mut body: Body) -> Result<(Vec<u8>, Body), Status> {
     let mut read = Vec::new();
     let message = loop {
         if let Some(length) = message_length(&read) {

@@ -58,7 +58,11 @@ impl NodeActor {
             manager_port: advertise::manager_port(&self.settings),
             managers: self.managers(),
             announcements: self.announcements.clone(),
-            dialer: Arc::new(AgentDialer::new(self.tls.clone(), self.rejected.clone())),
+            dialer: Arc::new(AgentDialer::new(
+                self.tls.clone(),
+                &self.settings,
+                self.rejected.clone(),
+            )),
             engine: environment.engine.clone(),
             state: Files::in_dir(environment.state_dir.agent()),
             records: Files::in_dir(environment.state_dir.task_records()),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use control_api::ControlApi;
 use proto::CONTAINER_KEY;
 use proto::containers::InspectRequest;
 use proto::containers::containers_client::ContainersClient;
@@ -170,14 +171,20 @@ fn is_named(container: &LocalContainer, key: &str) -> bool {
 /// Finds a task by its name or its complete container ID, and on this machine by the start of this ID.
 async fn task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
     let (service, cluster) = (&api.containers.service, api.daemon.cluster());
-    if key.contains('.') {
-        // The managers know the latest task of a slot.
+    // Clients also ask for images here, whose names have further characters.
+    if key.contains('.') && !key.contains([':', '/', '@']) {
+        // The managers know the latest task of a slot. Without a quorum, only this machine's are certain.
+        let confirmed = confirmed(cluster).await;
+        let cluster = confirmed.as_ref().ok().and_then(Option::as_ref);
         match cluster.map(|cluster| cluster.find_container(key)) {
             Some(Ok(found)) => return Ok(found.task),
             None | Some(Err(control_api::Error::NotFound { .. })) => {}
             Some(Err(error)) => return Err(error.into()),
         }
-        return Ok(service.find(key).await?.map(|found| found.id));
+        return match service.find(key).await? {
+            Some(found) => Ok(Some(found.id)),
+            None => confirmed.map(|_| None),
+        };
     }
     if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok(None);
@@ -185,11 +192,23 @@ async fn task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
     let is_match = |id| container_id(id).starts_with(key);
     let here = service.tasks().await.into_iter().map(|task| task.id);
     match here.filter(|id| is_match(*id)).collect::<Vec<_>>()[..] {
-        [] if key.len() == ID_DIGITS => Ok(cluster.and_then(|it| it.find_task_id(is_match))),
+        [] if key.len() == ID_DIGITS => {
+            let confirmed = confirmed(cluster.clone()).await;
+            // Without a quorum, clients must still learn that a container of this machine was removed.
+            let found = cluster.and_then(|cluster| cluster.find_task_id(is_match));
+            found.map(|id| confirmed.map(|_| id)).transpose()
+        }
         [] => Ok(None),
         [id] => Ok(Some(id)),
         _ => Err(Error::invalid(format!(
             "multiple IDs found with provided prefix: {key}"
         ))),
     }
+}
+
+async fn confirmed(cluster: Option<ControlApi>) -> Result<Option<ControlApi>, Error> {
+    if let Some(cluster) = &cluster {
+        cluster.catch_up().await?;
+    }
+    Ok(cluster)
 }

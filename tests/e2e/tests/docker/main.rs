@@ -1,5 +1,6 @@
 //! End-to-end tests of Docker's API, with real clients.
 
+mod audit;
 mod builds;
 mod cluster;
 mod container_requests;

@@ -135,6 +135,7 @@ fn invalid_messages(node: &Node) {
         (post(chunked, "zz\r\n{}\r\n0\r\n\r\n"), 400),
         (post(chunked, &format!("{length:x}\r\n{SERVICE}??")), 400),
         (post(&credentials, ""), 431),
+        (post(&format!("A: {}", "b".repeat(70_000)), ""), 431),
         (post(&"A: b\r\n".repeat(1000), ""), 431),
         ("GET /info HTTP/9\r\n\r\n".to_owned(), 400),
         ("\0\u{1}\r\n\r\n".to_owned(), 400),

@@ -116,6 +116,17 @@ fn containers(node: &Node, docker: &Docker) {
     assert_eq!(docker.sh(&format!("{operator} logs own")).unwrap(), "in\n");
     let (_, error) = docker.fails(&format!("{reader} logs own")).unwrap();
     assert!(error.contains("No such container"), "{error}");
+    let events = |client: &str| {
+        docker
+            .sh(&format!("{client} events --since 1h --until 0s"))
+            .unwrap()
+    };
+    assert!(events(&operator).contains("name=own"));
+    let events = events(&reader);
+    assert!(
+        events.contains("name=web") && !events.contains("name=own"),
+        "{events}"
+    );
 }
 
 /// The certificate of the server has the names of the machine, and no others.

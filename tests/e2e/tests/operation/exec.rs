@@ -330,6 +330,7 @@ fn check_remote_clients(lab: &Lab, expected: &(i32, String, String)) {
     let events = ["events", "--since", "1h", "--until", "0s"];
     let (_, events, _) = result(reader(&events), "");
     assert!(events.contains("container exec_die") && !events.contains(" audit "));
+    assert!(!events.contains("echo out"), "{events}");
     let audit = ["events", "--filter", audit];
     let (code, _, errors) = result(reader(&audit), "");
     assert!(code == 1 && errors.contains("may not call"), "{errors}");

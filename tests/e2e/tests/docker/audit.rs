@@ -1,0 +1,101 @@
+//! The audit log has the calls of Docker's clients, which receive no old answers without a quorum.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use harness::{Node, eventually, has_containers};
+use serde_json::Value;
+use swarm_e2e::docker::http::request;
+
+const TERMINATE: i32 = 15;
+
+fn check_statuses(node: &Node, calls: &[(&str, &str, u16)]) {
+    for (call, body, status) in calls {
+        let response = request(node, call, body).unwrap();
+        assert_eq!(response.status, *status, "{call}: {}", response.text());
+    }
+}
+
+/// A line with action, request and name for each event. Empty while the manager starts.
+fn audit_log(node: &Node) -> String {
+    let list = [
+        "events",
+        "--filter=type=audit",
+        "--since=1h",
+        "--until=0s",
+        "--format=json",
+    ];
+    let events = node.ctl(&list).unwrap_or_default();
+    let lines = events.lines().map(|line| {
+        let event: Value = serde_json::from_str(line).unwrap();
+        let attributes = &event["Actor"]["Attributes"];
+        let fields = [
+            &event["Action"],
+            &attributes["request"],
+            &attributes["name"],
+        ];
+        fields
+            .map(|field| field.as_str().unwrap_or_default())
+            .join(",")
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn manager_without_a_quorum_gives_no_old_answers_and_keeps_its_audit_events() {
+    let Some(mut lab) = has_containers().then(swarm_e2e::lab).flatten() else {
+        return;
+    };
+    lab.form_swarm(2, 0).unwrap();
+    let (first, second) = (lab.node(0), lab.node(1));
+    let overlay = r#"{"Name": "net", "Driver": "overlay"}"#;
+    check_statuses(first, &[("POST /networks/create", overlay, 201)]);
+    check_statuses(second, &[("GET /networks/net", "", 200)]);
+
+    first.stop_daemon(TERMINATE).unwrap();
+    eventually("the loss of the quorum", || {
+        Ok(request(second, "GET /services", "")?.status == 503)
+    })
+    .unwrap();
+    check_statuses(
+        second,
+        &[
+            ("GET /services/unknown", "", 503),
+            ("GET /networks/net", "", 503),
+            ("GET /containers/web.1/json", "", 503),
+            ("GET /containers/nginx:1.2/json", "", 404),
+            ("GET /networks/bridge", "", 200),
+            ("GET /containers/json", "", 200),
+            ("POST /volumes/create", r#"{"name": "data"}"#, 201),
+            ("GET /volumes/data", "", 200),
+            ("DELETE /volumes/unknown", "", 404),
+        ],
+    );
+    let networks = request(second, "GET /networks", "").unwrap().text();
+    assert!(networks.contains("bridge") && !networks.contains("overlay"));
+    let info = request(second, "GET /info", "").unwrap().json().unwrap();
+    assert!(
+        info["Swarm"]["Error"].to_string().contains("leader"),
+        "{info}"
+    );
+    assert!(info["Swarm"]["Nodes"].is_null(), "{info}");
+    second.ctl(&["volume", "rm", "data"]).unwrap();
+
+    second.stop_daemon(TERMINATE).unwrap();
+    second.launch_daemon().unwrap();
+    first.start_daemon().unwrap();
+    let mut events = String::new();
+    eventually("the last audit event", || {
+        events = audit_log(first);
+        Ok(events.contains("request,Remove,data"))
+    })
+    .unwrap();
+    for expected in [
+        "request,Init,",
+        "request,Join,",
+        "create,POST /networks/create,net",
+        "request,POST /volumes/create,data",
+        "fail,DELETE /volumes/{name},unknown",
+    ] {
+        assert_eq!(events.matches(expected).count(), 1, "{expected}: {events}");
+    }
+    assert!(!events.contains("missed"), "{events}");
+}

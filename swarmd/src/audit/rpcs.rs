@@ -23,6 +23,7 @@ const READS: &[&str] = &[
     "Builds/GetUsage",
     "Containers/GetFile",
     "Control/GetSealKey",
+    "Control/PlanNode",
     "Control/PlanService",
     "Daemon/GetDebugInfo",
     "Daemon/GetStatus",
@@ -40,6 +41,7 @@ const READS: &[&str] = &[
 
 /// RPCs whose user is in the entry of the Raft log, so that a change never exists without its record.
 const IN_RAFT_LOG: &[&str] = &[
+    "Control/AbandonVolumes",
     "Control/ConnectNetwork",
     "Control/CreateClient",
     "Control/CreateConfig",

@@ -35,6 +35,28 @@ impl PruneFlags {
     }
 }
 
+/// Combines `--all` with a filter that has the same effect if its value is `value_for_all`.
+pub(crate) fn selects_all(
+    flag: bool,
+    filters: &Filters<'_>,
+    key: &str,
+    value_for_all: bool,
+) -> Result<bool, Error> {
+    let mut selected = flag.then_some(true);
+    for text in filters.values(key) {
+        let invalid = |problem| Error::Usage(format!("invalid filter {key}={text}: {problem}"));
+        let is_all = match text.to_ascii_lowercase().as_str() {
+            "true" | "1" => value_for_all,
+            "false" | "0" => !value_for_all,
+            _ => return Err(invalid("valid values are true, false, 1, 0")),
+        };
+        if *selected.get_or_insert(is_all) != is_all {
+            return Err(invalid("it contradicts --all or another filter"));
+        }
+    }
+    Ok(selected.unwrap_or(false))
+}
+
 /// Completes the help of a command with the keys of its filters.
 pub(crate) fn help(keys: &str) -> impl FnMut(Arg) -> Arg {
     move |flag| match flag.get_id().as_str() {

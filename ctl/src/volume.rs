@@ -9,7 +9,7 @@ mod update;
 
 use clap::Subcommand;
 use proto::daemon::{ListVolumesRequest, Volume};
-use types::volume::ANONYMOUS_LABEL;
+use types::volume::{ANONYMOUS_LABEL, LOCAL_DRIVER};
 
 use crate::connect::{Connection, Host};
 use crate::error::Error;
@@ -50,8 +50,14 @@ fn matches(volume: &Volume, filters: &Filters<'_>) -> bool {
         && filters.no_labels("label!", &volume.labels)
 }
 
-/// The names of the volumes that no task uses and that match the filters: all of them, or only those that were
-/// created without a name.
+/// Whether pruning removes a volume once it is unused. Without `all`, it must have been created without a name.
+/// The daemon never prunes volumes of plugins and those with options.
+pub(crate) fn is_prunable(volume: &Volume, all: bool) -> bool {
+    let has_own_files = volume.driver == LOCAL_DRIVER && volume.options.is_empty();
+    has_own_files && (all || volume.labels.contains_key(ANONYMOUS_LABEL))
+}
+
+/// The names of the prunable volumes that no task uses and that match the filters.
 pub(crate) async fn unused(
     connection: &Connection,
     all: bool,
@@ -61,8 +67,7 @@ pub(crate) async fn unused(
     let list = client.list(ListVolumesRequest::default()).await?;
     let mut volumes = list.into_inner().volumes;
     volumes.retain(|volume| {
-        let is_selected = all || volume.labels.contains_key(ANONYMOUS_LABEL);
-        volume.tasks.is_empty() && is_selected && matches(volume, filters)
+        volume.tasks.is_empty() && is_prunable(volume, all) && matches(volume, filters)
     });
     Ok(volumes.into_iter().map(|volume| volume.name).collect())
 }

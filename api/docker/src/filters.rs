@@ -83,14 +83,21 @@ impl Filters {
         taken.map(|filter| filter.value).collect()
     }
 
-    /// Removes the filters with this key. The last one is a boolean.
+    /// Removes the filters with this key. Their values are the same boolean.
     pub(crate) fn take_flag(&mut self, key: &str) -> Result<Option<bool>, Error> {
-        match self.take(key).last().map(String::as_str) {
-            None => Ok(None),
-            Some("1" | "t" | "T" | "true" | "True" | "TRUE") => Ok(Some(true)),
-            Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(Some(false)),
-            Some(other) => Err(Error::invalid(format!("invalid filter '{key}={other}'"))),
+        let mut flag = None;
+        for text in self.take(key) {
+            let value = match text.as_str() {
+                "1" | "t" | "T" | "true" | "True" | "TRUE" => true,
+                "0" | "f" | "F" | "false" | "False" | "FALSE" => false,
+                _ => return Err(Error::invalid(format!("invalid filter '{key}={text}'"))),
+            };
+            if *flag.get_or_insert(value) != value {
+                let problem = "it is both true and false";
+                return Err(Error::invalid(format!("invalid filter '{key}': {problem}")));
+            }
         }
+        Ok(flag)
     }
 }
 

@@ -88,8 +88,8 @@ fn error(error: volume::Error) -> Error {
     let text = failure::chain(&error);
     match error {
         Cause::Unknown(name) => Error::not_found(format!("get {name}: no such volume")),
-        Cause::InUse { volume, task } => {
-            Error::conflict(format!("remove {volume}: volume is in use - [{task}]"))
+        Cause::InUse { volume, user, .. } => {
+            Error::conflict(format!("remove {volume}: volume is in use - [{user}]"))
         }
         Cause::InvalidName(_) | Cause::InvalidDriver { .. } => Error::invalid(text),
         Cause::Exists { .. } | Cause::Busy { .. } => Error::conflict(text),

@@ -9,7 +9,7 @@ use crate::connect::Host;
 use crate::error::Error;
 use crate::filter::{Filter, Filters};
 use crate::output;
-use crate::prune::{PruneFlags, help, print_reclaimed};
+use crate::prune::{PruneFlags, help, print_reclaimed, selects_all};
 
 /// Remove unused images
 #[derive(Args, Debug)]
@@ -30,10 +30,7 @@ impl Prune {
         let keys = ["dangling", "label", "label!", "until"];
         let filters = self.flags.filters(&keys)?;
         // As in Docker, `dangling=false` selects all images.
-        let all = self.all
-            || filters
-                .values("dangling")
-                .any(|it| matches!(it, "false" | "0"));
+        let all = selects_all(self.all, &filters, "dangling", false)?;
         let what = if all {
             "all images that no task uses"
         } else {

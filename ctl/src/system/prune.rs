@@ -12,7 +12,6 @@ use proto::local::{
     Container, ListNetworksRequest, ListRequest, LocalNetwork, PruneNetworksRequest, PruneRequest,
     State,
 };
-use types::volume::ANONYMOUS_LABEL;
 use types::{Labels, Timestamp};
 
 use crate::connect::{Connection, Host};
@@ -38,7 +37,7 @@ pub(crate) struct Prune {
     /// Remove all images that no task uses, not just those without a name
     #[arg(short, long)]
     all: bool,
-    /// Also remove volumes that no task uses; with --all including those with a name
+    /// Also remove local volumes that no task uses; with --all including those with a name
     #[arg(long, conflicts_with = "filters")]
     volumes: bool,
     #[command(flatten)]
@@ -211,8 +210,7 @@ impl Unused {
         let is_unused_volume = |volume: &&Volume| {
             let mut users = volume.tasks.iter();
             let is_free = users.all(|user| stopped_names.contains(user.as_str()));
-            let is_selected = prune.all || volume.labels.contains_key(ANONYMOUS_LABEL);
-            prune.volumes && is_free && is_selected
+            prune.volumes && is_free && volume::is_prunable(volume, prune.all)
         };
         let network = |it: &LocalNetwork| {
             let network = it.network.as_ref()?;
@@ -268,6 +266,7 @@ fn image_name(image: &ImageSummary) -> String {
 mod tests {
     use proto::local::LocalEndpoint;
     use proto::objects;
+    use types::volume::{ANONYMOUS_LABEL, LOCAL_DRIVER};
 
     use super::*;
 
@@ -319,6 +318,7 @@ mod tests {
         ];
         let volume = |name: &str, user: &str, is_anonymous: bool| Volume {
             name: name.to_owned(),
+            driver: LOCAL_DRIVER.to_owned(),
             tasks: user.split_whitespace().map(str::to_owned).collect(),
             labels: is_anonymous
                 .then(|| (ANONYMOUS_LABEL.to_owned(), String::new()))
@@ -330,6 +330,10 @@ mod tests {
             volume("data", "", false),
             volume("1a", "job", true),
             volume("2b", "job web", true),
+            Volume {
+                driver: "plugin".to_owned(),
+                ..volume("shared", "", true)
+            },
         ];
         let objects = Objects {
             containers,

@@ -7,14 +7,16 @@ use super::unused;
 use crate::connect::Host;
 use crate::error::Error;
 use crate::output;
-use crate::prune::{PruneFlags, help, print_reclaimed};
+use crate::prune::{PruneFlags, help, print_reclaimed, selects_all};
 
-/// Remove unused volumes
+/// Remove unused local volumes
 #[derive(Args, Debug)]
 #[command(mut_args(help("label or label!")))]
 #[command(after_help = "Examples:
   swarmctl volume prune
-  swarmctl volume prune --all --filter label=team=shop")]
+  swarmctl volume prune --all --filter label=team=shop
+
+Volumes of plugins and those with options, such as NFS, are kept: use `swarmctl volume rm`.")]
 pub(crate) struct Prune {
     /// Remove all volumes that no task uses, not just those that were created without a name
     #[arg(short, long)]
@@ -27,10 +29,11 @@ impl Prune {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = self.flags.filters(&["all", "label", "label!"])?;
         // Docker also has a filter for this.
-        let all = self.all || filters.values("all").any(|it| matches!(it, "true" | "1"));
-        let what = match all {
-            true => "This will remove all volumes that no task on this node uses, with their data.",
-            false => "This will remove all volumes without a name that no task on this node uses.",
+        let all = selects_all(self.all, &filters, "all", true)?;
+        let what = if all {
+            "This will remove all local volumes that no task on this node uses, with their data."
+        } else {
+            "This will remove all local volumes without a name that no task on this node uses."
         };
         if !self.flags.confirm(what)? {
             return Ok(());

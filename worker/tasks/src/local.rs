@@ -35,6 +35,7 @@ impl ContainerExecutor {
         let volumes = volumes.map(|mount| mount.source.clone()).collect();
         let (volume_store, name) = (&shared.volumes, task.name());
         volume_store.restore(task.id, name, volumes, has_run);
+        volume_store.mark_local(task.id);
     }
 
     /// Creates the files of a new container. Nothing remains after an error.

@@ -64,8 +64,16 @@ impl VolumeStore {
             name,
             volumes: volumes.into_iter().collect(),
             has_container: has_run,
+            is_local: false,
         };
         self.shared.lock().users.insert(task, user);
+    }
+
+    /// Notes that a registered container has no service, so that errors do not call it a task.
+    pub fn mark_local(&self, container: TaskId) {
+        if let Some(user) = self.shared.lock().users.get_mut(&container) {
+            user.is_local = true;
+        }
     }
 
     /// Creates missing volumes of a task and prepares them for its container. No one can remove them
@@ -90,6 +98,7 @@ impl VolumeStore {
                 name: name.to_owned(),
                 volumes,
                 has_container: false,
+                is_local: state.users.get(&task).is_some_and(|user| user.is_local),
             };
             state.users.insert(task, user);
         }

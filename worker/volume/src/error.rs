@@ -25,14 +25,14 @@ pub enum Error {
         /// Driver of the existing volume.
         driver: String,
     },
-    /// A task uses the volume.
-    #[error(
-        "volume {volume} is in use by task {task}: remove its service, or wait until it has stopped"
-    )]
+    /// A task or a local container uses the volume.
+    #[error("volume {volume} is in use by {}", describe_user(user, *is_local))]
     InUse {
         volume: String,
-        /// Name of a task.
-        task: String,
+        /// Name of the task or container.
+        user: String,
+        /// Whether it is a container without a service.
+        is_local: bool,
     },
     /// Another operation must end first.
     #[error("waiting for volume {volume}: {reason}")]
@@ -54,5 +54,14 @@ impl Error {
     /// Whether the operation can succeed later without a change.
     pub fn is_temporary(&self) -> bool {
         matches!(self, Self::Busy { .. })
+    }
+}
+
+/// The user of a volume, and how to release the volume.
+fn describe_user(name: &str, is_local: bool) -> String {
+    if is_local {
+        format!("container {name}: remove the container first")
+    } else {
+        format!("task {name}: remove its service, or wait until it has stopped")
     }
 }

@@ -55,14 +55,29 @@ pub(crate) struct User {
     pub(crate) volumes: BTreeSet<String>,
     /// Whether its container was created, so that its program may have used the volumes.
     pub(crate) has_container: bool,
+    /// Whether it is a container without a service.
+    pub(crate) is_local: bool,
 }
 
 impl State {
-    /// Names of the tasks that use a volume.
-    fn users_of(&self, volume: &str) -> impl Iterator<Item = &String> {
+    fn users_of(&self, volume: &str) -> impl Iterator<Item = &User> {
         let users = self.users.values();
-        let users = users.filter(move |user| user.volumes.contains(volume));
-        users.map(|user| &user.name)
+        users.filter(move |user| user.volumes.contains(volume))
+    }
+
+    /// Fails if a task or a local container uses a volume.
+    fn check_unused(&self, volume: &Volume) -> Result<(), Error> {
+        let (user, is_local) = match (self.users_of(&volume.name).next(), volume.owner) {
+            (Some(user), _) => (user.name.clone(), user.is_local),
+            // The task of an anonymous volume may be unknown until it is removed.
+            (None, Some(task)) => (task.to_string(), false),
+            (None, None) => return Ok(()),
+        };
+        Err(Error::InUse {
+            volume: volume.name.clone(),
+            user,
+            is_local,
+        })
     }
 
     pub(crate) fn find(&self, name: &str) -> Result<&Volume, Error> {
@@ -103,10 +118,11 @@ impl Shared {
             false if volume.is_of_plugin() => None,
             false => local::bound_directory(&volume.options),
         };
+        let users = state.users_of(&volume.name);
         VolumeSummary {
             volume: volume.clone(),
             mountpoint,
-            tasks: state.users_of(&volume.name).cloned().collect(),
+            tasks: users.map(|user| user.name.clone()).collect(),
         }
     }
 }
@@ -255,11 +271,8 @@ impl VolumeStore {
     ) -> Result<VolumeSummary, Error> {
         let _writing = self.shared.begin_write();
         let mut volume = self.shared.lock().find(name)?.clone();
-        if let Some(task) = volume.owner {
-            return Err(Error::InUse {
-                volume: name.to_owned(),
-                task: task.to_string(),
-            });
+        if volume.owner.is_some() {
+            self.shared.lock().check_unused(&volume)?;
         }
         volume.labels.retain(|label, _| !removed.contains(label));
         volume.labels.extend(added);
@@ -269,14 +282,19 @@ impl VolumeStore {
         Ok(self.shared.summary(&state, &volume))
     }
 
-    /// Removes those of the volumes that are unused. Returns their names, and the number of bytes that
-    /// became free.
+    /// Removes those of the volumes that are unused and have their files in this store. Returns their names,
+    /// and the number of bytes that became free.
+    ///
+    /// Volumes of plugins and those with options stay, as in Docker: other machines may use their data.
     pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<String>, u64), Error> {
         let (mut removed, mut reclaimed_bytes) = (vec![], 0);
         for name in names {
             let (store, volume) = (self.clone(), name.clone());
-            let size = blocking(move || store.get(&volume).map(|it| store.size(&it.volume)));
-            let size = size.await.ok().flatten().unwrap_or_default();
+            let size = blocking(move || store.size(&store.get(&volume).ok()?.volume));
+            // Only volumes with their files in this store have a size.
+            let Some(size) = size.await else {
+                continue;
+            };
             match self.remove(&name).await {
                 Ok(()) => {
                     removed.push(name);
@@ -299,15 +317,7 @@ impl VolumeStore {
             let mut state = self.shared.lock();
             state.check_present(name)?;
             let volume = state.find(name)?.clone();
-            let user = state.users_of(name).next().cloned();
-            // The task of an anonymous volume may be unknown until it is removed.
-            let owner = volume.owner.map(|task| task.to_string());
-            if let Some(task) = user.or(owner) {
-                return Err(Error::InUse {
-                    volume: name.to_owned(),
-                    task,
-                });
-            }
+            state.check_unused(&volume)?;
             state.removing.insert(name.to_owned());
             volume
         };

@@ -207,6 +207,46 @@ async fn until_received(requests: &Mutex<Vec<String>>, method: &str) {
     received.await.unwrap();
 }
 
+#[tokio::test]
+async fn pruning_keeps_volumes_that_other_machines_may_use() {
+    let dir = tempfile::tempdir().unwrap();
+    let requests = start_plugin(dir.path(), "remote");
+    let store = open(dir.path());
+    let nfs = [("type", "nfs"), ("device", "192.0.2.9:/srv")];
+    let bind = [("type", "none"), ("o", "bind"), ("device", "/srv")];
+    for (name, driver, options) in [
+        ("idle", "local", &[][..]),
+        ("used", "local", &[]),
+        ("of-plugin", "remote", &[]),
+        ("nfs", "local", &nfs),
+        ("bind", "local", &bind),
+    ] {
+        let options = options
+            .iter()
+            .map(|&(key, value)| (key.into(), value.into()));
+        let driver = DriverConfig {
+            name: driver.to_owned(),
+            options: options.collect(),
+        };
+        let volume = NewVolume {
+            driver,
+            ..new(name)
+        };
+        store.create(volume).await.unwrap();
+    }
+    store.restore(
+        TaskId::from_number(1),
+        "db.1".into(),
+        vec!["used".into()],
+        true,
+    );
+    let (removed, _) = store.prune(names(&store)).await.unwrap();
+    assert_eq!(removed, ["idle"]);
+    assert_eq!(names(&store), ["bind", "nfs", "of-plugin", "used"]);
+    let requests = requests.lock().unwrap();
+    assert!(!requests.iter().any(|method| method.ends_with("Remove")));
+}
+
 /// Plugins count how often a volume is mounted, and do not remove it before the count is 0.
 #[tokio::test]
 async fn plugin_unmounts_as_often_as_it_mounts() {

@@ -167,15 +167,26 @@ impl NodeImages {
         layers: mpsc::Sender<PushedLayer>,
     ) -> Result<PushedImage, Status> {
         let key = name.canonical();
-        let upload = self.with_store(move |store| store.upload(&key)).await?;
+        let prepared = self.with_store(move |store| {
+            let id = store.resolve(&key)?;
+            Ok((id, store.upload(&id.to_string())?))
+        });
+        let (id, upload) = prepared.await?;
         let pushed = self.upload(name, &upload, credentials, &layers).await;
         pushed.map_err(|error| match self.store.find(name) {
             Some(_) => Status::unknown(chain(&error)),
             None => Status::aborted(format!("image {name} was removed during the upload")),
         })?;
+        let (pushed_as, digest) = (name.clone(), Digest::of(&upload.manifest));
+        let recorded = self.with_store(move |store| store.record_push(id, &pushed_as, digest));
+        if let Err(status) = recorded.await {
+            // The registry has the image, also if the disk is full.
+            let error = status.message();
+            tracing::warn!(image = %name, error, "failed to record the digest of a pushed image");
+        }
         self.store.report("push", name, name);
         Ok(PushedImage {
-            digest: Digest::of(&upload.manifest),
+            digest,
             size_bytes: upload.manifest.len(),
         })
     }

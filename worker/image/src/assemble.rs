@@ -223,6 +223,7 @@ impl ImageStore {
             document,
             manifests: Vec::new(),
             names,
+            pulled_as: None,
         };
         self.dir.commit(Vec::new(), vec![image])?;
         Ok(id)

@@ -93,6 +93,7 @@ impl ImageStore {
             document,
             manifests: Vec::new(),
             names: names.into_iter().collect(),
+            pulled_as: None,
         };
         self.dir.commit(layer.into_iter().collect(), vec![image])?;
         Ok(id)

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize};
-use types::Timestamp;
 use types::container_spec::Healthcheck;
+use types::{Labels, Timestamp};
 
 use oci::Digest;
 use types::Platform;
@@ -82,6 +82,16 @@ pub struct ImageConfig {
         skip_serializing_if = "Vec::is_empty"
     )]
     pub shell: Vec<String>,
+}
+
+impl ImageConfig {
+    /// The labels of a container: those of its image, unless it has its `own` with the same name.
+    #[must_use]
+    pub fn labels_with(&self, own: Labels) -> Labels {
+        let mut labels = self.labels.clone();
+        labels.extend(own);
+        labels
+    }
 }
 
 /// The configuration document whose digest is the image ID. Only the fields that this store uses.

@@ -3,11 +3,14 @@
 //! Only listed files exist. Opening the store removes other layers and configurations, which
 //! interrupted operations left behind.
 
+mod remove;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::remove::Removed;
 use crate::Error;
 use crate::record::{ImageRecord, LayerRecord};
 use crate::unsynced::Unsynced;
@@ -47,13 +50,6 @@ impl Found {
     }
 }
 
-/// The result of a removal.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Removed {
-    pub untagged: Vec<Reference>,
-    pub deleted: Vec<ImageId>,
-}
-
 impl Default for Database {
     fn default() -> Self {
         Self {
@@ -91,7 +87,25 @@ impl Database {
                 known: VERSION,
             });
         }
-        serde_json::from_slice(&bytes).map_err(damaged)
+        let mut database: Self = serde_json::from_slice(&bytes).map_err(damaged)?;
+        database.assume_repo_digests();
+        Ok(database)
+    }
+
+    /// Completes the images of versions that did not record their repositories: any of their names may have
+    /// been pulled.
+    fn assume_repo_digests(&mut self) {
+        for (id, image) in &mut self.images {
+            if image.repo_digests.is_some() {
+                continue;
+            }
+            image.repo_digests = Some(vec![]);
+            for digest in image.digests.clone() {
+                for (name, _) in self.names.iter().filter(|(_, of)| *of == id) {
+                    image.add_repo_digest(name, digest);
+                }
+            }
+        }
     }
 
     /// Replaces the database of the store in `dir`. After an error, the old one remains.
@@ -118,10 +132,11 @@ impl Database {
             };
         }
         let reference = text.parse::<Reference>();
-        if let Ok(reference) = &reference
-            && let Some(found) = self.find_reference(reference)
-        {
-            return Ok(found);
+        if let Ok(reference) = &reference {
+            let pushed = || self.find_repo_digest(reference).map(Found::Id);
+            if let Some(found) = self.find_reference(reference).or_else(pushed) {
+                return Ok(found);
+            }
         }
         let is_prefix = !digits.is_empty()
             && digits
@@ -157,15 +172,20 @@ impl Database {
     pub(crate) fn find_reference(&self, reference: &Reference) -> Option<Found> {
         if let Some(digest) = reference.digest() {
             let digest: Digest = digest.parse().ok()?;
-            let (id, _) = self
-                .images
-                .iter()
-                .find(|(_, image)| image.digests.contains(&digest))?;
+            let mut images = self.images.iter();
+            let (id, _) = images.find(|(_, image)| image.digests.contains(&digest))?;
             return Some(Found::Id(*id));
         }
         let reference = reference.clone().with_default_tag();
         let id = *self.names.get(&reference)?;
         Some(Found::Name(reference, id))
+    }
+
+    /// Searches for a digest that only a registry has, because the manifest was written for a push.
+    fn find_repo_digest(&self, reference: &Reference) -> Option<ImageId> {
+        let mut images = self.images.iter();
+        let found = images.find(|(_, image)| image.repo_digests().any(|known| known == reference));
+        found.map(|(id, _)| *id)
     }
 
     /// Whether an image has this manifest or index.
@@ -220,50 +240,11 @@ impl Database {
         }
     }
 
-    /// Removes a name, and the image with its last name.
-    ///
-    /// `in_use` returns whether a container uses an image. Such an image keeps its layers, and
-    /// `force` only removes its name.
-    pub(crate) fn remove(
-        &mut self,
-        text: &str,
-        force: bool,
-        in_use: &dyn Fn(&ImageId) -> bool,
-    ) -> Result<Removed, Error> {
-        let found = self.find(text)?;
-        let id = found.id();
-        let names = self.names_of(id);
-        let used = || Error::InUse {
-            name: text.to_owned(),
-        };
-        let (untagged, deletes) = match found {
-            Found::Name(name, _) => {
-                let is_last = names.len() == 1;
-                let is_used = is_last && in_use(&id);
-                if is_used && !force {
-                    return Err(used());
-                }
-                (vec![name], is_last && !is_used)
-            }
-            Found::Id(_) if in_use(&id) => return Err(used()),
-            Found::Id(_) if names.len() > 1 && !force => {
-                let names: Vec<String> = names.iter().map(Reference::to_string).collect();
-                return Err(Error::SeveralNames {
-                    id,
-                    names: names.join(", "),
-                });
-            }
-            Found::Id(_) => (names, true),
-        };
-        for name in &untagged {
-            self.names.remove(name);
+    /// Notes that the repository of `name` has an image with this digest, unless the image was removed.
+    pub(crate) fn add_repo_digest(&mut self, id: ImageId, name: &Reference, digest: Digest) {
+        if let Some(image) = self.images.get_mut(&id) {
+            image.add_repo_digest(name, digest);
         }
-        let mut deleted = Vec::new();
-        if deletes {
-            self.images.remove(&id);
-            deleted.push(id);
-        }
-        Ok(Removed { untagged, deleted })
     }
 
     /// Removes and returns layers that neither an image nor `kept` uses.
@@ -348,6 +329,14 @@ mod tests {
             Database::read(&dir).unwrap().write(&dir).unwrap();
             let lost = stored::lost_fields(&old, &read(), &[]);
             assert!(lost.is_empty(), "{version}: {lost:?}");
+            let database = Database::read(&dir).unwrap();
+            for (name, id) in &database.names {
+                let image = &database.images[id];
+                let known = image
+                    .repo_digests()
+                    .filter(|known| known.is_same_repository(name));
+                assert_eq!(known.count(), image.digests.len(), "{version}: {name}");
+            }
         }
     }
 

@@ -15,6 +15,8 @@ pub struct ImageSummary {
     pub names: Vec<Reference>,
     /// Digests of the indexes and manifests that refer to it, outermost first.
     pub digests: Vec<Digest>,
+    /// `REPOSITORY@DIGEST` of its pulls and pushes.
+    pub repo_digests: Vec<Reference>,
     /// Number of its signatures.
     pub signatures: usize,
     /// Creation time; zero if unknown.
@@ -30,7 +32,7 @@ pub struct ImageDetails {
     pub id: ImageId,
     #[serde(rename = "RepoTags", serialize_with = "as_texts")]
     pub names: Vec<Reference>,
-    /// Its repositories with manifest digests.
+    /// `REPOSITORY@DIGEST` of its pulls and pushes.
     #[serde(rename = "RepoDigests", serialize_with = "as_texts")]
     pub digests: Vec<Reference>,
     /// Creation time; zero if unknown.

@@ -26,6 +26,8 @@ pub(crate) struct NewImage {
     /// The manifest and the indexes that refer to it. Empty for images without a manifest.
     pub(crate) manifests: Vec<Vec<u8>>,
     pub(crate) names: Vec<Reference>,
+    /// The reference under which a registry or another node has provided it.
+    pub(crate) pulled_as: Option<Reference>,
 }
 
 impl NewImage {
@@ -290,6 +292,7 @@ pub(crate) fn image_of_manifest(
         document,
         manifests: Vec::new(),
         names: Vec::new(),
+        pulled_as: None,
     })
 }
 
@@ -343,6 +346,7 @@ fn saved_image(
         document,
         manifests: Vec::new(),
         names: Vec::new(),
+        pulled_as: None,
     };
     for tag in &saved.repo_tags {
         add_name(&mut image, tag)?;

@@ -57,6 +57,7 @@ impl ImageStore {
             &self.options,
         )?;
         image.manifests.clone_from(&documents.manifests);
+        image.pulled_as = name.cloned();
         let name = name.filter(|name| name.tag().is_some() || name.digest().is_none());
         image.names = name
             .map(|name| name.clone().without_digest().with_default_tag())

@@ -4,6 +4,7 @@ use oci::Digest;
 use oci::manifest::Descriptor;
 use serde::{Deserialize, Serialize};
 use types::Timestamp;
+use types::image::{Reference, ReferenceError};
 use types::trust::Signature;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -21,6 +22,47 @@ pub(crate) struct ImageRecord {
     /// Starting with the oldest one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) signatures: Vec<Signature>,
+    /// The repositories from which it was pulled or to which it was pushed. Only missing in files of versions
+    /// that did not record them.
+    #[serde(default)]
+    pub(crate) repo_digests: Option<Vec<RepoDigest>>,
+}
+
+impl ImageRecord {
+    pub(crate) fn repo_digests(&self) -> impl Iterator<Item = &Reference> {
+        let known = self.repo_digests.iter().flatten();
+        known.map(|RepoDigest(reference)| reference)
+    }
+
+    /// Notes that the repository of `name` has the image with this manifest or index.
+    pub(crate) fn add_repo_digest(&mut self, name: &Reference, digest: Digest) {
+        let known = self.repo_digests.get_or_insert_default();
+        let new = name
+            .clone()
+            .with_digest(&digest.to_string())
+            .map(RepoDigest);
+        let new = new.ok().filter(|new| !known.contains(new));
+        known.extend(new);
+    }
+}
+
+/// `REPOSITORY@DIGEST`. It is stored in canonical form, which does not depend on defaults.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(crate) struct RepoDigest(pub(crate) Reference);
+
+impl From<RepoDigest> for String {
+    fn from(RepoDigest(reference): RepoDigest) -> Self {
+        reference.canonical()
+    }
+}
+
+impl TryFrom<String> for RepoDigest {
+    type Error = ReferenceError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse().map(Self)
+    }
 }
 
 /// A layer in the store.

@@ -87,10 +87,8 @@ impl ImageStore {
     /// Reports a removal. `before` contains the names that the images had.
     fn report_removal(&self, removed: &Removed, before: &Database) {
         for name in &removed.untagged {
-            let id = before
-                .names
-                .get(name)
-                .map_or_else(String::new, ToString::to_string);
+            let found = before.find(&name.canonical());
+            let id = found.map_or_else(|_| String::new(), |found| found.id().to_string());
             self.report("untag", id, name);
         }
         for id in &removed.deleted {
@@ -170,6 +168,7 @@ impl ImageStore {
             document,
             manifests: Vec::new(),
             names: names.into_iter().collect(),
+            pulled_as: None,
         };
         self.dir.commit(vec![layer], vec![image])?;
         self.report("import", id, id);
@@ -192,6 +191,7 @@ impl ImageStore {
                 id,
                 names: database.names_of(id),
                 digests: image.digests.clone(),
+                repo_digests: image.repo_digests().cloned().collect(),
                 signatures: image.signatures.len(),
                 created: image.created,
                 size_bytes: database.bytes_of(image),
@@ -208,11 +208,7 @@ impl ImageStore {
         let id = database.find(name_or_id)?.id();
         let names = database.names_of(id);
         let image = &database.images[&id];
-        let digests = image
-            .digests
-            .iter()
-            .flat_map(|digest| repository_digests(&names, digest))
-            .collect();
+        let digests = image.repo_digests().cloned().collect();
         let (size_bytes, layers) = (database.bytes_of(image), image.layers.clone());
         drop(state);
         let document = self.dir.document(id)?;
@@ -314,8 +310,16 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Removes a name. Removes the image with its last name or if it was given by ID, and layers
-    /// that no other image uses.
+    /// Records that an image was uploaded to the repository of `name`, where it has this digest.
+    pub fn record_push(&self, id: ImageId, name: &Reference, digest: Digest) -> Result<(), Error> {
+        let mut state = self.dir.state();
+        let mut database = state.database.clone();
+        database.add_repo_digest(id, name, digest);
+        self.dir.write(&mut state, database)
+    }
+
+    /// Removes a name, or with `REPOSITORY@DIGEST` the names in this repository. Removes the image with its
+    /// last reference or if it was given by ID, and layers that no other image uses.
     ///
     /// `in_use` returns whether a container uses an image. It is called while the store is locked
     /// and must not use the store. `force` removes an image with all its names, and the last name
@@ -497,14 +501,4 @@ fn imported(layer: &StagedLayer, changes: ImportChanges, options: &Options) -> C
             empty_layer: false,
         }],
     }
-}
-
-/// `repository@digest` for the repositories of all names.
-fn repository_digests(names: &[Reference], digest: &Digest) -> Vec<Reference> {
-    let mut references: Vec<Reference> = names
-        .iter()
-        .filter_map(|name| name.clone().with_digest(&digest.to_string()).ok())
-        .collect();
-    references.dedup();
-    references
 }

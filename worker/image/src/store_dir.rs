@@ -150,8 +150,13 @@ impl StoreDir {
                 digests: digests.collect(),
                 rebuilt_config: None,
                 signatures: vec![],
+                repo_digests: Some(vec![]),
             };
+            let outermost = record.digests.first().copied();
             database.add(image.id, record, &image.names);
+            if let (Some(name), Some(digest)) = (&image.pulled_as, outermost) {
+                database.add_repo_digest(image.id, name, digest);
+            }
         }
         let mut placed = Vec::new();
         let done = self

@@ -63,7 +63,14 @@ pub(super) fn retain_names(images: &mut Vec<ListedImage>, texts: &[String]) -> R
                 || matches(name.to_string())
                 || matches(repository)
         });
-        !image.names.is_empty()
+        // Clients show a row for each repository with a digest.
+        image.repo_digests.retain(|known| {
+            let mut names = image.names.iter();
+            names.any(|name| name.is_same_repository(known))
+                || matches(known.to_string())
+                || matches(known.familiar_name())
+        });
+        !(image.names.is_empty() && image.repo_digests.is_empty())
     });
     Ok(())
 }

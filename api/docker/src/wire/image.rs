@@ -31,13 +31,8 @@ impl Summary {
     pub(crate) fn new(listed: ListedImage, shared_bytes: Option<u64>, version: Version) -> Self {
         let image = listed.image;
         let mut repo_tags = texts(&image.names);
-        let mut repo_digests = vec![];
-        // Clients show a row for each digest, so only the one that was pulled is listed.
-        for (name, digest) in image.names.iter().zip(image.digests.iter().take(1).cycle()) {
-            repo_digests.push(format!("{}@{digest}", name.familiar_name()));
-        }
-        repo_digests.dedup();
-        if repo_tags.is_empty() && version < Version(43) {
+        let mut repo_digests = texts(&image.repo_digests);
+        if repo_tags.is_empty() && repo_digests.is_empty() && version < Version(43) {
             repo_tags.push("<none>:<none>".to_owned());
             repo_digests.push("<none>@<none>".to_owned());
         }

@@ -67,7 +67,7 @@ fn a_layout_loads_with_layers_of_every_compression() {
     assert_eq!(details.size_bytes, 4 + 7 + 7);
     let shown = serde_json::to_value(&details).unwrap();
     assert_eq!(shown["RepoTags"], json!(["web:1"]));
-    assert_eq!(shown["RepoDigests"], json!([format!("web@{digest}")]));
+    assert_eq!(shown["RepoDigests"], json!([]), "no registry has it");
     assert_eq!(shown["RootFS"]["Layers"][0], json!(Digest::of(&base)));
     assert_eq!(shown["Os"], "linux");
     assert_eq!(shown["Created"], "2023-11-14T22:13:20Z");
@@ -94,8 +94,12 @@ fn docker_save_archives_load_in_the_old_form_and_the_new() {
         .push(("manifest.json".to_owned(), saved.to_string().into_bytes()));
     let second = fixture.load(&new.build()).unwrap();
     assert_eq!(names(&second), [["web:3"]]);
-    let digests = fixture.store.inspect("web:3").unwrap().digests;
-    assert_eq!(digests.len(), 1, "the layout's manifest counts as well");
+    let listed = fixture.store.list().into_iter();
+    let mut listed = listed.filter(|image| image.id == second[0].id);
+    assert!(
+        !listed.next().unwrap().digests.is_empty(),
+        "it has a manifest"
+    );
 }
 
 #[test]

@@ -160,8 +160,7 @@ fn digests_match_under_every_name() {
     let fixture = Fixture::new();
     let loaded = fixture.load(&layout("web:1", &[&Tar::new().file("x", "").build()]));
     let id = loaded.unwrap()[0].id;
-    let digest = fixture.store.inspect("web:1").unwrap().digests[0].clone();
-    let digest = digest.digest().unwrap();
+    let digest = fixture.store.list()[0].digests[0];
     for name in ["web@", "web:1@", "web:other@", "registry:5000/mirror@"] {
         let found = fixture.store.find(&reference(&format!("{name}{digest}")));
         assert_eq!(found, Some(id), "{name}");
@@ -172,6 +171,54 @@ fn digests_match_under_every_name() {
         fixture.store.find(&reference(&format!("web:1@{other}"))),
         None
     );
+}
+
+#[test]
+fn removal_keeps_the_references_of_other_repositories() {
+    // The names, the repositories that have the image, the key, and the remaining references or the error. `@`
+    // stands for the digest.
+    for (names, pushed, key, expected) in [
+        ("keep:1", "", "other@", Err("no such image")),
+        ("keep:1", "keep", "other@", Err("no such image")),
+        ("", "keep", "other@", Err("no such image")),
+        ("web:1", "web", "web:2@", Err("no such image")),
+        ("web:1 web:2", "web", "web@", Err("several names")),
+        ("web:1 web:2", "web", "web:1@", Ok(Some("web:2 web@"))),
+        ("web:1 web:2", "web", "web:1", Ok(Some("web:2 web@"))),
+        ("keep:1 web:1", "web", "web@", Ok(Some("keep:1"))),
+        ("keep:1 web:1", "web", "web:1", Ok(Some("keep:1"))),
+        ("keep:1", "web", "web@", Ok(Some("keep:1"))),
+        ("web:1", "keep", "web:1", Ok(Some("keep@"))),
+        ("web:1", "web", "web@", Ok(None)),
+        ("web:1", "web", "web:1", Ok(None)),
+        ("", "web", "web@", Ok(None)),
+    ] {
+        let fixture = Fixture::new();
+        let (store, id) = (&fixture.store, import_many(&fixture, 1)[0]);
+        let digest = store.list()[0].digests[0];
+        for name in names.split_whitespace() {
+            store.tag(&id.short(), reference(name)).unwrap();
+        }
+        for name in pushed.split_whitespace() {
+            store.record_push(id, &reference(name), digest).unwrap();
+        }
+        let references = || {
+            let details = store.inspect(&id.short()).ok()?;
+            let all = details.names.iter().chain(&details.digests);
+            let all: Vec<String> = all.map(Reference::to_string).collect();
+            Some(all.join(" ").replace(&digest.to_string(), ""))
+        };
+        let (before, case) = (references(), format!("{key} of {names}, {pushed}"));
+        let removed = store.remove(&key.replace('@', &format!("@{digest}")), false, UNUSED);
+        match (removed, expected) {
+            (Ok(_), Ok(left)) => assert_eq!(references().as_deref(), left, "{case}"),
+            (Err(error), Err(words)) => {
+                assert!(error.to_string().contains(words), "{case}: {error}");
+                assert_eq!(references(), before, "{case}");
+            }
+            (removed, _) => panic!("{case}: {removed:?}"),
+        }
+    }
 }
 
 #[test]

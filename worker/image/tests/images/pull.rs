@@ -77,6 +77,10 @@ fn a_pulled_image_runs_and_can_be_passed_on() {
     assert!(layers[0].join("bin/web").exists() && layers[1].join("etc/base").exists());
 
     let digest = Digest::of(&remote.documents.manifests[0]);
+    let other = "other:1".parse().unwrap();
+    fixture.store.tag("web:1", other).unwrap();
+    let repo_digests = fixture.store.inspect("other:1").unwrap().digests;
+    assert_eq!(repo_digests, [format!("web@{digest}").parse().unwrap()]);
     let documents = fixture.store.documents(digest, Duration::ZERO).unwrap();
     assert_eq!(documents.as_deref(), Some(&remote.documents));
     let again = remote.pull(&Fixture::new());

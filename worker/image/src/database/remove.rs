@@ -1,0 +1,101 @@
+//! Removes names and images from the database. An image stays while any reference to it remains.
+
+use oci::ImageId;
+use types::image::Reference;
+
+use super::{Database, Found};
+use crate::Error;
+use crate::record::RepoDigest;
+
+/// The result of a removal.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Removed {
+    pub untagged: Vec<Reference>,
+    pub deleted: Vec<ImageId>,
+}
+
+impl Database {
+    /// Removes a name, the names of `REPOSITORY@DIGEST`, or an image by its ID.
+    ///
+    /// `in_use` returns whether a container uses an image. Such an image keeps its layers, and
+    /// `force` only removes its name.
+    pub(crate) fn remove(
+        &mut self,
+        text: &str,
+        force: bool,
+        in_use: &dyn Fn(&ImageId) -> bool,
+    ) -> Result<Removed, Error> {
+        let found = self.find(text)?;
+        let id = found.id();
+        let reference = match found {
+            Found::Name(name, _) => Some(name),
+            Found::Id(_) => text
+                .parse()
+                .ok()
+                .filter(|name: &Reference| name.digest().is_some()),
+        };
+        let Selection {
+            mut untagged,
+            repo_digests,
+            is_last,
+        } = self.select(id, reference.as_ref());
+        if untagged.is_empty() && repo_digests.is_empty() && !is_last {
+            let name = text.to_owned();
+            return Err(Error::UnknownImage { name });
+        }
+        let is_used = is_last && in_use(&id);
+        if is_used && !(force && reference.is_some() && !untagged.is_empty()) {
+            let name = text.to_owned();
+            return Err(Error::InUse { name });
+        }
+        if untagged.len() > 1 && !force {
+            let names: Vec<String> = untagged.iter().map(Reference::to_string).collect();
+            let names = names.join(", ");
+            return Err(Error::SeveralNames { id, names });
+        }
+        self.names.retain(|name, _| !untagged.contains(name));
+        if is_last && !is_used {
+            self.images.remove(&id);
+            let deleted = vec![id];
+            return Ok(Removed { untagged, deleted });
+        }
+        let image = self.images.get_mut(&id);
+        if let Some(known) = image.and_then(|image| image.repo_digests.as_mut()) {
+            known.retain(|RepoDigest(known)| !repo_digests.contains(known));
+        }
+        if untagged.is_empty() {
+            untagged = repo_digests;
+        }
+        let deleted = vec![];
+        Ok(Removed { untagged, deleted })
+    }
+
+    /// The references to an image that are removed with `reference`; all without one.
+    fn select(&self, id: ImageId, reference: Option<&Reference>) -> Selection {
+        let is_in_repository =
+            |other: &Reference| reference.is_none_or(|given| given.is_same_repository(other));
+        let tag = reference.and_then(Reference::tag);
+        let is_selected =
+            |name: &Reference| is_in_repository(name) && (tag.is_none() || name.tag() == tag);
+        let (untagged, kept): (Vec<_>, Vec<_>) =
+            self.names_of(id).into_iter().partition(is_selected);
+        // As in Docker, the digests of a repository are removed with its last name.
+        let has_name = kept.iter().any(is_in_repository);
+        let known = self.images[&id].repo_digests().cloned();
+        let (repo_digests, kept_digests): (Vec<_>, Vec<_>) =
+            known.partition(|known| !has_name && is_in_repository(known));
+        Selection {
+            untagged,
+            repo_digests,
+            is_last: kept.is_empty() && kept_digests.is_empty(),
+        }
+    }
+}
+
+/// References to an image that are to be removed.
+struct Selection {
+    untagged: Vec<Reference>,
+    repo_digests: Vec<Reference>,
+    /// Whether no others remain.
+    is_last: bool,
+}

@@ -4,90 +4,106 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use agent::{Files, recorded_tasks};
-use image::ImageStore;
+use image::{ImageId, ImageStore};
 use local::LocalContainers;
+use tasks::ContainerExecutor;
 use types::container_spec::MountKind;
+use types::{Task, TaskId};
 
+use crate::Engine;
 use crate::node_images::InUse;
 
-/// Returns the images of all running tasks with the tasks, from the agent's records, and those of
-/// local containers.
-pub(crate) fn images_in_use(
-    records: Files,
-    images: ImageStore,
-    local: Option<LocalContainers>,
-) -> InUse {
+/// Returns the images of local containers and of all tasks that have not ended, from the agent's records.
+pub(crate) fn images_in_use(records: Files, images: ImageStore, engine: &Engine) -> InUse {
+    let (local, executor) = (engine.local.clone(), engine.containers.clone());
     Arc::new(move || {
-        let names = names_in_use(&records).into_iter();
-        let of_tasks = names.filter_map(|(name, task)| Some((images.resolve(&name).ok()?, task)));
-        let containers = local.iter().flat_map(LocalContainers::list);
-        let of_containers = containers.map(|it| (it.image, it.name.clone()));
-        let mut users: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (image, user) in of_tasks.chain(of_containers) {
-            users.entry(image).or_default().push(user);
-        }
-        users
+        let mut tasks = recorded_tasks(&records);
+        tasks.extend(local.iter().flat_map(LocalContainers::tasks));
+        let claimed = executor.as_ref().map(ContainerExecutor::container_images);
+        let resolve = |name: &str| images.resolve(name).ok();
+        users(&tasks, claimed.unwrap_or_default(), resolve)
     })
 }
 
-/// Image names as in the task specs, with the name of the task.
-fn names_in_use(records: &Files) -> BTreeSet<(String, String)> {
-    let mut names = BTreeSet::new();
-    for task in recorded_tasks(records) {
-        let container = &task.spec.container;
-        if !task.status.state.is_terminal() {
-            let mounts = container.mounts.iter();
-            let mounted = mounts.filter(|mount| mount.kind == MountKind::Image);
-            let mounted = mounted.map(|mount| mount.source.as_str());
-            let images = mounted.chain([&*container.image]);
-            names.extend(images.map(|image| (image.to_owned(), task.name())));
+/// The names of the users of each image. `claimed` has the images with which containers were created: their
+/// names may have been removed since, or refer to other images.
+fn users(
+    tasks: &[Task],
+    mut claimed: BTreeMap<TaskId, Vec<ImageId>>,
+    resolve: impl Fn(&str) -> Option<ImageId>,
+) -> BTreeMap<ImageId, Vec<String>> {
+    let mut users: BTreeMap<ImageId, Vec<String>> = BTreeMap::new();
+    let mut add = |name: String, images: Vec<ImageId>| {
+        for image in BTreeSet::from_iter(images) {
+            users.entry(image).or_default().push(name.clone());
+        }
+    };
+    for task in tasks {
+        let images = claimed.remove(&task.id);
+        if task.is_local() || !task.status.state.is_terminal() {
+            let needed = || image_names(task).filter_map(&resolve).collect();
+            add(task.name(), images.unwrap_or_else(needed));
         }
     }
-    names
+    // These containers are being created or removed.
+    for (id, images) in claimed {
+        add(tasks::container_id(id), images);
+    }
+    users
+}
+
+/// The image of a task and those that it mounts, as in its spec.
+fn image_names(task: &Task) -> impl Iterator<Item = &str> {
+    let container = &task.spec.container;
+    let mounts = container.mounts.iter();
+    let mounted = mounts.filter(|mount| mount.kind == MountKind::Image);
+    let mounted = mounted.map(|mount| mount.source.as_str());
+    mounted.chain([&*container.image])
 }
 
 #[cfg(test)]
 mod tests {
-    use prost::Message as _;
-    use proto::dispatcher::TaskRecord;
-    use types::{Task, TaskSpec, TaskState, TaskStatus};
+    use image::Digest;
+    use types::{ServiceId, TaskSpec, TaskState, TaskStatus};
 
     use super::*;
 
-    fn task(number: u128, image: &str, state: TaskState) -> Task {
-        let mut spec = TaskSpec::default();
-        spec.container.image = image.into();
-        Task {
-            spec: Arc::new(spec),
-            status: TaskStatus {
-                state,
-                ..TaskStatus::default()
-            },
-            ..types::testing::task(number)
-        }
+    fn id(name: &str) -> ImageId {
+        ImageId(Digest::of(name.as_bytes()))
     }
 
     #[test]
-    fn images_of_ended_tasks_are_not_in_use() {
-        let dir = tempfile::tempdir().unwrap();
-        let records = dir.path().join("tasks");
-        let files = Files::in_dir(&records);
-        assert!(names_in_use(&files).is_empty(), "no agent has run yet");
-        std::fs::create_dir(&records).unwrap();
-        for task in [
-            task(1, "web:1", TaskState::Running),
-            task(2, "web:2", TaskState::Preparing),
-            task(3, "old:1", TaskState::Failed),
+    fn containers_use_the_images_with_which_they_were_created() {
+        use TaskState::{Complete, Failed, Preparing, Running};
+        for (state, is_local, claimed, used) in [
+            (Preparing, false, &[][..], &["web:1"][..]),
+            (Running, false, &["older"], &["older"]),
+            (Failed, false, &["older"], &[]),
+            (Complete, true, &["older", "mounted"], &["older", "mounted"]),
         ] {
-            let record = TaskRecord {
-                task: Some((&task).into()),
-                withdrawn: false,
+            let mut spec = TaskSpec::default();
+            spec.container.image = "web:1".into();
+            let task = Task {
+                spec: Arc::new(spec),
+                service_id: if is_local {
+                    ServiceId::MIN
+                } else {
+                    ServiceId::from_number(1)
+                },
+                status: TaskStatus {
+                    state,
+                    ..TaskStatus::default()
+                },
+                ..types::testing::task(1)
             };
-            std::fs::write(records.join(task.id.as_str()), record.encode_to_vec()).unwrap();
+            let images: Vec<ImageId> = claimed.iter().copied().map(id).collect();
+            let claimed = (!images.is_empty()).then_some((task.id, images));
+            let expected = used.iter().map(|name| (id(name), vec![task.name()]));
+            let expected: BTreeMap<_, _> = expected.collect();
+            let found = users(&[task], claimed.into_iter().collect(), |name| {
+                Some(id(name))
+            });
+            assert_eq!(found, expected, "{state:?}");
         }
-        std::fs::write(records.join("torn"), b"\xff\xff").unwrap();
-        let names = names_in_use(&files);
-        let names: Vec<_> = names.into_iter().map(|(image, _)| image).collect();
-        assert_eq!(names, ["web:1", "web:2"]);
     }
 }

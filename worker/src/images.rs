@@ -62,7 +62,7 @@ impl Images {
     /// be removed.
     pub fn for_users(&self, records: Files, engine: &Engine) -> NodeImages {
         let (store, puller) = (self.store.clone(), self.puller.clone());
-        let in_use = images_in_use(records, store.clone(), engine.local.clone());
+        let in_use = images_in_use(records, store.clone(), engine);
         NodeImages::new(store, in_use, puller, self.registry.clone())
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use background::TaskGroup;
 use durable::failed_to;
-use tasks::{ContainerExecutor, container_event, container_id};
+use tasks::{ContainerExecutor, container_id};
 use tokio::sync::oneshot;
 use types::{Event, TaskId};
 
@@ -135,19 +135,24 @@ impl LocalContainers {
             let entry = index.entries.get(&id).cloned();
             return entry.ok_or_else(|| Error::Unknown(key.to_owned()));
         }
-        let is_start = |(id, long): &&(TaskId, String)| {
-            !key.is_empty() && (long.starts_with(key) || id.as_str().starts_with(key))
-        };
-        let matches = ids.iter().filter(is_start);
+        // Users only see Docker's ID, so that a mistyped name must not match the start of the other one.
+        let is_start = |long: &String| !key.is_empty() && long.starts_with(key);
+        let matches = ids.iter().filter(|(_, long)| is_start(long));
         let found: Vec<&Arc<Entry>> = matches
             .filter_map(|(id, _)| index.entries.get(id))
             .collect();
+        if found.is_empty() {
+            return Err(Error::Unknown(key.to_owned()));
+        }
+        // Lists also show the containers of tasks, and the user may mean one of them.
+        let all = self.shared.executor.container_images().into_keys();
+        let tasks = all.filter(|id| !index.entries.contains_key(id));
+        let tasks: Vec<String> = tasks.map(container_id).filter(is_start).collect();
         match found[..] {
-            [] => Err(Error::Unknown(key.to_owned())),
-            [entry] => Ok(Arc::clone(entry)),
+            [entry] if tasks.is_empty() => Ok(Arc::clone(entry)),
             _ => {
-                let names = found.iter().take(CANDIDATES_MAX);
-                let names: Vec<String> = names.map(|entry| entry.get().name.clone()).collect();
+                let names = found.iter().map(|entry| entry.get().name.clone());
+                let names: Vec<String> = names.chain(tasks).take(CANDIDATES_MAX).collect();
                 Err(Error::Ambiguous {
                     key: key.to_owned(),
                     candidates: names.join(", "),
@@ -168,8 +173,9 @@ impl LocalContainers {
         action: &str,
         complete: impl FnOnce(Event) -> Event,
     ) {
-        let event = container_event(&container.task(), action);
-        self.shared.executor.report(complete(event));
+        let executor = &self.shared.executor;
+        let event = executor.event(&container.task(), Some(container.image), action);
+        executor.report(complete(event));
     }
 
     /// Runs a task until it ends or the daemon stops.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use background::blocking;
 use tokio::sync::watch;
-use types::filter::Filter;
+use types::filter::{Filter, Filters};
 use types::{Task, TaskId, Timestamp};
 
 use crate::container::{Exit, LocalContainer, State};
@@ -85,7 +85,7 @@ impl LocalContainers {
         now: Timestamp,
     ) -> Result<(Vec<String>, u64), Error> {
         let invalid = |problem: String| Error::Invalid(problem);
-        let filters = types::filter::Filters::new(filters, &["label", "label!", "until"]);
+        let filters = Filters::new(filters, &["label", "label!", "until"]);
         let filters = filters.map_err(|error| invalid(error.to_string()))?;
         let until = filters.values("until").map(|text| {
             let at = types::timestamp::point(text, now);
@@ -94,13 +94,13 @@ impl LocalContainers {
         let until: Vec<Timestamp> = until.collect::<Result<_, _>>()?;
         let (mut removed, mut reclaimed_bytes) = (vec![], 0);
         for container in self.list() {
-            let labels = &container.spec.task.container.labels;
-            let is_selected = matches!(
+            let is_stopped = matches!(
                 container.state(),
                 State::Created | State::Exited | State::Dead
-            ) && filters.labels("label", labels)
-                && filters.no_labels("label!", labels)
-                && until.iter().all(|until| container.created_at < until.0);
+            );
+            let is_selected = is_stopped
+                && until.iter().all(|until| container.created_at < until.0)
+                && self.has_selected_labels(&container, &filters).await;
             if !is_selected {
                 continue;
             }
@@ -117,5 +117,18 @@ impl LocalContainers {
             }
         }
         Ok((removed, reclaimed_bytes))
+    }
+
+    /// Whether the labels of a container, with those of its image, match the filters `label` and `label!`.
+    async fn has_selected_labels(&self, container: &LocalContainer, filters: &Filters<'_>) -> bool {
+        let (images, image) = (self.shared.executor.images().clone(), container.image);
+        let config = blocking(move || images.config(&image)).await;
+        if config.is_err() && filters.values("label!").next().is_some() {
+            // The unreadable image may have a label that protects the container.
+            return false;
+        }
+        let own = container.spec.task.container.labels.clone();
+        let labels = config.unwrap_or_default().labels_with(own);
+        filters.labels("label", &labels) && filters.no_labels("label!", &labels)
     }
 }

@@ -203,6 +203,25 @@ async fn restart_policies_survive_the_daemon() {
 }
 
 #[tokio::test]
+async fn prefix_that_also_matches_a_task_removes_nothing() {
+    let Some(node) = Node::new() else { return };
+    let created = node.local().create("db", spec("true")).await.unwrap();
+    let prefix = &created.id[..1];
+    let mut tasks = (1..).map(|number| sh(number, "true"));
+    let task = tasks.find(|task| tasks::container_id(task.id).starts_with(prefix));
+    let controller = node.machine.controller(&task.unwrap());
+    with_timeout(controller.prepare()).await.unwrap();
+    let removed = node.local().remove(prefix, true, true).await;
+    assert!(
+        matches!(removed, Err(Error::Ambiguous { .. })),
+        "{removed:?}"
+    );
+    with_timeout(controller.remove()).await.unwrap();
+    node.local().remove(prefix, true, true).await.unwrap();
+    node.check_clean("removed");
+}
+
+#[tokio::test]
 async fn names_and_prefixes_select_one_container() {
     let Some(node) = Node::new() else { return };
     let local = node.local();
@@ -225,6 +244,10 @@ async fn names_and_prefixes_select_one_container() {
     assert_eq!(local.get(&ids[1][..12]).unwrap().container_id(), ids[0]);
     assert_eq!(local.get(&ids[1][..13]).unwrap().container_id(), ids[1]);
     assert!(matches!(local.get("same"), Err(Error::Unknown(_))));
+    // Users never see the ID of its task.
+    let hidden = local.get(&ids[1]).unwrap().id;
+    let removed = local.remove(&hidden.as_str()[..20], true, true).await;
+    assert!(matches!(removed, Err(Error::Unknown(_))), "{removed:?}");
     // Sixteen digits are not enough for eighteen containers.
     let digits = (0..16).map(|digit| local.get(&format!("{digit:x}")));
     assert!(

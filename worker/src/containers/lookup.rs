@@ -4,7 +4,6 @@ use agent::{recorded_task, recorded_tasks};
 use background::blocking;
 use container::Container;
 use local::{LocalContainers, container_id};
-use tasks::container_event;
 use tonic::Status;
 use types::task_key::{self, has_container};
 use types::{Event, Task, TaskId};
@@ -99,7 +98,7 @@ impl ContainersService {
     /// Describes something that happens now to a container of this node.
     pub async fn event(&self, id: TaskId, action: &str) -> Option<Event> {
         let found = self.any_container(id.as_str()).await.ok()?;
-        Some(container_event(&found.task, action))
+        Some(self.executor().ok()?.event(&found.task, None, action))
     }
 
     /// The running container that a request selects.

@@ -1,7 +1,6 @@
 //! Signals of users to the containers of tasks. The agent notices their end like any other.
 
 use local::StopOptions;
-use tasks::container_event;
 use tonic::Status;
 use types::TaskId;
 use types::container_spec::Signal;
@@ -35,12 +34,13 @@ impl ContainersService {
             .number();
         let grace = options.grace.unwrap_or_else(|| spec.stop_grace());
         let (executor, container) = (self.executor()?, self.open(&found).await?);
-        executor.report(container_event(&found.task, "kill").with("signal", signal));
+        let event = |action| executor.event(&found.task, None, action);
+        executor.report(event("kill").with("signal", signal));
         container
             .stop(signal, grace)
             .await
             .map_err(|error| status(&error))?;
-        executor.report(container_event(&found.task, "stop"));
+        executor.report(event("stop"));
         Ok(true)
     }
 }

@@ -12,7 +12,7 @@ use tasks::ContainerExecutor;
 use tonic::Status;
 use types::container_spec::ContainerSpec;
 use types::network::PublishedPort;
-use types::{Labels, Task, TaskId, TaskState};
+use types::{Task, TaskId, TaskState};
 
 use super::LocalContainersService;
 
@@ -118,7 +118,7 @@ fn container(
             true => ports(&status.ports, &spec.exposed_ports),
             false => vec![],
         },
-        labels: labels(config, spec.task.container.labels.clone()),
+        labels: config.labels_with(spec.task.container.labels.clone()),
         networks: mode.into_iter().chain(networks).collect(),
         mounts: mounts(&spec.task.container),
         is_task: false,
@@ -165,18 +165,11 @@ fn of_task(task: &Task, images: &mut Images) -> wire::Container {
             true => ports(&container.ports, &config.exposed_ports),
             false => vec![],
         },
-        labels: labels(&config, tasks::container_labels(task)),
+        labels: config.labels_with(tasks::container_labels(task)),
         mounts: mounts(spec),
         is_task: true,
         ..wire::Container::default()
     }
-}
-
-/// Containers inherit the labels of their images.
-fn labels(image: &ImageConfig, own: Labels) -> Labels {
-    let mut labels = image.labels.clone();
-    labels.extend(own);
-    labels
 }
 
 fn state(state: State) -> wire::State {

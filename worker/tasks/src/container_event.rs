@@ -1,6 +1,6 @@
 //! Events of containers, with the attributes of Docker.
 
-use image::Digest;
+use image::{Digest, ImageConfig};
 use types::{Event, EventKind, Task, TaskId, Timestamp};
 
 use crate::plan;
@@ -12,12 +12,11 @@ pub fn container_id(task: TaskId) -> String {
 }
 
 /// Describes something that happens now to the container of a task.
-#[must_use]
-pub fn container_event(task: &Task, action: &str) -> Event {
+pub(crate) fn container_event(task: &Task, image: &ImageConfig, action: &str) -> Event {
     let id = container_id(task.id);
     let event = Event::local(Timestamp::now(), EventKind::Container, action, id);
     let event = Event {
-        attributes: plan::labels(task),
+        attributes: image.labels_with(plan::labels(task)),
         ..event
     };
     let event = event.with("image", &*task.spec.container.image);

@@ -1,6 +1,6 @@
 //! Implements the executor for the agent: describes the node, creates controllers and cleans up.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
@@ -153,6 +153,12 @@ impl ContainerExecutor {
         check.map(|_| self.shared.health.get(task).status)
     }
 
+    /// Describes something that happens now to the container of a task. `image` is only needed after the
+    /// container was removed.
+    pub fn event(&self, task: &Task, image: Option<ImageId>, action: &str) -> Event {
+        self.shared.event(task, image, action)
+    }
+
     /// Reports an event of a container without a service.
     pub fn report(&self, event: Event) {
         self.shared.events.report(event);
@@ -168,6 +174,11 @@ impl ContainerExecutor {
     /// store, so the store may call it while it is locked.
     pub fn image_in_use(&self, image: &ImageId) -> bool {
         self.shared.records.uses(image)
+    }
+
+    /// All containers of this node, also those that are being created, with the images that they use.
+    pub fn container_images(&self) -> BTreeMap<TaskId, Vec<ImageId>> {
+        self.shared.records.images()
     }
 }
 

@@ -22,7 +22,6 @@ use types::network::PublishedPort;
 use types::task::ContainerStatus;
 use types::{Event, Task, TaskId, Timestamp};
 
-use crate::container_event::container_event;
 use crate::health::Probe;
 use crate::health_log::HealthLog;
 use crate::local_options::LocalOptions;
@@ -92,8 +91,10 @@ impl ContainerController {
         resources: &'static [&'static dyn Resource],
         local: Option<Arc<LocalOptions>>,
     ) -> Self {
+        let (node, first) = (Arc::clone(&shared), Arc::clone(&task));
+        let report = move |action: &str| node.events.report(node.event(&first, None, action));
         let inner = Arc::new(Inner {
-            health: shared.health.add(&task, &shared.events),
+            health: shared.health.add(task.id, Box::new(report)),
             shared,
             resources,
             id: task.id,
@@ -444,9 +445,8 @@ impl Inner {
     fn report(&self, action: &str, complete: impl FnOnce(Event) -> Event) {
         let task = self.task();
         if !task.is_local() {
-            self.shared
-                .events
-                .report(complete(container_event(&task, action)));
+            let event = self.shared.event(&task, None, action);
+            self.shared.events.report(complete(event));
         }
     }
 

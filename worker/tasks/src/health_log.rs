@@ -4,11 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use events::Journal;
 use serde::Serialize;
-use types::{Event, Task, TaskId, Timestamp};
-
-use crate::container_event::container_event;
+use types::{TaskId, Timestamp};
 
 /// Number of results, as in Docker.
 const RESULTS_MAX: usize = 5;
@@ -53,13 +50,13 @@ pub struct HealthResult {
     pub output: String,
 }
 
+/// Reports an event of a container with this action.
+type Report = Box<dyn Fn(&str) + Send + Sync>;
+
 /// Health of a single container.
-#[derive(Debug)]
 pub(crate) struct HealthLog {
     health: Arc<Mutex<Health>>,
-    journal: Journal,
-    /// An event of the container without its action.
-    event: Event,
+    report: Report,
 }
 
 impl HealthLog {
@@ -78,11 +75,7 @@ impl HealthLog {
         health.status = status.unwrap_or(before);
         health.failing_streak = failing_streak;
         if health.status != before {
-            self.journal.report(Event {
-                time: Timestamp::now(),
-                action: format!("health_status: {}", health.status),
-                ..self.event.clone()
-            });
+            (self.report)(&format!("health_status: {}", health.status));
         }
     }
 
@@ -107,16 +100,12 @@ pub(crate) struct HealthLogs(Mutex<BTreeMap<TaskId, Weak<Mutex<Health>>>>);
 
 impl HealthLogs {
     /// Adds the log of a container, which exists as long as the returned one.
-    pub(crate) fn add(&self, task: &Task, journal: &Journal) -> HealthLog {
+    pub(crate) fn add(&self, task: TaskId, report: Report) -> HealthLog {
         let health = Arc::default();
         let mut logs = self.lock();
         logs.retain(|_, log| log.strong_count() > 0);
-        logs.insert(task.id, Arc::downgrade(&health));
-        HealthLog {
-            health,
-            journal: journal.clone(),
-            event: container_event(task, ""),
-        }
+        logs.insert(task, Arc::downgrade(&health));
+        HealthLog { health, report }
     }
 
     pub(crate) fn get(&self, task: TaskId) -> Health {

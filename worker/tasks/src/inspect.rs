@@ -169,8 +169,7 @@ impl Facts {
             true => self.image.stop_signal.clone(),
             false => spec.stop_signal.to_string(),
         };
-        let mut labels = self.image.labels.clone();
-        labels.extend(self.plan.labels.clone());
+        let labels = self.image.labels_with(self.plan.labels.clone());
         Config {
             hostname: names::own_name(&self.task, &self.plan.spec.hostname),
             user: self.plan.spec.user.clone(),

@@ -43,7 +43,7 @@ mod statistics;
 mod turns;
 mod volume_tasks;
 
-pub use container_event::{container_event, container_id};
+pub use container_event::container_id;
 pub use container_executor::ContainerExecutor;
 pub use error::Error;
 pub use health_log::HealthStatus;

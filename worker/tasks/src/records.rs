@@ -150,6 +150,20 @@ impl Records {
         self.claims().keys().copied().collect()
     }
 
+    /// The images of all containers, each starting with its own.
+    pub(crate) fn images(&self) -> BTreeMap<TaskId, Vec<ImageId>> {
+        let claims = self.claims();
+        let images = claims
+            .iter()
+            .map(|(task, claim)| (*task, claim.images.clone()));
+        images.collect()
+    }
+
+    /// The image from which a container was created.
+    pub(crate) fn image_of(&self, task: TaskId) -> Option<ImageId> {
+        self.claims().get(&task)?.images.first().copied()
+    }
+
     /// The slots of all containers.
     pub(crate) fn slots(&self) -> BTreeMap<TaskId, ServiceSlot> {
         let claims = self.claims();

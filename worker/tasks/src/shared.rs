@@ -7,16 +7,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use container::Runtime;
 use events::Journal;
 use executor::Contents;
-use image::ImageStore;
+use image::{ImageId, ImageStore};
 use image_transfer::{ImagePermissions, ImagePuller};
 use network_services::Networks;
 use template::task::TaskNode;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
-use types::{Labels, LogDriver, Platform, TaskId};
+use types::{Event, Labels, LogDriver, Platform, Task, TaskId};
 use volume::VolumeStore;
 
 use crate::NodeResources;
+use crate::container_event::container_event;
 use crate::health_log::HealthLogs;
 use crate::records::Records;
 use crate::turns::Turns;
@@ -79,6 +80,14 @@ impl Shared {
     pub(crate) fn locals(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {
         // No code panics while it holds the lock, and each change is atomic.
         self.locals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// See [`crate::ContainerExecutor::event`].
+    pub(crate) fn event(&self, task: &Task, image: Option<ImageId>, action: &str) -> Event {
+        let image = image.or_else(|| self.records.image_of(task.id));
+        // The image of a task that has ended may have been removed.
+        let config = image.and_then(|image| self.images.config(&image).ok());
+        container_event(task, &config.unwrap_or_default(), action)
     }
 
     pub(crate) fn node(&self) -> TaskNode<'_> {

@@ -163,7 +163,7 @@ impl Target {
     }
 }
 
-/// Whether Docker knows a container by this key. The worker also accepts the start of its own IDs.
+/// Whether Docker knows a container by this key. The worker also accepts its own IDs.
 fn is_named(container: &LocalContainer, key: &str) -> bool {
     container.name == key.trim_start_matches('/') || container.container_id().starts_with(key)
 }

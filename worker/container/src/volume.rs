@@ -36,13 +36,19 @@ pub enum VolumeData {
     FileSystem(FileSystem),
     /// Read-only directories of an image, the topmost first.
     Image(Vec<PathBuf>),
+    /// Directories of an image, the topmost first, below a writable layer that only this container has.
+    Overlay {
+        layers: Vec<PathBuf>,
+        /// Has the empty directories `upper`, `work` and `rootfs`.
+        scratch: PathBuf,
+    },
 }
 
 impl VolumeData {
     /// The directories of an image.
     pub(crate) fn layers(&self) -> Option<&[PathBuf]> {
         match self {
-            Self::Image(layers) => Some(layers),
+            Self::Image(layers) | Self::Overlay { layers, .. } => Some(layers),
             Self::Directory(_) | Self::HostDirectory(_) | Self::FileSystem(_) => None,
         }
     }

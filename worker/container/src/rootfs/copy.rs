@@ -4,6 +4,8 @@
 //! name in its open parent directory, without following links. Sockets and devices are left out: a
 //! volume must not provide devices to other containers.
 
+mod draft;
+
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
 use std::fs::File;
@@ -16,6 +18,8 @@ use rustix::fs::{
     mkdirat, mknodat, openat, openat2, readlinkat, statat, symlinkat, utimensat,
 };
 use rustix::io::Errno;
+
+pub(super) use self::draft::fill_empty;
 
 const DIRECTORY: OFlags = OFlags::RDONLY
     .union(OFlags::DIRECTORY)
@@ -45,20 +49,18 @@ impl Level {
     }
 }
 
-/// Copies the attributes and the content of `from` to `to`, unless `to` has any content.
-pub(super) fn copy_tree(from: OwnedFd, to: &OwnedFd) -> io::Result<()> {
-    let to = openat(to, c".", DIRECTORY, Mode::empty())?;
-    let is_child = |name: &CStr| !matches!(name.to_bytes(), b"." | b"..");
-    for entry in Dir::read_from(&to)? {
-        if is_child(entry?.file_name()) {
-            return Ok(());
-        }
-    }
+/// Whether a directory entry is neither `.` nor `..`.
+fn is_child(name: &CStr) -> bool {
+    !matches!(name.to_bytes(), b"." | b"..")
+}
+
+/// Copies the attributes and the content of `from` to the empty directory `to`.
+fn copy_tree(from: &OwnedFd, to: &OwnedFd) -> io::Result<()> {
     let mut copy = Copy {
-        volume: openat(&to, c".", DIRECTORY, Mode::empty())?,
+        volume: to.try_clone()?,
         links: BTreeMap::new(),
     };
-    let mut levels = vec![Level::new(from, to, vec![])?];
+    let mut levels = vec![Level::new(from.try_clone()?, to.try_clone()?, vec![])?];
     while let Some(level) = levels.last_mut() {
         match level.entries.read() {
             Some(entry) => {

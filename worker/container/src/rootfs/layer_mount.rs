@@ -3,7 +3,7 @@
 //! Builds copy files from and to images with it. The mount ends with its descriptor, also if the process
 //! is killed.
 
-use super::mount::{detached, detached_tree};
+use super::mount::detached;
 use super::{ROOTFS_DIR, make_private, overlay};
 use crate::container_root::ContainerRoot;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
@@ -44,16 +44,6 @@ impl LayerMount {
         mounted(dir, || {
             overlay::mount(layers, overlay::Upper::Image, None)?;
             mounted_root()
-        })
-    }
-
-    /// Like [`Self::writable`], for a file or directory below the root, as a mount for a container.
-    pub fn writable_part(layers: &[PathBuf], dir: &Path, path: &str) -> Result<OwnedFd> {
-        mounted(dir, || {
-            overlay::mount(layers, overlay::Upper::Image, None)?;
-            let root = ContainerRoot::at(ROOTFS_DIR).during(Step::Overlay, ROOTFS_DIR)?;
-            let part = root.open(format!("/{path}").as_str(), OFlags::PATH);
-            part.and_then(detached_tree).during(Step::Mount, path)
         })
     }
 

@@ -5,7 +5,7 @@
 //! still sees the host. Paths in a volume are resolved inside it: its content belongs to containers
 //! that may be running (CVE-2017-1002101, CVE-2021-25741).
 
-use super::copy::copy_tree;
+use super::copy::fill_empty;
 use super::mount::{Fresh, attach, check_target, detached_tree};
 use super::overlay;
 use crate::container_root::{ContainerRoot, Leaf, is_directory};
@@ -16,12 +16,13 @@ use crate::syscall::{self, Forked, MountAttributes, mount_setattr};
 use crate::user_namespace::UserNamespace;
 use crate::volume::{FileSystem, VolumeData, VolumeMount};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::OFlags;
+use rustix::fs::{OFlags, fstat, stat};
 use rustix::io::Errno;
 use rustix::mount::{MountAttrFlags, UnmountFlags, unmount};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
-use rustix::process::{Pid, WaitOptions, waitpid};
+use rustix::process::{Pid, WaitOptions, chdir, fchdir, waitpid};
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
 
 /// Time limit for mounting a file system. The server of a network file system may not respond.
 const MOUNT_MAX: Timespec = Timespec {
@@ -34,6 +35,8 @@ pub(super) struct OpenVolume<'a> {
     spec: &'a VolumeMount,
     mount: OwnedFd,
     leaf: Leaf,
+    /// Whether it is on another file system than the container, which other machines may mount.
+    is_external: bool,
 }
 
 impl<'a> OpenVolume<'a> {
@@ -166,6 +169,11 @@ pub(super) fn open<'a>(
                     aside(volume, || Ok(()))?
                 }
             },
+            VolumeData::Overlay { layers, scratch } => in_directory(scratch, || {
+                let label = labels.map(|labels| labels.files.as_str());
+                overlay::mount(layers, overlay::Upper::Image, label)?;
+                aside(volume, || Ok(()))
+            })?,
         };
         if let Some(namespace) = namespace
             && matches!(
@@ -180,13 +188,24 @@ pub(super) fn open<'a>(
             true => Leaf::Directory,
             false => Leaf::File,
         };
+        let own = stat(".").during(Step::Mount, ".")?;
         open.push(OpenVolume {
+            is_external: fstat(&mount).during(Step::Mount, target)?.st_dev != own.st_dev,
             spec: volume,
             mount,
             leaf,
         });
     }
     Ok(open)
+}
+
+/// Runs `work` with another working directory.
+fn in_directory<T>(dir: &Path, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let home = ContainerRoot::at(".").during(Step::Mount, ".")?;
+    chdir(dir).during(Step::Mount, dir.display())?;
+    let result = work();
+    fchdir(&home).during(Step::Mount, ".")?;
+    result
 }
 
 /// Mounts a file system at a place that the container's root will cover, and returns the requested
@@ -220,7 +239,7 @@ pub(super) fn fill(root: &ContainerRoot, volumes: &[OpenVolume<'_>]) -> Result<(
         let target = &volume.spec.target;
         if volume.spec.copy && volume.leaf == Leaf::Directory {
             match root.open(target.as_str(), OFlags::RDONLY | OFlags::DIRECTORY) {
-                Ok(files) => copy_tree(files, &volume.mount).during(
+                Ok(files) => fill_empty(&files, &volume.mount, volume.is_external).during(
                     Step::Mount,
                     format!("copy {target} of the image to its volume"),
                 )?,

@@ -3,6 +3,7 @@
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::Path;
 
+use super::draft::{COMPLETE, DRAFT};
 use super::*;
 
 fn open(path: &Path) -> OwnedFd {
@@ -44,7 +45,7 @@ fn attributes_and_links_are_preserved() {
     )
     .unwrap();
 
-    copy_tree(open(&image), &open(&volume)).unwrap();
+    fill_empty(&open(&image), &open(&volume), false).unwrap();
     let root = volume.metadata().unwrap();
     assert_eq!((root.uid(), root.mode() & 0o7777), (999, 0o700));
     assert_eq!(root.mtime(), image.metadata().unwrap().mtime());
@@ -78,9 +79,88 @@ fn attributes_and_links_are_preserved() {
     assert!(!volume.join("null").exists(), "devices are left out");
 
     std::fs::remove_file(volume.join("link")).unwrap();
-    copy_tree(open(&image), &open(&volume)).unwrap();
+    fill_empty(&open(&image), &open(&volume), false).unwrap();
     assert!(
         !volume.join("link").is_symlink(),
         "a volume with files is not changed"
     );
+}
+
+/// Creates files, given as `PATH=TEXT`.
+fn write(dir: &Path, files: &[String]) {
+    std::fs::create_dir(dir).unwrap();
+    for file in files {
+        let (path, text) = file.split_once('=').unwrap();
+        std::fs::create_dir_all(dir.join(path).parent().unwrap()).unwrap();
+        std::fs::write(dir.join(path), text).unwrap();
+    }
+}
+
+/// The entries of a directory as `NAME=TEXT`, in order.
+fn read(dir: &Path) -> Vec<String> {
+    let files = std::fs::read_dir(dir).unwrap().map(|entry| {
+        let entry = entry.unwrap();
+        let text = std::fs::read_to_string(entry.path()).unwrap_or_default();
+        format!("{}={text}", entry.file_name().display())
+    });
+    let mut files: Vec<String> = files.collect();
+    files.sort_unstable();
+    files
+}
+
+#[test]
+fn interrupted_copies_are_completed_by_the_next_container() {
+    let draft = format!("{DRAFT}1");
+    for (left, expected) in [
+        (format!("{draft}/a=hal"), "a=image b=image"),
+        (format!("{draft}-discarded/a=hal"), "a=image b=image"),
+        (
+            format!("{COMPLETE}/a=first {COMPLETE}/b=first {draft}/a=hal"),
+            "a=first b=first",
+        ),
+        (format!("a=first {COMPLETE}/b=first"), "a=first b=first"),
+        (
+            format!("a=program {COMPLETE}/a=first {COMPLETE}/b=first"),
+            "a=program b=first",
+        ),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let (image, volume) = (dir.path().join("image"), dir.path().join("volume"));
+        let files = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+        write(&image, &files("a=image b=image"));
+        write(&volume, &files(&left));
+        fill_empty(&open(&image), &open(&volume), false).unwrap();
+        assert_eq!(read(&volume), files(expected), "{left}");
+    }
+}
+
+#[test]
+fn containers_that_fill_a_volume_at_once_see_all_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let image = dir.path().join("image");
+    let files: Vec<String> = (10..40).map(|number| format!("{number}=image")).collect();
+    write(&image, &files);
+    for round in 0..20 {
+        let volume = dir.path().join(round.to_string());
+        write(&volume, &[]);
+        let start = std::sync::Barrier::new(4);
+        let container = |number: usize| {
+            start.wait();
+            fill_empty(&open(&image), &open(&volume), false).unwrap();
+            let seen = read(&volume);
+            assert!(
+                files[4..].iter().all(|file| seen.contains(file)),
+                "{seen:?}"
+            );
+            std::fs::write(volume.join((10 + number).to_string()), "program").unwrap();
+        };
+        std::thread::scope(|scope| {
+            for number in 0..4 {
+                scope.spawn(move || container(number));
+            }
+        });
+        let changed = (10..14).map(|number| format!("{number}=program"));
+        let expected: Vec<String> = changed.chain(files[4..].iter().cloned()).collect();
+        assert_eq!(read(&volume), expected);
+    }
 }

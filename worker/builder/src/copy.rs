@@ -10,19 +10,17 @@ use std::path::Path;
 use archive::{Descriptors, Entry, Ids, Kind, ModifiedAt, Node, Replaced, Tree};
 use container::LayerMount;
 use dockerfile::{PathPattern, is_pattern};
-use rustix::fs::{FileType, OFlags, fgetxattr, major, minor, readlinkat};
+use rustix::fs::{FileType, OFlags, major, minor, readlinkat};
 
 use crate::error::Error;
 use crate::mode::FileMode;
-use crate::selection::{Selected, exclusions, is_excluded, select, walk};
+use crate::selection::{Selected, copied_xattrs, exclusions, is_excluded, select, walk};
 use crate::step::CopyStep;
 
 /// Mode of directories that no source has.
 const DIRECTORY_MODE: u32 = 0o755;
 /// Mode of files from documents.
 const DOCUMENT_MODE: u32 = 0o644;
-/// The extended attribute with the capabilities of a program.
-const CAPABILITY: &str = "security.capability";
 
 /// Writes the content of a new file.
 type Write<'a> = dyn Fn(&mut File) -> io::Result<()> + 'a;
@@ -326,14 +324,7 @@ impl<'a> Copier<'a> {
             Kind::File => Some(node.open_file(&self.descriptors).map_err(failed)?),
             _ => None,
         };
-        let mut xattrs = BTreeMap::new();
-        if let Some(file) = &file {
-            let mut value = vec![0; 64];
-            if let Ok(length) = fgetxattr(file, CAPABILITY, &mut value) {
-                value.truncate(length);
-                xattrs.insert(CAPABILITY.as_bytes().to_vec(), value);
-            }
-        }
+        let xattrs = file.as_ref().map(copied_xattrs).unwrap_or_default();
         let mode = stat.st_mode & 0o7777;
         let entry = Entry {
             kind,

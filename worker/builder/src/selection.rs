@@ -1,12 +1,14 @@
 //! The files that a copy selects, and the digest of their content.
 
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 
 use archive::{Descriptors, Node};
 use container::LayerMount;
 use dockerfile::{PathPattern, is_pattern};
 use oci::{Digest, Hasher};
-use rustix::fs::{FileType, OFlags, readlinkat};
+use rustix::fs::{FileType, OFlags, fgetxattr, readlinkat};
 use rustix::io::Errno;
 
 use crate::error::Error;
@@ -14,6 +16,8 @@ use crate::error::Error;
 /// Maximum number of directories in each other.
 const DEPTH_MAX: usize = 256;
 const READ_BYTES: usize = 128 << 10;
+/// The extended attribute with the capabilities of a program.
+const CAPABILITY: &str = "security.capability";
 
 /// A selected file or directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -202,8 +206,17 @@ pub(crate) fn exclusions(patterns: &[String]) -> Result<Vec<PathPattern>, Error>
     parsed.collect()
 }
 
-/// Digest of the selected files without their times, so that equal files have the same one. `known` returns the
-/// digests of files that need not be read again.
+/// The extended attributes that a copy of a regular file receives.
+pub(crate) fn copied_xattrs(file: &File) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let mut value = [0; 64];
+    let length = fgetxattr(file, CAPABILITY, &mut value).ok();
+    let found = length.map(|length| (CAPABILITY.into(), value[..length].to_vec()));
+    found.into_iter().collect()
+}
+
+/// Digest of everything that is copied of the selected files except their times, so that equal files have the
+/// same one. `known` returns the digests of files of a context, which have no extended attributes and need not be
+/// read again.
 pub(crate) fn digest(
     source: &LayerMount,
     selected: &[Selected],
@@ -216,6 +229,7 @@ pub(crate) fn digest(
         hasher: Hasher::default(),
         descriptors,
         buffer: vec![0; READ_BYTES],
+        links: BTreeMap::new(),
     };
     for one in selected {
         let mut add = || -> io::Result<()> {
@@ -241,6 +255,8 @@ struct FilesHasher {
     hasher: Hasher,
     descriptors: Descriptors,
     buffer: Vec<u8>,
+    /// The first paths of files with several names, by device and inode.
+    links: BTreeMap<(u64, u64), Vec<u8>>,
 }
 
 impl FilesHasher {
@@ -262,6 +278,13 @@ impl FilesHasher {
             FileType::RegularFile => {
                 let content = content.map_or_else(|| self.read(node), Ok)?;
                 self.hasher.update(content.hex().as_bytes());
+                if stat.st_nlink > 1 {
+                    let first = self.links.entry((stat.st_dev, stat.st_ino));
+                    let first = first.or_insert_with(|| path.to_vec()).clone();
+                    if first != path {
+                        self.add_property(b"link", &first);
+                    }
+                }
             }
             FileType::Symlink => {
                 let target = readlinkat(node, c"", Vec::new())?;
@@ -272,8 +295,21 @@ impl FilesHasher {
         Ok(())
     }
 
+    /// Adds something that few files have. The digests of other files do not depend on it, so that stored keys
+    /// stay valid.
+    fn add_property(&mut self, name: &[u8], value: &[u8]) {
+        let lengths = format!("+{} {}\n", name.len(), value.len());
+        for part in [lengths.as_bytes(), name, value] {
+            self.hasher.update(part);
+        }
+    }
+
+    /// Adds the extended attributes of a regular file, and returns the digest of its content.
     fn read(&mut self, node: &Node) -> io::Result<Digest> {
         let (mut file, mut hasher) = (node.open_file(&self.descriptors)?, Hasher::default());
+        for (name, value) in copied_xattrs(&file) {
+            self.add_property(&name, &value);
+        }
         loop {
             match io::Read::read(&mut file, &mut self.buffer)? {
                 0 => return Ok(hasher.finish().0),
@@ -302,6 +338,33 @@ mod tests {
             };
             assert_eq!(with(Some("one")), with(None), "{text}");
             assert_ne!(with(Some("two")), with(None), "{text}");
+        }
+    }
+
+    #[test]
+    fn capabilities_and_hard_links_change_the_digest() {
+        let dir = tempfile::tempdir().unwrap();
+        let [first, second] = ["a", "b"].map(|name| dir.path().join(name));
+        let source = LayerMount::directory(dir.path()).unwrap();
+        let current = || {
+            let selected = select(&source, ".", false).unwrap();
+            digest(&source, &selected, &[], &|_| None).unwrap()
+        };
+        std::fs::write(&first, "program").unwrap();
+        std::fs::write(&second, "program").unwrap();
+        let mut seen = std::collections::BTreeSet::from([current()]);
+        std::fs::remove_file(&second).unwrap();
+        std::fs::hard_link(&first, &second).unwrap();
+        assert!(seen.insert(current()), "hard link");
+        // CAP_NET_BIND_SERVICE and CAP_NET_ADMIN, as `setcap` writes them.
+        for permitted in [4, 16] {
+            let mut value = [0; 20];
+            value[..6].copy_from_slice(&[1, 0, 0, 2, 0, permitted]);
+            let flags = rustix::fs::XattrFlags::empty();
+            if let Err(error) = rustix::fs::setxattr(&first, CAPABILITY, &value, flags) {
+                return test_machine::skip(&format!("cannot set capabilities: {error}"));
+            }
+            assert!(seen.insert(current()), "capability {permitted}");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use container::secrets::{ContainerSecrets, MountTarget, SecretMount};
 use container::spec::{MountSource, Propagation, Relabel, RuntimeMount};
 use container::volume::{VolumeData, VolumeMount};
-use container::{ContentFile, LayerMount, Runtime};
+use container::{ContentFile, Runtime};
 use removal::RemoveOnDrop;
 use zeroize::Zeroizing;
 
@@ -83,11 +83,9 @@ impl Mounts {
             }
             let scratch = self.scratch().join(number.to_string());
             make_work_directories(&scratch)?;
-            let part = LayerMount::writable_part(layers, &scratch, &mount.path)?;
-            secrets.mounts.push(SecretMount {
-                mount: part,
-                target: MountTarget::Directory(mount.target.clone()),
-            });
+            let layers = layers.clone();
+            spec.volumes
+                .push(volume(mount, VolumeData::Overlay { layers, scratch }));
         }
         for (mount, path) in &self.directories {
             spec.volumes

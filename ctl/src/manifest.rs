@@ -2,14 +2,14 @@
 
 use clap::{Args, Subcommand};
 use oci::manifest::{DOCKER_MANIFEST, Descriptor, Document, Manifest};
-use registry::{Client, Credentials, Options};
+use registry::{Client, Credentials};
 use serde::Serialize as _;
 use serde_json::{Value, json};
 use types::image::Reference;
 
 use crate::error::Error;
 use crate::output;
-use crate::registry::credentials;
+use crate::registry::{credentials, direct_client};
 
 /// The subcommands of `swarmctl manifest`.
 #[derive(Debug, Subcommand)]
@@ -54,12 +54,8 @@ impl Inspect {
         let invalid = |error| Error::Usage(format!("{:?} is not an image: {error}", self.image));
         let image: Reference = self.image.parse().map_err(invalid)?;
         let image = image.with_default_tag();
-        let insecure = self.insecure.then(|| image.domain().to_owned());
         let remote = Remote {
-            client: Client::new(Options {
-                insecure_registries: insecure.into_iter().collect(),
-                ..Options::default()
-            }),
+            client: direct_client(image.domain(), self.insecure),
             credentials: credentials(image.domain()),
             image,
         };

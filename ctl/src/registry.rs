@@ -5,7 +5,7 @@ pub(crate) mod logout;
 
 use clap::{Args, Subcommand};
 use proto::control as wire;
-use registry::{Credentials, DockerConfig};
+use registry::{Client, Credentials, DockerConfig, Options};
 use types::image::ImageName;
 use types::{ServiceSpec, Timestamp};
 
@@ -62,6 +62,15 @@ impl ImageFlags {
             store_credentials: self.with_registry_auth,
         })
     }
+}
+
+/// A client for a command that has the flag `--insecure`, because it reaches a registry without the daemon.
+pub(crate) fn direct_client(registry: &str, is_insecure: bool) -> Client {
+    Client::new(Options {
+        insecure_registries: Vec::from_iter(is_insecure.then(|| registry.to_owned())),
+        insecure_advice: |_| "use --insecure".to_owned(),
+        ..Options::default()
+    })
 }
 
 /// The user's credentials for a registry. Most images need none, so that unusable ones only cause a

@@ -1,12 +1,12 @@
 //! `swarmctl search`: repositories of a registry.
 
 use clap::Args;
-use registry::{Client, FoundRepository, Options};
+use registry::FoundRepository;
 
 use crate::error::Error;
 use crate::filter::{Filter, Filters};
 use crate::format::{Column, Format, Row, print_list, row, shown};
-use crate::registry::{DOCKER_HUB, credentials};
+use crate::registry::{DOCKER_HUB, credentials, direct_client};
 use crate::task_list::truncate;
 
 const COLUMNS: [Column; 4] = [
@@ -35,6 +35,9 @@ pub(crate) struct Search {
     /// Format output as table, json or a Go template such as {{.Name}}
     #[arg(long)]
     format: Option<Format>,
+    /// Allow plain HTTP and invalid certificates
+    #[arg(long)]
+    insecure: bool,
     /// Maximum number of search results
     #[arg(long, default_value = "25", value_parser = clap::value_parser!(u32).range(1..=100))]
     limit: u32,
@@ -51,7 +54,7 @@ impl Search {
         let stars = stars.map_err(|_| Error::Usage("stars must be a whole number".to_owned()))?;
         let (registry, text) = parts(&self.term);
         let user = credentials(registry).filter(|_| registry != DOCKER_HUB);
-        let client = Client::new(Options::default());
+        let client = direct_client(registry, self.insecure);
         let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
         let found = client.search(registry, text, limit, user.as_ref()).await;
         let mut found = found.map_err(|error| Error::Failed(error.to_string()))?;
@@ -123,6 +126,7 @@ mod tests {
             term: String::new(),
             filters: vec![],
             format: format.map(|format| format.parse().unwrap()),
+            insecure: false,
             limit: 25,
             no_trunc: false,
         };

@@ -70,6 +70,8 @@ pub struct Options {
     /// network such as `10.0.0.0/8`, which only matches addresses. Registries on this host always
     /// may.
     pub insecure_registries: Vec<String>,
+    /// Explains in an error how the user adds a registry to `insecure_registries`.
+    pub insecure_advice: fn(registry: &str) -> String,
     /// URLs of mirrors of Docker Hub.
     pub registry_mirrors: Vec<String>,
     pub proxies: Proxies,
@@ -87,6 +89,7 @@ impl Default for Options {
                 .map(PathBuf::from)
                 .to_vec(),
             insecure_registries: Vec::new(),
+            insecure_advice: |registry| format!("start swarmd with --insecure-registry {registry}"),
             registry_mirrors: Vec::new(),
             proxies: Proxies::from_env(),
             user_agent: concat!("swarm/", env!("CARGO_PKG_VERSION")).to_owned(),
@@ -105,6 +108,8 @@ pub struct Client {
     attempts: u32,
     /// Maximum time to wait if a registry limits the rate of requests.
     pause_max: Duration,
+    /// Time limit for a connection, unless the settings of the registry have one.
+    connect_timeout: Duration,
 }
 
 struct Inner {
@@ -132,13 +137,18 @@ impl Client {
             }
         }
         let system = Arc::new(tls_client::system_certificates());
-        let connector = Connector::new(options.proxies.clone(), Tls::system(&system));
+        let connector = Connector::new(
+            options.proxies.clone(),
+            Tls::system(&system),
+            options.insecure_advice,
+        );
         let transport = Transport::new(connector, &options.user_agent, options.timeouts);
         let session = Session {
             transport: Arc::new(transport),
             tokens: Tokens::default(),
         };
         Self {
+            connect_timeout: options.timeouts.connect,
             inner: Arc::new(Inner {
                 options,
                 system,
@@ -154,6 +164,13 @@ impl Client {
     pub fn with_single_attempt(mut self) -> Self {
         self.attempts = 1;
         self.pause_max = Duration::ZERO;
+        self
+    }
+
+    /// The same client with another time limit for connections.
+    #[must_use]
+    pub fn with_connect_timeout(mut self, timeout: Duration) -> Self {
+        self.connect_timeout = timeout;
         self
     }
 
@@ -190,7 +207,7 @@ impl Client {
             insecure: &options.insecure_registries,
             hub_mirrors: &options.registry_mirrors,
             system: &self.inner.system,
-            connect_timeout: options.timeouts.connect,
+            connect_timeout: self.connect_timeout,
             pause_max: self.pause_max,
             on_ignored: &|warning| {
                 if transport.reported.set(&warning, WARNING_PAUSE) {

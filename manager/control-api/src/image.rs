@@ -20,6 +20,8 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for the registry if a node has the image: users of a cluster without access to
 /// registries should not wait long.
 const REGISTRY_TIMEOUT_SHORT: Duration = Duration::from_secs(3);
+/// The part of this time for a connection, after which the registry counts as silent.
+const CONNECT_TIMEOUT_SHORT: Duration = Duration::from_secs(1);
 /// Time limit for nodes to report an image that was loaded just before.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for this node to report that a name refers to another image.
@@ -71,28 +73,32 @@ impl ControlApi {
         let credentials = self.registry_credentials(&name, options).await?;
         let credentials = credentials.as_ref();
         let patient = Box::pin(in_registry(client, &name, credentials));
+        let started = tokio::time::Instant::now();
         let answer = tokio::select! {
             biased;
             // Nodes have the image, possibly since a moment ago: it is used if there is no newer one.
             _ = self.appears(|state| self.on_nodes(state, &name)) => {
                 let client = client.clone().with_single_attempt();
+                let client = client.with_connect_timeout(CONNECT_TIMEOUT_SHORT);
                 let query = Box::pin(in_registry(&client, &name, credentials));
                 tokio::time::timeout(REGISTRY_TIMEOUT_SHORT, query).await
             }
             answer = tokio::time::timeout(REGISTRY_TIMEOUT, patient) => answer,
         };
-        let (reason, is_absent) = match answer {
+        // A registry that is only slow may have a newer image, unlike one that refuses connections.
+        let is_slow = started.elapsed() >= CONNECT_TIMEOUT_SHORT;
+        let (reason, is_expected) = match answer {
             Ok(Ok(resolved)) => {
                 pin(spec, name, resolved);
                 return Ok(None);
             }
             Ok(Err(error)) => (
                 error.to_string(),
-                error.is_not_found() || error.is_denied() || error.is_unavailable(),
+                error.is_not_found() || error.is_denied() || error.is_unavailable() && !is_slow,
             ),
             Err(_) => (
                 format!("the registry {} does not respond", name.domain()),
-                true,
+                false,
             ),
         };
         let Some(resolved) = self.reported(|state| self.on_nodes(state, &name)).await else {
@@ -101,8 +107,8 @@ impl ControlApi {
                 reason,
             });
         };
-        let warning = (!is_absent).then(|| {
-            format!("using image {name} of the nodes, because the registry has none: {reason}")
+        let warning = (!is_expected).then(|| {
+            format!("using image {name} of the nodes, because the registry provides none: {reason}")
         });
         pin(spec, name, resolved);
         Ok(warning)
@@ -391,8 +397,11 @@ mod tests {
             fixture.put(node).await;
         };
         let (created, ()) = tokio::join!(fixture.api.create_service(spec), reported);
-        assert!(start.elapsed() < 2 * REGISTRY_TIMEOUT_SHORT);
-        let service = created.unwrap().service;
+        assert!(start.elapsed() < 2 * CONNECT_TIMEOUT_SHORT);
+        let created = created.unwrap();
+        let warnings = created.warnings.concat();
+        assert!(warnings.contains("using image"), "{warnings}");
+        let service = created.service;
         assert!(service.spec.task.container.image.ends_with(&digest));
     }
 

@@ -120,14 +120,21 @@ enum Route {
 pub(crate) struct Connector {
     pub(crate) proxies: Proxies,
     pub(crate) system_tls: Tls,
+    /// See [`crate::Options::insecure_advice`].
+    insecure_advice: fn(&str) -> String,
     plain: Mutex<HashSet<Origin>>,
 }
 
 impl Connector {
-    pub(crate) fn new(proxies: Proxies, system_tls: Tls) -> Self {
+    pub(crate) fn new(
+        proxies: Proxies,
+        system_tls: Tls,
+        insecure_advice: fn(&str) -> String,
+    ) -> Self {
         Self {
             proxies,
             system_tls,
+            insecure_advice,
             plain: Mutex::default(),
         }
     }
@@ -153,9 +160,8 @@ impl Connector {
                 }
                 Err(mut failure) => {
                     if failure.kind == Kind::NotTls && rules.plain_http == PlainHttp::OnLoopback {
-                        failure.text += &format!(
-                            ": to allow plain HTTP, start swarmd with --insecure-registry {to}"
-                        );
+                        let advice = (self.insecure_advice)(&to.to_string());
+                        failure.text += &format!(": to allow plain HTTP, {advice}");
                     }
                     return Err(failure);
                 }
@@ -339,7 +345,7 @@ mod tests {
     #[tokio::test]
     async fn servers_must_not_refer_to_closer_ones() {
         let tls = Tls::system(&Arc::new(tls_client::TrustedCertificates::default()));
-        let connector = Connector::new(Proxies::default(), tls.clone());
+        let connector = Connector::new(Proxies::default(), tls.clone(), str::to_owned);
         let rules = Rules {
             tls,
             plain_http: PlainHttp::Allowed,

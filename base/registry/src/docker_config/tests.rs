@@ -124,6 +124,9 @@ fn files_are_replaced_and_keep_unknown_settings() {
     assert_eq!(mode & 0o777, 0o600);
     assert!(config.erase("docker.io").expect("erased"));
     assert!(!config.erase("docker.io").expect("nothing to erase"));
+    let written: Value = serde_json::from_slice(&fs::read(&target).expect("read")).expect("JSON");
+    let auths = json!({"reg.example": {"auth": "Yzpk"}});
+    assert_eq!(written, json!({"psFormat": "x", "auths": auths}));
     let again = DockerConfig::load_from(dir.path()).expect("valid");
     assert_eq!(again.credentials("docker.io").expect("valid"), None);
     assert_eq!(fs::read_dir(dir.path()).expect("listed").count(), 2);

@@ -350,6 +350,12 @@ async fn plain_http_needs_permission() {
     let registry = Registry::start(Settings::default()).await.unwrap();
     let error = pull_through_proxy(&registry, options()).await;
     assert!(error.contains("--insecure-registry reg.example"), "{error}");
+    let of_command = Options {
+        insecure_advice: |_| "use --insecure".to_owned(),
+        ..options()
+    };
+    let error = pull_through_proxy(&registry, of_command).await;
+    assert!(error.ends_with("plain HTTP, use --insecure"), "{error}");
     assert!(registry.requests().is_empty());
     let insecure = || Options {
         insecure_registries: vec!["http://reg.example/".to_owned()],

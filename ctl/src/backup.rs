@@ -118,7 +118,7 @@ impl Create {
         let size = human::size(encrypted.len() as u64);
         output::line(format!("{}: {size}, {}", path.display(), summary(&header)))?;
         match self.keep {
-            Some(keep) => file::delete_old(file, &header.cluster_id, keep),
+            Some(keep) => file::delete_old(file, &path, &header.cluster_id, keep),
             None => Ok(()),
         }
     }

@@ -115,8 +115,13 @@ fn name_parts(path: &Path) -> (String, String) {
 }
 
 /// Deletes all but the latest `keep` backups of a series. Other files and those of other clusters
-/// remain.
-pub(super) fn delete_old(series: &Path, cluster_id: &str, keep: u32) -> Result<(), Error> {
+/// remain. The backup that was just `written` is the latest, also if the clock was set back.
+pub(super) fn delete_old(
+    series: &Path,
+    written: &Path,
+    cluster_id: &str,
+    keep: u32,
+) -> Result<(), Error> {
     let directory = match series.parent() {
         Some(parent) if parent != Path::new("") => parent,
         Some(_) | None => Path::new("."),
@@ -139,7 +144,8 @@ pub(super) fn delete_old(series: &Path, cluster_id: &str, keep: u32) -> Result<(
         .filter_map(|name| name.into_string().ok())
         .filter(|name| is_member(name))
         .collect();
-    names.sort_unstable_by(|a, b| b.cmp(a));
+    let is_written = |name: &String| written.file_name() == Some(OsStr::new(name));
+    names.sort_unstable_by(|a, b| (is_written(b), b).cmp(&(is_written(a), a)));
     let paths = names.into_iter().map(|name| directory.join(name));
     let is_own = |path: &PathBuf| {
         let header = open(path)
@@ -218,9 +224,12 @@ mod tests {
         let other = write(0, "b");
         let notes = dir.path().join("swarm-notes.backup");
         std::fs::write(&notes, "x").unwrap();
-        delete_old(&series, "a", 2).unwrap();
+        delete_old(&series, &own[2], "a", 2).unwrap();
         assert!(!own[0].exists() && own[1].exists() && own[2].exists());
         assert!(other.exists() && notes.exists());
+        // The clock was set back.
+        delete_old(&series, &own[1], "a", 1).unwrap();
+        assert!(own[1].exists() && !own[2].exists());
         check_replaced(&own[1], "a").unwrap();
         let error = check_replaced(&other, "a").unwrap_err().to_string();
         assert!(error.contains("backup of swarm b"), "{error}");

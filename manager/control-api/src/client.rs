@@ -167,8 +167,9 @@ fn signer(cluster: &Cluster) -> Result<RootCa, Error> {
 
 fn find(cluster: &Cluster, key: &str) -> Result<ClientId, Error> {
     let clients = &cluster.access.clients;
-    let named = clients.iter().find(|(_, client)| client.name == key);
-    if let Some((id, _)) = named {
+    let by_id = clients.iter().find(|(id, _)| id.as_str() == key);
+    let by_name = || clients.iter().find(|(_, client)| client.name == key);
+    if let Some((id, _)) = by_id.or_else(by_name) {
         return Ok(*id);
     }
     let mut matching = clients
@@ -202,6 +203,18 @@ mod tests {
             expires_in: Duration::from_secs(3600),
             csr_pem: PrivateKey::generate().unwrap().csr_pem().unwrap(),
         }
+    }
+
+    #[tokio::test]
+    async fn removal_selects_a_client_by_id_then_name_then_prefix() {
+        let fixture = Fixture::new(1, 0).await;
+        let create = async |name: &str| fixture.api.create_client(new(name)).await.unwrap().view;
+        let first = create("ci").await;
+        let (id, prefix) = (first.id.as_str(), &first.id.as_str()[..12]);
+        let (like_id, like_prefix) = (create(id).await, create(prefix).await);
+        assert_eq!(fixture.api.remove_client(prefix).await, Ok(like_prefix.id));
+        assert_eq!(fixture.api.remove_client(id).await, Ok(first.id));
+        assert_eq!(fixture.api.list_clients().unwrap(), [like_id]);
     }
 
     #[tokio::test]

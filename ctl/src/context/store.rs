@@ -249,8 +249,10 @@ mod tests {
         assert!(store.use_context("nope").is_err());
         store.use_context("a").unwrap();
         assert_eq!(store.current().unwrap().as_deref(), Some("a"));
+        store.create(&socket("a2")).unwrap();
         assert!(store.remove("a", false).is_err());
         store.remove("a", true).unwrap();
+        store.read("a2").unwrap();
         assert_eq!(store.current().unwrap(), None);
         assert!(store.remove("default", true).is_err());
         assert!(store.create(&socket("default")).is_err());

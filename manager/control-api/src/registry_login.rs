@@ -80,3 +80,28 @@ impl ControlApi {
         Ok(registries.map(view).collect())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::image::CREDENTIALS_CONTEXT;
+    use crate::testing::Fixture;
+
+    #[tokio::test]
+    async fn logout_keeps_the_credentials_of_other_registries() {
+        let api = Fixture::new(1, 0).await.api;
+        for registry in ["reg.example", "reg.example:5000"] {
+            let json = br#"{"RegistryToken":"secret"}"#.to_vec();
+            let sealed = api
+                .seal_key()
+                .seal(CREDENTIALS_CONTEXT.as_bytes(), json.into());
+            api.login_registry(registry, &sealed.unwrap())
+                .await
+                .unwrap();
+        }
+        api.logout_registry("reg.example").await.unwrap();
+        api.logout_registry("reg.example").await.unwrap_err();
+        let left = api.list_registries().unwrap().into_iter();
+        let left: Vec<String> = left.map(|login| login.registry).collect();
+        assert_eq!(left, ["reg.example:5000"]);
+    }
+}

@@ -1,5 +1,6 @@
 //! Deployments and removals of stacks.
 
+mod prune;
 mod removal;
 mod rollback;
 

@@ -4,6 +4,7 @@ mod applications;
 mod build_options;
 mod builds;
 mod debugging;
+mod deletion;
 mod dockerfiles;
 mod images;
 mod node_commands;

@@ -1,0 +1,35 @@
+//! Objects that deployments and rollbacks must not remove.
+
+use super::*;
+
+#[tokio::test]
+async fn pruning_and_rollback_keep_objects_outside_of_the_stack() {
+    let fixture = Fixture::new(1, 0).await;
+    let stack = |name: &str, services: &[&str]| StackSpec {
+        name: name.to_owned(),
+        services: services.iter().copied().map(spec).collect(),
+        networks: vec![],
+        secrets: vec![],
+        configs: vec![],
+    };
+    let services = || {
+        let state = fixture.store.state();
+        let names = state.services().map(|service| service.spec.name.clone());
+        let mut names: Vec<String> = names.collect();
+        names.sort_unstable();
+        names.join(" ")
+    };
+    fixture.service("shop_own").await;
+    deploy(&fixture, stack("shop2", &["shop2_web"])).await;
+    deploy(&fixture, stack("shop", &["shop_db", "shop_web"])).await;
+
+    let smaller = || stack("shop", &["shop_web"]);
+    try_deploy(&fixture, smaller(), false).await.unwrap();
+    assert_eq!(services(), "shop2_web shop_db shop_own shop_web");
+    try_deploy(&fixture, smaller(), true).await.unwrap();
+    assert_eq!(services(), "shop2_web shop_own shop_web");
+
+    deploy(&fixture, stack("shop", &["shop_new", "shop_web"])).await;
+    fixture.api.roll_back_stack("shop", false).await.unwrap();
+    assert_eq!(services(), "shop2_web shop_own shop_web");
+}

@@ -1,0 +1,276 @@
+//! Commands that delete something keep everything else, in `swarmctl` and in Docker's API.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use harness::{HostOptions, Node, eventually};
+use swarm_e2e::docker::http;
+
+const BUSYBOX: &str = "busybox:1 /bin/busybox";
+const CREATE: &str = "create --network none";
+const CONTAINERS: &str = "ps -a --format {{.Names}}";
+const IMAGES: &str = "image ls --format {{.Repository}}";
+const VOLUMES: &str = "volume ls -q";
+
+/// The client that deletes.
+#[derive(Clone, Copy, Debug)]
+enum FrontEnd {
+    Swarmctl,
+    DockerApi,
+}
+
+impl FrontEnd {
+    const ALL: [Self; 2] = [Self::Swarmctl, Self::DockerApi];
+
+    /// Runs either the command or the call. Returns whether it has succeeded.
+    fn attempt(self, node: &Node, command: &str, call: &str) -> bool {
+        match self {
+            Self::Swarmctl => try_ctl(node, command).is_ok(),
+            Self::DockerApi => {
+                let response = http::request(node, &call.replace('"', "%22"), "");
+                response.unwrap().status < 300
+            }
+        }
+    }
+
+    fn run(self, node: &Node, command: &str, call: &str) {
+        assert!(self.attempt(node, command, call), "{self:?}: {command}");
+    }
+}
+
+fn try_ctl(node: &Node, command: &str) -> anyhow::Result<String> {
+    node.ctl(&command.split_whitespace().collect::<Vec<_>>())
+}
+
+fn ctl(node: &Node, command: &str) -> String {
+    try_ctl(node, command).unwrap().trim().to_owned()
+}
+
+/// The lines of a list in order. Generated names are `*`, and those of tasks end before the slot.
+fn list(node: &Node, command: &str) -> String {
+    let text = ctl(node, command);
+    let names = text.lines().map(|name| match name.len() {
+        64 => "*",
+        _ => name.split('.').next().unwrap(),
+    });
+    let mut names: Vec<&str> = names.collect();
+    names.sort_unstable();
+    names.join(" ")
+}
+
+/// Builds an image with a file of its own, and with the label `NAME=1`.
+fn build(node: &Node, name: &str, content: &str) {
+    let context = node.dir().join("context");
+    std::fs::create_dir_all(&context).unwrap();
+    let text = format!("FROM busybox:1\nLABEL {name}=1\nCOPY Dockerfile /{content}\n");
+    std::fs::write(context.join("Dockerfile"), text).unwrap();
+    ctl(node, &format!("build -q -t {name} {}", context.display()));
+}
+
+#[test]
+fn deletions_keep_everything_else() {
+    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+        return;
+    };
+    let node = lab.node(0);
+    build(node, "keep", "file");
+    build(node, "app", "first");
+    let file = node.dir().join("context/Dockerfile");
+    for name in ["used", "idle"] {
+        ctl(node, &format!("secret create {name} {}", file.display()));
+        ctl(node, &format!("config create {name} {}", file.display()));
+    }
+    ctl(node, "network create back");
+    ctl(
+        node,
+        "service create -q --name web --no-resolve-image --stop-signal KILL --network back \
+         --secret used --config used --volume data:/data app:latest",
+    );
+    ctl(node, "exec web.1 /bin/busybox cp /first /data/rows");
+
+    container_removal_keeps_named_and_shared_volumes(node);
+    link_removal_keeps_both_containers(node);
+    container_prune_keeps_what_runs_or_is_protected(node);
+    volume_prune_keeps_named_used_and_external_volumes(node);
+    cache_prune_keeps_images(node);
+    image_prune_keeps_what_is_named_protected_or_used(node);
+    system_prune_keeps_named_volumes_and_what_is_used(node);
+    service_removal_keeps_what_the_service_used(node);
+    removal_by_name_keeps_similar_names(node);
+    leaving_keeps_images_and_volumes(node);
+}
+
+fn container_removal_keeps_named_and_shared_volumes(node: &Node) {
+    let mounts = "-v named:/named -v /anonymous";
+    ctl(
+        node,
+        &format!("run --rm --network none {mounts} {BUSYBOX} true"),
+    );
+    eventually("the removal", || Ok(list(node, CONTAINERS) == "web")).unwrap();
+    assert_eq!(list(node, VOLUMES), "data named");
+    for front in FrontEnd::ALL {
+        ctl(node, &format!("{CREATE} --name one {mounts} busybox:1"));
+        ctl(
+            node,
+            &format!("{CREATE} --name two --volumes-from one busybox:1"),
+        );
+        front.run(node, "rm -v one", "DELETE /containers/one?v=1");
+        front.run(node, "rm two", "DELETE /containers/two");
+        assert_eq!(list(node, VOLUMES), "* data named", "{front:?}");
+        front.run(node, "volume prune -f", "POST /volumes/prune");
+        let call = "DELETE /containers/web.1?force=1";
+        assert!(!front.attempt(node, "rm -f web.1", call), "{front:?}");
+    }
+    assert_eq!(list(node, VOLUMES), "data named");
+}
+
+fn link_removal_keeps_both_containers(node: &Node) {
+    ctl(node, "create --name one busybox:1");
+    ctl(
+        node,
+        "create --name two --link one:a --link one:b busybox:1",
+    );
+    ctl(node, "rm --link two/a");
+    FrontEnd::DockerApi.run(node, "", "DELETE /containers/two/b?link=1");
+    assert_eq!(ctl(node, "rm one two"), "one\ntwo");
+}
+
+fn container_prune_keeps_what_runs_or_is_protected(node: &Node) {
+    ctl(
+        node,
+        "run -d --network none --name runs -v named:/named busybox:1",
+    );
+    ctl(node, &format!("{CREATE} --name protected keep"));
+    for front in FrontEnd::ALL {
+        ctl(
+            node,
+            &format!("{CREATE} --name idle -v /anonymous busybox:1"),
+        );
+        let call = r#"POST /containers/prune?filters={"until":["1h"]}"#;
+        front.run(node, "container prune -f --filter until=1h", call);
+        assert_eq!(list(node, CONTAINERS), "idle protected runs web");
+        let call = r#"POST /containers/prune?filters={"label!":["keep"]}"#;
+        front.run(node, "container prune -f --filter label!=keep", call);
+        assert_eq!(list(node, CONTAINERS), "protected runs web", "{front:?}");
+    }
+    assert_eq!(list(node, VOLUMES), "* * data named");
+
+    ctl(node, "container prune -f --filter label=keep");
+    for (label, expected) in [("keep", "create destroy"), ("app", "create start")] {
+        let events = format!("events --since 1h --until 0s --format json --filter label={label}");
+        eventually(&events, || {
+            let events = try_ctl(node, &events)?;
+            let is_reported = |action| events.contains(&format!(r#""Action":"{action}""#));
+            Ok(expected.split(' ').all(is_reported))
+        })
+        .unwrap();
+    }
+}
+
+fn volume_prune_keeps_named_used_and_external_volumes(node: &Node) {
+    let refused = try_ctl(node, "volume rm -f named").unwrap_err().to_string();
+    assert!(refused.contains("in use by container runs"), "{refused}");
+    let bind = "-o type=none -o o=bind -o device=";
+    let directory = node.dir().join("context");
+    ctl(
+        node,
+        &format!("volume create {bind}{} bind", directory.display()),
+    );
+    ctl(node, "volume create --label keep protected");
+    for front in FrontEnd::ALL {
+        ctl(node, "volume create idle");
+        front.run(node, "volume prune -f", "POST /volumes/prune");
+        assert_eq!(list(node, VOLUMES), "bind data idle named protected");
+        let call = r#"POST /v1.41/volumes/prune?filters={"label!":["keep"]}"#;
+        front.run(node, "volume prune -af --filter label!=keep", call);
+        assert_eq!(
+            list(node, VOLUMES),
+            "bind data named protected",
+            "{front:?}"
+        );
+        assert!(!front.attempt(node, "volume rm -f data", "DELETE /volumes/data?force=1"));
+    }
+    ctl(node, "volume rm bind");
+    assert!(directory.join("Dockerfile").exists());
+}
+
+fn cache_prune_keeps_images(node: &Node) {
+    for front in FrontEnd::ALL {
+        front.run(node, "builder prune -f", "POST /build/prune");
+    }
+    let file = ctl(node, "run --rm --network none keep /bin/busybox cat /file");
+    assert!(file.contains("LABEL keep"), "{file}");
+}
+
+fn image_prune_keeps_what_is_named_protected_or_used(node: &Node) {
+    for front in FrontEnd::ALL {
+        // The image of the running task loses its name.
+        build(node, "app", "second");
+        front.run(node, "image prune -f", "POST /images/prune");
+        let call = r#"POST /images/prune?filters={"dangling":["true","false"]}"#;
+        assert!(!front.attempt(node, "image prune -af --filter dangling=true", call));
+        assert_eq!(list(node, IMAGES), "<none> app busybox keep");
+        let call = r#"POST /images/prune?filters={"dangling":["false"],"label!":["keep"]}"#;
+        front.run(node, "image prune -af --filter label!=keep", call);
+        assert_eq!(list(node, IMAGES), "<none> busybox keep", "{front:?}");
+    }
+}
+
+fn system_prune_keeps_named_volumes_and_what_is_used(node: &Node) {
+    ctl(node, "volume create -o type=tmpfs -o device=tmpfs memory");
+    ctl(
+        node,
+        &format!("{CREATE} --name protected -v /anonymous keep"),
+    );
+    ctl(node, "system prune -af --filter label!=keep");
+    assert_eq!(list(node, CONTAINERS), "protected runs web");
+    assert_eq!(list(node, IMAGES), "<none> busybox keep");
+    ctl(node, "system prune -f");
+    assert_eq!(list(node, VOLUMES), "* data memory named protected");
+    ctl(node, "system prune -f --volumes");
+    assert_eq!(list(node, VOLUMES), "data memory named protected");
+    ctl(node, "system prune -af --volumes");
+    assert_eq!(list(node, VOLUMES), "data memory named");
+    assert_eq!(list(node, CONTAINERS), "runs web");
+    assert_eq!(list(node, IMAGES), "<none> busybox");
+    ctl(node, "exec web.1 /bin/busybox cat /first /data/rows");
+}
+
+fn service_removal_keeps_what_the_service_used(node: &Node) {
+    ctl(
+        node,
+        "service create -d --replicas 0 --no-resolve-image --name web2 app",
+    );
+    ctl(node, "service rm web");
+    eventually("the removal", || Ok(list(node, CONTAINERS) == "runs")).unwrap();
+    // The name is now the start of another one.
+    for front in FrontEnd::ALL {
+        assert!(!front.attempt(node, "service rm web", "DELETE /services/web"));
+    }
+    assert_eq!(list(node, "service ls --format {{.Name}}"), "web2");
+    assert_eq!(list(node, IMAGES), "<none> busybox");
+    assert_eq!(list(node, "secret ls --format {{.Name}}"), "idle used");
+    assert_eq!(list(node, "config ls --format {{.Name}}"), "idle used");
+    ctl(node, "network inspect back");
+}
+
+fn removal_by_name_keeps_similar_names(node: &Node) {
+    for name in ["idle", "used"] {
+        ctl(node, &format!("token create -q {name}"));
+    }
+    FrontEnd::DockerApi.run(node, "", "DELETE /secrets/idle");
+    for kind in ["config", "token"] {
+        ctl(node, &format!("{kind} rm idle"));
+        try_ctl(node, &format!("{kind} rm use")).unwrap_err();
+        let names = list(node, &format!("{kind} ls --format {{{{.Name}}}}"));
+        assert_eq!(names, "used", "{kind}");
+    }
+    assert_eq!(list(node, "secret ls --format {{.Name}}"), "used");
+    try_ctl(node, "volume rm dat").unwrap_err();
+}
+
+fn leaving_keeps_images_and_volumes(node: &Node) {
+    ctl(node, "leave --force");
+    assert_eq!(list(node, IMAGES), "<none> busybox");
+    let read = format!("run --rm --network none -v data:/data {BUSYBOX} cat /data/rows");
+    assert!(ctl(node, &read).contains("LABEL app"));
+    ctl(node, "rm -f runs");
+}

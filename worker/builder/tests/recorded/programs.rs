@@ -75,10 +75,10 @@ async fn writable_mounts_hide_no_others_and_can_be_files() {
         RUN mkdir /s && echo 1 >/s/lock
         FROM busybox
         WORKDIR /src
-        RUN --mount=type=cache,target=/src/out --mount=from=seed,source=/s,target=.,rw \\
+        RUN --mount=type=cache,id=out,target=/src/out --mount=from=seed,source=/s,target=.,rw \\
             --mount=from=seed,source=/s/lock,target=/src/out/lock,rw \\
             echo 2 >>out/lock && echo 3 >>lock && cat out/lock lock >out/kept
-        RUN --mount=type=cache,target=/c --mount=from=seed,source=/s,target=/s cat /c/kept /s/lock >/result";
+        RUN --mount=type=cache,id=out,target=/c --mount=from=seed,source=/s,target=/s cat /c/kept /s/lock >/result";
     let image = node.build(request(text), &CaseClient::default()).await;
     assert_eq!(node.files(image.unwrap()), ["result 644 0:0 1\n2\n1\n3\n1"]);
 }

@@ -15,10 +15,36 @@ pub fn container_id(task: TaskId) -> String {
 pub(crate) fn container_event(task: &Task, image: &ImageConfig, action: &str) -> Event {
     let id = container_id(task.id);
     let event = Event::local(Timestamp::now(), EventKind::Container, action, id);
+    // These labels mark the events of tasks, which more users may read, so an image must not add them.
+    let mut attributes = image.labels.clone();
+    attributes.retain(|name, _| !name.starts_with("com.docker.swarm."));
+    attributes.extend(plan::labels(task));
     let event = Event {
-        attributes: image.labels_with(plan::labels(task)),
+        attributes,
         ..event
     };
     let event = event.with("image", &*task.spec.container.image);
     event.with("name", task.container_name())
+}
+
+#[cfg(test)]
+mod tests {
+    use types::ServiceId;
+
+    use super::*;
+
+    #[test]
+    fn events_have_the_labels_of_the_image_except_those_of_tasks() {
+        let labels = ["keep", "com.docker.swarm.task.id"];
+        let image = ImageConfig {
+            labels: labels.map(|name| (name.to_owned(), "1".to_owned())).into(),
+            ..ImageConfig::default()
+        };
+        let local = Task {
+            service_id: ServiceId::MIN,
+            ..types::testing::task(1)
+        };
+        let event = container_event(&local, &image, "start");
+        assert_eq!(labels.map(|name| event.attribute(name)), ["1", ""]);
+    }
 }

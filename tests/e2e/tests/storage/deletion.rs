@@ -99,7 +99,7 @@ fn deletions_keep_everything_else() {
 }
 
 fn container_removal_keeps_named_and_shared_volumes(node: &Node) {
-    let mounts = "-v named:/named -v /anonymous";
+    let mounts = "-v named:/named -v /bin";
     ctl(
         node,
         &format!("run --rm --network none {mounts} {BUSYBOX} true"),

@@ -14,8 +14,7 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use removal::remove_tree_at;
 use rustix::fs::{AtFlags, Dir, Mode, fstat, futimens, mkdirat, openat, renameat, statat, syncfs};
 use rustix::io::Errno;
-use types::TaskId;
-use types::id::OsRandom;
+use types::Timestamp;
 
 use super::{DIRECTORY, copy_attributes, copy_tree, is_child, times};
 
@@ -48,8 +47,14 @@ pub(crate) fn fill_empty(image: &OwnedFd, volume: &OwnedFd, must_sync: bool) -> 
 }
 
 fn write_draft(image: &OwnedFd, volume: &OwnedFd, must_sync: bool) -> io::Result<()> {
-    let name = format!("{DRAFT}{}", TaskId::generate(&mut OsRandom));
-    mkdirat(volume, &name, Mode::from_raw_mode(0o700))?;
+    let name = loop {
+        // Random numbers can need `/dev`, which is not mounted yet.
+        let name = format!("{DRAFT}{}", Timestamp::now().0);
+        match mkdirat(volume, &name, Mode::from_raw_mode(0o700)) {
+            Err(Errno::EXIST) => {}
+            created => break created.map(|()| name)?,
+        }
+    };
     // A container that has finished in the meantime has not seen this draft.
     if !is_empty(volume)? {
         return Err(io::ErrorKind::DirectoryNotEmpty.into());

@@ -51,12 +51,12 @@ impl Probe {
         };
         let args = match test.split_first().map(|(kind, rest)| (kind.as_str(), rest)) {
             Some(("CMD", args)) if !args.is_empty() => args.to_vec(),
-            Some(("CMD-SHELL", [command])) => {
+            Some(("CMD-SHELL", words)) if !words.is_empty() => {
                 let mut args = match &image.shell[..] {
                     [] => vec!["/bin/sh".to_owned(), "-c".to_owned()],
                     shell => shell.to_vec(),
                 };
-                args.push(command.clone());
+                args.extend_from_slice(words);
                 args
             }
             // An invalid check of an image does not prevent the container from running, as in
@@ -304,6 +304,8 @@ mod tests {
         let command = check(&["CMD-SHELL", "a | b"]);
         let shell = Probe::new(Some(&command), &image).unwrap();
         assert_eq!(shell.args, ["/bin/sh", "-c", "a | b"]);
+        let words = Probe::new(Some(&check(&["CMD-SHELL", "a $1", "b", "c"])), &image);
+        assert_eq!(words.unwrap().args, ["/bin/sh", "-c", "a $1", "b", "c"]);
         image.shell = ["/bin/bash", "-ec"].map(str::to_owned).to_vec();
         let shell = Probe::new(Some(&command), &image).unwrap();
         assert_eq!(shell.args, ["/bin/bash", "-ec", "a | b"]);

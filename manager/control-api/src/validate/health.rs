@@ -28,10 +28,10 @@ pub fn healthcheck(check: &Healthcheck) -> Checked {
         text::no_nul(field(&format!("Test[{index}]")), word)?;
     }
     let problem = match check.test.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] | ["NONE"] | ["CMD-SHELL", _] => return Ok(()),
+        [] | ["NONE"] | ["CMD-SHELL", _, ..] => return Ok(()),
         ["CMD", program, ..] if !program.is_empty() => return Ok(()),
         ["CMD", ..] => "CMD requires a program".to_owned(),
-        ["CMD-SHELL", ..] => "CMD-SHELL requires exactly one command".to_owned(),
+        ["CMD-SHELL"] => "CMD-SHELL requires a command".to_owned(),
         ["NONE", ..] => "NONE does not accept arguments".to_owned(),
         [other, ..] => {
             format!("{other:?} is not a valid test type: valid values are NONE, CMD and CMD-SHELL")
@@ -51,14 +51,19 @@ mod tests {
             interval: Duration::from_micros(interval_us),
             ..Healthcheck::default()
         };
-        for test in [&[][..], &["NONE"], &["CMD", "true"], &["CMD-SHELL", "a b"]] {
+        for test in [
+            &[][..],
+            &["NONE"],
+            &["CMD", "true"],
+            &["CMD-SHELL", "a b"],
+            &["CMD-SHELL", "a", "b"],
+        ] {
             assert_eq!(healthcheck(&check(test, 1000)), Ok(()), "{test:?}");
         }
         for test in [
             &["CMD"][..],
             &["CMD", ""],
             &["CMD-SHELL"],
-            &["CMD-SHELL", "a", "b"],
             &["NONE", "a"],
             &["curl"],
             &["CMD", "a\0b"],

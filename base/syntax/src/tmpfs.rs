@@ -23,10 +23,10 @@ pub fn tmpfs(text: &str) -> Result<Mount, String> {
                 mount.tmpfs_mode =
                     parsed.map_err(|_| format!("mode {mode:?} is not an octal file mode"))?;
             }
-            None if option == "ro" => mount.read_only = true,
-            None if option == "exec" => mount.tmpfs_exec = true,
+            None if matches!(option, "ro" | "rw") => mount.read_only = option == "ro",
+            None if matches!(option, "exec" | "noexec") => mount.tmpfs_exec = option == "exec",
             // These are always set.
-            None if matches!(option, "rw" | "noexec" | "nosuid" | "nodev") => {}
+            None if matches!(option, "nosuid" | "nodev") => {}
             _ => {
                 return Err(format!(
                     "unknown option {option:?}: valid options are size, mode, ro, rw, exec, noexec, \
@@ -53,6 +53,11 @@ mod tests {
         assert!(!mount.tmpfs_exec && !mount.read_only);
         let mount = tmpfs("/run:exec,ro").unwrap();
         assert!(mount.tmpfs_exec && mount.read_only);
+        let mount = tmpfs("/run:exec,ro,noexec,rw").unwrap();
+        assert!(
+            !mount.tmpfs_exec && !mount.read_only,
+            "the last one applies"
+        );
         for (text, words) in [
             ("run", "absolute path"),
             ("/run:size=x", "it must be a size"),

@@ -72,7 +72,8 @@ impl Mount {
         for option in &tmpfs.options {
             match option.iter().map(String::as_str).collect::<Vec<_>>()[..] {
                 ["exec"] => is_executable = true,
-                ["noexec" | "nosuid" | "nodev" | "rw"] => {}
+                ["noexec"] => is_executable = false,
+                ["nosuid" | "nodev" | "rw"] => {}
                 _ => {
                     let problem = format!("{option:?} is not supported: use exec or noexec");
                     return Err(Error::field(

@@ -254,8 +254,10 @@ pub(crate) fn status(error: Error) -> Status {
         Error::InvalidNetworks(_) => Status::invalid_argument(text),
         Error::Network(error) => network_status(&error),
         Error::Stopping => Status::unavailable(text),
-        Error::Runtime(_) | Error::Executor(_) | Error::Volume(_) | Error::File(_) => {
-            Status::internal(text)
-        }
+        Error::Runtime(_)
+        | Error::Executor(_)
+        | Error::Volume(_)
+        | Error::File(_)
+        | Error::Unrecorded { .. } => Status::internal(text),
     }
 }

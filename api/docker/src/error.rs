@@ -162,6 +162,7 @@ impl From<local::Error> for Error {
             local::Error::Runtime(_)
             | local::Error::Executor(_)
             | local::Error::Volume(_)
+            | local::Error::Unrecorded { .. }
             | local::Error::File(_) => Self::internal(text),
         }
     }

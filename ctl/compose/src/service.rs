@@ -109,7 +109,7 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
         links: fields.texts("links"),
         ..LocalSpec::default()
     };
-    if matches!(local.ipc_mode.as_str(), "private" | "shareable") {
+    if local.ipc_mode == "private" {
         local.ipc_mode.clear();
     }
     if is_stack && !matches!(local.network_mode.as_str(), "host" | "bridge" | "none") {

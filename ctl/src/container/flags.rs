@@ -165,11 +165,9 @@ fn pid_mode(text: &str) -> Result<String, String> {
     }
 }
 
-/// Every container can share its namespace, so the first two modes are the same.
 fn ipc_mode(text: &str) -> Result<String, String> {
     match text {
-        "" | "private" | "shareable" => Ok(String::new()),
-        "host" => Ok(text.to_owned()),
+        "" | "private" | "shareable" | "host" => Ok(text.to_owned()),
         text if is_container(text) => Ok(text.to_owned()),
         _ => Err("it must be private, shareable, host or container:CONTAINER".to_owned()),
     }

@@ -20,8 +20,8 @@ pub(super) struct LimitFlags {
     /// Number of CPUs, such as 1.5
     #[arg(long, value_name = "DECIMAL", value_parser = nano_cpus, conflicts_with_all = ["cpu_quota", "cpu_period"])]
     cpus: Option<u64>,
-    /// CPU time per period in microseconds; prefer --cpus
-    #[arg(long, value_name = "MICROSECONDS", value_parser = count)]
+    /// CPU time per period in microseconds (-1 = unlimited); prefer --cpus
+    #[arg(long, value_name = "MICROSECONDS", value_parser = limit, allow_hyphen_values = true)]
     cpu_quota: Option<u64>,
     /// Period of --cpu-quota in microseconds [default: 100000]
     #[arg(long, value_name = "MICROSECONDS", value_parser = clap::value_parser!(u64).range(1000..=1_000_000), requires = "cpu_quota")]
@@ -42,7 +42,7 @@ pub(super) struct LimitFlags {
     #[arg(long, value_name = "BYTES", value_parser = memory_and_swap, allow_hyphen_values = true)]
     memory_swap: Option<MemoryAndSwap>,
     /// Limit the number of processes (0 or -1 = unlimited)
-    #[arg(long, value_name = "NUMBER", value_parser = pids, allow_hyphen_values = true)]
+    #[arg(long, value_name = "NUMBER", value_parser = limit, allow_hyphen_values = true)]
     pids_limit: Option<u64>,
     #[command(flatten)]
     weights: WeightFlags,
@@ -72,7 +72,8 @@ fn real_time(text: &str) -> Result<u64, String> {
     }
 }
 
-fn pids(text: &str) -> Result<u64, String> {
+/// A number, or 0 for no limit.
+fn limit(text: &str) -> Result<u64, String> {
     match text {
         "-1" => Ok(0),
         text => count(text),

@@ -3,6 +3,7 @@
 //! Supports version 1 and version 2. A machine with version 1 and an empty version 2 hierarchy
 //! ("hybrid") counts as version 1.
 
+mod change;
 mod device;
 mod hierarchy;
 mod processes;
@@ -11,6 +12,7 @@ mod usage;
 mod v1;
 mod v2;
 
+pub use change::Unsupported;
 pub(crate) use hierarchy::{Hierarchies, View};
 pub use usage::{Limits, Usage};
 
@@ -94,9 +96,11 @@ impl Cgroup {
                 dir,
             });
         }
+        // As in Docker, limits that the kernel does not have are left out.
+        self.set_limits(resources)?;
         match self.version {
-            Version::V1 => v1::limit(self, resources),
-            Version::V2 => v2::limit(self, resources),
+            Version::V1 => v1::limit_devices(self, resources),
+            Version::V2 => v2::limit_devices(self, resources),
         }
     }
 
@@ -249,15 +253,6 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Changes limits. Those that are `None` or empty remain, and devices cannot change.
-    pub(crate) fn update(&self, resources: &Resources) -> Result<()> {
-        check_limits(resources)?;
-        match self.version {
-            Version::V1 => v1::update(self, resources),
-            Version::V2 => v2::update(self, resources),
-        }
-    }
-
     /// Best effort: killing also works without it, but less reliably.
     fn freeze(&self, frozen: bool) {
         for member in &self.members {
@@ -268,7 +263,7 @@ impl Cgroup {
     }
 
     fn pids(&self) -> Result<Vec<i32>> {
-        let mut pids = Vec::new();
+        let mut pids = self.all_pids();
         for member in &self.members {
             match member.read("cgroup.procs") {
                 Ok(text) => pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok())),
@@ -326,24 +321,22 @@ impl CgroupDir {
             .during(step, format!("{}/{file} to {value}", self.name))
     }
 
+    /// Like [`Self::write`] for a limit that not all kernels have. Returns whether this one has it.
+    fn write_if_supported(&self, file: &str, value: impl std::fmt::Display) -> Result<bool> {
+        match self.write(file, value, Step::Cgroup) {
+            Err(fault) if matches!(fault.errno, Some(libc::ENOENT | libc::EOPNOTSUPP)) => Ok(false),
+            written => written.map(|()| true),
+        }
+    }
+
     /// Sets the weight for block I/O of each mechanism that the kernel has: every disk uses one of them.
-    fn write_weights(&self, weights: &[(&str, String)]) -> Result<()> {
+    /// Returns whether there is one.
+    fn write_weights(&self, weights: &[(&str, String)]) -> Result<bool> {
         let mut is_supported = false;
         for (file, weight) in weights {
-            match self.write(file, weight, Step::Cgroup) {
-                Err(fault) if matches!(fault.errno, Some(libc::ENOENT | libc::EOPNOTSUPP)) => {}
-                result => result.map(|()| is_supported = true)?,
-            }
+            is_supported |= self.write_if_supported(file, weight)?;
         }
-        if is_supported {
-            return Ok(());
-        }
-        let reason = "the I/O scheduler of this node does not support weights";
-        Err(RuntimeError::refuse(
-            Step::Cgroup,
-            "block I/O weight",
-            reason,
-        ))
+        Ok(is_supported)
     }
 
     fn read(&self, file: &str) -> rustix::io::Result<String> {

@@ -11,6 +11,9 @@ mod place;
 
 use crate::container_root::ContainerRoot;
 use crate::error::RuntimeError;
+use crate::rootfs::stopped::Access;
+use crate::spec::RuntimeMount;
+use crate::volume::VolumeMount;
 use archive::{Descriptors, Ids, Node, Packer, Replaced, TarReader, Tree};
 use changes::{Change, Comparison};
 pub(crate) use place::lock_files;
@@ -26,10 +29,24 @@ use std::path::Path;
 /// An archive in error messages.
 const ARCHIVE: &str = "the archive";
 
+/// The variable with the [`FileMounts`] as JSON. They can contain passwords, and all users see arguments.
+pub(crate) const MOUNTS_VARIABLE: &str = "SWARM_MOUNTS";
+
+/// The parts of the file system of a container that does not run, in addition to its layers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileMounts {
+    pub volumes: Vec<VolumeMount>,
+    pub binds: Vec<RuntimeMount>,
+    pub readonly_rootfs: bool,
+}
+
 /// A request for files of a container. Paths start at its root.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "op")]
 pub enum FileRequest {
+    /// Fill the empty volumes of a container that has not run yet, and create its mount points and its
+    /// working directory.
+    Prepare { cwd: String },
     /// Return a [`FileDescription`] as JSON.
     Describe { path: String },
     /// Return an archive of a file, or of a directory with everything in it.
@@ -108,8 +125,11 @@ pub(crate) fn serve(request: &str) -> Result<()> {
     let descriptors = Descriptors::open()?;
     let output = || -> Result<File> { Ok(stream(rustix::stdio::stdout())?) };
     match request {
+        FileRequest::Prepare { cwd } => {
+            ContainerFiles::open(Access::Prepare { cwd: &cwd }).map(drop)
+        }
         FileRequest::Describe { path } => {
-            let place = ContainerFiles::open(false)?;
+            let place = ContainerFiles::open(Access::Read)?;
             let description = describe::describe(&place.root, &path)?;
             let json = serde_json::to_vec(&description).map_err(io::Error::from)?;
             Ok(output()?.write_all(&json)?)
@@ -119,7 +139,7 @@ pub(crate) fn serve(request: &str) -> Result<()> {
             follow_link,
             name,
         } => {
-            let place = ContainerFiles::open(false)?;
+            let place = ContainerFiles::open(Access::Read)?;
             let node = describe::find(&place.root, &path, follow_link)?;
             if node.is_of_kernel()? {
                 let reason = "it belongs to the kernel: read it with `swarmctl exec`";
@@ -184,7 +204,7 @@ fn compare(
 }
 
 fn write(path: &str, keep_owners: bool, keep_kinds: bool) -> Result<()> {
-    let place = ContainerFiles::open(true)?;
+    let place = ContainerFiles::open(Access::Write)?;
     let directory = describe::find(&place.root, path, true)?;
     if !directory.is_directory() {
         let reason = "extraction point is not a directory";

@@ -74,21 +74,34 @@ pub(crate) fn share(dir: &Path, with: &Path) -> Result<()> {
     joined.map(drop).during(Step::Overlay, dir.display())
 }
 
-/// Makes a directory a part of the project of `owner`. Its number is that of the inode, which no other
-/// directory has at the same time.
+/// Whether [`limit`] has limited a directory.
+pub(crate) fn is_limited(dir: &Path) -> bool {
+    let attributes = File::open(dir).and_then(|file| attributes(&file));
+    attributes.is_ok_and(|found| project_of(dir).is_ok_and(|own| found.project == own))
+}
+
+/// Makes a directory a part of the project of `owner`.
 fn join_project(file: &File, owner: &Path) -> std::io::Result<u32> {
-    let [a, b, c, d, ..] = std::fs::metadata(owner)?.ino().to_le_bytes();
-    let project = u32::from_le_bytes([a, b, c, d]);
+    let mut attributes = attributes(file)?;
+    attributes.project = project_of(owner)?;
+    attributes.flags |= INHERIT;
+    // SAFETY: the request reads exactly this structure.
+    check(unsafe { libc::ioctl(file.as_raw_fd(), SET_ATTRIBUTES, &raw const attributes) }.into())?;
+    Ok(attributes.project)
+}
+
+/// The number of a directory's own project: that of its inode, which no other directory has at the same
+/// time.
+fn project_of(dir: &Path) -> std::io::Result<u32> {
+    let [a, b, c, d, ..] = std::fs::metadata(dir)?.ino().to_le_bytes();
+    Ok(u32::from_le_bytes([a, b, c, d]))
+}
+
+fn attributes(file: &File) -> std::io::Result<Attributes> {
     let mut attributes = Attributes::default();
-    // SAFETY: both requests access exactly this structure.
-    unsafe {
-        let file = file.as_raw_fd();
-        check(libc::ioctl(file, GET_ATTRIBUTES, &raw mut attributes).into())?;
-        attributes.project = project;
-        attributes.flags |= INHERIT;
-        check(libc::ioctl(file, SET_ATTRIBUTES, &raw const attributes).into())?;
-    }
-    Ok(project)
+    // SAFETY: the request writes exactly this structure.
+    check(unsafe { libc::ioctl(file.as_raw_fd(), GET_ATTRIBUTES, &raw mut attributes) }.into())?;
+    Ok(attributes)
 }
 
 fn check(result: libc::c_long) -> std::io::Result<()> {

@@ -80,7 +80,7 @@ pub(crate) fn enter(
     make_private().during(Step::PivotRoot, "make / private")?;
     let shared_memory = shared_memory::open(&spec.ipc)?;
     let cgroups = hierarchies.views(&config.cgroup_parent, &config.id)?;
-    let mut etc = open_etc(namespace)?;
+    let mut etc = open_etc(namespace, spec.readonly_rootfs)?;
     let host = (!spec.hooks.is_empty()).then(|| hooks::Host::open(config));
     let host = host.transpose()?;
     let given = private_mounts(private)?;
@@ -193,11 +193,15 @@ fn open_mounts<'a>(
 }
 
 /// The generated files in `/etc`, with their targets.
-fn open_etc(namespace: Option<&UserNamespace>) -> Result<Vec<(&'static str, OwnedFd)>> {
+fn open_etc(
+    namespace: Option<&UserNamespace>,
+    is_read_only: bool,
+) -> Result<Vec<(&'static str, OwnedFd)>> {
     let files = etc::FILES.into_iter();
     let opened = files.map(|(target, file)| {
         let source = detached(CWD, file).and_then(|source| {
             namespace.map_or(Ok(()), |it| it.map_owners(&source))?;
+            mount::protect(&source, is_read_only, false)?;
             Ok(source)
         });
         Ok((target, source.during(Step::EtcFiles, target)?))

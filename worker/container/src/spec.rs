@@ -314,6 +314,8 @@ pub struct Resources {
     /// Memory and swap together in bytes; `u64::MAX` means unlimited. `None` means twice the memory
     /// limit, as in Docker.
     pub memory_and_swap_bytes: Option<u64>,
+    /// Memory in bytes that the kernel reclaims last.
+    pub memory_reservation_bytes: Option<u64>,
     /// Tendency to swap, 0-100. Only cgroup version 1 supports it.
     pub memory_swappiness: Option<u8>,
     /// Processes and threads. `None` is half of what the machine allows, at most 16,384.

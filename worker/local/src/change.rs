@@ -1,4 +1,4 @@
-//! Changes of existing containers: stop, kill, pause, rename and update.
+//! Changes of existing containers: stop, kill, pause and rename.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,12 +6,9 @@ use std::time::Duration;
 
 use container::Container;
 use types::container_spec::Signal;
-use types::local::{RestartCondition, RestartPolicy};
-use types::resources::ResourceRequirements;
 
 use crate::container::{Activity, Goal, LocalContainer, State};
 use crate::containers::register;
-use crate::create::check_limits;
 use crate::entry::Entry;
 use crate::step::step;
 use crate::{Error, LocalContainers, names};
@@ -28,8 +25,11 @@ impl LocalContainers {
     /// Stops a container, and kills it after the grace period. Returns false if it does not run.
     pub async fn stop(&self, key: &str, options: StopOptions) -> Result<bool, Error> {
         let (this, entry) = (self.clone(), self.entry(key)?);
-        let stopped = self.complete(async move { this.stop_entry(&entry, options).await });
-        stopped.await
+        let stopped = async move {
+            let was_running = this.stop_entry(&entry, options).await?;
+            entry.confirm().await.map(|()| was_running)
+        };
+        self.complete(stopped).await
     }
 
     /// Stops a container if it runs, and starts it.
@@ -98,7 +98,8 @@ impl LocalContainers {
             let stop = async || {
                 let (signal, grace) = (Some(signal), None);
                 let stopped = this.stop_entry(&entry, StopOptions { signal, grace });
-                stopped.await.map(drop)
+                stopped.await?;
+                entry.confirm().await
             };
             if is_end && container.state() == State::Restarting {
                 return stop().await;
@@ -125,6 +126,7 @@ impl LocalContainers {
                 if entry.get().state() == State::Restarting {
                     return stop().await;
                 }
+                entry.confirm().await?;
             }
             Ok(())
         };
@@ -150,7 +152,7 @@ impl LocalContainers {
                 .note(|container| container.status.is_paused = is_paused)
                 .await;
             this.report(&container, if is_paused { "pause" } else { "unpause" });
-            Ok(())
+            entry.confirm().await
         };
         self.complete(paused).await
     }
@@ -208,41 +210,6 @@ impl LocalContainers {
             register(&this.shared.executor, &entry.get())
         };
         self.complete(unlinked).await
-    }
-
-    /// Changes the restart policy and the resources of a container, also while it runs.
-    pub async fn update(
-        &self,
-        key: &str,
-        restart: Option<RestartPolicy>,
-        change: impl FnOnce(&mut ResourceRequirements) + Send + 'static,
-    ) -> Result<(), Error> {
-        let (this, entry) = (self.clone(), self.entry(key)?);
-        let updated = async move {
-            let _busy = entry.busy.lock().await;
-            let mut container = LocalContainer::clone(&entry.get());
-            if let Some(restart) = restart {
-                if container.spec.auto_remove && restart.condition != RestartCondition::No {
-                    let problem = "is removed at its end, so its restart policy cannot change";
-                    return Err(container.conflict(problem));
-                }
-                container.spec.restart = restart;
-            }
-            change(&mut Arc::make_mut(&mut container.spec.task).resources);
-            check_limits(&container.spec)?;
-            if container.is_running() {
-                let executor = &this.shared.executor;
-                executor.update_local(&container.task()).await?;
-            }
-            let update = |present: &mut LocalContainer| {
-                present.spec = container.spec;
-                Ok(())
-            };
-            entry.save(update).await?;
-            this.report(&entry.get(), "update");
-            Ok(())
-        };
-        self.complete(updated).await
     }
 
     /// The runtime's handle of a container; `None` if its program does not run.

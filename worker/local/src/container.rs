@@ -1,6 +1,7 @@
 //! A local container as it is stored: its settings, and what has happened to it.
 
-use std::io;
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -20,6 +21,9 @@ const VERSION: u32 = 1;
 
 /// Number of digits of a short container ID.
 const SHORT_ID_DIGITS: usize = 12;
+
+/// Number of spaces at the end of a file, which keep room for its status on a full disk.
+const PADDING_BYTES: usize = 512;
 
 /// A local container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,12 +147,28 @@ impl LocalContainer {
 
     /// Writes a file. Blocks.
     pub(crate) fn write(&self, path: &Path, is_durable: bool) -> io::Result<()> {
-        let text = serde_json::to_vec(self)?;
+        let mut text = serde_json::to_vec(self)?;
+        text.resize(text.len() + PADDING_BYTES, b' ');
         // After a crash of the machine, a container that is removed at its end has ended.
         match is_durable && !self.spec.auto_remove {
             true => durable::replace(path, &text),
             false => durable::replace_volatile(path, &text),
         }
+    }
+
+    /// Changes the status in an existing file, which needs no free space. It is not atomic, so only the bytes
+    /// from the first difference are written: the status is at the end. Blocks.
+    pub(crate) fn overwrite(&self, path: &Path) -> io::Result<()> {
+        let mut file = std::fs::File::options().read(true).write(true).open(path)?;
+        let (mut old, mut new) = (Vec::new(), serde_json::to_vec(self)?);
+        file.read_to_end(&mut old)?;
+        // If the file cannot grow, its content remains valid.
+        file.write_all(&vec![b' '; new.len().saturating_sub(old.len())])?;
+        new.resize(new.len().max(old.trim_ascii_end().len()), b' ');
+        let same = old.iter().zip(&new).take_while(|(old, new)| old == new);
+        let same = same.count();
+        file.write_all_at(&new[same..], same as u64)?;
+        file.sync_data()
     }
 
     /// Docker's ID of the container.

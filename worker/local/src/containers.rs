@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use background::TaskGroup;
 use durable::failed_to;
 use tasks::{ContainerExecutor, container_id};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use types::{Event, TaskId};
 
 use crate::Error;
@@ -29,6 +29,8 @@ pub struct LocalContainers {
 pub(crate) struct Shared {
     pub(crate) dir: PathBuf,
     pub(crate) executor: ContainerExecutor,
+    /// Notified when the file of a container lacks a change.
+    pub(crate) unwritten: Arc<Notify>,
     index: Mutex<Index>,
     tasks: Arc<TaskGroup>,
 }
@@ -51,7 +53,7 @@ impl LocalContainers {
         tasks: &Arc<TaskGroup>,
     ) -> Result<Self, Error> {
         durable::create_private_dir(dir).map_err(failed_to("create", dir))?;
-        let mut index = Index::default();
+        let (mut index, unwritten) = (Index::default(), Arc::default());
         let entries = std::fs::read_dir(dir).map_err(failed_to("read", dir))?;
         for entry in entries {
             let path = entry.map_err(failed_to("read", dir))?.path();
@@ -75,9 +77,8 @@ impl LocalContainers {
                     if !matches!(container.status.goal, Goal::Removed { .. }) {
                         index.names.insert(container.name.clone(), id);
                     }
-                    index
-                        .entries
-                        .insert(id, Arc::new(Entry::new(path, container)));
+                    let entry = Entry::new(path, container, Arc::clone(&unwritten));
+                    index.entries.insert(id, Arc::new(entry));
                 }
                 Err(error) => {
                     let error = failure::chain(&error);
@@ -90,6 +91,7 @@ impl LocalContainers {
             shared: Arc::new(Shared {
                 dir: dir.to_owned(),
                 executor,
+                unwritten,
                 index: Mutex::new(index),
                 tasks: Arc::clone(tasks),
             }),

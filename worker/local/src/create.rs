@@ -11,13 +11,14 @@ use types::container_spec::{Mount, MountKind, Signal, plain_path};
 use types::id::OsRandom;
 use types::image::ImageName;
 use types::local::{LocalSpec, RestartCondition};
-use types::resources::MEMORY_LIMIT_MIN;
 use types::volume::ANONYMOUS_LABEL;
 use types::{TaskId, TaskSpec, Text};
 use volume::NewVolume;
 
 use crate::container::{Goal, LocalContainer};
 use crate::entry::Entry;
+use crate::limits::check_limits;
+use crate::run::repeated;
 use crate::sharing::own_options;
 use crate::step::step;
 use crate::{Error, LocalContainers, names};
@@ -64,9 +65,16 @@ impl LocalContainers {
         complete(id, &mut spec, &config, inherited);
         self.resolve_sharing(&mut spec)?;
         self.resolve_links(&mut spec)?;
-        let warnings = warnings(&spec);
+        let mut container = LocalContainer::new(id, String::new(), image, spec);
+        let mut warnings = warnings(&container.spec);
+        let discarded = self.discard_unsupported(&mut container).await?;
+        warnings.extend(
+            discarded
+                .iter()
+                .map(|limit| format!("{limit}: the limit is discarded")),
+        );
         let name = self.reserve_name(name, id)?;
-        let container = LocalContainer::new(id, name.clone(), image, spec);
+        container.name.clone_from(&name);
         if let Err(error) = self.store(container).await {
             self.index().names.remove(&name);
             return Err(error);
@@ -97,8 +105,8 @@ impl LocalContainers {
     async fn store(&self, container: LocalContainer) -> Result<(), Error> {
         let (id, path) = (container.id, self.path(container.id));
         let (task, networks) = (Arc::new(container.task()), container.networks()?);
-        let options = own_options(&container);
-        let entry = Entry::new(path, container);
+        let (options, image) = (own_options(&container), container.image);
+        let entry = Entry::new(path, container, Arc::clone(&self.shared.unwritten));
         // Until it is complete, the next daemon removes it.
         let with_volumes = true;
         let incomplete = Goal::Removed { with_volumes };
@@ -116,6 +124,7 @@ impl LocalContainers {
                     executor.volumes().create(new_volume(mount)).await?;
                 }
             }
+            repeated(|| executor.fill_local_volumes(&task, image)).await?;
             step();
             let complete = |container: &mut LocalContainer| {
                 container.status.goal = Goal::Created;
@@ -158,7 +167,7 @@ impl LocalContainers {
 
     /// Mounts of other containers, in the form `CONTAINER[:ro|:rw]`.
     fn mounts_of(&self, containers: &[String]) -> Result<Vec<Mount>, Error> {
-        let mut mounts = vec![];
+        let mut mounts: Vec<Mount> = vec![];
         for text in containers {
             let (key, is_read_only) = match text.rsplit_once(':') {
                 Some((key, "ro")) => (key, true),
@@ -173,10 +182,15 @@ impl LocalContainers {
             let other = self.entry(key)?.get();
             let others = other.spec.task.container.mounts.iter();
             let others = others.filter(|mount| mount.kind != MountKind::Tmpfs);
-            mounts.extend(others.cloned().map(|mount| Mount {
-                read_only: mount.read_only || is_read_only,
-                ..mount
-            }));
+            for mut mount in others.cloned() {
+                mount.read_only |= is_read_only;
+                // Only the image of the other container fills it.
+                mount.volume.no_copy = mount.kind == MountKind::Volume;
+                // As in Docker, the last container decides.
+                let target = plain_path(&mount.target);
+                mounts.retain(|earlier| plain_path(&earlier.target) != target);
+                mounts.push(mount);
+            }
         }
         Ok(mounts)
     }
@@ -187,17 +201,6 @@ fn with_tag(name: &Text<ImageName>) -> String {
     match name.value() {
         Ok(ImageName::Reference(reference)) => reference.to_string(),
         Ok(ImageName::Id(_)) | Err(_) => name.to_string(),
-    }
-}
-
-/// Checks limits with which no container could start, with Docker's text.
-pub(crate) fn check_limits(spec: &LocalSpec) -> Result<(), Error> {
-    match spec.task.resources.limits.memory_bytes {
-        1..MEMORY_LIMIT_MIN => Err(Error::Invalid(format!(
-            "Minimum memory limit allowed is {}MB",
-            MEMORY_LIMIT_MIN >> 20
-        ))),
-        _ => Ok(()),
     }
 }
 
@@ -238,6 +241,12 @@ fn complete(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherited: Ve
     if container.stop_signal.is_empty() && image.stop_signal.parse::<Signal>().is_ok() {
         container.stop_signal = image.stop_signal.as_str().into();
     }
+    // A volume without a name only requires that there is one at this path.
+    container.mounts.retain(|own| {
+        let is_inherited = |other: &Mount| plain_path(&other.target) == plain_path(&own.target);
+        let is_anonymous = own.kind == MountKind::Volume && own.source.is_empty();
+        !(is_anonymous && inherited.iter().any(is_inherited))
+    });
     let targets = container
         .mounts
         .iter()
@@ -306,7 +315,11 @@ mod tests {
         };
         let mut spec = LocalSpec::default();
         let container = &mut Arc::make_mut(&mut spec.task).container;
-        container.mounts = vec![mount("mine", "/data/"), mount("", "/new")];
+        container.mounts = vec![
+            mount("mine", "/data/"),
+            mount("", "/new"),
+            mount("", "/cache/"),
+        ];
         let inherited = vec![mount("theirs", "/data"), mount("shared", "/cache")];
         complete(TaskId::from_number(1), &mut spec, &image, inherited);
         let mounts = &spec.task.container.mounts;

@@ -5,8 +5,8 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use background::blocking;
-use durable::failed_to;
-use tokio::sync::{oneshot, watch};
+use durable::{FileError, failed_to};
+use tokio::sync::{Notify, oneshot, watch};
 
 use crate::Error;
 use crate::container::{Activity, LocalContainer};
@@ -19,7 +19,7 @@ type Result<T> = std::result::Result<T, Error>;
 enum Writing {
     /// The change fails unless it is on disk.
     Required,
-    /// The change also takes effect if the disk is full.
+    /// The change also takes effect if it cannot be written. [`Entry::confirm`] tries again.
     Attempted,
     /// It does not wait for the disk, so a power loss can leave an empty file.
     Volatile,
@@ -31,8 +31,11 @@ enum Writing {
 pub(crate) struct Entry {
     path: PathBuf,
     state: watch::Sender<Arc<LocalContainer>>,
-    /// Locked while the state is written, so that the file contains the latest one.
-    writing: tokio::sync::Mutex<()>,
+    /// Locked while the state is written, so that the file contains the latest one. True while the file
+    /// lacks a change.
+    writing: tokio::sync::Mutex<bool>,
+    /// Notified when the file lacks a change.
+    unwritten: Arc<Notify>,
     /// Locked while the container starts or is removed.
     pub(crate) busy: tokio::sync::Mutex<()>,
     /// Clients that connect to the program of the next run before it starts.
@@ -41,18 +44,22 @@ pub(crate) struct Entry {
     pub(crate) is_killed: AtomicBool,
     /// Whether a user restarts the container, so that its end does not remove it.
     pub(crate) is_restarted: AtomicBool,
+    /// Whether a copy has made the directories of a container that was never started.
+    pub(crate) is_prepared: AtomicBool,
 }
 
 impl Entry {
-    pub(crate) fn new(path: PathBuf, container: LocalContainer) -> Self {
+    pub(crate) fn new(path: PathBuf, container: LocalContainer, unwritten: Arc<Notify>) -> Self {
         Self {
             path,
             state: watch::Sender::new(Arc::new(container)),
             writing: tokio::sync::Mutex::default(),
+            unwritten,
             busy: tokio::sync::Mutex::default(),
             attaching: Mutex::default(),
             is_killed: AtomicBool::new(false),
             is_restarted: AtomicBool::new(false),
+            is_prepared: AtomicBool::new(false),
         }
     }
 
@@ -132,35 +139,61 @@ impl Entry {
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
         writing: Writing,
     ) -> Result<()> {
-        let _writing = self.writing.lock().await;
+        let mut is_unwritten = self.writing.lock().await;
         let mut container = LocalContainer::clone(&self.get());
         change(&mut container)?;
         let container = Arc::new(container);
         if writing != Writing::Skipped && !container.is_removed() {
-            match self.write(&container, writing != Writing::Volatile).await {
-                Err(error) if writing == Writing::Required => return Err(error),
+            match self.write(&container, writing).await {
+                Err(error) if writing == Writing::Required => return Err(error.into()),
                 Err(error) => {
                     tracing::warn!(container = container.name, %error, "failed to record a container");
+                    *is_unwritten = true;
+                    self.unwritten.notify_one();
                 }
-                Ok(()) => {}
+                Ok(()) => *is_unwritten = false,
             }
         }
         self.state.send_replace(container);
         Ok(())
     }
 
-    async fn write(&self, container: &Arc<LocalContainer>, is_durable: bool) -> Result<()> {
+    /// Makes sure that the next daemon knows all changes.
+    pub(crate) async fn confirm(&self) -> Result<()> {
+        let mut is_unwritten = self.writing.lock().await;
+        let container = self.get();
+        if *is_unwritten {
+            let written = self.write(&container, Writing::Attempted).await;
+            written.map_err(|source| Error::Unrecorded {
+                name: container.name.clone(),
+                source,
+            })?;
+            *is_unwritten = false;
+        }
+        Ok(())
+    }
+
+    async fn write(
+        &self,
+        container: &Arc<LocalContainer>,
+        writing: Writing,
+    ) -> std::result::Result<(), FileError> {
         let (path, container) = (self.path.clone(), Arc::clone(container));
         let written = blocking(move || {
-            let written = container.write(&path, is_durable);
+            let mut written = container.write(&path, writing != Writing::Volatile);
+            if writing == Writing::Attempted {
+                // The first error has the reason.
+                written = written.or_else(|error| container.overwrite(&path).or(Err(error)));
+            }
             written.map_err(failed_to("write", path))
         });
-        Ok(written.await?)
+        written.await
     }
 
     /// Removes the file of the container.
     pub(crate) async fn remove_file(&self) -> Result<()> {
-        let _writing = self.writing.lock().await;
+        let mut is_unwritten = self.writing.lock().await;
+        *is_unwritten = false;
         let (path, is_durable) = (self.path.clone(), !self.get().spec.auto_remove);
         let removed = blocking(move || {
             let dir = path.parent().filter(|_| is_durable);

@@ -57,6 +57,14 @@ pub enum Error {
     /// A file operation failed.
     #[error(transparent)]
     File(#[from] durable::FileError),
+    /// A request has taken effect, but the next daemon would not know it.
+    #[error(
+        "container {name} has changed, but a restart of swarmd would undo it until the disk has space"
+    )]
+    Unrecorded {
+        name: String,
+        source: durable::FileError,
+    },
     #[error("the daemon is stopping")]
     Stopping,
 }

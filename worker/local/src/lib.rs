@@ -19,6 +19,8 @@ mod containers;
 mod create;
 mod entry;
 mod error;
+mod files;
+mod limits;
 mod names;
 mod network;
 mod query;

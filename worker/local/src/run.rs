@@ -210,17 +210,16 @@ impl LocalContainers {
 }
 
 /// Repeats a request while something temporary prevents it.
-async fn repeated<F>(mut request: impl FnMut() -> F) -> Result<(), executor::Error>
+pub(crate) async fn repeated<T, F>(mut request: impl FnMut() -> F) -> Result<T, executor::Error>
 where
-    F: Future<Output = Result<(), executor::Error>>,
+    F: Future<Output = Result<T, executor::Error>>,
 {
     let deadline = Instant::now() + START_MAX;
     loop {
         match request().await {
-            Err(executor::Error::Temporary(_)) if Instant::now() < deadline => {
-                tokio::time::sleep(START_PAUSE).await;
-            }
+            Err(executor::Error::Temporary(_)) if Instant::now() < deadline => {}
             result => return result,
         }
+        tokio::time::sleep(START_PAUSE).await;
     }
 }

@@ -11,6 +11,9 @@ use crate::{Error, LocalContainers};
 /// Prefix of the modes that select another container.
 const CONTAINER: &str = "container:";
 
+/// The mode of an IPC namespace that no other container can join.
+const PRIVATE: &str = "private";
+
 impl LocalContainers {
     /// Checks the modes, and replaces names in them by IDs, so that they remain valid.
     pub(crate) fn resolve_sharing(&self, spec: &mut LocalSpec) -> Result<(), Error> {
@@ -37,11 +40,31 @@ impl LocalContainers {
                 (None, _) => {}
             }
         }
+        self.resolve_ipc(spec)?;
         let has_user_namespaces = self.shared.executor.runtime().ids().is_some();
         if has_user_namespaces && spec.privileged && spec.userns_mode.is_empty() {
             let problem = "privileged mode is incompatible with user namespaces (--userns-remap): you \
                            must run the container in the host namespace with --userns=host";
             return Err(Error::Invalid(problem.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Makes the namespace of a new container private by default, and refuses one that is private to another.
+    /// Containers of earlier versions have no mode, and remain shareable.
+    fn resolve_ipc(&self, spec: &mut LocalSpec) -> Result<(), Error> {
+        if spec.ipc_mode.is_empty() {
+            PRIVATE.clone_into(&mut spec.ipc_mode);
+        }
+        let Some(key) = spec.ipc_mode.strip_prefix(CONTAINER) else {
+            return Ok(());
+        };
+        let other = self.entry(key)?.get();
+        if other.spec.ipc_mode == PRIVATE {
+            return Err(Error::Invalid(format!(
+                "container {} has a non-shareable IPC namespace: create it with --ipc shareable",
+                other.name
+            )));
         }
         Ok(())
     }

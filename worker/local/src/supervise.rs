@@ -17,6 +17,9 @@ use crate::{Error, LocalContainers, StopOptions, restart};
 /// Delay before another attempt to wait for a container whose state is unknown.
 const WAIT_PAUSE: Duration = Duration::from_secs(1);
 
+/// Delay between attempts to write the file of a container.
+const WRITE_PAUSE: Duration = Duration::from_secs(1);
+
 /// Exit code of a container that was lost with its machine, as in Docker.
 const LOST: i32 = 255;
 
@@ -24,6 +27,7 @@ impl LocalContainers {
     /// Continues with the containers of an earlier daemon: supervises those that run, and starts those that
     /// their restart policy wants. Requires an async runtime.
     pub fn resume(&self) {
+        self.spawn("files of containers", self.clone().repeat_writes());
         for entry in self.entries() {
             let this = self.clone();
             self.spawn("container", async move {
@@ -31,6 +35,20 @@ impl LocalContainers {
                     log(&entry, &error);
                 }
             });
+        }
+    }
+
+    /// Writes the changes that the disk has refused, as soon as it accepts them.
+    async fn repeat_writes(self) {
+        loop {
+            self.shared.unwritten.notified().await;
+            tokio::time::sleep(WRITE_PAUSE).await;
+            for entry in self.entries() {
+                // The first failure was logged.
+                if entry.confirm().await.is_err() {
+                    self.shared.unwritten.notify_one();
+                }
+            }
         }
     }
 
@@ -43,7 +61,7 @@ impl LocalContainers {
         if status.is_running {
             let adopted = self.adopt(entry).await;
             if !matches!(adopted, Ok(true)) {
-                self.end(entry).await;
+                self.end(entry, None).await;
             }
             entry
                 .set(|container| container.status.finish(Activity::Resuming))
@@ -105,13 +123,14 @@ impl LocalContainers {
                 tracing::warn!(container = name, problem, "failed to wait for a container");
                 tokio::time::sleep(WAIT_PAUSE).await;
             }
-            this.end(&entry).await;
+            let code = controller.status().and_then(|status| status.exit_code);
+            this.end(&entry, code).await;
         });
     }
 
-    /// Records the end of a run, and does what follows.
-    async fn end(&self, entry: &Arc<Entry>) {
-        let exit = self.exit_status(entry).await;
+    /// Records the end of a run, and does what follows. `code` is the exit code that the shim has sent.
+    async fn end(&self, entry: &Arc<Entry>, code: Option<i32>) {
+        let exit = self.exit_status(entry, code).await;
         let container = entry.get();
         if exit.oom_killed {
             self.report(&container, "oom");
@@ -145,15 +164,15 @@ impl LocalContainers {
         }
     }
 
-    async fn exit_status(&self, entry: &Arc<Entry>) -> ExitStatus {
+    async fn exit_status(&self, entry: &Arc<Entry>, code: Option<i32>) -> ExitStatus {
         let runtime = self.shared.executor.runtime();
         let found = runtime.attach(entry.get().id.as_str()).await;
         let status = found.and_then(|found| found.map_or(Ok(None), |found| found.exit_status()));
         match status {
             Ok(Some(status)) => status,
-            // The machine has crashed.
+            // The machine has crashed, or the disk is full.
             Ok(None) | Err(_) => ExitStatus {
-                code: LOST,
+                code: code.unwrap_or(LOST),
                 finished_at_ns: Timestamp::now().0,
                 ..ExitStatus::default()
             },

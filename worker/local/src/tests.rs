@@ -9,10 +9,15 @@ use background::TaskGroup;
 use executor::Executor as _;
 use machine::{Machine, sh};
 use test_machine::{until, with_timeout};
+use types::TaskSpec;
 use types::container_spec::Signal;
 use types::local::{LocalSpec, RestartCondition, RestartPolicy};
 
+use crate::container::{Goal, LocalContainer};
 use crate::{Error, LocalContainers, State, StopOptions, WaitCondition};
+
+mod files;
+mod limits;
 
 #[path = "../../tasks/tests/tasks/machine.rs"]
 #[expect(dead_code, reason = "other tests use the rest")]
@@ -63,10 +68,33 @@ impl Node {
 
     /// Process of a running container.
     async fn pid(&self, name: &str) -> i32 {
+        self.handle(name).await.pid()
+    }
+
+    /// The runtime's handle of a container.
+    async fn handle(&self, name: &str) -> container::Container {
         let container = self.local().get(name).unwrap();
         let runtime = self.machine.executor().runtime();
         let found = runtime.attach(container.id.as_str()).await;
-        found.unwrap().unwrap().pid()
+        found.unwrap().unwrap()
+    }
+
+    /// Starts a container, and returns its output after its end.
+    async fn output(&self, name: &str) -> Vec<String> {
+        let ended = self.local().wait(name, WaitCondition::NextExit);
+        let (_, started) = tokio::join!(with_timeout(ended), async {
+            self.local().start(name).await.unwrap()
+        });
+        assert!(started);
+        lines(&self.handle(name).await.log_dir())
+    }
+
+    /// Removes all containers.
+    async fn clear(&self) {
+        for container in self.local().list() {
+            let removed = self.local().remove(&container.name, true, true).await;
+            removed.unwrap();
+        }
     }
 
     /// Checks that nothing is left of removed containers.
@@ -82,6 +110,12 @@ impl Node {
             "{what}"
         );
     }
+}
+
+/// Changes the task of a spec.
+fn with(mut spec: LocalSpec, change: impl FnOnce(&mut TaskSpec)) -> LocalSpec {
+    change(Arc::make_mut(&mut spec.task));
+    spec
 }
 
 /// A container that runs a shell script.
@@ -258,5 +292,38 @@ async fn names_and_prefixes_select_one_container() {
     let removals = ids.iter().map(|id| local.remove(id, false, false));
     let removals = futures::future::join_all(removals).await;
     assert!(removals.iter().all(Result::is_ok), "{removals:?}");
+    node.check_clean("removed");
+}
+
+#[tokio::test]
+async fn stop_that_cannot_be_recorded_fails_and_is_recorded_later() {
+    let Some(node) = Node::new() else { return };
+    let local = node.local();
+    local.resume();
+    local.create("db", spec("exec sleep 1000")).await.unwrap();
+    local.start("db").await.unwrap();
+    // No write can replace or change a directory.
+    let path = local.path(local.get("db").unwrap().id);
+    std::fs::remove_file(&path).unwrap();
+    std::fs::create_dir(&path).unwrap();
+    let options = StopOptions {
+        grace: Some(Duration::ZERO),
+        ..StopOptions::default()
+    };
+    let failed = local.stop("db", options).await.unwrap_err();
+    assert!(matches!(failed, Error::Unrecorded { .. }), "{failed}");
+    assert_eq!(local.get("db").unwrap().state(), State::Exited);
+    std::fs::remove_dir(&path).unwrap();
+    until("the next attempt", async || path.exists()).await;
+    let mut stored = LocalContainer::read(&path).unwrap();
+    assert_eq!(stored.status.goal, Goal::Stopped);
+
+    // The status can become longer than the padding, and shorter.
+    for length in [2000, 0] {
+        stored.status.exit.error = "x".repeat(length);
+        stored.overwrite(&path).unwrap();
+        assert_eq!(LocalContainer::read(&path).unwrap(), stored);
+    }
+    local.remove("db", false, false).await.unwrap();
     node.check_clean("removed");
 }

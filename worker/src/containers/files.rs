@@ -14,23 +14,37 @@ use proto::containers::{
     WriteFilesRequest, WriteFilesResponse,
 };
 use proto::local::ExportResponse;
+use tasks::ContainerFiles;
 use tokio_util::task::TaskTracker;
 use tonic::{Status, Streaming};
 
 use super::{ContainersService, Responses, respond, status};
 use crate::image_service::status as image_status;
+use crate::local_service::status as local_status;
 
 /// Size of the buffer between a client and the process that writes files, in bytes.
 const BUFFER_BYTES: usize = 256 << 10;
 
 impl ContainersService {
+    /// The files of the container that a request selects, with its mounts.
+    async fn files(&self, key: &str) -> Result<ContainerFiles, Status> {
+        let found = self.any_container(key).await?;
+        let container = self.open(&found).await?;
+        match &self.local {
+            Some(local) if found.task.is_local() => {
+                local.files(container).await.map_err(local_status)
+            }
+            Some(_) | None => Ok(container.into()),
+        }
+    }
+
     pub(super) async fn describe_file(
         &self,
         key: &str,
         path: String,
     ) -> Result<GetFileResponse, Status> {
-        let container = self.existing(key).await?;
-        let file = container.describe_file(path.clone()).await;
+        let files = self.files(key).await?;
+        let file = files.container().describe_file(path.clone()).await;
         let file = file.map_err(|error| file_status(&error, key, &path))?;
         Ok(GetFileResponse {
             name: file.name,
@@ -46,7 +60,7 @@ impl ContainersService {
         key: String,
         request: ReadFilesRequest,
     ) -> Result<Responses<ReadFilesResponse>, Status> {
-        let container = self.existing(&key).await?;
+        let files = self.files(&key).await?;
         let path = request.path;
         let request = FileRequest::Read {
             path: path.clone(),
@@ -56,7 +70,7 @@ impl ContainersService {
         let message = |data| ReadFilesResponse { data };
         let failed = move |error: &Error| file_status(error, &key, &path);
         let connections = &self.connections;
-        Ok(archive(connections, container, request, message, failed))
+        Ok(archive(connections, files, request, message, failed))
     }
 
     pub(super) async fn receive_files(
@@ -69,9 +83,9 @@ impl ContainersService {
             let problem = "the first message must contain the options";
             return Err(Status::invalid_argument(problem));
         };
-        let container = self.existing(key).await?;
+        let files = self.files(key).await?;
         let failed = |error: &Error| file_status(error, key, &options.path);
-        let transfer = container.transfer_files(&FileRequest::Write {
+        let transfer = files.container().transfer_files(&FileRequest::Write {
             path: options.path.clone(),
             keep_owners: options.keep_owners,
             keep_kinds: options.keep_kinds,
@@ -111,7 +125,13 @@ impl ContainersService {
 /// Returns all files of a container as an archive, without volumes.
 pub(crate) fn export(connections: &TaskTracker, container: Container) -> Responses<ExportResponse> {
     let message = |data| ExportResponse { data };
-    archive(connections, container, FileRequest::Export, message, status)
+    archive(
+        connections,
+        container.into(),
+        FileRequest::Export,
+        message,
+        status,
+    )
 }
 
 /// Creates an image from the files that a container has changed. The caller pauses the container, so that
@@ -136,14 +156,14 @@ pub(crate) async fn commit(
 /// Sends the archive that a request returns.
 fn archive<T: Send + 'static>(
     connections: &TaskTracker,
-    container: Container,
+    files: ContainerFiles,
     request: FileRequest,
     message: impl Fn(Vec<u8>) -> T + Send + 'static,
     failed: impl Fn(&Error) -> Status + Send + Sync + 'static,
 ) -> Responses<T> {
     respond(connections, |responses| async move {
         let failed = |error| failed(&error);
-        let mut transfer = container.transfer_files(&request).map_err(failed)?;
+        let mut transfer = files.container().transfer_files(&request).map_err(failed)?;
         while let Some(data) = transfer.next().await.map_err(failed)? {
             // The client may have disconnected, which ends this.
             drop(responses.send(Ok(message(data))).await);

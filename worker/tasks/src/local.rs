@@ -2,10 +2,12 @@
 //!
 //! They keep their files after their end, and another controller can start them again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use background::blocking;
-use container::{Container, RuntimeSpec};
+use container::spec::{IoKind, Resources};
+use container::{Container, RuntimeSpec, Unsupported};
 use executor::{Controller, Error, Executor as _};
 use image::ImageId;
 use types::container_spec::MountKind;
@@ -72,11 +74,41 @@ impl ContainerExecutor {
         made.map(drop).map_err(|error| Error::fatal(&error))
     }
 
+    /// Checks the limits of a container. Returns those that have no effect on this node.
+    pub async fn try_local_limits(
+        &self,
+        task: Task,
+        options: &LocalOptions,
+    ) -> Result<BTreeSet<Unsupported>, Error> {
+        let mut spec = RuntimeSpec::default();
+        options.apply_to_files(&mut spec);
+        let runtime = self.shared.runtime.clone();
+        blocking(move || {
+            spec.resources = Resources {
+                // As in Docker, a device must only exist when the container starts.
+                io_limits: plan::io_limits(&task).unwrap_or_default(),
+                ..plan::local_resources(&task.spec.resources)
+            };
+            if !depend_on_the_node(&spec.resources) {
+                return Ok(BTreeSet::new());
+            }
+            let tried = runtime.try_limits(task.id.as_str(), &spec);
+            tried.map_err(|error| match error.fault() {
+                Some(fault) => Error::Fatal(fault.to_string()),
+                None => Error::fatal(&error),
+            })
+        })
+        .await
+    }
+
     /// Changes the resource limits of a running container to those of its spec.
     pub async fn update_local(&self, task: &Task) -> Result<(), Error> {
         let found = self.shared.runtime.attach(task.id.as_str()).await;
         if let Some(container) = found.map_err(|error| Error::temporary(&error))? {
-            let updated = container.update(plan::resources(&task.spec.resources));
+            let updated = container.update(Resources {
+                io_limits: plan::io_limits(task)?,
+                ..plan::local_resources(&task.spec.resources)
+            });
             updated.await.map_err(|error| Error::fatal(&error))?;
         }
         Ok(())
@@ -102,4 +134,15 @@ impl ContainerExecutor {
         let options = Some(Arc::new(options));
         Arc::new(ContainerController::new(shared, task, RESOURCES, options))
     }
+}
+
+/// Whether limits are worth the time for creating a cgroup.
+fn depend_on_the_node(limits: &Resources) -> bool {
+    let mut of_devices = limits.io_limits.iter();
+    !(limits.cpuset_cpus.is_empty() && limits.cpuset_mems.is_empty())
+        || limits.memory_and_swap_bytes.is_some()
+        || limits.memory_reservation_bytes.is_some()
+        || limits.memory_swappiness.is_some()
+        || limits.io_weight.is_some()
+        || of_devices.any(|limit| limit.kind == IoKind::Weight)
 }

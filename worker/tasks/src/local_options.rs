@@ -75,6 +75,7 @@ impl LocalOptions {
     /// Completes the plan of a container. Blocks.
     pub(crate) fn apply(&self, spec: &mut RuntimeSpec, task: &Task) -> Result<(), plan::Error> {
         self.apply_to_files(spec);
+        spec.resources = plan::local_resources(&task.spec.resources);
         spec.annotations.clone_from(&self.annotations);
         spec.pid = self.pid.clone();
         spec.ipc = self.ipc.clone();
@@ -83,6 +84,7 @@ impl LocalOptions {
             spec.network = Namespace::Join(network.namespace.clone());
             // They belong to the other container.
             spec.sysctls.retain(|name, _| !name.starts_with("net."));
+            let readonly = spec.readonly_rootfs;
             let files = ["hosts", "hostname", "resolv.conf"];
             spec.mounts.extend(files.map(|file| RuntimeMount {
                 target: format!("/etc/{file}"),
@@ -93,7 +95,7 @@ impl LocalOptions {
                     writable_below: false,
                     relabel: Relabel::None,
                 },
-                readonly: false,
+                readonly,
             }));
         }
         if !self.is_privileged {

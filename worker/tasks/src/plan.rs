@@ -27,7 +27,7 @@ mod log;
 mod mounts;
 mod volumes;
 
-pub(crate) use host::{add_all_devices, resolve};
+pub(crate) use host::{add_all_devices, io_limits, resolve, resolve_binds};
 pub(crate) use log::log;
 pub(crate) use volumes::{ImageMount, images};
 
@@ -240,7 +240,16 @@ fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, Error> {
     })
 }
 
-pub(crate) fn resources(requested: &ResourceRequirements) -> Resources {
+/// The limits of a container without a service. Its reservation is for the kernel, not for a scheduler.
+pub(crate) fn local_resources(requested: &ResourceRequirements) -> Resources {
+    let reserved = requested.reservations.memory_bytes;
+    Resources {
+        memory_reservation_bytes: (reserved > 0).then_some(reserved),
+        ..resources(requested)
+    }
+}
+
+fn resources(requested: &ResourceRequirements) -> Resources {
     let some = |amount: u64| (amount > 0).then_some(amount);
     let limits = requested.limits;
     // A negative amount means unlimited.

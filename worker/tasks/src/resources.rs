@@ -28,7 +28,8 @@ mod networks;
 mod secrets;
 mod volumes;
 
-pub(crate) use self::image::pull_images;
+pub(crate) use self::image::{pull_images, volumes as image_volumes};
+pub(crate) use self::volumes::unavailable;
 
 /// The resources, in the order in which they are acquired.
 pub(crate) static RESOURCES: &[&dyn Resource] = &[

@@ -41,7 +41,7 @@ impl VolumeRequest {
 
     /// Whether empty volumes receive the files of the image.
     fn wants_copy(&self) -> bool {
-        !self.options.no_copy && self.options.subpath.is_empty()
+        !self.options.no_copy
     }
 
     /// The mount of a volume with these driver options.
@@ -183,6 +183,10 @@ impl VolumeStore {
             return Ok(request.mount(data, &volume.options, copy));
         }
         let data = self.shared.directory.data(&volume);
+        if !options.subpath.is_empty() {
+            // The rest of the volume has other files, so an interrupted copy cannot be discarded.
+            return Ok(request.mount(VolumeData::Directory(data), &Labels::new(), copy));
+        }
         let shared = Arc::clone(&self.shared);
         let must_copy = move || match copy {
             true => shared.begin_copy(&volume, task),

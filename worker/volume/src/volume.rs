@@ -93,7 +93,7 @@ impl Volume {
     }
 
     /// Whether its files are in the directory of the store.
-    pub(crate) fn has_directory(&self) -> bool {
+    pub fn has_directory(&self) -> bool {
         !self.is_of_plugin() && self.options.is_empty()
     }
 }

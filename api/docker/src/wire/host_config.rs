@@ -122,10 +122,7 @@ impl HostConfig {
         spec.privileged = self.privileged;
         spec.publish_all = self.publish_all_ports;
         spec.pid_mode = std::mem::take(&mut self.pid_mode);
-        // Every container can share its namespace.
-        if !matches!(self.ipc_mode.as_str(), "private" | "shareable") {
-            spec.ipc_mode = std::mem::take(&mut self.ipc_mode);
-        }
+        spec.ipc_mode = std::mem::take(&mut self.ipc_mode);
         spec.uts_mode = std::mem::take(&mut self.uts_mode);
         spec.userns_mode = std::mem::take(&mut self.userns_mode);
         spec.volumes_from = std::mem::take(&mut self.volumes_from);

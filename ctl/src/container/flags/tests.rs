@@ -118,7 +118,7 @@ fn namespaces_can_be_shared() {
     assert_eq!((&*spec.pid_mode, &*spec.ipc_mode), ("host", "container:db"));
     assert!(spec.uts_mode == "host" && spec.privileged && spec.auto_remove);
     let (spec, _) = self::spec("--ipc shareable --restart on-failure:3 --cgroupns private web");
-    assert_eq!(spec.ipc_mode, "");
+    assert_eq!(spec.ipc_mode, "shareable");
     assert_eq!(spec.restart.unwrap().max_retries, 3);
 }
 

@@ -283,8 +283,8 @@ fn full_disk_does_not_prevent_the_end_of_containers() {
     };
     let Some(lab) = lab(host) else { return };
     let node = lab.node(0);
-    let run = "run -d --name NAME busybox:1 /bin/busybox sleep 1000";
-    for name in ["stopped", "removed", "running"] {
+    let run = "run -d --name NAME --restart unless-stopped busybox:1 /bin/busybox sleep 1000";
+    for name in ["stopped", "killed", "removed", "running"] {
         ctl(node, &run.replace("NAME", name)).unwrap();
     }
     let filler = node.state_dir().join("filler");
@@ -298,16 +298,24 @@ fn full_disk_does_not_prevent_the_end_of_containers() {
         .to_string();
     assert!(refused.contains("No space left on device"), "{refused}");
     ctl(node, "stop -t 0 stopped").unwrap();
+    ctl(node, "kill killed").unwrap();
+    ctl(node, "pause running").unwrap();
+    // Last, because it frees space.
     ctl(node, "rm -f removed").unwrap();
-    assert_eq!(names(node), ["running", "stopped"]);
-    assert_eq!(state(node, "stopped")["Status"], "exited");
     node.stop_daemon(KILL).unwrap();
 
     std::fs::remove_file(&filler).unwrap();
     node.start_daemon().unwrap();
-    assert_eq!(names(node), ["running", "stopped"]);
-    assert_eq!(state(node, "running")["Status"], "running");
+    assert_eq!(names(node), ["killed", "running", "stopped"]);
+    assert_eq!(state(node, "running")["Status"], "paused");
+    for name in ["stopped", "killed"] {
+        let state = state(node, name);
+        assert_eq!(
+            (&state["Status"], &state["ExitCode"]),
+            (&"exited".into(), &137.into())
+        );
+    }
     ctl(node, "start stopped").unwrap();
-    ctl(node, "rm -f running stopped").unwrap();
+    ctl(node, "rm -f running stopped killed").unwrap();
     check_clean(node);
 }

@@ -1,5 +1,7 @@
 //! The processes of a container, also in cgroups that it has created itself.
 
+use std::os::fd::OwnedFd;
+
 use rustix::fs::{Dir, FileType};
 
 use super::{Cgroup, open_dir, read_file};
@@ -10,31 +12,43 @@ const CGROUPS_MAX: usize = 1000;
 impl Cgroup {
     /// PIDs of all processes, in order.
     pub(crate) fn all_pids(&self) -> Vec<i32> {
-        // Each hierarchy contains all of them.
-        let Some(member) = self.members.first() else {
-            return Vec::new();
-        };
-        let mut pids = Vec::new();
-        let mut paths = vec![String::from(".")];
-        let mut next = 0;
-        while let Some(path) = paths.get(next).cloned() {
-            next += 1;
-            // The container can remove it at any time.
-            let Ok(dir) = open_dir(&member.dir, &path) else {
-                continue;
-            };
-            let processes = read_file(&dir, "cgroup.procs").unwrap_or_default();
-            pids.extend(processes.lines().filter_map(|pid| pid.parse::<i32>().ok()));
-            let entries = Dir::read_from(&dir).into_iter().flatten().flatten();
-            for entry in entries.filter(|entry| entry.file_type() == FileType::Directory) {
-                let name = entry.file_name().to_string_lossy();
-                if paths.len() < CGROUPS_MAX && !matches!(&*name, "." | "..") {
-                    paths.push(format!("{path}/{name}"));
-                }
-            }
-        }
+        let mut pids: Vec<i32> = self.nested().flat_map(|(_, pids)| pids).collect();
         pids.sort_unstable();
         pids
+    }
+
+    /// The cgroup of the container that contains a process.
+    pub(crate) fn containing(&self, pid: i32) -> Option<OwnedFd> {
+        let found = self.nested().find(|(_, pids)| pids.contains(&pid));
+        found.map(|(dir, _)| dir)
+    }
+
+    /// This cgroup and all below it, each with its processes.
+    fn nested(&self) -> impl Iterator<Item = (OwnedFd, Vec<i32>)> {
+        let mut paths = vec![String::from(".")];
+        let mut next = 0;
+        std::iter::from_fn(move || {
+            // Each hierarchy contains all processes.
+            let member = self.members.first()?;
+            loop {
+                let path = paths.get(next)?.clone();
+                next += 1;
+                // The container can remove it at any time.
+                let Ok(dir) = open_dir(&member.dir, &path) else {
+                    continue;
+                };
+                let entries = Dir::read_from(&dir).into_iter().flatten().flatten();
+                for entry in entries.filter(|entry| entry.file_type() == FileType::Directory) {
+                    let name = entry.file_name().to_string_lossy();
+                    if paths.len() < CGROUPS_MAX && !matches!(&*name, "." | "..") {
+                        paths.push(format!("{path}/{name}"));
+                    }
+                }
+                let processes = read_file(&dir, "cgroup.procs").unwrap_or_default();
+                let pids = processes.lines().filter_map(|pid| pid.parse().ok());
+                return Some((dir, pids.collect()));
+            }
+        })
     }
 }
 
@@ -61,5 +75,8 @@ mod tests {
             }],
         };
         assert_eq!(cgroup.all_pids(), [1, 3, 5, 7]);
+        let inner = cgroup.containing(5).unwrap();
+        assert_eq!(read_file(inner, "cgroup.procs").unwrap(), "5\n");
+        assert!(cgroup.containing(4).is_none());
     }
 }

@@ -1,14 +1,39 @@
 //! Limits through version 1 control files.
 
-use super::{Cgroup, CgroupDir, device, reserve};
+use std::collections::BTreeSet;
+
+use super::change::cpusets;
+use super::{Cgroup, CgroupDir, Unsupported, device};
 use crate::error::{Result, RuntimeError, Step};
 use crate::spec::{IoKind, Resources};
 
-pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
-    update(cgroup, resources)?;
-    if let (None, Some(member)) = (resources.pids_max, cgroup.member("pids")) {
-        member.write("pids.max", reserve::container_pids_max(), Step::Cgroup)?;
-    }
+/// Files with a line for each block device, and the value that removes it.
+pub(super) const DEVICE_DEFAULTS: &[(&str, &str)] = &[
+    ("blkio.throttle.read_bps_device", "0"),
+    ("blkio.throttle.write_bps_device", "0"),
+    ("blkio.throttle.read_iops_device", "0"),
+    ("blkio.throttle.write_iops_device", "0"),
+    ("blkio.bfq.weight_device", "default"),
+];
+
+/// The files of absent limits, with their values in a new cgroup.
+pub(super) fn defaults(resources: &Resources) -> Vec<(&'static str, &'static str)> {
+    let has_memory = resources.memory_bytes.is_some();
+    let has_reservation = resources.memory_reservation_bytes.is_some();
+    let all = [
+        (resources.cpu.is_some(), "cpu.cfs_quota_us", "-1"),
+        (resources.cpu_shares.is_some(), "cpu.shares", "1024"),
+        // First, because it cannot be below the next one.
+        (has_memory, "memory.memsw.limit_in_bytes", "-1"),
+        (has_memory, "memory.limit_in_bytes", "-1"),
+        (has_reservation, "memory.soft_limit_in_bytes", "-1"),
+        (resources.io_weight.is_some(), "blkio.bfq.weight", "100"),
+    ];
+    let absent = all.into_iter().filter(|(is_set, ..)| !is_set);
+    absent.map(|(_, file, value)| (file, value)).collect()
+}
+
+pub(super) fn limit_devices(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
     if let Some(member) = cgroup.member("devices") {
         member.write("devices.deny", "a", Step::Cgroup)?;
         for rule in device::rules(&resources.devices) {
@@ -18,15 +43,15 @@ pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
     Ok(())
 }
 
-/// Sets the given limits.
-pub(super) fn update(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
+/// Sets the given limits. Returns those that have no effect.
+pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
     limit_cpu(cgroup, resources)?;
-    limit_memory(cgroup, resources)?;
-    limit_io(cgroup, resources)?;
+    let mut unsupported = limit_io(cgroup, resources)?;
+    unsupported.extend(limit_memory(cgroup, resources)?);
     if let Some(pids_max) = resources.pids_max {
         controller(cgroup, "pids")?.write("pids.max", pids_max, Step::Cgroup)?;
     }
-    Ok(())
+    Ok(unsupported)
 }
 
 fn limit_cpu(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
@@ -38,21 +63,21 @@ fn limit_cpu(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
     if let Some(shares) = resources.cpu_shares {
         controller(cgroup, "cpu")?.write("cpu.shares", shares, Step::Cgroup)?;
     }
-    let cpuset = [
-        ("cpuset.cpus", &resources.cpuset_cpus),
-        ("cpuset.mems", &resources.cpuset_mems),
-    ];
-    for (file, value) in cpuset.into_iter().filter(|(_, value)| !value.is_empty()) {
+    let lists = cpusets(resources).into_iter();
+    for (file, value) in lists.filter(|(_, value)| !value.is_empty()) {
         controller(cgroup, "cpuset")?.write(file, value, Step::Cgroup)?;
     }
     Ok(())
 }
 
-fn limit_io(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
+fn limit_io(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
+    let mut unsupported = BTreeSet::new();
     if let Some(weight) = resources.io_weight {
         let member = controller(cgroup, "blkio")?;
         let files = ["blkio.weight", "blkio.bfq.weight"];
-        member.write_weights(&files.map(|file| (file, weight.to_string())))?;
+        if !member.write_weights(&files.map(|file| (file, weight.to_string())))? {
+            unsupported.insert(Unsupported::IoWeight);
+        }
     }
     for limit in &resources.io_limits {
         let value = format!("{}:{} {}", limit.major, limit.minor, limit.rate);
@@ -64,16 +89,19 @@ fn limit_io(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
             IoKind::Weight => {
                 let files = ["blkio.weight_device", "blkio.bfq.weight_device"];
                 let weights = files.map(|file| (file, value.clone()));
-                controller(cgroup, "blkio")?.write_weights(&weights)?;
+                if !controller(cgroup, "blkio")?.write_weights(&weights)? {
+                    unsupported.insert(Unsupported::DeviceWeight);
+                }
                 continue;
             }
         };
         controller(cgroup, "blkio")?.write(file, value, Step::Cgroup)?;
     }
-    Ok(())
+    Ok(unsupported)
 }
 
-fn limit_memory(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
+fn limit_memory(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
+    let mut unsupported = BTreeSet::new();
     if let Some(bytes) = resources.memory_bytes {
         let member = controller(cgroup, "memory")?;
         if member
@@ -91,19 +119,27 @@ fn limit_memory(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
             u64::MAX => "-1".to_owned(),
             both => both.to_string(),
         };
-        match member.write("memory.memsw.limit_in_bytes", value, Step::Cgroup) {
-            // Kernels without swap accounting lack the file; the memory limit holds regardless.
-            Err(fault)
-                if resources.memory_and_swap_bytes.is_none()
-                    && matches!(fault.errno, Some(libc::ENOENT | libc::EOPNOTSUPP)) => {}
-            result => result?,
+        // Kernels without swap accounting lack the file; the memory limit holds regardless.
+        if !member.write_if_supported("memory.memsw.limit_in_bytes", value)?
+            && resources.limits_swap()
+        {
+            unsupported.insert(Unsupported::Swap);
+        }
+    }
+    if let Some(bytes) = resources.memory_reservation_bytes {
+        let (member, file) = (controller(cgroup, "memory")?, "memory.soft_limit_in_bytes");
+        member.write_if_supported(file, bytes)?;
+        // Recent kernels accept the value and ignore it. Others round it down to pages.
+        let kept = member.read(file).unwrap_or_default();
+        if !kept.trim().parse().is_ok_and(|kept: u64| kept <= bytes) {
+            unsupported.insert(Unsupported::Reservation);
         }
     }
     if let Some(swappiness) = resources.memory_swappiness {
         let member = controller(cgroup, "memory")?;
         member.write("memory.swappiness", swappiness, Step::Cgroup)?;
     }
-    Ok(())
+    Ok(unsupported)
 }
 
 fn controller<'a>(cgroup: &'a Cgroup, name: &str) -> Result<&'a CgroupDir> {

@@ -1,10 +1,37 @@
 //! Limits through version 2 control files, and devices through a BPF program.
 
+use std::collections::BTreeSet;
+
+use super::change::cpusets;
 use super::hierarchy::Hierarchy;
-use super::{Cgroup, CgroupDir, device, reserve};
+use super::{Cgroup, CgroupDir, Unsupported, device};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::{IoKind, Resources};
 use crate::syscall;
+
+/// Files with a line for each block device, and the value that removes it.
+pub(super) const DEVICE_DEFAULTS: &[(&str, &str)] = &[
+    ("io.max", "rbps=max wbps=max riops=max wiops=max"),
+    ("io.weight", "default"),
+    ("io.bfq.weight", "default"),
+];
+
+/// The files of absent limits, with their values in a new cgroup.
+pub(super) fn defaults(resources: &Resources) -> Vec<(&'static str, &'static str)> {
+    let has_memory = resources.memory_bytes.is_some();
+    let has_reservation = resources.memory_reservation_bytes.is_some();
+    let all = [
+        (resources.cpu.is_some(), "cpu.max", "max"),
+        (resources.cpu_shares.is_some(), "cpu.weight", "100"),
+        (has_memory, "memory.max", "max"),
+        (has_memory, "memory.swap.max", "max"),
+        (has_reservation, "memory.low", "0"),
+        (resources.io_weight.is_some(), "io.weight", "100"),
+        (resources.io_weight.is_some(), "io.bfq.weight", "100"),
+    ];
+    let absent = all.into_iter().filter(|(is_set, ..)| !is_set);
+    absent.map(|(_, file, value)| (file, value)).collect()
+}
 
 /// Enables the controllers for the requested limits. Others are enabled if possible, for their
 /// counters.
@@ -20,9 +47,11 @@ pub(super) fn enable_controllers(
     let missing = hierarchy.enable_controllers(parent, &wanted)?;
     let is_needed = |name: &&&str| match **name {
         "cpuset" => true,
-        "io" => resources.io_weight.is_some() || !resources.io_limits.is_empty(),
+        "io" => !resources.io_limits.is_empty(),
         "cpu" => resources.cpu.is_some() || resources.cpu_shares.is_some(),
-        "memory" => resources.memory_bytes.is_some(),
+        "memory" => {
+            resources.memory_bytes.is_some() || resources.memory_reservation_bytes.is_some()
+        }
         "pids" => resources.pids_max.is_some(),
         _ => false,
     };
@@ -36,26 +65,18 @@ pub(super) fn enable_controllers(
     }
 }
 
-pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
+pub(super) fn limit_devices(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
     let Some(member) = cgroup.members.first() else {
         return Ok(());
     };
-    update(cgroup, resources)?;
-    if resources.pids_max.is_none() {
-        match member.write("pids.max", reserve::container_pids_max(), Step::Cgroup) {
-            // The controller is not available, but no limit requires it.
-            Err(fault) if fault.errno == Some(libc::ENOENT) => {}
-            result => result?,
-        }
-    }
     syscall::attach_device_program(&member.dir, &device::program(&resources.devices))
         .during(Step::Cgroup, "device program")
 }
 
-/// Sets the given limits.
-pub(super) fn update(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
+/// Sets the given limits. Returns those that have no effect.
+pub(super) fn limit(cgroup: &Cgroup, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
     let Some(member) = cgroup.members.first() else {
-        return Ok(());
+        return Ok(BTreeSet::new());
     };
     let write = |file: &str, value: String| member.write(file, value, Step::Cgroup);
     if let Some(cpu) = resources.cpu {
@@ -64,22 +85,14 @@ pub(super) fn update(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
     if let Some(shares) = resources.cpu_shares {
         write("cpu.weight", weight_of_shares(shares).to_string())?;
     }
-    for (file, value) in [
-        ("cpuset.cpus", &resources.cpuset_cpus),
-        ("cpuset.mems", &resources.cpuset_mems),
-    ] {
+    for (file, value) in cpusets(resources) {
         if !value.is_empty() {
-            write(file, value.clone())?;
+            write(file, value.to_owned())?;
         }
     }
-    limit_io(member, resources)?;
+    let mut unsupported = limit_io(member, resources)?;
     if resources.memory_swappiness.is_some() {
-        let reason = "cgroup version 2 does not support it: limit the swap instead";
-        return Err(RuntimeError::refuse(
-            Step::Cgroup,
-            "memory swappiness",
-            reason,
-        ));
+        unsupported.insert(Unsupported::Swappiness);
     }
     if let Some(bytes) = resources.memory_bytes {
         write("memory.max", bytes.to_string())?;
@@ -90,23 +103,26 @@ pub(super) fn update(cgroup: &Cgroup, resources: &Resources) -> Result<()> {
             u64::MAX => "max".to_owned(),
             both => both.saturating_sub(bytes).to_string(),
         };
-        match write("memory.swap.max", swap) {
-            // Kernels without swap lack the file; the memory limit holds regardless.
-            Err(fault)
-                if resources.memory_and_swap_bytes.is_none()
-                    && fault.errno == Some(libc::ENOENT) => {}
-            result => result?,
+        // Kernels without swap lack the file; the memory limit holds regardless.
+        if !member.write_if_supported("memory.swap.max", swap)? && resources.limits_swap() {
+            unsupported.insert(Unsupported::Swap);
         }
     }
-    match resources.pids_max {
-        Some(pids_max) => write("pids.max", pids_max.to_string()),
-        None => Ok(()),
+    if let Some(bytes) = resources.memory_reservation_bytes {
+        write("memory.low", bytes.to_string())?;
     }
+    if let Some(pids_max) = resources.pids_max {
+        write("pids.max", pids_max.to_string())?;
+    }
+    Ok(unsupported)
 }
 
-fn limit_io(member: &CgroupDir, resources: &Resources) -> Result<()> {
-    if let Some(weight) = resources.io_weight {
-        write_weight(member, "", weight.into())?;
+fn limit_io(member: &CgroupDir, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
+    let mut unsupported = BTreeSet::new();
+    if let Some(weight) = resources.io_weight
+        && !write_weight(member, "", weight.into())?
+    {
+        unsupported.insert(Unsupported::IoWeight);
     }
     for limit in &resources.io_limits {
         let device = format!("{}:{} ", limit.major, limit.minor);
@@ -116,18 +132,20 @@ fn limit_io(member: &CgroupDir, resources: &Resources) -> Result<()> {
             IoKind::ReadOperations => "riops",
             IoKind::WriteOperations => "wiops",
             IoKind::Weight => {
-                write_weight(member, &device, limit.rate)?;
+                if !write_weight(member, &device, limit.rate)? {
+                    unsupported.insert(Unsupported::DeviceWeight);
+                }
                 continue;
             }
         };
         let value = format!("{device}{key}={}", limit.rate);
         member.write("io.max", value, Step::Cgroup)?;
     }
-    Ok(())
+    Ok(unsupported)
 }
 
-/// Sets the weight for a device, or for all others.
-fn write_weight(member: &CgroupDir, device: &str, weight: u64) -> Result<()> {
+/// Sets the weight for a device, or for all others. Returns whether the kernel supports it.
+fn write_weight(member: &CgroupDir, device: &str, weight: u64) -> Result<bool> {
     // The scale of the BFQ scheduler is that of version 1.
     let wide = 1 + (weight.clamp(10, 1000) - 10) * 9999 / 990;
     member.write_weights(&[
@@ -184,7 +202,8 @@ mod tests {
                 ..Resources::default()
             };
             let result = limit_io(&member, &resources);
-            assert_eq!(result.is_ok(), !existing.is_empty(), "{result:?}");
+            let unsupported = |kind| BTreeSet::from_iter(existing.is_empty().then_some(kind));
+            assert_eq!(result.unwrap(), unsupported(Unsupported::IoWeight));
             let written = existing
                 .iter()
                 .map(|name| std::fs::read_to_string(file(name)).unwrap());
@@ -198,7 +217,8 @@ mod tests {
                 }],
                 ..Resources::default()
             };
-            assert_eq!(limit_io(&member, &of_device).is_ok(), !existing.is_empty());
+            let result = limit_io(&member, &of_device);
+            assert_eq!(result.unwrap(), unsupported(Unsupported::DeviceWeight));
             for (name, weight) in existing.iter().zip(expected) {
                 let text = std::fs::read_to_string(file(name)).unwrap();
                 assert!(text.starts_with(&format!("8:1 {weight}")), "{text}");

@@ -8,6 +8,7 @@ use super::{Error, reap};
 use crate::cgroup::Cgroup;
 use crate::control::{Phase, Reply, Request, STREAMS_PROTOCOL};
 use crate::error::RuntimeError;
+use crate::files::FileMounts;
 use crate::spec::{ExecSpec, Resources};
 use crate::state::{
     self, ContainerProcesses, ETC_DIR, EXIT_FILE, ExitStatus, LOG_DIR, STATE_FILE, UPPER_DIR,
@@ -28,6 +29,8 @@ const SHIM_START_POLL: Duration = Duration::from_millis(10);
 #[derive(Debug, Clone)]
 pub struct Container {
     inner: Arc<Inner>,
+    /// See [`Self::with_mounts`].
+    pub(super) mounts: Option<Arc<FileMounts>>,
 }
 
 /// Result of an executed program.
@@ -60,6 +63,7 @@ impl Container {
                 dir,
                 pid,
             }),
+            mounts: None,
         }
     }
 
@@ -132,11 +136,16 @@ impl Container {
             .await
     }
 
-    /// Changes the limits of a running container. Those that are `None` or empty remain, and devices
-    /// cannot change.
+    /// Replaces the limits of a running container, except those for the access to devices. After an
+    /// error, some of them may have changed.
     pub async fn update(&self, resources: Resources) -> Result<(), Error> {
-        self.change_cgroup(move |cgroup| cgroup.update(&resources))
-            .await
+        let inner = Arc::clone(&self.inner);
+        let update = move |cgroup: &Cgroup| {
+            let Inner { shared, id, .. } = &*inner;
+            let updated = cgroup.update(&shared.hierarchies, &shared.cgroup_parent(id), &resources);
+            updated.map(drop)
+        };
+        self.change_cgroup(update).await
     }
 
     async fn change_cgroup(

@@ -2,12 +2,13 @@
 
 use super::Error;
 use super::container::Container;
-use crate::files::{FileDescription, FileError, FileRequest};
+use crate::files::{FileDescription, FileError, FileMounts, FileRequest, MOUNTS_VARIABLE};
 use crate::shim;
 use durable::failed_to;
 use std::fs::File;
 use std::io;
 use std::process::Stdio;
+use std::sync::Arc;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -32,6 +33,13 @@ pub struct FileTransfer {
 }
 
 impl Container {
+    /// Uses these mounts for requests for its files while it does not run, instead of those of its last run.
+    #[must_use]
+    pub fn with_mounts(mut self, mounts: FileMounts) -> Self {
+        self.mounts = Some(Arc::new(mounts));
+        self
+    }
+
     /// Starts a request for its files, whether it runs or not.
     pub fn transfer_files(&self, request: &FileRequest) -> Result<FileTransfer, Error> {
         let id = self.id().to_owned();
@@ -44,6 +52,11 @@ impl Container {
         let request = serde_json::to_string(request).expect("texts and flags become JSON");
         let command = self.shared().program.command(shim::FILES, self.dir());
         let mut command = Command::from(command);
+        if let Some(mounts) = &self.mounts {
+            let mounts = serde_json::to_string(&**mounts).map_err(io::Error::from);
+            let mounts = mounts.map_err(failed_to("describe the mounts of", self.dir()))?;
+            command.env(MOUNTS_VARIABLE, mounts);
+        }
         let process = command
             .arg(request)
             .stdin(if is_write {

@@ -8,7 +8,7 @@ use super::statistics::ContainerStatistics;
 use super::trash::Trash;
 use super::{Error, reap, selinux, statistics, user_namespaces};
 use crate::apparmor;
-use crate::cgroup::{Cgroup, Hierarchies, Usage};
+use crate::cgroup::{Cgroup, Hierarchies, Unsupported, Usage};
 use crate::control::{self, Reply};
 use crate::error::{RuntimeError, Step};
 use crate::rootfs::{ContentFile, content_mount};
@@ -23,7 +23,7 @@ use crate::state::{
 use crate::user_namespace::IdRange;
 use channel::ProgramSource;
 use durable::failed_to;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
@@ -172,6 +172,23 @@ impl Runtime {
             return Err(error);
         }
         Ok(Container::new(Arc::clone(&self.shared), id, 0))
+    }
+
+    /// Checks the limits of a container without changing it. Returns those that have no effect on this
+    /// node. Blocks.
+    pub fn try_limits(&self, id: &str, spec: &RuntimeSpec) -> Result<BTreeSet<Unsupported>, Error> {
+        check_names(id, spec)?;
+        let parent = match spec.cgroup_parent.as_str() {
+            "" => &self.shared.cgroup_parent,
+            parent => parent,
+        };
+        let (hierarchies, name) = (&self.shared.hierarchies, format!("trial-{id}"));
+        Cgroup::try_limits(hierarchies, parent, &name, &spec.resources).map_err(|fault| {
+            Error::Fault {
+                id: id.to_owned(),
+                fault,
+            }
+        })
     }
 
     /// Like [`Self::create_with`] for a container that has exited, with its files and logs. They also remain

@@ -1,9 +1,9 @@
 //! The file system of a container, whether it runs or not.
 
-use super::{FileError, Result, ids_of};
+use super::{FileError, FileMounts, MOUNTS_VARIABLE, Result, ids_of};
 use crate::container_root::ContainerRoot;
 use crate::error::{ErrorContext, RuntimeError, Step};
-use crate::rootfs::stopped::{self, View};
+use crate::rootfs::stopped::{self, Access, View};
 use crate::state::{
     self, ContainerProcesses, EXIT_FILE, FILES_FILE, STATE_FILE, StoredFiles, UPPER_DIR,
 };
@@ -49,20 +49,29 @@ impl Drop for StoppedCopy {
 
 impl ContainerFiles {
     /// Enters the container whose directory is the working directory.
-    pub(super) fn open(is_writable: bool) -> Result<Self> {
+    pub(super) fn open(access: Access<'_>) -> Result<Self> {
         if let Some(running) = Self::running()? {
             return Ok(running);
         }
         let lock = || lock_files(Path::new("."), FlockOperation::LockExclusive);
-        let lock = is_writable.then(lock).transpose()?;
+        let lock = (access != Access::Read).then(lock).transpose()?;
         // It may have started before.
         if let Some(running) = Self::running()? {
             return Ok(running);
         }
         let files = Stored::read()?;
+        let mounts = match std::env::var(MOUNTS_VARIABLE) {
+            Ok(json) => serde_json::from_str(&json).map_err(std::io::Error::from)?,
+            // The daemon has seen the container running.
+            Err(_) => FileMounts {
+                volumes: files.volumes.clone(),
+                binds: files.mounts.clone(),
+                readonly_rootfs: false,
+            },
+        };
         let copy = lock.map(StoppedCopy::new).transpose()?;
         Ok(Self {
-            root: stopped::enter(&files, is_writable)?,
+            root: stopped::enter(&files, &mounts, access)?,
             ids: ids_of(files.ids),
             range: files.ids,
             _copy: copy,

@@ -205,7 +205,7 @@ fn open_bind(
 }
 
 /// Write-protects a bind mount, if it is read-only.
-fn protect(source: &OwnedFd, readonly: bool, recursive: bool) -> rustix::io::Result<()> {
+pub(super) fn protect(source: &OwnedFd, readonly: bool, recursive: bool) -> rustix::io::Result<()> {
     if !readonly {
         return Ok(());
     }

@@ -16,7 +16,7 @@ use crate::syscall::{self, Forked, MountAttributes, mount_setattr};
 use crate::user_namespace::UserNamespace;
 use crate::volume::{FileSystem, VolumeData, VolumeMount};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{OFlags, fstat, stat};
+use rustix::fs::{Dir, OFlags, fstat, stat};
 use rustix::io::Errno;
 use rustix::mount::{MountAttrFlags, UnmountFlags, unmount};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
@@ -239,6 +239,7 @@ pub(super) fn fill(root: &ContainerRoot, volumes: &[OpenVolume<'_>]) -> Result<(
         let target = &volume.spec.target;
         if volume.spec.copy && volume.leaf == Leaf::Directory {
             match root.open(target.as_str(), OFlags::RDONLY | OFlags::DIRECTORY) {
+                Ok(files) if is_mount_point(root, &files) => {}
                 Ok(files) => fill_empty(&files, &volume.mount, volume.is_external).during(
                     Step::Mount,
                     format!("copy {target} of the image to its volume"),
@@ -256,6 +257,19 @@ pub(super) fn fill(root: &ContainerRoot, volumes: &[OpenVolume<'_>]) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Whether a directory is like those that the runtime makes for mounts. It must not replace the owner that
+/// a user has given to an empty volume.
+fn is_mount_point(root: &ContainerRoot, dir: &OwnedFd) -> bool {
+    let check = || -> rustix::io::Result<bool> {
+        let (own, top) = (fstat(dir)?, fstat(root)?);
+        let has_same_owner = (own.st_uid, own.st_gid) == (top.st_uid, top.st_gid);
+        // Each directory contains `.` and `..`.
+        let is_empty = Dir::read_from(dir)?.nth(2).is_none();
+        Ok(has_same_owner && own.st_mode & 0o7777 == 0o755 && is_empty)
+    };
+    check().unwrap_or(false)
 }
 
 #[cfg(test)]

@@ -227,6 +227,18 @@ impl Execs {
 }
 
 impl RunningContainer<'_> {
+    /// Creates a process in the cgroup of the container. With version 2, one that passes controllers to
+    /// nested cgroups admits no processes, so the program joins the init process in its cgroup.
+    fn fork(&self) -> rustix::io::Result<Forked> {
+        match syscall::clone3(0, self.cgroup.initial_cgroup()) {
+            Err(Errno::BUSY) => {
+                let nested = self.cgroup.containing(self.init).ok_or(Errno::BUSY)?;
+                syscall::clone3(0, Some(nested.as_fd()))
+            }
+            forked => forked,
+        }
+    }
+
     /// Starts a process that enters the container and executes the program.
     fn enter(&self, client: u64, program: &ExecSpec, streams: Streams) -> Result<Exec> {
         let (channel, theirs) = socketpair(
@@ -243,7 +255,7 @@ impl RunningContainer<'_> {
             channel: theirs,
             streams,
         };
-        let helper = match syscall::clone3(0, self.cgroup.initial_cgroup()) {
+        let helper = match self.fork() {
             Ok(Forked::Child) => join.run(),
             Ok(Forked::Parent(pid)) => pid,
             Err(errno) => return Err(errno).during(Step::Clone, "exec process"),

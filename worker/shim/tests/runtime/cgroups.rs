@@ -1,11 +1,12 @@
-//! Containers with other cgroup mounts: only version 2, and hidden as by `ip netns exec`. Each test
-//! runs itself again in a mount namespace with these mounts.
+//! Containers with nested cgroups, and with other cgroup mounts: only version 2, and hidden as by
+//! `ip netns exec`. A test of mounts runs itself again in a mount namespace with them.
 
-use crate::harness::{Host, is_inside};
+use crate::harness::{Host, has_cgroup_v1, is_inside};
 use container::spec::{CapabilityChanges, Resources};
 use container::{RuntimeSpec, Step};
 use std::process::Command;
-use test_machine::with_timeout;
+use std::time::Duration;
+use test_machine::{until, with_timeout};
 
 #[tokio::test]
 async fn containers_run_with_cgroup_version_2_only() {
@@ -41,18 +42,7 @@ async fn containers_run_with_cgroup_version_2_only() {
         procs.lines().any(|pid| pid == container.pid().to_string()),
         "{procs}"
     );
-    let state: container::state::ContainerProcesses =
-        container::state::read(&host.options.state_dir.join("c"), "state.json")
-            .unwrap()
-            .unwrap();
-    let shim = state.shim.pid.to_string();
-    assert!(
-        Command::new("kill")
-            .args(["-9", &shim])
-            .status()
-            .unwrap()
-            .success()
-    );
+    kill_shim(&host, "c");
     let status = with_timeout(container.wait()).await.unwrap();
     assert_eq!(status.error.map(|fault| fault.step), Some(Step::ShimDied));
     assert!(host.cgroups("c").is_empty());
@@ -111,4 +101,46 @@ async fn hidden_cgroup_hierarchies_are_handled() {
     assert!(run.status.oom_killed, "{run:?}");
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     with_timeout(container.remove()).await.unwrap();
+}
+
+/// As in Docker in Docker and with systemd. With version 2, the kernel admits no process to a cgroup that
+/// passes controllers to its children.
+#[tokio::test]
+async fn programs_enter_a_container_with_nested_cgroups() {
+    let Some(host) = Host::new() else { return };
+    if host.options.userns_remap.is_some() {
+        return;
+    }
+    let nest = "mkdir -p a/init && echo 1 > a/init/cgroup.procs";
+    let script = if has_cgroup_v1() {
+        format!("cd /sys/fs/cgroup/memory && {nest}")
+    } else {
+        format!("cd /sys/fs/cgroup && {nest} && echo +memory > cgroup.subtree_control")
+    };
+    let spec = RuntimeSpec {
+        writable_sys: true,
+        without_apparmor: true,
+        ..host.sh(&format!("{script} && touch /ready && exec sleep 1000"))
+    };
+    let container = host.start("c", &spec).await;
+    let ready = host.runtime.files_dir("c").join("ready");
+    until("nested cgroups", async || ready.exists()).await;
+    let program = ["echo".to_owned(), "inside".to_owned()];
+    let result = container.exec(&program, Duration::from_mins(1)).await;
+    assert_eq!(result.unwrap().output, "inside\n");
+
+    // The daemon finds the processes without the shim.
+    kill_shim(&host, "c");
+    with_timeout(container.wait()).await.unwrap();
+    assert!(host.cgroups("c").is_empty());
+}
+
+fn kill_shim(host: &Host, id: &str) {
+    let state: container::state::ContainerProcesses =
+        container::state::read(&host.options.state_dir.join(id), "state.json")
+            .unwrap()
+            .unwrap();
+    let shim = state.shim.pid.to_string();
+    let killed = Command::new("kill").args(["-9", &shim]).status();
+    assert!(killed.unwrap().success());
 }

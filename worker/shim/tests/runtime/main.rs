@@ -4,6 +4,7 @@
 mod apparmor;
 mod attach;
 mod cgroups;
+mod changed_limits;
 mod differential;
 mod escape;
 mod exec;

@@ -143,7 +143,7 @@ async fn processors_swap_and_block_devices_are_limited() {
         ..host.sh(script)
     };
     assert_eq!(host.run(&spec).await.stdout, expected);
-    // A weight is not ignored if the scheduler of the node does not support it.
+    // A weight is either set or reported as unsupported.
     let weighted = RuntimeSpec {
         resources: Resources {
             io_weight: Some(500),
@@ -151,23 +151,16 @@ async fn processors_swap_and_block_devices_are_limited() {
         },
         ..host.sh("cd /sys/fs/cgroup; grep -H . blkio/blkio.*weight io.*weight")
     };
-    match host.try_run(&weighted).await {
-        // The scale of `io.weight` is ten times as wide.
-        Ok(run) => {
-            let is_set = |line: &str| match line.strip_prefix("io.weight:") {
-                Some(value) => value == "default 4950",
-                None => line.ends_with("weight:500") || line.ends_with("weight:default 500"),
-            };
-            assert!(
-                !run.stdout.is_empty() && run.stdout.lines().all(is_set),
-                "{run:?}"
-            );
-        }
-        Err(error) => assert!(
-            error.to_string().contains("does not support weights"),
-            "{error}"
-        ),
-    }
+    let run = host.run(&weighted).await;
+    // The scale of `io.weight` is ten times as wide.
+    let is_set = |line: &str| match line.strip_prefix("io.weight:") {
+        Some(value) => value == "default 4950",
+        None => line.ends_with("weight:500") || line.ends_with("weight:default 500"),
+    };
+    assert!(run.stdout.lines().all(is_set), "{run:?}");
+    let unsupported = host.runtime.try_limits("c", &weighted).unwrap();
+    let is_reported = unsupported.contains(&container::Unsupported::IoWeight);
+    assert_eq!(is_reported, run.stdout.is_empty(), "{run:?}");
 }
 
 #[tokio::test]

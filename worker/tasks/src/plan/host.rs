@@ -30,13 +30,7 @@ pub(crate) fn resolve(
 ) -> Result<Plan, Error> {
     let spec = &mut plan.spec;
     let container = &task.spec.container;
-    // Volumes and images are planned separately.
-    let is_planned = |mount: &&Mount| matches!(mount.kind, MountKind::Bind | MountKind::Tmpfs);
-    let mounts = container.mounts.iter().filter(is_planned);
-    for (mount, planned) in mounts.zip(&spec.mounts) {
-        create_source(&mount.bind, &planned.source, ids)?;
-    }
-    check_sources(&spec.mounts)?;
+    resolve_binds(spec, task, ids)?;
     let mut names: Vec<&str> = Vec::new();
     for device in &container.devices {
         if device.is_cdi() {
@@ -64,12 +58,34 @@ pub(crate) fn resolve(
         let permissions = rule.kinds.iter().map(permission);
         spec.resources.devices.extend(permissions);
     }
+    spec.resources.io_limits = io_limits(task)?;
+    Ok(plan)
+}
+
+/// Checks the sources of bind mounts, and creates them where this is requested. Blocks.
+pub(crate) fn resolve_binds(
+    spec: &RuntimeSpec,
+    task: &Task,
+    ids: Option<IdRange>,
+) -> Result<(), Error> {
+    // Volumes and images are planned separately.
+    let is_planned = |mount: &&Mount| matches!(mount.kind, MountKind::Bind | MountKind::Tmpfs);
+    let mounts = task.spec.container.mounts.iter().filter(is_planned);
+    for (mount, planned) in mounts.zip(&spec.mounts) {
+        create_source(&mount.bind, &planned.source, ids)?;
+    }
+    check_sources(&spec.mounts)
+}
+
+/// The limits of a task for block devices. Blocks.
+pub(crate) fn io_limits(task: &Task) -> Result<Vec<IoLimit>, Error> {
+    let mut limits = Vec::new();
     for limit in &task.spec.resources.block_io.limits {
         let node = device_node(&limit.path, &limit.path)?;
         if node.kind != DeviceKind::Block {
             return Err(device_error(&limit.path, "it is not a block device"));
         }
-        spec.resources.io_limits.push(IoLimit {
+        limits.push(IoLimit {
             major: node.major,
             minor: node.minor,
             kind: match limit.kind {
@@ -82,7 +98,7 @@ pub(crate) fn resolve(
             rate: limit.rate,
         });
     }
-    Ok(plan)
+    Ok(limits)
 }
 
 fn create_source(

@@ -122,7 +122,10 @@ fn claim(
 }
 
 /// Returns the volumes for mounted images. Blocks.
-fn volumes(images: &ImageStore, mounts: &[ImageMount]) -> Result<Vec<VolumeMount>, image::Error> {
+pub(crate) fn volumes(
+    images: &ImageStore,
+    mounts: &[ImageMount],
+) -> Result<Vec<VolumeMount>, image::Error> {
     let volume = |mount: &ImageMount| {
         Ok(VolumeMount {
             target: mount.target.clone(),

@@ -65,7 +65,7 @@ impl Resource for Volumes {
 }
 
 /// Converts an error of a volume. A fatal one lets the managers try another node.
-fn unavailable(error: &volume::Error) -> Error {
+pub(crate) fn unavailable(error: &volume::Error) -> Error {
     match error.is_temporary() {
         true => Error::temporary(error),
         false => Error::fatal(error),

@@ -1,0 +1,190 @@
+//! Changes of the limits of a cgroup, and limits that a node cannot apply.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use super::hierarchy::Version;
+use super::{Cgroup, CgroupDir, Hierarchies, check_limits, reserve, v1, v2};
+use crate::error::{Result, RuntimeError, Step};
+use crate::spec::Resources;
+
+/// A limit that the kernel of a node does not have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Unsupported {
+    #[error("cgroup version 2 does not support memory swappiness")]
+    Swappiness,
+    #[error("the kernel of this node does not support swap limits")]
+    Swap,
+    #[error("the kernel of this node supports memory reservations only with cgroup version 2")]
+    Reservation,
+    #[error("the I/O scheduler of this node does not support weights")]
+    IoWeight,
+    #[error("the I/O scheduler of this node does not support weights of devices")]
+    DeviceWeight,
+}
+
+impl Resources {
+    /// Whether a limit for the swap is requested.
+    pub(super) fn limits_swap(&self) -> bool {
+        self.memory_and_swap_bytes
+            .is_some_and(|both| both != u64::MAX)
+    }
+}
+
+impl Cgroup {
+    /// Applies limits to an empty cgroup, and removes it. Returns those that have no effect.
+    pub(crate) fn try_limits(
+        hierarchies: &Hierarchies,
+        parent: &str,
+        name: &str,
+        resources: &Resources,
+    ) -> Result<BTreeSet<Unsupported>> {
+        // An earlier daemon may have crashed at this point.
+        if let Some(left) = Self::open(hierarchies, parent, name)? {
+            left.remove()?;
+        }
+        let cgroup = Self::create(hierarchies, parent, name, &Resources::default())?;
+        let tried = enable_controllers(hierarchies, parent, resources)
+            .and_then(|()| cgroup.check_cpusets(resources))
+            .and_then(|()| cgroup.update(hierarchies, parent, resources));
+        cgroup.remove()?;
+        tried
+    }
+
+    /// Replaces all limits except those for the access to devices. Returns those that have no effect.
+    pub(crate) fn update(
+        &self,
+        hierarchies: &Hierarchies,
+        parent: &str,
+        resources: &Resources,
+    ) -> Result<BTreeSet<Unsupported>> {
+        check_limits(resources)?;
+        enable_controllers(hierarchies, parent, resources)?;
+        self.remove_other_limits(resources)?;
+        self.set_limits(resources)
+    }
+
+    /// Sets the given limits. Returns those that have no effect.
+    pub(super) fn set_limits(&self, resources: &Resources) -> Result<BTreeSet<Unsupported>> {
+        if let (None, Some(member)) = (resources.pids_max, self.member("pids")) {
+            member.write_if_supported("pids.max", reserve::container_pids_max())?;
+        }
+        match self.version {
+            Version::V1 => v1::limit(self, resources),
+            Version::V2 => v2::limit(self, resources),
+        }
+    }
+
+    /// Restores the defaults of the kernel for all that `resources` does not limit.
+    fn remove_other_limits(&self, resources: &Resources) -> Result<()> {
+        let (defaults, of_devices) = match self.version {
+            Version::V1 => (v1::defaults(resources), v1::DEVICE_DEFAULTS),
+            Version::V2 => (v2::defaults(resources), v2::DEVICE_DEFAULTS),
+        };
+        for (file, value) in defaults {
+            if let Some(member) = self.member_with(file) {
+                member.write_if_supported(file, value)?;
+            }
+        }
+        for (file, value) in of_devices {
+            let Some(member) = self.member_with(file) else {
+                continue;
+            };
+            let lines = member.read(file).unwrap_or_default();
+            let devices = lines.lines().filter_map(|line| line.split(' ').next());
+            for device in devices.filter(|device| device.contains(':')) {
+                member.write_if_supported(file, format!("{device} {value}"))?;
+            }
+        }
+        for (file, wanted) in cpusets(resources) {
+            // The kernel refuses an empty list for a cgroup with processes.
+            if let Some((member, all)) = self.available(file)
+                && wanted.is_empty()
+                && member
+                    .read(file)
+                    .is_ok_and(|own| !["", &all].contains(&own.trim()))
+            {
+                member.write(file, all, Step::Cgroup)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// With version 2, the kernel accepts processors that are absent, and then uses all others.
+    fn check_cpusets(&self, resources: &Resources) -> Result<()> {
+        for (file, wanted) in cpusets(resources) {
+            if let Some((_, all)) = self.available(file)
+                && !is_part_of(wanted, &all)
+            {
+                let reason = format!("{wanted:?} is not available: this node has {all}");
+                return Err(RuntimeError::refuse(Step::Cgroup, file, reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// The cgroup with a file of the controller `cpuset`, and the list that its parent permits.
+    fn available(&self, file: &str) -> Option<(&CgroupDir, String)> {
+        let member = self.member_with(file)?;
+        let all = member.read(&match self.version {
+            Version::V1 => format!("../{file}"),
+            Version::V2 => format!("../{file}.effective"),
+        });
+        Some((member, all.ok()?.trim().to_owned()))
+    }
+
+    /// The cgroup of the controller to which a control file belongs.
+    fn member_with(&self, file: &str) -> Option<&CgroupDir> {
+        self.member(file.split('.').next()?)
+    }
+}
+
+fn enable_controllers(hierarchies: &Hierarchies, parent: &str, limits: &Resources) -> Result<()> {
+    match (hierarchies.version, hierarchies.hierarchies.first()) {
+        (Version::V2, Some(hierarchy)) => v2::enable_controllers(hierarchy, parent, limits),
+        (Version::V1 | Version::V2, _) => Ok(()),
+    }
+}
+
+/// The lists of processors and of memory nodes, with their control files.
+pub(super) fn cpusets(resources: &Resources) -> [(&'static str, &str); 2] {
+    [
+        ("cpuset.cpus", &resources.cpuset_cpus),
+        ("cpuset.mems", &resources.cpuset_mems),
+    ]
+}
+
+/// Whether a list such as `0-2,4` is valid and within one of the kernel, which joins adjacent ranges.
+fn is_part_of(list: &str, all: &str) -> bool {
+    let range = |text: &str| -> Option<RangeInclusive<u32>> {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        Some(first.parse().ok()?..=last.parse().ok()?).filter(|range| !range.is_empty())
+    };
+    let is_available = |part: RangeInclusive<u32>| {
+        let mut all = all.split(',').filter_map(range);
+        all.any(|whole| whole.contains(part.start()) && whole.contains(part.end()))
+    };
+    list.is_empty() || { list.split(',') }.all(|part| range(part).is_some_and(is_available))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_part_of;
+
+    #[test]
+    fn lists_are_compared_with_the_available_processors() {
+        for (list, expected) in [
+            ("", true),
+            ("0", true),
+            ("1-3,8", true),
+            ("4", false),
+            ("3-8", false),
+            ("0,999", false),
+            ("3-1", false),
+            ("0,", false),
+            ("all", false),
+        ] {
+            assert_eq!(is_part_of(list, "0-3,8"), expected, "{list}");
+        }
+    }
+}

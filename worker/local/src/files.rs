@@ -1,0 +1,36 @@
+//! Files of containers, with their volumes and bind mounts.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use container::Container;
+use tasks::ContainerFiles;
+
+use crate::run::repeated;
+use crate::{Error, LocalContainers};
+
+impl LocalContainers {
+    /// Prepares a container for copies from and to it, whether it runs, has ended or was never started.
+    pub async fn files(&self, container: Container) -> Result<ContainerFiles, Error> {
+        let (this, entry) = (self.clone(), self.entry(container.id())?);
+        entry.resumed().await;
+        if entry.get().is_running() {
+            return Ok(container.into());
+        }
+        let opened = async move {
+            let _busy = entry.busy.lock().await;
+            let stopped = entry.get();
+            if stopped.is_running() {
+                return Ok(container.into());
+            }
+            // Only once, because it waits for all copies to the container.
+            let is_prepared = entry.is_prepared.load(Ordering::Relaxed);
+            let is_new = stopped.status.started_at == 0 && !is_prepared;
+            let (executor, task) = (&this.shared.executor, Arc::new(stopped.task()));
+            let files = repeated(|| executor.local_files(&task, stopped.image, is_new)).await?;
+            entry.is_prepared.store(true, Ordering::Relaxed);
+            Ok(files)
+        };
+        self.complete(opened).await
+    }
+}

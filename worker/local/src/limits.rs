@@ -1,0 +1,133 @@
+//! Limits and restart policies of containers: checks and changes.
+
+use std::sync::Arc;
+
+use container::Unsupported;
+use types::local::{LocalSpec, RestartCondition, RestartPolicy};
+use types::resources::{BlockIoKind, MEMORY_LIMIT_MIN, ResourceRequirements};
+
+use crate::container::LocalContainer;
+use crate::entry::Entry;
+use crate::sharing::own_options;
+use crate::{Error, LocalContainers};
+
+impl LocalContainers {
+    /// Changes the restart policy and the resources of a container, also while it runs. Nothing has changed
+    /// after an error.
+    pub async fn update(
+        &self,
+        key: &str,
+        restart: Option<RestartPolicy>,
+        change: impl FnOnce(&mut ResourceRequirements) + Send + 'static,
+    ) -> Result<(), Error> {
+        let (this, entry) = (self.clone(), self.entry(key)?);
+        let updated = async move {
+            let _busy = entry.busy.lock().await;
+            let before = entry.get();
+            let mut container = LocalContainer::clone(&before);
+            if let Some(restart) = restart {
+                if container.spec.auto_remove && restart.condition != RestartCondition::No {
+                    let problem = "is removed at its end, so its restart policy cannot change";
+                    return Err(container.conflict(problem));
+                }
+                container.spec.restart = restart;
+            }
+            change(&mut Arc::make_mut(&mut container.spec.task).resources);
+            if container.spec.task != before.spec.task {
+                this.check_update(&before, &mut container).await?;
+            }
+            this.apply_update(&entry, container).await?;
+            this.report(&entry.get(), "update");
+            Ok(())
+        };
+        self.complete(updated).await
+    }
+
+    /// Refuses new limits that would have no effect.
+    async fn check_update(
+        &self,
+        before: &LocalContainer,
+        after: &mut LocalContainer,
+    ) -> Result<(), Error> {
+        check_limits(&after.spec)?;
+        for limit in self.discard_unsupported(after).await? {
+            // An earlier version has accepted it.
+            let mut earlier = before.spec.task.resources.clone();
+            discard(limit, &mut earlier);
+            if earlier == before.spec.task.resources {
+                return Err(Error::Invalid(format!("{limit}: omit this limit")));
+            }
+        }
+        Ok(())
+    }
+
+    async fn apply_update(&self, entry: &Entry, after: LocalContainer) -> Result<(), Error> {
+        let (executor, before) = (&self.shared.executor, entry.get());
+        let changes_cgroup = before.is_running();
+        let applied = async {
+            if changes_cgroup {
+                executor.update_local(&after.task()).await?;
+            }
+            let update = |present: &mut LocalContainer| {
+                present.spec = after.spec;
+                Ok(())
+            };
+            entry.save(update).await
+        };
+        let applied = applied.await;
+        if applied.is_err()
+            && changes_cgroup
+            && let Err(error) = executor.update_local(&before.task()).await
+        {
+            let name = &before.name;
+            tracing::warn!(container = name, %error, "failed to restore the limits of a container");
+        }
+        applied
+    }
+
+    /// Checks limits on this node. Removes and returns those that would have no effect.
+    pub(crate) async fn discard_unsupported(
+        &self,
+        container: &mut LocalContainer,
+    ) -> Result<Vec<Unsupported>, Error> {
+        let (executor, options) = (&self.shared.executor, own_options(container));
+        let tried = executor.try_local_limits(container.task(), &options).await;
+        let unsupported = tried.map_err(|error| Error::Invalid(error.to_string()))?;
+        for limit in &unsupported {
+            discard(
+                *limit,
+                &mut Arc::make_mut(&mut container.spec.task).resources,
+            );
+        }
+        Ok(unsupported.into_iter().collect())
+    }
+}
+
+fn discard(limit: Unsupported, resources: &mut ResourceRequirements) {
+    let io = &mut resources.block_io;
+    match limit {
+        Unsupported::Swappiness => resources.memory_swappiness = None,
+        Unsupported::Swap => resources.swap_bytes = None,
+        Unsupported::Reservation => resources.reservations.memory_bytes = 0,
+        Unsupported::IoWeight => io.weight = 0,
+        Unsupported::DeviceWeight => io.limits.retain(|limit| limit.kind != BlockIoKind::Weight),
+    }
+}
+
+/// Checks limits that no node accepts, with Docker's texts.
+pub(crate) fn check_limits(spec: &LocalSpec) -> Result<(), Error> {
+    let resources = &spec.task.resources;
+    let problem = match resources.limits.memory_bytes {
+        0 => return Ok(()),
+        1..MEMORY_LIMIT_MIN => format!(
+            "Minimum memory limit allowed is {}MB",
+            MEMORY_LIMIT_MIN >> 20
+        ),
+        limit if limit < resources.reservations.memory_bytes => format!(
+            "Minimum memory limit can not be less than memory reservation limit: reserve at most \
+             {limit} bytes"
+        ),
+        _ => return Ok(()),
+    };
+    Err(Error::Invalid(problem))
+}

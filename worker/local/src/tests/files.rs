@@ -1,0 +1,172 @@
+//! Volumes and bind mounts of containers that do not run.
+
+use std::io::Write as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+
+use container::files::FileRequest;
+use test_machine::until;
+use types::container_spec::{Mount, MountKind};
+use types::local::LocalSpec;
+
+use super::{Node, spec, with};
+
+fn volume(source: &str, target: &str) -> Mount {
+    Mount {
+        kind: MountKind::Volume,
+        source: source.to_owned(),
+        target: target.into(),
+        ..Mount::default()
+    }
+}
+
+fn mounting(script: &str, mounts: &[Mount]) -> LocalSpec {
+    with(spec(script), |task| task.container.mounts = mounts.to_vec())
+}
+
+impl Node {
+    fn volume_dir(&self, name: &str) -> PathBuf {
+        let found = self.machine.volumes().get(name);
+        found.unwrap().mountpoint.unwrap()
+    }
+
+    /// Copies the file `copy`, which contains the name of its directory, to a container.
+    async fn copy(&self, name: &str, dir: &str) -> Result<(), container::Error> {
+        let files = self.local().files(self.handle(name).await).await.unwrap();
+        // Clients look at the target first.
+        files.container().describe_file(dir.to_owned()).await?;
+        let mut archive = tar::Builder::new(Vec::new());
+        let (mut header, text) = (tar::Header::new_gnu(), format!("{dir}\n"));
+        header.set_size(text.len() as u64);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        let appended = archive.append_data(&mut header, "copy", text.as_bytes());
+        appended.unwrap();
+        let mut transfer = files.container().transfer_files(&FileRequest::Write {
+            path: dir.to_owned(),
+            keep_owners: false,
+            keep_kinds: true,
+        })?;
+        let archive = archive.into_inner().unwrap();
+        // A process that refuses the request does not read.
+        drop(transfer.take_input().unwrap().write_all(&archive));
+        transfer.finish().await
+    }
+}
+
+#[tokio::test]
+async fn copies_reach_the_mounts_of_new_containers() {
+    for has_user_namespaces in [false, true] {
+        let Some(mut node) = Node::new() else { return };
+        if has_user_namespaces {
+            node.daemon = None;
+            node.machine.remap_users();
+            node.open();
+        }
+        let [bound, remote] = ["bound", "remote"].map(|name| node.machine.dir.path().join(name));
+        std::fs::create_dir(&remote).unwrap();
+        let requests = node.machine.start_plugin("nas", &remote);
+        let mut bind = volume(bound.to_str().unwrap(), "/bind");
+        (bind.kind, bind.bind.create_mountpoint) = (MountKind::Bind, true);
+        let mut of_plugin = volume("remote", "/remote");
+        of_plugin.volume.driver_config.name = "nas".to_owned();
+        let mounts = [volume("data", "/new/data"), bind, of_plugin];
+        let script = "cat /new/data/copy /bind/copy /remote/copy copy";
+        let spec = LocalSpec {
+            // The runtime stores no mounts for it.
+            auto_remove: has_user_namespaces,
+            ..with(mounting(script, &mounts), |task| {
+                task.container.dir = "/work".into();
+                task.container.user = "1000".to_owned();
+            })
+        };
+        node.local().create("job", spec).await.unwrap();
+        let dirs = ["/new/data", "/bind", "/remote", "/work"];
+        for dir in dirs {
+            node.copy("job", dir).await.unwrap();
+        }
+        for dir in [node.volume_dir("data"), bound, remote.clone()] {
+            assert!(dir.join("copy").exists(), "{}", dir.display());
+        }
+        if !has_user_namespaces {
+            assert_eq!(node.output("job").await, dirs);
+            std::fs::remove_file(remote.join("copy")).unwrap();
+            node.copy("job", "/remote").await.unwrap();
+            assert!(remote.join("copy").exists());
+        }
+        let count = |method: &str| {
+            let requests = requests.lock().unwrap();
+            requests
+                .iter()
+                .filter(|path| path.ends_with(method))
+                .count()
+        };
+        until("the last unmount", async || {
+            count(".Mount") == count(".Unmount")
+        })
+        .await;
+        node.clear().await;
+        node.machine.volumes().remove("data").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn read_only_container_accepts_copies_only_in_volumes() {
+    let Some(node) = Node::new() else { return };
+    let script = "for file in /etc/hosts /etc/hostname /etc/resolv.conf /data/copy; do \
+                  touch $file 2> /dev/null && echo $file; done";
+    let spec = with(mounting(script, &[volume("", "/data")]), |task| {
+        task.container.read_only = true;
+    });
+    node.local().create("job", spec).await.unwrap();
+    let refused = failure::chain(&node.copy("job", "/etc").await.unwrap_err());
+    assert!(refused.contains("rootfs is marked read-only"), "{refused}");
+    node.copy("job", "/data").await.unwrap();
+    assert_eq!(node.output("job").await, ["/data/copy"]);
+    node.clear().await;
+    node.check_clean("removed");
+}
+
+#[tokio::test]
+async fn empty_volumes_receive_the_files_of_their_own_image() {
+    let Some(node) = Node::new() else { return };
+    let local = node.local();
+    let mut empty = volume("empty", "/tmp");
+    empty.volume.no_copy = true;
+    let filled = Mount {
+        read_only: true,
+        ..volume("filled", "/etc")
+    };
+    let mounts = [filled, empty, volume("", "/data")];
+    let first = mounting("echo rows > /data/db", &mounts);
+    local.create("first", first).await.unwrap();
+    assert!(node.volume_dir("filled").join("passwd").exists());
+    node.output("first").await;
+
+    let mode = || node.volume_dir("empty").metadata().unwrap().mode();
+    let before = mode();
+    let heir = LocalSpec {
+        volumes_from: vec!["first".to_owned()],
+        ..mounting("cat /data/db", &[volume("", "/data")])
+    };
+    local.create("heir", heir).await.unwrap();
+    assert_eq!(node.output("heir").await, ["rows"]);
+    assert_eq!(mode(), before);
+    let inherited = local.get("heir").unwrap().spec.task.clone();
+    assert!({ inherited.container.mounts.iter() }.all(|mount| mount.volume.no_copy));
+
+    // The image has no such directory, but the layer of the container has its mount point.
+    std::os::unix::fs::chown(node.volume_dir("empty"), Some(1000), None).unwrap();
+    let owner = mounting("stat -c %u /absent", &[volume("empty", "/absent")]);
+    local.create("owner", owner).await.unwrap();
+    assert_eq!(node.output("owner").await, ["1000"]);
+
+    std::fs::create_dir(node.volume_dir("empty").join("conf")).unwrap();
+    let mut part = volume("empty", "/etc");
+    part.volume.subpath = "conf".to_owned();
+    let part = mounting("ls /etc/passwd", &[part]);
+    local.create("part", part).await.unwrap();
+    assert_eq!(node.output("part").await, ["/etc/passwd"]);
+    node.clear().await;
+}

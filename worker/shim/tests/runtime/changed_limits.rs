@@ -1,0 +1,132 @@
+//! Limits that change while a container runs, and those that a node does not support.
+
+use crate::harness::{Host, has_cgroup_v1};
+use container::spec::{CpuQuota, IoKind, IoLimit, Resources};
+use container::{RuntimeSpec, Unsupported};
+use std::os::unix::fs::MetadataExt as _;
+use test_machine::{skip, with_timeout};
+
+/// Reads a control file of the container `c`, by its names in version 1 and version 2.
+fn read(host: &Host, [v1, v2]: [&str; 2]) -> String {
+    let name = if has_cgroup_v1() { v1 } else { v2 };
+    let mut files = host.cgroups("c").into_iter().map(|dir| dir.join(name));
+    let text = files.find_map(|file| std::fs::read_to_string(file).ok());
+    text.expect(name).trim().to_owned()
+}
+
+fn reserving(bytes: u64) -> Resources {
+    Resources {
+        memory_reservation_bytes: Some(bytes),
+        ..Resources::default()
+    }
+}
+
+#[tokio::test]
+async fn update_removes_limits() {
+    const FILES: [[&str; 2]; 6] = [
+        ["cpu.cfs_quota_us", "cpu.max"],
+        ["cpu.shares", "cpu.weight"],
+        ["pids.max", "pids.max"],
+        ["memory.limit_in_bytes", "memory.max"],
+        ["memory.soft_limit_in_bytes", "memory.low"],
+        ["blkio.throttle.read_bps_device", "io.max"],
+    ];
+    let Some(host) = Host::new() else { return };
+    let Ok(disk) = std::fs::metadata("/dev/loop0") else {
+        return skip("no loop device");
+    };
+    let container = host.start("c", &host.command(&["sleep", "1000"])).await;
+    let defaults = FILES.map(|file| read(&host, file));
+    let limits = Resources {
+        cpu: Some(CpuQuota::from_nano_cpus(500_000_000)),
+        cpu_shares: Some(512),
+        pids_max: Some(20),
+        memory_bytes: Some(64 << 20),
+        io_limits: vec![IoLimit {
+            major: rustix::fs::major(disk.rdev()),
+            minor: rustix::fs::minor(disk.rdev()),
+            kind: IoKind::ReadBytes,
+            rate: 1 << 20,
+        }],
+        ..reserving(20 << 20)
+    };
+    with_timeout(container.update(limits)).await.unwrap();
+    let limited = FILES.map(|file| read(&host, file));
+    let without = Resources::default();
+    with_timeout(container.update(without)).await.unwrap();
+    assert_eq!(FILES.map(|file| read(&host, file)), defaults);
+    for (([name, _], limited), default) in FILES.iter().zip(limited).zip(defaults) {
+        // Recent kernels ignore the soft limit of version 1.
+        let is_optional = has_cgroup_v1() && name.contains("soft_limit");
+        assert!(limited != default || is_optional, "{name}");
+    }
+}
+
+/// No container of the node has needed the controller before.
+#[tokio::test]
+async fn update_adds_and_removes_a_cpuset() {
+    const FILE: [&str; 2] = ["cpuset.cpus", "cpuset.cpus.effective"];
+    let Some(host) = Host::new() else { return };
+    let container = host.start("c", &host.command(&["sleep", "1000"])).await;
+    let first = Resources {
+        cpuset_cpus: "0".to_owned(),
+        ..Resources::default()
+    };
+    with_timeout(container.update(first)).await.unwrap();
+    assert_eq!(read(&host, ["cpuset.cpus"; 2]), "0");
+    let without = Resources::default();
+    with_timeout(container.update(without)).await.unwrap();
+    let all = std::fs::read_to_string("/sys/devices/system/cpu/online").unwrap();
+    assert_eq!(read(&host, FILE), all.trim());
+}
+
+#[tokio::test]
+async fn memory_is_reserved() {
+    let Some(host) = Host::new() else { return };
+    let spec = RuntimeSpec {
+        resources: reserving(20 << 20),
+        ..host.command(&["sleep", "1000"])
+    };
+    host.start("c", &spec).await;
+    let reserved = read(&host, ["memory.soft_limit_in_bytes", "memory.low"]);
+    let unsupported = host.runtime.try_limits("c", &spec).unwrap();
+    let is_reported = unsupported.contains(&Unsupported::Reservation);
+    assert_eq!(reserved == (20 << 20).to_string(), !is_reported);
+    assert!(has_cgroup_v1() || !is_reported);
+}
+
+#[tokio::test]
+async fn unsupported_limits_do_not_prevent_the_start() {
+    let Some(host) = Host::new() else { return };
+    let spec = RuntimeSpec {
+        resources: Resources {
+            memory_bytes: Some(64 << 20),
+            memory_and_swap_bytes: Some(64 << 20),
+            memory_swappiness: Some(0),
+            io_weight: Some(500),
+            ..Resources::default()
+        },
+        ..host.sh("echo started")
+    };
+    assert_eq!(host.run(&spec).await.stdout, "started\n");
+    let unsupported = host.runtime.try_limits("c", &spec).unwrap();
+    assert_eq!(
+        unsupported.contains(&Unsupported::Swappiness),
+        !has_cgroup_v1()
+    );
+}
+
+#[tokio::test]
+async fn absent_processors_are_detected_before_the_start() {
+    let Some(host) = Host::new() else { return };
+    let mut spec = host.sh("true");
+    spec.resources.cpuset_cpus = "0".to_owned();
+    assert!(host.runtime.try_limits("c", &spec).unwrap().is_empty());
+    spec.resources.cpuset_cpus = "0,9999".to_owned();
+    let refused = host.runtime.try_limits("c", &spec).unwrap_err();
+    let reason = refused.fault().unwrap().to_string();
+    assert!(
+        reason.contains("is not available: this node has 0"),
+        "{reason}"
+    );
+}

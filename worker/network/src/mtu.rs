@@ -8,6 +8,9 @@ pub(crate) const MTU_DEFAULT: u32 = 1500;
 /// Smallest MTU that IPv6 allows (RFC 8200, 5).
 const MTU_MIN: u32 = 1280;
 
+/// Largest MTU of bridges and veth devices. The loopback interface has one byte more.
+const MTU_MAX: u32 = 65_535;
+
 /// Bytes VXLAN adds over IPv4: outer IP 20, UDP 8, VXLAN 8, inner Ethernet 14.
 pub(crate) const VXLAN_IPV4_BYTES: u32 = 50;
 
@@ -51,6 +54,11 @@ impl Underlay {
         let largest = self.mtu.saturating_sub(added).max(MTU_MIN.min(self.mtu));
         requested.map_or(largest, |requested| requested.min(largest))
     }
+}
+
+/// The MTU between nodes, from those of the node's own devices and of the routes to its peers.
+pub(crate) fn smallest_mtu(known: impl Iterator<Item = u32>) -> u32 {
+    known.min().map_or(MTU_DEFAULT, |mtu| mtu.min(MTU_MAX))
 }
 
 /// Returns the local and the remote address for packets to another node. Prefers IPv4, which has

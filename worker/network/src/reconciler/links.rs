@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 
-use ipnet::IpNet;
 use netlink_packet_route::link::{
     InfoData, InfoIpVlan, InfoKind, InfoMacVlan, IpVlanMode, MacVlanMode,
 };
@@ -13,7 +12,7 @@ use rustix::io::Errno;
 use crate::inputs::NetworkInputs;
 use crate::machine::{ContainerEnd, FailedChange, KernelNetwork};
 use crate::message::{self, ContainerInterface};
-use crate::mtu::{MTU_DEFAULT, Underlay, path};
+use crate::mtu::{Underlay, path, smallest_mtu};
 use crate::observe::Observed;
 use crate::plan::Change;
 use crate::records::Record;
@@ -87,29 +86,25 @@ impl Links {
 
     /// Determines the smallest path MTU to other nodes. Returns whether it has changed.
     pub(super) fn find_underlay(&mut self, view: &NetworkInputs, observed: &Observed) -> bool {
-        let own = |address: &IpNet| view.data_path.contains(&address.addr());
-        let devices = observed
-            .addresses
-            .iter()
-            .filter(|(address, ..)| own(address));
-        let device = devices.map(|(.., mtu)| *mtu).min().unwrap_or(MTU_DEFAULT);
+        // Packets of containers never leave through a loopback interface.
+        let devices = observed.addresses.iter().filter(|(address, link, _)| {
+            view.data_path.contains(&address.addr()) && !observed.loopbacks.contains(link)
+        });
+        let mut mtus: Vec<u32> = devices.map(|(.., mtu)| *mtu).collect();
         let peers = view
             .endpoints
             .peers
             .iter()
             .filter(|(node, _)| **node != view.node);
         let paths = peers.filter_map(|(_, peer)| path(&view.data_path, &peer.data_path));
-        let mut underlay = Underlay {
-            mtu: device,
-            has_ipv6: view.data_path.iter().all(std::net::IpAddr::is_ipv6)
-                && !view.data_path.is_empty(),
-        };
+        let mut has_ipv6 =
+            view.data_path.iter().all(std::net::IpAddr::is_ipv6) && !view.data_path.is_empty();
         for (_, remote) in paths {
-            underlay.has_ipv6 |= remote.is_ipv6();
-            if let Some(mtu) = self.kernel.route_mtu(remote) {
-                underlay.mtu = underlay.mtu.min(mtu);
-            }
+            has_ipv6 |= remote.is_ipv6();
+            mtus.extend(self.kernel.route_mtu(remote));
         }
+        let mtu = smallest_mtu(mtus.into_iter());
+        let underlay = Underlay { mtu, has_ipv6 };
         underlay != std::mem::replace(&mut self.underlay, underlay)
     }
 

@@ -52,6 +52,24 @@ async fn bridge_connects_containers_and_node() {
     );
 }
 
+/// The loopback interface has a larger MTU than bridges accept.
+#[tokio::test]
+async fn node_with_loopback_address_attaches_containers() {
+    if !has_namespaces() {
+        return;
+    }
+    let mut lab = Lab::new(1, "4");
+    lab.nodes[0].data_path = vec![ip("127.0.0.1")];
+    let bridge = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
+    let overlay = lab.add_overlay(&["10.0.1.0/24"], |_| {});
+    for (network, address, mtu) in [(bridge, "", 1500), (overlay, "10.0.1.5/24", 1450)] {
+        let (container, _) = lab.run(0, &[(network, address)]).await;
+        lab.settle(0).await;
+        let link = lab.container(container).ip("link show eth0");
+        assert!(link.contains(&format!("mtu {mtu}")), "{link}");
+    }
+}
+
 #[tokio::test]
 async fn outbound_bridge_isolates_containers() {
     if !has_namespaces() {

@@ -44,19 +44,18 @@ pub fn exposed(text: &str) -> Result<Vec<String>, String> {
         .collect())
 }
 
-/// Parses the address of a node. `None` stands for all addresses.
+/// Parses the address of a node. `None` stands for all addresses, `0.0.0.0` and `::` for those of one
+/// family.
 fn address(text: &str) -> Result<Option<IpAddr>, String> {
     let bare = text
         .strip_prefix('[')
         .and_then(|text| text.strip_suffix(']'));
     match bare.unwrap_or(text) {
         "" => Ok(None),
-        bare => {
-            let address: IpAddr = bare
-                .parse()
-                .map_err(|_| format!("{text:?} is not a valid IP address"))?;
-            Ok(Some(address).filter(|address| !address.is_unspecified()))
-        }
+        bare => bare
+            .parse()
+            .map(Some)
+            .map_err(|_| format!("{text:?} is not a valid IP address")),
     }
 }
 
@@ -209,8 +208,8 @@ mod tests {
             ("127.0.0.1::53/udp", "127.0.0.1:0->53/udp"),
             ("[::1]:8080:80", "::1:8080->80/tcp"),
             ("::1:8080:80", "::1:8080->80/tcp"),
-            ("0.0.0.0:8080:80", "*:8080->80/tcp"),
-            ("[::]:8080:80", "*:8080->80/tcp"),
+            ("0.0.0.0:8080:80", "0.0.0.0:8080->80/tcp"),
+            ("[::]:8080:80", ":::8080->80/tcp"),
             ("target=80", "*:0->80/tcp"),
             ("published=8080,target=80,mode=host", "*:8080->80/tcp host"),
             (

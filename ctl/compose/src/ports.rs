@@ -33,7 +33,7 @@ pub(crate) fn ports(item: &Item, mode: PublishMode) -> Vec<PublishedPort> {
     fields.finish();
     let ports = text.map(|text| item.check(&text, syntax::port::ports(&text)));
     let complete = |port| PublishedPort {
-        host_ip: address.filter(|address| !address.is_unspecified()),
+        host_ip: address,
         name: name.clone(),
         mode,
         ..port
@@ -78,7 +78,11 @@ pub(crate) fn separate(node: Node) -> Vec<Node> {
 /// The part of a port that a later file cannot change, but repeats to change the rest. `None` if it is not
 /// valid.
 pub(crate) fn merge_key(node: &Node, dialect: Dialect) -> Option<String> {
-    let address = node.get("host_ip").and_then(Node::text).unwrap_or_default();
+    // As in Docker Compose, a port on 0.0.0.0 replaces one without an address.
+    let address = node
+        .get("host_ip")
+        .and_then(Node::text)
+        .unwrap_or("0.0.0.0");
     let text = node.text().map(str::to_owned).or_else(|| short(node))?;
     let port = syntax::port::ports(&text).ok()?.into_iter().next()?;
     let (published, protocol) = (port.published_port, port.protocol);

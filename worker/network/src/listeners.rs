@@ -53,11 +53,21 @@ impl Listeners {
     /// Returns the inode of a socket that conflicts with a port, on one address or on any.
     pub(crate) fn at(&self, protocol: Protocol, port: u16, address: Option<IpAddr>) -> Option<u64> {
         let sockets = self.sockets.get(&(protocol, port))?;
-        let meets =
-            |own: &IpAddr| own.is_unspecified() || address.is_none_or(|address| address == *own);
+        // A socket on `::` can also receive IPv4, which the kernel's lists do not show.
+        let meets = |own: &IpAddr| *own == Ipv6Addr::UNSPECIFIED || overlap(Some(*own), address);
         let found = sockets.iter().find(|(own, _)| meets(own));
         found.map(|(_, inode)| *inode)
     }
+}
+
+/// Whether two ports have an address in common. `None` stands for all addresses, and an unspecified
+/// address for those of its family.
+pub(crate) fn overlap(one: Option<IpAddr>, other: Option<IpAddr>) -> bool {
+    let (Some(one), Some(other)) = (one, other) else {
+        return true;
+    };
+    one.is_ipv4() == other.is_ipv4()
+        && (one == other || one.is_unspecified() || other.is_unspecified())
 }
 
 /// Returns the programs that use ports of this node in a swarm instead of the daemon and its datapath

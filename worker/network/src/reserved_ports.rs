@@ -102,7 +102,7 @@ fn bind(port: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
 
 /// The program that uses a port.
 fn program_at(port: &Frontend) -> String {
-    let address = Some(port.address).filter(|address| !address.is_unspecified());
+    let address = Some(port.address);
     let socket = port
         .port
         .and_then(|port| Listeners::read().at(noun(port.protocol), port.number, address));

@@ -106,7 +106,7 @@ fn port(field: &str, port: &PublishedPort) -> Checked {
         ));
     }
     if let Some(ip) = port.host_ip
-        && (ip.is_unspecified() || ip.is_multicast())
+        && ip.is_multicast()
     {
         return Err(Invalid::new(
             format!("{field}.HostIP"),

@@ -317,7 +317,6 @@ fn checked(port: &PublishedPort) -> Result<PublishedPort> {
     }
     Ok(PublishedPort {
         mode: PublishMode::Host,
-        host_ip: port.host_ip.filter(|address| !address.is_unspecified()),
         ..port.clone()
     })
 }

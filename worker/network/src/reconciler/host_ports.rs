@@ -6,7 +6,7 @@ use types::local::PortRange;
 use types::network::{PORTS_DYNAMIC, Protocol, PublishedPort};
 
 use crate::Error;
-use crate::listeners::{Listeners, program_of};
+use crate::listeners::{Listeners, overlap, program_of};
 use crate::reserved_ports::ReservedPorts;
 use crate::sandbox::Sandbox;
 
@@ -33,11 +33,9 @@ impl HeldPort {
 
     /// Whether both ports have the same number and an address in common.
     fn conflicts(&self, port: &PublishedPort, number: u16) -> bool {
-        let is_same_address = match (self.address, port.host_ip) {
-            (Some(own), Some(other)) => own == other,
-            (None, _) | (_, None) => true,
-        };
-        self.protocol == port.protocol && self.number == number && is_same_address
+        self.protocol == port.protocol
+            && self.number == number
+            && overlap(self.address, port.host_ip)
     }
 }
 
@@ -136,6 +134,9 @@ mod tests {
             (vec![port("", 81)], by_web),
             (vec![port("127.0.0.2", 81)], "81"),
             (vec![port("127.0.0.1", 82)], by_web),
+            (vec![port("0.0.0.0", 81)], by_web),
+            (vec![port("::", 82)], by_web),
+            (vec![port("0.0.0.0", used)], &std::process::id().to_string()),
             (vec![port("", 83), port("", 83)], "in use by container new"),
             (vec![port("127.0.0.2", used)], &used.to_string()),
             (vec![port("", used)], &std::process::id().to_string()),
@@ -153,6 +154,16 @@ mod tests {
             );
             assert!(result.contains(expected), "{shown}: {result}");
         }
+    }
+
+    #[test]
+    fn address_families_share_a_port_number() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let used = listener.local_addr().unwrap().port();
+        let requested = vec![port("0.0.0.0", 81), port("::", 81), port("::", used)];
+        let none = ReservedPorts::default();
+        let assigned = assign((requested.clone(), vec![]), "new", [].into_iter(), &none);
+        assert_eq!(assigned.unwrap(), requested);
     }
 
     #[test]

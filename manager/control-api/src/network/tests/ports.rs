@@ -62,7 +62,7 @@ async fn invalid_ports_are_rejected() {
             "duplicate published ports: 80/tcp",
         ),
         (
-            |s| s.endpoint.ports[0].host_ip = "0.0.0.0".parse().ok(),
+            |s| s.endpoint.ports[0].host_ip = "224.0.0.1".parse().ok(),
             "omit it to publish on all",
         ),
         (

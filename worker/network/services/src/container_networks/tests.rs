@@ -72,7 +72,12 @@ fn network_modes_follow_docker() {
 fn published_and_exposed_ports() {
     for (mode, ports, publish_all, expected) in [
         ("", vec![port(8080, 80, "")], false, "bridge 8080:80/tcp"),
-        ("", vec![port(0, 80, "0.0.0.0")], false, "bridge 0:80/tcp"),
+        (
+            "",
+            vec![port(0, 80, "0.0.0.0")],
+            false,
+            "bridge 0.0.0.0:0:80/tcp",
+        ),
         (
             "",
             vec![port(1, 80, "127.0.0.1")],

@@ -15,6 +15,7 @@
 mod agent;
 mod announcement;
 mod assignments;
+mod attaching;
 mod audit_backlog;
 mod content;
 mod endpoint_store;

@@ -15,6 +15,7 @@ use types::node::{NodeDescription, TlsInfo};
 use types::{Activity, FEATURE_LEVEL, NodeId, System, Timestamp};
 
 use crate::assignments::Cursor;
+use crate::attaching::Attaching;
 use crate::endpoint_store::EndpointStore;
 use crate::event_outbox::Outbox;
 use crate::images::ImageRequests;
@@ -96,7 +97,7 @@ pub(crate) async fn run(
         recovered_at: Timestamp(established.started.recovered_at),
         last_message_at: Instant::now(),
         checks: JoinSet::new(),
-        attaching: None,
+        attaching: Attaching::default(),
     };
     session.context.tasks.shared.outbox.resend();
     session.context.events.resend();
@@ -122,8 +123,7 @@ struct Session<'a> {
     recovered_at: Timestamp,
     last_message_at: Instant,
     checks: JoinSet<wire::NetworksChecked>,
-    /// Local containers to which the manager has not responded yet.
-    attaching: Option<ConnectedContainers>,
+    attaching: Attaching,
 }
 
 impl Session<'_> {
@@ -178,10 +178,11 @@ impl Session<'_> {
                 () = networks.description_changed() => self.describe().await,
                 Ok(()) = self.context.tls.changed() => self.send_tls_info(),
                 Ok(()) = self.context.dead_peers.changed() => self.send_dead_peers(),
-                Ok(()) = containers.changed(), if self.attaching.is_none() => {
+                Ok(()) = containers.changed(), if self.attaching.is_ready() => {
                     let containers = containers.borrow_and_update().clone();
-                    self.send_containers(containers)
+                    self.send_containers(&containers)
                 }
+                () = self.attaching.expired() => Ok(()),
             };
             if let Err(ended) = result {
                 return ended;
@@ -256,12 +257,13 @@ impl Session<'_> {
                 self.context.permissions.add(permission);
             }
             Some(manager_message::Message::EventsAck(ack)) => {
+                self.attaching.confirm();
                 self.context.events.acknowledge(ack.sequence);
             }
             Some(manager_message::Message::ContainersAttached(attached)) => {
                 let attached = attached.containers.into_iter();
                 let attached = attached.filter_map(|it| it.try_into().ok()).collect();
-                if let Some(containers) = self.attaching.take() {
+                if let Some(containers) = self.attaching.respond() {
                     self.context.networks.set_attachments(&containers, attached);
                 }
             }
@@ -272,14 +274,17 @@ impl Session<'_> {
     }
 
     /// Sends all local containers on networks of the swarm, once they are known.
-    fn send_containers(&mut self, containers: ConnectedContainers) -> Result<(), Ended> {
-        let Some(all) = &containers else {
+    fn send_containers(&mut self, containers: &ConnectedContainers) -> Result<(), Ended> {
+        let Some(all) = containers else {
             return Ok(());
         };
+        if let Err(refusals) = self.attaching.request(containers, Instant::now()) {
+            self.context.networks.set_attachments(containers, refusals);
+            return Ok(());
+        }
         let message = wire::ConnectedContainers {
             containers: all.values().map(Into::into).collect(),
         };
-        self.attaching = Some(containers);
         self.send(agent_message::Message::ConnectedContainers(message))
     }
 

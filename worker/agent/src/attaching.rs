@@ -1,0 +1,135 @@
+//! Requests to the leader for the addresses of local containers on networks of the swarm.
+//!
+//! A leader of an earlier version ignores them, and does not report its version. But each session starts
+//! with a request, usually without containers, to which other leaders respond at once.
+
+use std::time::Duration;
+
+use executor::ConnectedContainers;
+use tokio::time::Instant;
+use types::local::ContainerAttachments;
+
+/// Time after which a leader that has ignored a request without containers counts as too old.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// The state of these requests in one session.
+#[derive(Debug, Default)]
+pub(crate) struct Attaching {
+    /// The request to which the leader has not responded yet.
+    pending: Option<ConnectedContainers>,
+    support: Support,
+}
+
+/// Whether the leader attaches local containers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Support {
+    #[default]
+    Unknown,
+    ExpectedUntil(Instant),
+    Missing,
+    Confirmed,
+}
+
+impl Attaching {
+    /// Whether [`Self::request`] can be called: the leader handles one request at a time.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.pending.is_none() || self.support == Support::Missing
+    }
+
+    /// Notes a request, which the caller sends.
+    ///
+    /// # Errors
+    /// The response in place of a leader that would ignore it.
+    pub(crate) fn request(
+        &mut self,
+        containers: &ConnectedContainers,
+        now: Instant,
+    ) -> Result<(), Vec<ContainerAttachments>> {
+        let mut ids = containers.iter().flat_map(|all| all.keys().copied());
+        if self.support == Support::Missing {
+            let refusal = |id| ContainerAttachments {
+                id,
+                attachments: vec![],
+                problem:
+                    "the leader does not attach containers without a service to networks of the \
+                          swarm: upgrade managers of earlier versions"
+                        .to_owned(),
+            };
+            return Err(ids.map(refusal).collect());
+        }
+        if self.support == Support::Unknown && ids.next().is_none() {
+            self.support = Support::ExpectedUntil(now + SILENCE_MAX);
+        }
+        self.pending = Some(containers.clone());
+        Ok(())
+    }
+
+    /// Notes a response. Returns its request.
+    pub(crate) fn respond(&mut self) -> Option<ConnectedContainers> {
+        self.confirm();
+        self.pending.take()
+    }
+
+    /// Notes a message that leaders of earlier versions do not send.
+    pub(crate) fn confirm(&mut self) {
+        self.support = Support::Confirmed;
+    }
+
+    /// Completes once if the leader turns out to be too old.
+    pub(crate) async fn expired(&mut self) {
+        let Support::ExpectedUntil(end) = self.support else {
+            return std::future::pending().await;
+        };
+        tokio::time::sleep_until(end).await;
+        self.support = Support::Missing;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::TaskId;
+    use types::local::ConnectedContainer;
+
+    use super::*;
+
+    fn containers(count: u128) -> ConnectedContainers {
+        let all = (1..=count).map(TaskId::from_number).map(|id| {
+            let (name, networks) = (String::new(), vec![]);
+            (id, ConnectedContainer { id, name, networks })
+        });
+        Some(Arc::new(all.collect()))
+    }
+
+    async fn expires(attaching: &mut Attaching) -> bool {
+        let expired = tokio::time::timeout(SILENCE_MAX * 2, attaching.expired());
+        expired.await.is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn containers_are_refused_while_the_leader_ignores_requests() {
+        let mut attaching = Attaching::default();
+        attaching.request(&containers(0), Instant::now()).unwrap();
+        assert!(!attaching.is_ready());
+        assert!(expires(&mut attaching).await && attaching.is_ready());
+        let refused = attaching.request(&containers(1), Instant::now());
+        assert!(refused.unwrap_err()[0].problem.contains("upgrade managers"));
+        // It was only slow.
+        assert_eq!(attaching.respond(), Some(containers(0)));
+        attaching.request(&containers(1), Instant::now()).unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_leader_is_not_mistaken_for_an_earlier_version() {
+        for (count, is_confirmed) in [(1, false), (0, true)] {
+            let mut attaching = Attaching::default();
+            let request = containers(count);
+            attaching.request(&request, Instant::now()).unwrap();
+            if is_confirmed {
+                attaching.confirm();
+            }
+            assert!(!expires(&mut attaching).await, "{count} containers");
+        }
+    }
+}

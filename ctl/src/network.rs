@@ -6,7 +6,7 @@ pub(crate) mod inspect;
 mod ls;
 mod prune;
 mod rm;
-mod scopes;
+pub(crate) mod scopes;
 mod verify;
 
 use clap::Subcommand;

@@ -91,7 +91,9 @@ impl From<ControlError> for Error {
     fn from(error: ControlError) -> Self {
         let text = error.to_string();
         let kind = match error {
-            ControlError::NotFound { .. } | ControlError::Unknown { .. } => {
+            ControlError::NotFound { .. }
+            | ControlError::NoNetwork { .. }
+            | ControlError::Unknown { .. } => {
                 return Self::not_found(text);
             }
             ControlError::NoImage { .. } => return Self::not_found(text),

@@ -10,6 +10,7 @@ use serde_json::json;
 use transport::authorize::Caller;
 use types::filter::{self, Filters as Checked};
 use types::id::ID_LEN;
+use types::local::NetworkEndpoint;
 use types::network::NetworkDriver;
 use types::{NetworkId, ServiceId, Timestamp};
 use worker::local::LocalContainers;
@@ -27,6 +28,7 @@ const TASKS_STOP_MAX: Duration = Duration::from_mins(2);
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A network, and who answers for it.
+#[derive(Clone)]
 struct Found {
     wire: Network,
     is_predefined: bool,
@@ -102,20 +104,24 @@ fn local(local: LocalNetwork) -> Found {
     }
 }
 
-/// Finds a network by ID, name, or unique ID prefix.
-fn find(all: Vec<Found>, key: &str, scope: &str) -> Result<Found, Error> {
-    let mut all = all;
-    all.retain(|it| scope.is_empty() || it.wire.scope == scope);
-    let exact = |it: &Found| it.wire.id == key || it.wire.name == key;
-    if let Some(at) = all.iter().position(exact) {
-        return Ok(all.swap_remove(at));
-    }
-    all.retain(|it| it.wire.id.starts_with(key));
-    match all.len() {
-        1 => Ok(all.swap_remove(0)),
-        0 => Err(Error::not_found(format!("network {key} not found"))),
-        count => Err(Error::invalid(format!(
-            "network {key} is ambiguous ({count} matches found on name)"
+fn select<'a>(all: impl IntoIterator<Item = &'a Found>, key: &str) -> Vec<&'a Found> {
+    syntax::key::select(all, key, |found| (&found.wire.id, &found.wire.name))
+}
+
+/// Finds a network by ID, name, or unique ID prefix. An empty scope stands for all.
+fn find<'a>(all: &'a [Found], key: &str, scope: &str) -> Result<&'a Found, Error> {
+    let in_scope = all
+        .iter()
+        .filter(|found| scope.is_empty() || found.wire.scope == scope);
+    match select(in_scope, key)[..] {
+        [found] => Ok(found),
+        [] if scope == "swarm" && !select(all, key).is_empty() => Err(Error::not_found(format!(
+            "network {key} not found in the swarm: it belongs to this node only"
+        ))),
+        [] => Err(Error::not_found(format!("network {key} not found"))),
+        ref several => Err(Error::invalid(format!(
+            "network {key} is ambiguous ({} matches found on name)",
+            several.len()
         ))),
     }
 }
@@ -124,15 +130,52 @@ fn find(all: Vec<Found>, key: &str, scope: &str) -> Result<Found, Error> {
 /// machine are also found without a quorum.
 async fn lookup(request: &Request, scope: &str) -> Result<(Found, Option<ControlApi>), Error> {
     let (api, key) = (&request.api, request.key());
-    let own = match find(all(api, None)?, key, scope) {
-        Ok(own) if own.wire.id == key || own.wire.name == key => return Ok((own, None)),
-        own if scope == "local" => return Ok((own?, None)),
+    // The cluster can have a network that the key names better, or as well.
+    let known = all(api, request.unconfirmed_cluster().as_ref())?;
+    let own = match find(&known, key, scope) {
+        own if scope == "local" => return Ok((own?.clone(), None)),
+        Ok(own) if own.place == NetworkScope::Machine => Some(own.clone()),
+        Ok(_) | Err(_) => None,
+    };
+    let own = match own {
+        Some(own) if own.wire.id == key || own.wire.name == key => return Ok((own, None)),
         own => own,
     };
     match request.cluster_of_manager().await {
-        Ok(cluster) => Ok((find(all(api, cluster.as_ref())?, key, scope)?, cluster)),
-        Err(unavailable) => own.map(|own| (own, None)).map_err(|_| unavailable),
+        Ok(cluster) => {
+            let all = all(api, cluster.as_ref())?;
+            Ok((find(&all, key, scope)?.clone(), cluster))
+        }
+        Err(unavailable) => own.map(|own| (own, None)).ok_or(unavailable),
     }
+}
+
+/// The key with which a container gets this network: the preferred one, unless the node would select
+/// another network with it. The node prefers its own ones, because it does not know all of the cluster.
+fn key_for_container(all: &[Found], found: &Found, preferred: &str) -> String {
+    let own = all
+        .iter()
+        .filter(|other| other.place == NetworkScope::Machine);
+    let mut selected = select(own, preferred).into_iter();
+    if selected.all(|other| other.wire.id == found.wire.id) {
+        preferred.to_owned()
+    } else {
+        found.wire.id.clone()
+    }
+}
+
+/// Rejects networks of a new container that are ambiguous. Missing ones are reported when it starts.
+pub(crate) fn resolve(request: &Request, endpoints: &mut [NetworkEndpoint]) -> Result<(), Error> {
+    if endpoints.is_empty() {
+        return Ok(());
+    }
+    let all = all(&request.api, request.unconfirmed_cluster().as_ref())?;
+    for NetworkEndpoint { network, .. } in endpoints {
+        if !select(&all, network).is_empty() {
+            *network = key_for_container(&all, find(&all, network, "")?, network);
+        }
+    }
+    Ok(())
 }
 
 pub(crate) async fn list(request: Request) -> Answer {
@@ -316,7 +359,8 @@ struct Connection {
 
 pub(crate) async fn connect(mut request: Request) -> Answer {
     let connection: Connection = request.json().await?;
-    let network = lookup(&request, "").await?.0.wire.name;
+    let (found, _) = lookup(&request, "").await?;
+    let network = key_for_container(&all(&request.api, None)?, &found, &found.wire.name);
     let settings = connection.endpoint_config.unwrap_or_default();
     let endpoint = settings.into_endpoint(network)?;
     let connected = request
@@ -332,9 +376,9 @@ pub(crate) async fn disconnect(mut request: Request) -> Answer {
     // A container of this machine also leaves a network of the cluster without a quorum.
     let cluster = request.cluster_of_manager().await;
     let cluster = cluster.unwrap_or_else(|_| request.unconfirmed_cluster());
-    let network = find(all(&request.api, cluster.as_ref())?, request.key(), "")?
-        .wire
-        .name;
+    let all = all(&request.api, cluster.as_ref())?;
+    let found = find(&all, request.key(), "")?;
+    let network = key_for_container(&all, found, &found.wire.name);
     match request
         .api
         .local()?

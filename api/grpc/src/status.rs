@@ -14,7 +14,10 @@ fn code(error: &Error) -> Code {
         Error::Invalid(_) | Error::Filter(_) | Error::Ambiguous { .. } | Error::Objects(_) => {
             Code::InvalidArgument
         }
-        Error::NotFound { .. } | Error::Unknown { .. } | Error::NoImage { .. } => Code::NotFound,
+        Error::NotFound { .. }
+        | Error::NoNetwork { .. }
+        | Error::Unknown { .. }
+        | Error::NoImage { .. } => Code::NotFound,
         Error::NameTaken { .. } | Error::Exists { .. } => Code::AlreadyExists,
         // Docker Swarm returns Unknown, which clients cannot distinguish from an internal error.
         Error::Stale { .. } => Code::Aborted,

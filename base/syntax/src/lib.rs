@@ -7,6 +7,7 @@ pub mod device;
 pub mod duration;
 pub mod env;
 pub mod host;
+pub mod key;
 pub mod mount;
 pub mod port;
 pub mod restart;

@@ -15,6 +15,7 @@ use tonic::transport::Channel;
 use super::flags::SpecFlags;
 use crate::connect::Connection;
 use crate::error::Error;
+use crate::network::scopes::Scopes;
 use crate::object::parse;
 use crate::{image, output};
 
@@ -51,7 +52,13 @@ impl NewFlags {
     /// Creates the container.
     pub(super) async fn create(self, connection: &Connection) -> Result<CreateResponse, Error> {
         let mut image = Image::new(connection, self.spec.image(), self.pull, self.quiet)?;
-        let spec = self.spec.into_spec(|name| std::env::var(name).ok())?;
+        let mut spec = self.spec.into_spec(|name| std::env::var(name).ok())?;
+        if !spec.networks.is_empty() {
+            let mut scopes = Scopes::new(connection).await?;
+            for endpoint in &mut spec.networks {
+                endpoint.network = scopes.key_for_container(&endpoint.network).await?;
+            }
+        }
         let request = CreateRequest {
             name: self.name.unwrap_or_default(),
             spec: Some(spec),

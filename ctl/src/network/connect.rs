@@ -76,7 +76,7 @@ impl Connect {
         let may_be_task = may_be_task(&mut scopes, &request.network).await?;
         if scopes.has_local() {
             let endpoint = local::NetworkEndpoint {
-                network: request.network.clone(),
+                network: scopes.key_for_container(&request.network).await?,
                 aliases: request.aliases.clone(),
                 ips: request.addresses.clone(),
                 mac_address: self.mac_address.clone(),
@@ -125,7 +125,7 @@ impl Disconnect {
         if scopes.has_local() {
             let request = local::DisconnectNetworkRequest {
                 container: self.container.clone(),
-                network: self.network.clone(),
+                network: scopes.key_for_container(&self.network).await?,
                 force: self.force && !may_be_task,
             };
             match scopes.local()?.disconnect_network(request).await {

@@ -101,6 +101,7 @@ impl Create {
             Some(scope) => scope == "local",
             None => !scopes.has_swarm && !needs_swarm,
         };
+        scopes.check_name(&spec.name, is_local).await?;
         if is_local {
             if !has_driver {
                 spec.driver = NetworkDriver::Bridge;

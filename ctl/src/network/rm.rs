@@ -44,10 +44,11 @@ impl Rm {
 
 /// Returns false if the user has refused the removal.
 async fn remove(scopes: &mut Scopes, key: &str) -> Result<bool, Error> {
-    let key = key.to_owned();
-    match scopes.find(&key).await? {
+    let found = scopes.find(key).await?;
+    let id = found.key().to_owned();
+    match found {
         Found::Local(_) => {
-            let request = local::RemoveNetworkRequest { key };
+            let request = local::RemoveNetworkRequest { key: id };
             scopes.local()?.remove(request).await?;
         }
         Found::Swarm(found) => {
@@ -59,7 +60,7 @@ async fn remove(scopes: &mut Scopes, key: &str) -> Result<bool, Error> {
             {
                 return Ok(false);
             }
-            let request = RemoveNetworkRequest { key };
+            let request = RemoveNetworkRequest { key: id };
             scopes.swarm.remove_network(request).await?;
         }
     }

@@ -1,11 +1,13 @@
 //! The networks of the local node, and those of its swarm.
 
+use std::time::Duration;
+
 use proto::control::{GetNetworkRequest, GetNetworkResponse};
 use proto::daemon::GetStatusRequest;
 use proto::daemon::get_status_response::State;
 use proto::local::local_networks_client::LocalNetworksClient;
 use proto::local::{ListNetworksRequest, LocalNetwork};
-use proto::objects::NodeRole;
+use proto::objects::{self, NodeRole};
 use tonic::Code;
 use tonic::transport::Channel;
 use types::Network;
@@ -13,8 +15,11 @@ use types::Network;
 use crate::connect::{Connection, Control, Host};
 use crate::error::Error;
 
+/// How long a command about this node waits to learn whether the swarm has a network of the same name.
+const SWARM_LOOKUP_MAX: Duration = Duration::from_secs(1);
+
 /// Clients for the networks that a command can use.
-pub(super) struct Scopes {
+pub(crate) struct Scopes {
     /// `None` for a remote cluster.
     local: Option<LocalNetworksClient<Channel>>,
     pub(super) swarm: Control,
@@ -30,12 +35,41 @@ pub(super) enum Found {
     Swarm(Box<GetNetworkResponse>),
 }
 
+impl Found {
+    fn object(&self) -> Option<&objects::Network> {
+        match self {
+            Self::Local(local) => local.network.as_ref(),
+            Self::Swarm(found) => found.network.as_ref()?.network.as_ref(),
+        }
+    }
+
+    /// Predefined networks of the node have none.
+    fn id(&self) -> &str {
+        let is_predefined = matches!(self, Self::Local(local) if local.predefined);
+        let object = self.object().filter(|_| !is_predefined);
+        object.map_or("", |object| &object.id)
+    }
+
+    fn name(&self) -> &str {
+        let spec = self.object().and_then(|object| object.spec.as_ref());
+        spec.map_or("", |spec| &spec.name)
+    }
+
+    /// A key that names no other network.
+    pub(super) fn key(&self) -> &str {
+        match self.id() {
+            "" => self.name(),
+            id => id,
+        }
+    }
+}
+
 impl Scopes {
     pub(super) async fn connect(host: &Host) -> Result<Self, Error> {
         Self::new(&host.connect().await?).await
     }
 
-    pub(super) async fn new(connection: &Connection) -> Result<Self, Error> {
+    pub(crate) async fn new(connection: &Connection) -> Result<Self, Error> {
         let swarm = connection.control();
         if connection.is_remote() {
             return Ok(Self {
@@ -89,62 +123,112 @@ impl Scopes {
         }
     }
 
-    /// Finds a network by its name, ID or unique ID prefix.
+    /// Finds a network by its ID, name or unique ID prefix.
     pub(super) async fn find(&mut self, key: &str) -> Result<Found, Error> {
-        let local = select(self.local_networks().await?, key)?;
-        let swarm = match self.has_manager && local.as_ref().is_none_or(|it| !it.predefined) {
-            true => {
-                let request = GetNetworkRequest {
-                    key: key.to_owned(),
-                };
-                match self.swarm.get_network(request).await {
-                    Ok(found) => Some(found.into_inner()),
-                    Err(status) if status.code() == Code::NotFound => None,
-                    Err(status) => return Err(status.into()),
-                }
-            }
-            false => None,
+        let local = self.find_local(key).await?;
+        let swarm = if is_predefined(&local) {
+            None
+        } else {
+            self.find_in_swarm(key).await?
         };
-        match (local, swarm) {
-            (Some(local), None) => Ok(Found::Local(Box::new(local))),
-            (None, Some(swarm)) => Ok(Found::Swarm(Box::new(swarm))),
-            (None, None) => {
-                let hint = match self.has_swarm && !self.has_manager {
-                    true => " on this node: only managers know the networks of the swarm",
-                    false => "",
-                };
-                Err(tonic::Status::not_found(format!("network {key} not found{hint}")).into())
-            }
-            (Some(local), Some(swarm)) => {
-                let swarm = swarm.network.and_then(|view| view.network);
-                Err(Error::Failed(format!(
-                    "network {key} exists on this node and in the swarm: use ID {} or {}",
-                    local.network.unwrap_or_default().id,
-                    swarm.unwrap_or_default().id,
-                )))
-            }
+        choose(local.into_iter().chain(swarm), key)?.ok_or_else(|| {
+            let hint = if self.has_swarm && !self.has_manager {
+                " on this node: only managers know the networks of the swarm"
+            } else {
+                ""
+            };
+            tonic::Status::not_found(format!("network {key} not found{hint}")).into()
+        })
+    }
+
+    /// The key with which a container of this node gets the network that the user means. The node itself
+    /// prefers its own networks, because it does not know all of the swarm.
+    pub(crate) async fn key_for_container(&mut self, key: &str) -> Result<String, Error> {
+        let local = self.find_local(key).await?;
+        if local.is_empty() || is_predefined(&local) {
+            return Ok(key.to_owned());
         }
+        let swarm = self.find_in_swarm_if_available(key).await;
+        Ok(match choose(local.into_iter().chain(swarm), key)? {
+            Some(found @ Found::Swarm(_)) => found.key().to_owned(),
+            Some(Found::Local(_)) | None => key.to_owned(),
+        })
+    }
+
+    /// Rejects the name of a new network if the other scope has it, which checks only its own names.
+    pub(super) async fn check_name(&mut self, name: &str, is_local: bool) -> Result<(), Error> {
+        let (others, place) = if is_local {
+            let found = self.find_in_swarm_if_available(name).await;
+            (found.into_iter().collect(), "in the swarm")
+        } else {
+            // A daemon that runs no containers has no such list.
+            let found = self.find_local(name).await;
+            (found.unwrap_or_default(), "on this node")
+        };
+        if is_predefined(&others) || others.iter().all(|other| other.name() != name) {
+            return Ok(());
+        }
+        Err(Error::Failed(format!(
+            "network {name} already exists {place}: use another name, or run \"swarmctl network rm \
+             {name}\" first"
+        )))
+    }
+
+    async fn find_local(&mut self, key: &str) -> Result<Vec<Found>, Error> {
+        let all = self.local_networks().await?.into_iter();
+        let all = all.map(|network| Found::Local(Box::new(network)));
+        Ok(select(all, key))
+    }
+
+    async fn find_in_swarm(&mut self, key: &str) -> Result<Option<Found>, Error> {
+        if !self.has_manager {
+            return Ok(None);
+        }
+        let request = GetNetworkRequest {
+            key: key.to_owned(),
+        };
+        match self.swarm.get_network(request).await {
+            Ok(found) => Ok(Some(Found::Swarm(Box::new(found.into_inner())))),
+            Err(status) if status.code() == Code::NotFound => Ok(None),
+            Err(status) => Err(status.into()),
+        }
+    }
+
+    /// Networks of this node must also work while its manager is locked or has no quorum.
+    async fn find_in_swarm_if_available(&mut self, key: &str) -> Option<Found> {
+        let found = tokio::time::timeout(SWARM_LOOKUP_MAX, self.find_in_swarm(key)).await;
+        found.ok()?.ok()?
     }
 }
 
-/// Selects by the complete name or ID, or else by a unique prefix of the ID.
-fn select(networks: Vec<LocalNetwork>, key: &str) -> Result<Option<LocalNetwork>, Error> {
-    let mut starting = vec![];
-    for network in networks {
-        let object = network.network.clone().unwrap_or_default();
-        let name = object.spec.unwrap_or_default().name;
-        // Predefined networks have no ID.
-        if name == key || (!network.predefined && object.id == key) {
-            return Ok(Some(network));
-        }
-        if !network.predefined && !key.is_empty() && object.id.starts_with(key) {
-            starting.push(network);
-        }
-    }
-    match starting.len() {
-        0 | 1 => Ok(starting.pop()),
-        count => Err(Error::Failed(format!(
-            "{count} networks have an ID that starts with {key}: use more characters or the name"
+fn is_predefined(networks: &[Found]) -> bool {
+    matches!(networks, [Found::Local(local)] if local.predefined)
+}
+
+fn select(networks: impl IntoIterator<Item = Found>, key: &str) -> Vec<Found> {
+    // Only the swarm ignores the case of names.
+    let named = networks.into_iter().map(|found| {
+        let is_named = matches!(found, Found::Swarm(_)) && found.name().eq_ignore_ascii_case(key);
+        let name = if is_named { key } else { found.name() };
+        (name.to_owned(), found)
+    });
+    let selected = syntax::key::select(named, key, |(name, found)| (found.id(), name));
+    selected.into_iter().map(|(_, found)| found).collect()
+}
+
+/// The network that a key names, if there is only one.
+fn choose(networks: impl IntoIterator<Item = Found>, key: &str) -> Result<Option<Found>, Error> {
+    let mut selected = select(networks, key);
+    match &selected[..] {
+        [] | [_] => Ok(selected.pop()),
+        [local @ Found::Local(_), swarm @ Found::Swarm(_)] => Err(Error::Failed(format!(
+            "network {key} exists on this node and in the swarm: use ID {} or {}",
+            local.id(),
+            swarm.id(),
+        ))),
+        several => Err(Error::Failed(format!(
+            "{} networks have an ID that starts with {key}: use more characters or the name",
+            several.len()
         ))),
     }
 }
@@ -158,48 +242,70 @@ pub(super) fn network(local: &LocalNetwork) -> Result<Network, Error> {
 
 #[cfg(test)]
 mod tests {
-    use proto::objects;
+    use proto::control::NetworkView;
 
     use super::*;
 
-    #[test]
-    fn local_networks_are_selected_by_name_and_id() {
-        let network = |id: &str, name: &str, predefined| LocalNetwork {
-            network: Some(objects::Network {
-                id: id.to_owned(),
-                spec: Some(objects::NetworkSpec {
-                    name: name.to_owned(),
-                    ..objects::NetworkSpec::default()
-                }),
-                ..objects::Network::default()
+    fn object(id: &str, name: &str) -> objects::Network {
+        objects::Network {
+            id: id.to_owned(),
+            spec: Some(objects::NetworkSpec {
+                name: name.to_owned(),
+                ..objects::NetworkSpec::default()
             }),
-            predefined,
-            endpoints: vec![],
-        };
-        let all = [
-            network("0000", "bridge", true),
-            network("ab12", "front", false),
-            network("ab34", "ab1", false),
-        ];
-        for (key, expected) in [
-            ("bridge", Some("bridge")),
-            ("front", Some("front")),
-            ("ab34", Some("ab1")),
-            ("ab1", Some("ab1")),
-            ("ab12", Some("front")),
-            ("ab3", Some("ab1")),
-            ("0000", None),
-            ("fro", None),
-            ("", None),
-        ] {
-            let found = select(all.to_vec(), key).unwrap();
-            let name = found.and_then(|it| Some(it.network?.spec?.name));
-            assert_eq!(name.as_deref(), expected, "{key}");
+            ..objects::Network::default()
         }
-        let error = select(all.to_vec(), "ab").err().unwrap().to_string();
-        assert!(
-            error.starts_with("2 networks have an ID that starts with ab"),
-            "{error}"
-        );
+    }
+
+    fn networks() -> Vec<Found> {
+        let local = |id, name, predefined| {
+            Found::Local(Box::new(LocalNetwork {
+                network: Some(object(id, name)),
+                predefined,
+                endpoints: vec![],
+            }))
+        };
+        let swarm = |id, name| {
+            Found::Swarm(Box::new(GetNetworkResponse {
+                network: Some(NetworkView {
+                    network: Some(object(id, name)),
+                    ..NetworkView::default()
+                }),
+                ..GetNetworkResponse::default()
+            }))
+        };
+        vec![
+            local("0000", "bridge", true),
+            local("ef78", "ab12", false),
+            local("ab12", "front", false),
+            local("ab34", "cd56", false),
+            swarm("cd56", "front"),
+            swarm("gh90", "Ef"),
+        ]
+    }
+
+    #[test]
+    fn networks_of_both_scopes_are_selected_by_id_and_name() {
+        for (key, expected) in [
+            ("bridge", "bridge"),
+            ("ab12", "ab12"),
+            ("cd56", "cd56"),
+            ("ef", "gh90"),
+            ("ab3", "ab34"),
+            ("0000", "none"),
+            ("fro", "none"),
+            ("", "none"),
+            ("ab", "2 networks have an ID that starts with ab"),
+            (
+                "front",
+                "on this node and in the swarm: use ID ab12 or cd56",
+            ),
+        ] {
+            let outcome = match choose(networks(), key) {
+                Ok(found) => found.as_ref().map_or("none", Found::key).to_owned(),
+                Err(error) => error.to_string(),
+            };
+            assert!(outcome.contains(expected), "{key}: {outcome}");
+        }
     }
 }

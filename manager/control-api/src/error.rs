@@ -31,6 +31,15 @@ pub enum Error {
         /// Number of matching objects.
         count: usize,
     },
+    /// A service names a network that the swarm does not have. A node may have one with this name.
+    #[error(
+        "network {key} not found in the swarm, and services cannot use networks of a single node \
+         (scope local): create an overlay network"
+    )]
+    NoNetwork {
+        /// The key in the request.
+        key: String,
+    },
     /// No client or join token has this name.
     #[error("{what} {key} not found")]
     Unknown {

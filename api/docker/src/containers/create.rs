@@ -43,6 +43,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     if keeps_cmd || !platform.is_empty() {
         compare_with_image(api, &mut spec, platform, keeps_cmd).await?;
     }
+    crate::networks::resolve(&request, &mut spec.networks)?;
     let local = api.local()?;
     let created = match local.create(request.query.get("name"), spec).await {
         Err(local::Error::Executor(ExecutorError::Fatal(problem))) => Err(Error::invalid(problem)),

@@ -24,7 +24,10 @@ pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
         let target = match super::predefined(&requested) {
             Some(driver) => driver.to_string().into(),
             None => {
-                let network = key::network(state, &requested)?;
+                let network = key::network(state, &requested).map_err(|error| match error {
+                    Error::NotFound { key, .. } => Error::NoNetwork { key },
+                    other => other,
+                })?;
                 let wrong = |problem: String| {
                     Invalid::new(format!("Networks[{index}].Target"), problem).into()
                 };

@@ -91,6 +91,9 @@ fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
             Error::NotFound { kind, key } if invalid.contains(&(*kind, key.clone())) => {
                 port_problem(&draft.state, &service.spec)
             }
+            Error::NoNetwork { key } if invalid.contains(&(Kind::Network, key.clone())) => {
+                port_problem(&draft.state, &service.spec)
+            }
             error => Some(problem(&draft.state, &service.spec, error)),
         };
         draft.problems.extend(found);
@@ -169,6 +172,10 @@ fn problem(state: &State, spec: &ServiceSpec, error: &Error) -> ObjectProblem {
                 Kind::Node | Kind::Task | Kind::Cluster | Kind::Stack => "",
             };
             field.clone_into(&mut problem.field);
+            problem.value.clone_from(key);
+        }
+        Error::NoNetwork { key } => {
+            "Networks".clone_into(&mut problem.field);
             problem.value.clone_from(key);
         }
         _ => return port_problem(state, spec).unwrap_or(problem),

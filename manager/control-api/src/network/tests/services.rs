@@ -16,7 +16,7 @@ async fn services_require_existing_networks() {
     )
     .await;
     for (networks, expected) in [
-        (&["back"][..], "network back not found"),
+        (&["back"][..], "network back not found in the swarm"),
         (&["ingress"], "publish a port instead"),
         (&["config"], "create a network with --config-from config"),
         (&["front", "FRONT"], "is listed twice"),

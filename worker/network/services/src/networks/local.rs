@@ -1,5 +1,6 @@
 //! Networks that belong to this node only.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -204,18 +205,21 @@ impl Networks {
 }
 
 pub(crate) fn find(networks: &NodeOnlyNetworks, key: &str) -> Result<Arc<Network>> {
-    let mut all = networks.values();
-    let exact = all.find(|it| it.spec.name == key || it.id.as_str() == key);
-    if let Some(network) = exact {
-        return Ok(Arc::clone(network));
+    match select(networks, key)[..] {
+        [network] => Ok(Arc::clone(network)),
+        [] => Err(LocalNetworkError::NotFound(key.to_owned())),
+        _ => Err(LocalNetworkError::Ambiguous(key.to_owned())),
     }
-    let all = networks.values();
-    let mut matches = all.filter(|it| it.id.as_str().starts_with(key));
-    match (matches.next(), matches.next()) {
-        (Some(network), None) if !key.is_empty() => Ok(Arc::clone(network)),
-        (Some(_), Some(_)) if !key.is_empty() => Err(LocalNetworkError::Ambiguous(key.to_owned())),
-        _ => Err(LocalNetworkError::NotFound(key.to_owned())),
-    }
+}
+
+/// The networks that a key names.
+pub(super) fn select<'a>(
+    networks: &'a BTreeMap<NetworkId, Arc<Network>>,
+    key: &str,
+) -> Vec<&'a Arc<Network>> {
+    syntax::key::select(networks.values(), key, |network| {
+        (network.id.as_str(), &network.spec.name)
+    })
 }
 
 /// The driver of the predefined network with this name.

@@ -8,7 +8,7 @@ use types::{NetworkId, TaskId};
 
 use super::Networks;
 use super::containers::{check, listed};
-use super::local::find;
+use super::local::{find, select};
 use crate::LocalNetworkError;
 use crate::container_networks::{CheckedEndpoint, ContainerNetworks, DEFAULT_BRIDGE_NAMES};
 
@@ -116,11 +116,10 @@ impl Networks {
 
     /// A network of the swarm that this node uses.
     pub(super) fn swarm_network(&self, key: &str) -> Option<NetworkId> {
-        let endpoints = self.endpoints();
-        let mut networks = endpoints.networks.values();
-        let found = networks
-            .find(|it| it.spec.name == key || (!key.is_empty() && it.id.as_str().starts_with(key)));
-        found.map(|network| network.id)
+        match select(&self.endpoints().networks, key)[..] {
+            [network] => Some(network.id),
+            _ => None,
+        }
     }
 
     /// Reserves what a container needs. What an earlier daemon has reserved can have other addresses than the

@@ -1,0 +1,51 @@
+//! Keys with which users name an object: its ID, its name, or the start of its ID.
+
+/// Returns the objects that a key names. A complete ID precedes a name, and a name the start of an ID, so
+/// that nobody can redirect an ID by naming an object after it. Several objects mean that it is ambiguous.
+pub fn select<T>(
+    objects: impl IntoIterator<Item = T>,
+    key: &str,
+    id_and_name: impl Fn(&T) -> (&str, &str),
+) -> Vec<T> {
+    let rank = |object: &T| {
+        let (id, name) = id_and_name(object);
+        let matches = [id == key, name == key, id.starts_with(key)];
+        let rank = matches.into_iter().position(|is_match| is_match);
+        rank.filter(|_| !key.is_empty())
+    };
+    let mut objects: Vec<T> = objects.into_iter().collect();
+    let best = objects.iter().filter_map(rank).min();
+    objects.retain(|object| best.is_some() && rank(object) == best);
+    objects
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn id_precedes_name_and_name_precedes_prefix() {
+        let all = [
+            ("cd56", "ab12"),
+            ("ab12", "front"),
+            ("ab34", "cd"),
+            ("ef78", "front"),
+            ("", "bridge"),
+        ];
+        for (key, expected) in [
+            ("ab12", &["ab12"][..]),
+            ("cd56", &["cd56"]),
+            ("cd", &["ab34"]),
+            ("ab3", &["ab34"]),
+            ("ab", &["ab12", "ab34"]),
+            ("front", &["ab12", "ef78"]),
+            ("bridge", &[""]),
+            ("fro", &[]),
+            ("", &[]),
+        ] {
+            let found = select(all, key, |(id, name)| (id, name));
+            let ids: Vec<&str> = found.iter().map(|(id, _)| *id).collect();
+            assert_eq!(ids, expected, "{key}");
+        }
+    }
+}

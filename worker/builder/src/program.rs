@@ -249,6 +249,7 @@ impl Program {
             networks.set_container(id, own.map_err(|e| Error::Network(e.to_string()))?);
             let reserved = networks.reserve_defined(id).await;
             sandbox = reserved.map_err(|e| Error::Network(e.to_string()))?;
+            spec.sysctls = network_services::default_sysctls();
             let resolver = blocking(reachable_resolv_conf).await;
             spec.dns = Some(Dns {
                 nameservers: resolver.servers,

@@ -55,6 +55,9 @@ pub struct Status {
     pub restart_count: u32,
     /// Published ports of the present run.
     pub ports: Vec<PublishedPort>,
+    /// Whether its network mode is `none` only because it has left its last network.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_disconnected: bool,
     #[serde(skip)]
     pub(crate) activity: Activity,
     /// Number of runs since the daemon started, and the delay before the next one.

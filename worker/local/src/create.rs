@@ -225,6 +225,10 @@ fn check(spec: &LocalSpec) -> Result<(), Error> {
         () if shares_network && !spec.links.is_empty() => "links",
         () if shares_network && !container.hosts.is_empty() => "custom host-to-IP mapping",
         () if shares_network && (publishes || spec.publish_all) => "port publishing",
+        () if shares_network && !container.dns.nameservers.is_empty() => "dns",
+        () if spec.network_mode == "host" && !spec.links.is_empty() => {
+            return invalid("conflicting options: host type networking can't be used with links");
+        }
         () if spec.uts_mode == "host" && !container.hostname.is_empty() => {
             return invalid("conflicting options: hostname and the UTS mode");
         }
@@ -346,9 +350,19 @@ mod tests {
             network_mode: "container:db".to_owned(),
             ..LocalSpec::default()
         };
+        let mut with_dns = shared.clone();
+        let dns = &mut Arc::make_mut(&mut with_dns.task).container.dns;
+        dns.nameservers = vec![[10, 0, 0, 53].into()];
+        let linked_on_host = LocalSpec {
+            network_mode: "host".to_owned(),
+            links: vec!["db".to_owned()],
+            ..LocalSpec::default()
+        };
         for (spec, expected) in [
             (LocalSpec::default(), None),
             (shared.clone(), None),
+            (with_dns, Some("dns and the container type")),
+            (linked_on_host, Some("can't be used with links")),
             (
                 LocalSpec {
                     publish_all: true,

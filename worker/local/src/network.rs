@@ -6,7 +6,15 @@ use types::local::{LocalSpec, NetworkEndpoint};
 use crate::container::LocalContainer;
 use crate::{Error, LocalContainers};
 
+/// The network mode of a container without networks.
+const NONE: &str = "none";
+
 impl LocalContainer {
+    /// Whether its user has chosen `--network none`.
+    fn is_on_none(&self) -> bool {
+        self.spec.network_mode == NONE && !self.status.is_disconnected
+    }
+
     /// Its networks and published ports.
     pub(crate) fn networks(&self) -> Result<ContainerNetworks, Error> {
         let mut names = vec![self.name.clone(), self.short_id()];
@@ -22,23 +30,35 @@ impl LocalContainer {
 impl LocalContainers {
     /// Connects a container to another network, also while it runs.
     pub async fn connect(&self, key: &str, endpoint: NetworkEndpoint) -> Result<(), Error> {
-        let change =
-            move |networks: &Networks, spec: &LocalSpec| networks.connected(spec, endpoint);
+        let change = move |networks: &Networks, container: &LocalContainer| {
+            if container.is_on_none() {
+                return Err(LocalNetworkError::Invalid(format!(
+                    "container {} has the network mode none, which excludes other networks: \
+                     disconnect it from network none first",
+                    container.name
+                )));
+            }
+            networks.connected(&container.spec, endpoint)
+        };
         self.change_networks(key, change).await
     }
 
     /// Disconnects a container from a network, also while it runs.
     pub async fn disconnect(&self, key: &str, network: &str) -> Result<(), Error> {
         let network = network.to_owned();
-        let change =
-            move |networks: &Networks, spec: &LocalSpec| networks.disconnected(spec, &network);
+        let change = move |networks: &Networks, container: &LocalContainer| {
+            if network == NONE && container.is_on_none() {
+                return Ok(container.spec.clone());
+            }
+            networks.disconnected(&container.spec, &network)
+        };
         self.change_networks(key, change).await
     }
 
     async fn change_networks(
         &self,
         key: &str,
-        change: impl FnOnce(&Networks, &LocalSpec) -> Result<LocalSpec, LocalNetworkError>
+        change: impl FnOnce(&Networks, &LocalContainer) -> Result<LocalSpec, LocalNetworkError>
         + Send
         + 'static,
     ) -> Result<(), Error> {
@@ -46,12 +66,13 @@ impl LocalContainers {
         let changed = async move {
             let _busy = entry.busy.lock().await;
             let before = entry.get();
-            let spec = change(this.shared.executor.networks(), &before.spec)?;
+            let spec = change(this.shared.executor.networks(), &before)?;
             let mut after = LocalContainer::clone(&before);
             after.spec = spec.clone();
             let mut changed = this.adjust(&after).await;
             if changed.is_ok() {
                 let save = |container: &mut LocalContainer| {
+                    container.status.is_disconnected = spec.network_mode == NONE;
                     container.spec = spec;
                     Ok(())
                 };
@@ -86,9 +107,9 @@ impl LocalContainers {
     /// Disconnects all containers from the networks of the swarm, which the node leaves.
     pub async fn leave_swarm(&self) {
         for container in self.on_swarm() {
-            let change = |networks: &Networks, spec: &LocalSpec| {
-                let without = networks.without_swarm(spec)?;
-                Ok(without.unwrap_or_else(|| spec.clone()))
+            let change = |networks: &Networks, container: &LocalContainer| {
+                let without = networks.without_swarm(&container.spec)?;
+                Ok(without.unwrap_or_else(|| container.spec.clone()))
             };
             if let Err(error) = self.change_networks(&container, change).await {
                 let error = failure::chain(&error);

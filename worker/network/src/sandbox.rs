@@ -106,6 +106,16 @@ impl Interface {
         self.addresses.iter().chain(&self.link_local)
     }
 
+    /// The addresses to which names lead. Unless users have enabled IPv6 on its network, an IPv6 address
+    /// only serves clients of published ports: programs prefer it, but many servers only listen on IPv4.
+    pub fn named_addresses(&self, network_has_ipv6: bool) -> Vec<IpAddr> {
+        let has_ipv6 = network_has_ipv6 && !self.is_ingress;
+        let addresses = self.addresses.iter().map(IpNet::addr);
+        addresses
+            .filter(|address| has_ipv6 || address.is_ipv4())
+            .collect()
+    }
+
     /// Its address of a family.
     pub fn address(&self, is_ipv4: bool) -> Option<IpAddr> {
         let mut addresses = self.addresses.iter().map(IpNet::addr);
@@ -135,16 +145,20 @@ impl Sandbox {
         }
     }
 
-    /// Addresses of the container for its own programs: those on its first network.
+    /// The interface that represents the container for its own programs: that of its first network.
+    pub fn own_interface(&self) -> Option<&Interface> {
+        let mut interfaces = self.interfaces.iter();
+        let first = interfaces.find(|one| one.network.is_some() && !one.is_ingress);
+        first.or(self.interfaces.first())
+    }
+
+    /// The addresses of [`Self::own_interface`].
     pub fn own_addresses(&self) -> Vec<IpAddr> {
-        let first = self
-            .interfaces
-            .iter()
-            .find(|one| one.network.is_some() && !one.is_ingress);
-        let first = first.or(self.interfaces.first());
-        first.map_or_else(Vec::new, |one| {
-            one.addresses.iter().map(IpNet::addr).collect()
-        })
+        let addresses = self
+            .own_interface()
+            .into_iter()
+            .flat_map(|one| &one.addresses);
+        addresses.map(IpNet::addr).collect()
     }
 
     /// Addresses on the interface with the default route.

@@ -82,8 +82,10 @@ impl LocalOptions {
         spec.shares_hostname = self.shares_hostname;
         if let Some(network) = &self.network {
             spec.network = Namespace::Join(network.namespace.clone());
-            // They belong to the other container.
-            spec.sysctls.retain(|name, _| !name.starts_with("net."));
+            // Defaults would replace the settings of the other container.
+            let requested = &task.spec.container.sysctls;
+            let is_requested = |name: &str| requested.keys().any(|key| &**key == name);
+            spec.sysctls.retain(|name, _| is_requested(name));
             let readonly = spec.readonly_rootfs;
             let files = ["hosts", "hostname", "resolv.conf"];
             spec.mounts.extend(files.map(|file| RuntimeMount {

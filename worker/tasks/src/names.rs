@@ -15,9 +15,13 @@ use types::network::NetworkTarget;
 /// Length of the default hostname, the start of the task ID as in Docker.
 const HOSTNAME_ID_BYTES: usize = 12;
 
-/// Lines of `/etc/hosts`: those of the spec, then the container's hostname with its addresses.
-pub(crate) fn hosts(task: &Task, hostname: &str, sandbox: Option<&Sandbox>) -> Vec<HostEntry> {
-    let own = sandbox.map_or_else(Vec::new, Sandbox::own_addresses);
+/// Lines of `/etc/hosts`: those of the spec, then the container's hostname with its `own` addresses.
+pub(crate) fn hosts(
+    task: &Task,
+    hostname: &str,
+    own: Vec<IpAddr>,
+    sandbox: Option<&Sandbox>,
+) -> Vec<HostEntry> {
     let own_name = own_name(task, hostname);
     let aliases = task.spec.container.hosts.iter().filter_map(|alias| {
         let address = match alias.address {

@@ -280,19 +280,15 @@ fn seccomp(options: &SeccompOptions) -> Result<Seccomp, Error> {
     })
 }
 
-/// Adds Docker's defaults: unprivileged programs can use ports below 1024 and send pings.
+/// Adds the defaults of a network namespace.
 fn sysctls(
     requested: &BTreeMap<Text<Sysctl>, String>,
     network: &Namespace,
 ) -> Result<BTreeMap<String, String>, Error> {
-    const DEFAULTS: [(&str, &str); 2] = [
-        ("net.ipv4.ip_unprivileged_port_start", "0"),
-        ("net.ipv4.ping_group_range", "0 2147483647"),
-    ];
     let has_own_network = *network != Namespace::Host;
     let mut sysctls = BTreeMap::new();
     if has_own_network {
-        sysctls.extend(DEFAULTS.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        sysctls = network_services::default_sysctls();
     }
     for (name, value) in requested {
         let field = format!("Sysctls[{name:?}]");

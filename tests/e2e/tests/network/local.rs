@@ -9,6 +9,9 @@ use std::time::Duration;
 use harness::image::ImageRecipe;
 use harness::{Lab, Node, Probe, has_containers, wait_for};
 
+mod options;
+mod removal;
+
 /// Longest pause of a connection. Retransmissions of lost packets take longer.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
@@ -207,4 +210,22 @@ fn local_networks_survive_restart_init_and_leave() {
     let left = ctl(node, "network ls -q");
     assert_eq!(left.lines().count(), 3, "{left}");
     echoes(&mut stream);
+}
+
+#[test]
+fn network_commands_do_only_what_was_requested() {
+    let Some(lab) = machine() else {
+        return;
+    };
+    let node = lab.node(0);
+    ctl(node, "network create early");
+    // Also shows that containers start in a swarm without another address.
+    ctl(node, "init --advertise-addr 127.0.0.1");
+    removal::names_of_both_scopes_are_not_confused(node);
+    removal::network_rm_keeps_other_and_used_networks(node);
+    removal::network_prune_keeps_used_and_unselected_networks(node);
+    options::unspecified_address_publishes_one_family(&lab);
+    options::names_have_only_the_families_of_their_network(&lab);
+    options::network_none_excludes_other_networks(node);
+    options::requested_sysctls_are_kept(node);
 }

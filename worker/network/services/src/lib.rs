@@ -17,6 +17,7 @@ pub use network::{Error, Interface, Sandbox, machine_subnets};
 pub use networks::containers::PortConflict;
 pub use networks::local::{LocalEndpoint, LocalNetwork, LocalNetworkError};
 pub use networks::{
-    Networks, Options, attachments, host_resolv_conf, reachable_resolv_conf, user_resolv_conf,
+    Networks, Options, attachments, default_sysctls, host_resolv_conf, reachable_resolv_conf,
+    user_resolv_conf,
 };
 pub use wireguard_keys::KeyTiming;

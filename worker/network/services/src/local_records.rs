@@ -58,14 +58,16 @@ fn records(
             };
             if let Some(records) = all.get_mut(&network) {
                 let names = names(container, networks, network);
-                records.sets.push(set(*id, names, addresses(interface)));
+                records
+                    .sets
+                    .push(set(*id, names, addresses(interface, networks)));
             }
         }
         if let Some(zone) = sandbox.own_names {
             let mut records = empty(zone, "");
             let links = container.links.iter();
             records.sets = links
-                .filter_map(|link| linked(link, sandbox, sandboxes, containers))
+                .filter_map(|link| linked(link, sandbox, networks, sandboxes, containers))
                 .collect();
             all.insert(zone, records);
         }
@@ -109,14 +111,21 @@ fn set(container: TaskId, names: Vec<String>, addresses: Vec<IpAddr>) -> RecordS
     }
 }
 
-fn addresses(interface: &Interface) -> Vec<IpAddr> {
-    interface.addresses.iter().map(|one| one.addr()).collect()
+fn addresses(interface: &Interface, networks: &NodeOnlyNetworks) -> Vec<IpAddr> {
+    // Networks of the swarm only allocate addresses of their own families.
+    let has_ipv6 = |id| {
+        networks
+            .get(&id)
+            .map_or(id != DEFAULT_BRIDGE, |network| network.spec.ipv6)
+    };
+    interface.named_addresses(interface.network.is_some_and(has_ipv6))
 }
 
 /// The record of a link; `None` while its container does not run or is on other networks.
 fn linked(
     link: &Link,
     from: &Sandbox,
+    networks: &NodeOnlyNetworks,
     sandboxes: &RunningSandboxes,
     containers: &ContainerMap,
 ) -> Option<RecordSet> {
@@ -132,7 +141,7 @@ fn linked(
     // On the default bridge, its name has no other record.
     names.extend((interface.network == Some(DEFAULT_BRIDGE)).then(|| link.container.clone()));
     names.dedup();
-    let mut set = set(*id, names, addresses(interface));
+    let mut set = set(*id, names, addresses(interface, networks));
     // Two links can lead to the same container.
     set.owner = format!("{}.{}", link.alias, set.owner);
     Some(set)

@@ -1,6 +1,6 @@
 //! Networks of the node's tasks: attachments, DNS, gossip and encryption.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -276,6 +276,20 @@ impl Networks {
         }
     }
 
+    /// The addresses to which the hostname of a container leads in the container itself.
+    pub fn hostname_addresses(&self, sandbox: &Sandbox) -> Vec<IpAddr> {
+        let Some(interface) = sandbox.own_interface() else {
+            return Vec::new();
+        };
+        let (own, cluster) = (self.network.networks(), self.endpoints());
+        let network = interface.network;
+        let network = network.and_then(|id| own.get(&id).or_else(|| cluster.networks.get(&id)));
+        // A network with `config-from` has the address families of its source.
+        let has_ipv6 =
+            network.is_some_and(|network| network.spec.ipv6 || network.spec.config_from.is_some());
+        interface.named_addresses(has_ipv6)
+    }
+
     /// Services and tasks on the networks of this node.
     pub fn endpoints(&self) -> Arc<EndpointTable> {
         self.known().endpoints.clone().unwrap_or_default()
@@ -480,6 +494,19 @@ fn default_bridge(aliases: Vec<String>) -> NetworkAttachment {
         addresses: Vec::new(),
         aliases,
     }
+}
+
+/// Docker's kernel parameters for a new network namespace: unprivileged programs can use ports below 1024
+/// and send pings. The runtime sets them once, so that those of the user stay.
+#[must_use]
+pub fn default_sysctls() -> BTreeMap<String, String> {
+    let defaults = [
+        ("net.ipv4.ip_unprivileged_port_start", "0"),
+        ("net.ipv4.ping_group_range", "0 2147483647"),
+    ];
+    defaults
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into()
 }
 
 /// DNS settings of the user.

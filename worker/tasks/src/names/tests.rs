@@ -41,7 +41,7 @@ fn embedded_dns_is_used_on_user_defined_networks_only() {
     ] {
         let interfaces = vec![interface(network, &addresses)];
         let sandbox = Sandbox::new(task.id, interfaces);
-        let hosts = hosts(&task, hostname, Some(&sandbox));
+        let hosts = hosts(&task, hostname, sandbox.own_addresses(), Some(&sandbox));
         let hosts: Vec<_> = hosts
             .iter()
             .map(|host| format!("{} {}", host.address, host.names[0]))
@@ -74,7 +74,7 @@ fn host_gateway_is_the_address_of_the_node() {
     let mut outbound = interface(None, &[]);
     outbound.gateways = vec!["fd00::1".parse().unwrap(), "172.18.0.1".parse().unwrap()];
     let text = |task: &Task, sandbox: Option<&Sandbox>| {
-        let hosts = hosts(task, "", sandbox);
+        let hosts = hosts(task, "", vec![], sandbox);
         let line = |host: &HostEntry| format!("{} {}", host.address, host.names[0]);
         hosts.iter().map(line).collect::<Vec<_>>()
     };

@@ -39,7 +39,8 @@ impl Resource for Networks {
         new.sandbox = new.shared.networks.reserve(&new.task).await?;
         let (machine, reachable) = blocking(|| (host_resolv_conf(), reachable_resolv_conf())).await;
         let (task, sandbox, spec) = (&new.task, new.sandbox.as_ref(), &mut new.plan.spec);
-        spec.extra_hosts = names::hosts(task, &spec.hostname, sandbox);
+        let own = sandbox.map(|sandbox| new.shared.networks.hostname_addresses(sandbox));
+        spec.extra_hosts = names::hosts(task, &spec.hostname, own.unwrap_or_default(), sandbox);
         spec.dns = names::resolver(task, sandbox, &machine, &reachable);
         new.record.dns = task.spec.container.dns.clone();
         Ok(())

@@ -35,7 +35,8 @@ fn interface(network: NetworkId, address: &str) -> Interface {
             is_isolated: false,
         },
         mac: [2; 6],
-        addresses: vec![address.parse().unwrap()],
+        // As with a published port.
+        addresses: vec![address.parse().unwrap(), "fd00::2/64".parse().unwrap()],
         on_link: vec![],
         gateways: vec![],
         mesh_gateways: vec![],
@@ -92,17 +93,17 @@ fn containers_are_known_on_own_networks_only() {
             let tasks = records.sets.iter().flat_map(|set| &set.tasks);
             tasks.map(|task| {
                 let names = task.names.join(",");
-                format!("{}: {names} {}", records.name, task.addresses[0])
+                format!("{}: {names} {:?}", records.name, task.addresses)
             })
         })
         .collect();
     assert_eq!(
         shown,
         [
-            ": sql 172.18.0.3",
-            ": sql,peer 172.18.0.5",
-            "front: web,app 172.18.0.2",
-            "front: db,app 172.18.0.3",
+            ": sql [172.18.0.3]",
+            ": sql,peer [172.18.0.5]",
+            "front: web,app [172.18.0.2]",
+            "front: db,app [172.18.0.3]",
         ]
     );
 }

@@ -1,0 +1,94 @@
+//! Options that restrict the networks and ports of a container.
+
+use super::*;
+
+const SERVE: &str = "echo hello > index.html; exec busybox httpd -f -p 80";
+
+pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
+    let node = lab.node(0);
+    let ports = "-p 0.0.0.0:8004:80 -p [::]:8006:80 -p 0.0.0.0:8046:80 -p [::]:8046:80";
+    run(node, &format!("--name families {ports}"), SERVE);
+    let service = "service create -d --name meshed -p 0.0.0.0:8104:80 busybox:1";
+    let service: Vec<&str> = service.split(' ').collect();
+    let command = [BUSYBOX, "sh", "-c", SERVE];
+    node.ctl(&[&service[..], &command].concat()).unwrap();
+    let file = node.dir().join("families.yaml");
+    let project = format!(
+        "services: {{web: {{image: 'busybox:1', command: [{BUSYBOX}, sh, -c, '{SERVE}'], ports: \
+         ['0.0.0.0:8204:80', {{host_ip: '::', published: 8206, target: 80}}]}}}}"
+    );
+    std::fs::write(&file, project).unwrap();
+    ctl(node, &format!("compose -p app -f {} up -d", file.display()));
+    let (ipv4, ipv6) = (node.address(), node.address_v6());
+    for (address, port) in [
+        (ipv4, 8004),
+        (ipv6, 8006),
+        (ipv4, 8046),
+        (ipv6, 8046),
+        (ipv4, 8104),
+        (ipv4, 8204),
+        (ipv6, 8206),
+    ] {
+        let page = || lab.fetch(address, port, "/").map(Ok);
+        wait_for(&format!("port {port} of {address}"), page).unwrap();
+    }
+    for (address, port) in [
+        (ipv6, 8004),
+        (ipv4, 8006),
+        (ipv6, 8104),
+        (ipv6, 8204),
+        (ipv4, 8206),
+    ] {
+        let page = lab.fetch(address, port, "/");
+        assert!(page.is_err(), "port {port} of {address}: {page:?}");
+    }
+    let inspected = node.ctl_json(&["container", "inspect", "families"]);
+    let inspected = &inspected.unwrap()[0];
+    for bindings in ["/HostConfig/PortBindings", "/NetworkSettings/Ports"] {
+        let bindings = &inspected.pointer(bindings).unwrap()["80/tcp"];
+        let bindings = bindings.as_array().unwrap().iter();
+        let addresses: Vec<_> = bindings.map(|binding| &binding["HostIp"]).collect();
+        assert_eq!(addresses, ["0.0.0.0", "::", "0.0.0.0", "::"]);
+    }
+}
+
+/// A container with a published port has an IPv6 address on every network.
+pub(super) fn names_have_only_the_families_of_their_network(lab: &Lab) {
+    let node = lab.node(0);
+    for (name, flag, families) in [("single", "", 1), ("dual", "--ipv6", 2)] {
+        ctl(node, &format!("network create --scope local {flag} {name}"));
+        let options = format!("--name {name} --hostname own --network {name} -p 80");
+        run(node, &options, SLEEP);
+        let addresses = probe(lab, name).addresses_of(name).unwrap();
+        assert_eq!(addresses.len(), families, "{name}: {addresses:?}");
+        let hosts = ctl(node, &format!("exec {name} {BUSYBOX} grep own /etc/hosts"));
+        assert_eq!(hosts.lines().count(), families, "{name}: {hosts}");
+    }
+}
+
+pub(super) fn network_none_excludes_other_networks(node: &Node) {
+    run(node, "--name alone --network none", SLEEP);
+    let connect = "network connect bridge alone";
+    refused(node, connect, "disconnect it from network none first");
+    // A container that has left its last network can join another one.
+    for network in ["none", "bridge"] {
+        ctl(node, &format!("network disconnect {network} alone"));
+        ctl(node, connect);
+    }
+}
+
+pub(super) fn requested_sysctls_are_kept(node: &Node) {
+    const NAME: &str = "net.ipv4.ip_unprivileged_port_start";
+    let read = format!("{BUSYBOX} sysctl -n {NAME}");
+    run(node, &format!("--name strict --sysctl {NAME}=1024"), SLEEP);
+    ctl(node, "network connect dual strict");
+    assert_eq!(ctl(node, &format!("exec strict {read}")).trim(), "1024");
+    for (options, expected) in [
+        (String::new(), "0"),
+        ("--network container:strict".to_owned(), "1024"),
+        (format!("--network container:strict --sysctl {NAME}=9"), "9"),
+    ] {
+        let value = ctl(node, &format!("run --rm {options} busybox:1 {read}"));
+        assert_eq!(value.trim(), expected, "{options}");
+    }
+}

@@ -65,16 +65,9 @@ fn version(release: &str) -> Option<Finding> {
     let mut next = || numbers.next()?.parse::<u32>().ok();
     let version = (next()?, next()?);
     let remedy = "install a newer kernel; Debian 12 and Ubuntu 24.04 have one";
-    if version < (5, 12) {
+    (version < (5, 12)).then(|| {
         let problem = format!("Linux {release} is too old: containers need Linux 5.12");
-        return Some(Finding::error("kernel", problem, remedy));
-    }
-    (version < (5, 16)).then(|| {
-        let problem = format!(
-            "Linux {release} has no netfilter egress hook: published ports hide the addresses of \
-             clients"
-        );
-        Finding::warning("kernel", problem, remedy)
+        Finding::error("kernel", problem, remedy)
     })
 }
 
@@ -157,7 +150,7 @@ mod tests {
     fn old_kernels_are_reported() {
         for (release, expected) in [
             ("5.4.0-200-generic", Some(true)),
-            ("5.15.0-1", Some(false)),
+            ("5.15.0-1", None),
             ("6.1.0-50-cloud-amd64", None),
             ("unknown", None),
         ] {

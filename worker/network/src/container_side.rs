@@ -13,6 +13,7 @@ use netlink_packet_route::link::LinkAttribute;
 use crate::message;
 use crate::namespace;
 use crate::observe;
+use crate::return_path::ReplyRoute;
 use crate::sandbox::{Interface, Sandbox};
 use crate::socket::{Request, Socket};
 use crate::state::LinkName;
@@ -20,9 +21,13 @@ use crate::state::LinkName;
 pub(crate) use compare::missing;
 
 /// Configures the namespace. Idempotent: existing objects stay.
-pub(crate) fn set_up(namespace: &OwnedFd, sandbox: &Sandbox, mtus: &[u32]) -> io::Result<()> {
+pub(crate) fn set_up(
+    namespace: &OwnedFd,
+    sandbox: &Sandbox,
+    mtus: &[u32],
+    replies: ReplyRoute,
+) -> io::Result<()> {
     namespace::inside(namespace, || {
-        set_namespace_parameters()?;
         for interface in &sandbox.interfaces {
             set_parameters(interface)?;
         }
@@ -38,7 +43,7 @@ pub(crate) fn set_up(namespace: &OwnedFd, sandbox: &Sandbox, mtus: &[u32]) -> io
                 .find(|(_, found, _)| *found == name)
                 .map(|link| link.0);
             let missing = || io::Error::new(io::ErrorKind::NotFound, interface.name.clone());
-            let all = requests(interface, index.ok_or_else(missing)?, *mtu);
+            let all = requests(interface, index.ok_or_else(missing)?, *mtu, replies);
             steps.extend(all.into_iter().filter(|one| has_ipv6 || !one.is_ipv6()));
         }
         let mut failed = socket.execute(&steps)?;
@@ -59,7 +64,7 @@ pub(crate) fn remove(namespace: &OwnedFd, interfaces: &[&Interface]) -> io::Resu
     namespace::inside(namespace, || Socket::open()?.execute(&requests).map(drop))
 }
 
-fn requests(interface: &Interface, index: u32, mtu: u32) -> Vec<Request> {
+fn requests(interface: &Interface, index: u32, mtu: u32, replies: ReplyRoute) -> Vec<Request> {
     let up = message::set_link(index, vec![LinkAttribute::Mtu(mtu)], Some(true));
     let mut requests = vec![up];
     let addresses = interface.all_addresses();
@@ -75,7 +80,7 @@ fn requests(interface: &Interface, index: u32, mtu: u32) -> Vec<Request> {
     }
     for gateway in &interface.mesh_gateways {
         if interface.address(gateway.is_ipv4()).is_some() {
-            requests.extend(message::route_replies(index, *gateway));
+            requests.extend(message::route_replies(index, *gateway, replies, mtu));
         }
     }
     requests
@@ -106,17 +111,6 @@ fn set_parameters(interface: &Interface) -> io::Result<()> {
         set("/proc/sys/net/ipv4/conf/all/rp_filter", "0")?;
     }
     Ok(())
-}
-
-/// Docker's parameters for a container's namespace that do not belong to an interface.
-fn set_namespace_parameters() -> io::Result<()> {
-    // Programs can bind any port and ping without privileges, because the namespace is their own.
-    std::fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")?;
-    match std::fs::write("/proc/sys/net/ipv4/ping_group_range", "0 2147483647") {
-        // In a user namespace not all groups are mapped.
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-        result => result,
-    }
 }
 
 /// Whether interfaces in the calling thread's namespace can have IPv6: the kernel may lack it, or

@@ -11,7 +11,7 @@ use crate::local::LocalSubnets;
 use crate::mtu::Underlay;
 use crate::remote_endpoints::{RemoteEndpoint, remote_endpoints};
 use crate::sandbox::{InterfaceKind, Sandbox, requested_mtu};
-use crate::senders::senders;
+use crate::senders::port_policy;
 use crate::state::{BridgePort, KernelState, Link, LinkKind, LinkName};
 use crate::wireguard::Wireguard;
 
@@ -108,7 +108,7 @@ pub(crate) fn desired(inputs: DesiredInputs<'_>) -> KernelState {
     for sandbox in inputs.sandboxes {
         ports(inputs, sandbox, mac, &mut state);
     }
-    state.senders = senders(&state);
+    state.policy = port_policy(&state);
     state
 }
 

@@ -130,6 +130,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn filter(error: nft::Error) -> Self {
+        Self::Filter(Box::new(error))
+    }
+
     pub(crate) fn kernel(doing: &'static str) -> impl FnOnce(std::io::Error) -> Self {
         move |source| Self::Kernel { doing, source }
     }

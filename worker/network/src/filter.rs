@@ -212,7 +212,6 @@ pub(crate) fn node_bridges(
     view: &NetworkInputs,
     sandboxes: &[&Sandbox],
     local: &LocalSubnets,
-    hides_clients: bool,
 ) -> NodeBridges {
     let ingress = view.ingress();
     let settings = view
@@ -223,7 +222,6 @@ pub(crate) fn node_bridges(
     let mut node_bridges = NodeBridges {
         ingress: ingress.map(|network| bridge_of(network).to_string()),
         index: settings.map_or(0, |settings| settings.index),
-        hides_clients,
         ..NodeBridges::default()
     };
     let mut internal = BTreeSet::new();

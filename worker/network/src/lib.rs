@@ -49,6 +49,7 @@ mod records;
 mod remote_endpoints;
 mod request;
 mod reserved_ports;
+mod return_path;
 mod sandbox;
 mod saved_file;
 mod senders;

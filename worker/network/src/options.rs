@@ -12,6 +12,8 @@ pub struct Options {
     pub state_dir: PathBuf,
     /// The implementation that encrypts networks.
     pub wireguard: Wireguard,
+    /// Whether replies of published ports use the netfilter egress hook if the kernel has it.
+    pub uses_egress_hook: bool,
     /// Interval of full passes.
     pub pass_period: Duration,
     /// Delay of a pass after a change.
@@ -24,6 +26,7 @@ impl Options {
         Self {
             state_dir,
             wireguard: Wireguard::UserSpace,
+            uses_egress_hook: true,
             pass_period: Duration::from_secs(30),
             pass_delay: Duration::from_millis(500),
         }

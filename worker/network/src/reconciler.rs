@@ -87,12 +87,12 @@ impl Reconciler {
         let machine = links.observe()?.machine.with_networks(networks);
         published.machine.send_replace(machine);
         published.networks.send_replace(networks.clone().into());
-        let balancing = Filters::new(&reservations.records);
+        let balancing = Filters::new(&reservations.records, options.uses_egress_hook);
         let tunnels = published.tunnels.clone();
         Ok(Self {
             reservations,
             links,
-            removals: nft::Removals::open_here().map_err(|error| Error::Filter(Box::new(error)))?,
+            removals: nft::Removals::open_here().map_err(Error::filter)?,
             commands,
             views,
             wake,
@@ -293,7 +293,7 @@ impl Reconciler {
             desired.without_isolation();
         }
         self.filter.arp.hide(&desired);
-        if let Err(error) = self.filter.sources.limit(&desired.senders) {
+        if let Err(error) = self.filter.sources.limit(&desired.policy) {
             self.schedule.pass_soon();
             let error = failure::chain(&error);
             self.journal

@@ -4,13 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
 use nft::mesh::NODE_MAC_PREFIX;
-use nft::source_guard::Sender;
+use nft::source_guard::{PortPolicy, Sender};
 use types::network::Mac;
 
 use crate::state::{KernelState, LinkName};
 
+/// Derives the policy from the links and their entries.
+pub(crate) fn port_policy(state: &KernelState) -> PortPolicy {
+    let ingress = LinkName::ingress();
+    let on_ingress = state.links.iter().filter(|(_, link)| {
+        let port = link.port.as_ref();
+        port.is_some_and(|port| port.bridge == ingress)
+    });
+    PortPolicy {
+        senders: senders(state),
+        ingress_ports: on_ingress.map(|(name, _)| name.to_string()).collect(),
+    }
+}
+
 /// The senders behind all ports: local containers, and remote endpoints behind tunnels.
-pub(crate) fn senders(state: &KernelState) -> BTreeSet<Sender> {
+fn senders(state: &KernelState) -> BTreeSet<Sender> {
     let mut addresses: BTreeMap<(&LinkName, Mac), Vec<IpAddr>> = BTreeMap::new();
     for ((bridge, address), mac) in &state.neighbors {
         addresses.entry((bridge, *mac)).or_default().push(*address);

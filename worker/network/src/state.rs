@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use nft::source_guard::Sender;
+use nft::source_guard::PortPolicy;
 use serde::{Deserialize, Serialize};
 use types::network::Mac;
 use types::{NetworkId, TaskId};
@@ -118,9 +118,9 @@ pub(crate) struct KernelState {
     pub(crate) tunnel_macs: BTreeMap<(LinkName, Mac), IpAddr>,
     /// Neighbor entries, with which bridges answer ARP and ND requests.
     pub(crate) neighbors: BTreeMap<(LinkName, IpAddr), Mac>,
-    /// Permitted source addresses of bridge ports. Only part of the desired state: the packet
-    /// filter compares them.
-    pub(crate) senders: BTreeSet<Sender>,
+    /// The frames that bridge ports may send. Only part of the desired state: the packet filter
+    /// compares it.
+    pub(crate) policy: PortPolicy,
 }
 
 impl KernelState {

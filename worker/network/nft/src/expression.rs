@@ -352,6 +352,13 @@ impl Expressions {
         self.push("masq", |_| {})
     }
 
+    /// Sends the frame through the interface whose index is in the register.
+    pub(crate) fn forward_to(self, index: Register) -> Self {
+        self.push("fwd", |a| {
+            a.number(1, index.number());
+        })
+    }
+
     pub(crate) fn refuse(self, how: RejectWith) -> Self {
         self.push("reject", |a| match how {
             RejectWith::Reset => {

@@ -15,7 +15,8 @@
 //!   and an index of four bytes below [`MARK`], as in the FDB entries of other nodes.
 //! - In a task's namespace: `rp_filter` is off on the ingress interface; a rule `fwmark`
 //!   [`MARK`]`/`[`MARK`] refers to a table with a default route through the ingress interface and a
-//!   gateway with a permanent neighbor entry (any MAC address, because it is overwritten); the main
+//!   gateway with a permanent neighbor entry (any MAC address, because it is overwritten), or with
+//!   [`ReplyHook::Loopback`] a local default route with the MTU of the ingress interface; the main
 //!   table has a default route too, because it routes the reply to a handshake before the mark is
 //!   set; local routes for [`NODE_ADDRESSES`].
 //! - A socket that reserves a published port must be bound but not listen.
@@ -24,7 +25,7 @@ mod node_nat;
 mod return_path;
 
 pub use node_nat::{NodeBridges, NodeNat, Outbound, Subnet};
-pub use return_path::ReturnPath;
+pub use return_path::{ReplyHook, ReturnPath};
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

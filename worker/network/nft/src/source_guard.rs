@@ -3,6 +3,9 @@
 //! Otherwise a container could intercept its neighbors' traffic with ARP or neighbor discovery, or
 //! forge their addresses. The cluster allocates all addresses, so the permitted ones are known
 //! before a port sends its first frame. Frames from tunnels are checked in the same way.
+//!
+//! The ingress network connects tasks of unrelated services, so its bridge only forwards frames from
+//! and to nodes. Isolated bridge ports cannot express this: a tunnel leads to both nodes and tasks.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,6 +26,8 @@ const IPV4: &str = "ipv4";
 const IPV6: &str = "ipv6";
 /// Set: port and MAC address of each router.
 const ROUTERS: &str = "routers";
+/// Set: ports of the ingress bridge.
+const INGRESS: &str = "ingress-ports";
 
 /// Chain: all of ICMPv6.
 const ICMPV6: &str = "icmpv6";
@@ -38,6 +43,7 @@ const PROTOCOL_ICMPV6: u8 = 58;
 /// Position of an address in a frame.
 type AddressOffset = (Header, u32);
 
+const ETHERNET_DESTINATION: AddressOffset = (Header::Link, 0);
 const ETHERNET_SOURCE: AddressOffset = (Header::Link, 6);
 const IPV4_SOURCE: AddressOffset = (Header::Network, 12);
 const IPV6_SOURCE: AddressOffset = (Header::Network, 8);
@@ -56,6 +62,14 @@ pub struct Sender {
     pub mac: [u8; 6],
     /// One of its IP addresses; `None` for a router, which passes on packets of any source.
     pub address: Option<IpAddr>,
+}
+
+/// The rules for the bridge ports of a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PortPolicy {
+    pub senders: BTreeSet<Sender>,
+    /// Ports of the ingress bridge. Their endpoints only reach routers and the node itself.
+    pub ingress_ports: BTreeSet<String>,
 }
 
 /// Drops frames with a source address that their port may not use, on the bridges of one node.
@@ -81,14 +95,15 @@ impl SourceGuard {
         Ok(Self { forwarder })
     }
 
-    /// Restricts ports whose names begin with `prefix`, at most four bytes, to these source
-    /// addresses. Other ports are not affected.
-    pub fn replace(&mut self, prefix: &str, senders: &BTreeSet<Sender>) -> Result<Applied> {
-        for sender in senders {
-            check_interface(&sender.port)?;
+    /// Applies the policy to ports whose names begin with `prefix`, at most four bytes. Other ports
+    /// are not affected.
+    pub fn replace(&mut self, prefix: &str, policy: &PortPolicy) -> Result<Applied> {
+        let ports = policy.senders.iter().map(|sender| &sender.port);
+        for port in ports.chain(&policy.ingress_ports) {
+            check_interface(port)?;
         }
         self.forwarder
-            .replace(rules(prefix, senders), Services::new())
+            .replace(rules(prefix, policy), Services::new())
     }
 
     /// Restores the last applied state. Returns the differences.
@@ -101,11 +116,11 @@ impl SourceGuard {
     }
 }
 
-fn rules(prefix: &str, senders: &BTreeSet<Sender>) -> Ruleset {
+fn rules(prefix: &str, policy: &PortPolicy) -> Ruleset {
     let mut rules = Ruleset::default();
     let table = rules.table(Family::Bridge, TABLE);
     let (mut ipv4, mut ipv6, mut routers) = (Elements::new(), Elements::new(), Elements::new());
-    for Sender { port, mac, address } in senders {
+    for Sender { port, mac, address } in &policy.senders {
         let mut key = interface_name(port).to_vec();
         key.extend_from_slice(mac);
         key.extend_from_slice(&[0; 2]);
@@ -122,11 +137,16 @@ fn rules(prefix: &str, senders: &BTreeSet<Sender>) -> Ruleset {
     table.map(IPV4, shape(&[port, mac, print_as::ADDRESS_V4], 28), ipv4);
     table.map(IPV6, shape(&[port, mac, print_as::ADDRESS_V6], 40), ipv6);
     table.map(ROUTERS, shape(&port_and_mac, 24), routers);
+    let ingress = policy.ingress_ports.iter();
+    let ingress = ingress.map(|name| (interface_name(name).to_vec(), Value::Nothing));
+    table.map(INGRESS, shape(&[port], 16), ingress.collect());
 
     let hook = Hook::new("filter", Hook::PREROUTING, PRIORITY);
     table.chain("arriving", Some(hook), arriving(prefix));
     table.chain(ICMPV6, None, icmpv6());
     table.chain(NEIGHBORS, None, neighbors());
+    let hook = Hook::new("filter", Hook::FORWARD, PRIORITY);
+    table.chain("between-ports", Some(hook), between_ports());
     rules
 }
 
@@ -165,6 +185,26 @@ fn arriving(prefix: &str) -> Vec<Expressions> {
         is_sender(arp, ARP_SENDER_MAC, ARP_SENDER_IP, IPV4).verdict(Verdict::Accept),
         is_router(is_ipv4()).verdict(Verdict::Accept),
         is_router(other_ipv6()).verdict(Verdict::Accept),
+        drop_all(),
+    ]
+}
+
+/// Frames between a port and the node itself do not pass this hook. Nobody needs address resolution on
+/// the ingress network, because nodes and tasks have permanent neighbor entries.
+fn between_ports() -> Vec<Expressions> {
+    let other_port = Expressions::default()
+        .meta(Register(0), Meta::InputName)
+        .contains(INGRESS, Register(0), true);
+    // The port matters too, because the bridge floods frames for unknown MAC addresses.
+    let (header, offset) = ETHERNET_DESTINATION;
+    let to_router = Expressions::default()
+        .meta(Register(0), Meta::OutputName)
+        .payload(Register(4), header, offset, 6)
+        .contains(ROUTERS, Register(0), false);
+    vec![
+        other_port.verdict(Verdict::Accept),
+        is_router(Expressions::default()).verdict(Verdict::Accept),
+        to_router.verdict(Verdict::Accept),
         drop_all(),
     ]
 }

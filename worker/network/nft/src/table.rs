@@ -137,6 +137,7 @@ impl Hook {
     /// In the ARP family.
     pub(crate) const ARP_INPUT: u32 = 0;
     /// In the netdev family.
+    pub(crate) const INGRESS: u32 = 0;
     pub(crate) const EGRESS: u32 = 1;
 
     pub(crate) fn new(kind: &str, number: u32, priority: i32) -> Self {

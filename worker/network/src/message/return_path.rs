@@ -4,22 +4,31 @@ use std::net::IpAddr;
 
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::route::{
-    RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType,
+    RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteScope, RouteType,
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
 use super::{CREATE, PUT, add_neighbor, family};
+use crate::return_path::ReplyRoute;
 use crate::socket::Request;
 
 /// Routing table of the return path.
 const MESH_TABLE: u8 = 100;
+
+/// Index of `lo` in every namespace.
+const LOOPBACK_INDEX: u32 = 1;
 
 /// `RT_TABLE_LOCAL`
 const LOCAL_TABLE: u8 = 255;
 
 /// Routes packets with the mesh mark to their own gateway, and accepts connections to the addresses
 /// that represent nodes. The rule of the first request may already exist.
-pub(crate) fn route_replies(index: u32, gateway: IpAddr) -> Vec<Request> {
+pub(crate) fn route_replies(
+    index: u32,
+    gateway: IpAddr,
+    replies: ReplyRoute,
+    mtu: u32,
+) -> Vec<Request> {
     let mut rule = RuleMessage::default();
     rule.header.family = family(gateway);
     rule.header.table = MESH_TABLE;
@@ -36,11 +45,24 @@ pub(crate) fn route_replies(index: u32, gateway: IpAddr) -> Vec<Request> {
     route.header.address_family = family(gateway);
     route.header.table = MESH_TABLE;
     route.header.protocol = RouteProtocol::Static;
-    route.header.kind = RouteType::Unicast;
-    route.attributes = vec![
-        RouteAttribute::Oif(index),
-        RouteAttribute::Gateway(gateway.into()),
-    ];
+    match replies {
+        ReplyRoute::Direct => {
+            route.header.kind = RouteType::Unicast;
+            route.attributes = vec![
+                RouteAttribute::Oif(index),
+                RouteAttribute::Gateway(gateway.into()),
+            ];
+        }
+        // IPv6 rejects packets on all other routes through the loopback interface.
+        ReplyRoute::ThroughLoopback => {
+            route.header.kind = RouteType::Local;
+            route.header.scope = RouteScope::Host;
+            route.attributes = vec![
+                RouteAttribute::Oif(LOOPBACK_INDEX),
+                RouteAttribute::Metrics(vec![RouteMetric::Mtu(mtu)]),
+            ];
+        }
+    }
     let route = Request {
         message: RouteNetlinkMessage::NewRoute(route),
         flags: PUT,

@@ -9,6 +9,7 @@ use crate::network::AttachmentChange;
 use crate::plan::Change;
 use crate::records::Record;
 use crate::request::NetworkRequest;
+use crate::return_path::ReplyRoute;
 use crate::sandbox::{Interface, InterfaceKind, Sandbox};
 use crate::state::LinkName;
 use crate::{Error, container_side, namespace};
@@ -88,15 +89,13 @@ impl Reconciler {
                     .add_on_device(interface, inside, (parent, *kind, mode))?;
             }
         }
-        let set_up =
-            container_side::set_up(&namespace, &record.sandbox, &self.mtus(&record.sandbox));
-        set_up.map_err(Error::kernel("set up a container's interfaces"))?;
-        let Some(view) = &self.view else {
-            return Ok(());
+        let route = match &self.view {
+            Some(view) => self.filter.balancing.attach(view, record, &namespace)?,
+            None => ReplyRoute::default(),
         };
-        let balancing = &mut self.filter.balancing;
-        let filtered = balancing.attach(view, record, &namespace);
-        filtered.map_err(|error| Error::Filter(Box::new(error)))
+        let mtus = self.mtus(&record.sandbox);
+        let set_up = container_side::set_up(&namespace, &record.sandbox, &mtus, route);
+        set_up.map_err(Error::kernel("set up a container's interfaces"))
     }
 
     fn mtu(&self, interface: &Interface) -> u32 {

@@ -13,12 +13,13 @@ use types::{NetworkId, TaskId};
 use super::journal::Journal;
 use crate::ended::{EndedEndpoints, Endpoint};
 use crate::filter::{BalancerInputs, node_bridges};
-use crate::host;
 use crate::inputs::NetworkInputs;
 use crate::local::LocalSubnets;
 use crate::records::{Record, Records};
 use crate::reserved_ports::ReservedPorts;
+use crate::return_path::{self, ReplyRoute};
 use crate::sandbox::{Interface, InterfaceKind, Sandbox};
+use crate::{Error, host};
 
 /// Pause after updating the rules of all containers, as a multiple of the time that it took. While
 /// many containers start, each of them changes the rules of all others, and new containers must not
@@ -53,8 +54,8 @@ pub(super) struct Filters {
     repeat_node_at: Option<Instant>,
     /// The same for containers.
     repeat_containers_at: Option<Instant>,
-    /// Whether the kernel lacks the return path, so that clients' addresses must be replaced.
-    hides_clients: bool,
+    /// See [`crate::Options::uses_egress_hook`].
+    uses_egress_hook: bool,
     /// Published ports, reserved on the node.
     pub(super) held: ReservedPorts,
 }
@@ -75,10 +76,11 @@ struct ContainerRules {
 impl Filters {
     /// Creates the filters of a node with these containers, some of which may have ended since the
     /// previous daemon.
-    pub(super) fn new(records: &Records) -> Self {
+    pub(super) fn new(records: &Records, uses_egress_hook: bool) -> Self {
         let sandboxes = records.all().values().map(|record| &record.sandbox);
         Self {
             publishers: publishers(sandboxes).collect(),
+            uses_egress_hook,
             ..Self::default()
         }
     }
@@ -148,7 +150,7 @@ impl Filters {
         if let Err(error) = forward(view, &sandboxes) {
             journal.filter_failed(format!("IP forwarding: {error}"));
         }
-        let bridges = node_bridges(view, &sandboxes, subnets, self.hides_clients);
+        let bridges = node_bridges(view, &sandboxes, subnets);
         let published = self.publish_ports((view, bridges), &balance, &sandboxes, journal);
         let is_finished = match published {
             Ok(()) => self.reset_connections(journal),
@@ -249,12 +251,8 @@ impl Filters {
                 "a published port hides a program of this node from clients",
             );
         }
-        let nothing = NodeBridges {
-            hides_clients: bridges.hides_clients,
-            ..NodeBridges::default()
-        };
         let seed = seed(view.node.as_str());
-        if bridges == nothing && ports.is_empty() {
+        if bridges == NodeBridges::default() && ports.is_empty() {
             return self.bare_node(seed);
         }
         self.is_bare = false;
@@ -286,31 +284,20 @@ impl Filters {
         Ok(())
     }
 
-    /// Creates the rules of a container that is being attached.
+    /// Creates the rules of a container that is being attached. Returns the route that they require.
     pub(super) fn attach(
         &mut self,
         view: &Arc<NetworkInputs>,
         record: &Record,
         namespace: &OwnedFd,
-    ) -> Result<(), nft::Error> {
+    ) -> Result<ReplyRoute, Error> {
         let balance = self.balance(view);
         let sandbox = &record.sandbox;
-        let mut balancer = Balancer::open(namespace.as_fd(), seed(sandbox.task.as_str()))?;
-        balancer.replace(balance.inside(sandbox))?;
-        let mut way_back = None;
-        if let Some(ingress) = sandbox.ingress().filter(|_| !self.hides_clients) {
-            let mut rules = ReturnPath::open(namespace.as_fd())?;
-            match rules.install(&ingress.name, &sandbox.outer_addresses()) {
-                Ok(_) => way_back = Some(rules),
-                Err(error) => {
-                    tracing::warn!(
-                        error = failure::chain(&error),
-                        "no netfilter egress hook: published ports hide client addresses"
-                    );
-                    self.hides_clients = true;
-                }
-            }
-        }
+        let balancer = Balancer::open(namespace.as_fd(), seed(sandbox.task.as_str()));
+        let mut balancer = balancer.map_err(Error::filter)?;
+        let replaced = balancer.replace(balance.inside(sandbox));
+        replaced.map_err(Error::filter)?;
+        let (way_back, route) = return_path::install(namespace, sandbox, self.uses_egress_hook)?;
         let known = self.sandboxes.remove(&sandbox.task);
         let unreset = known.map_or_else(BTreeSet::new, |known| known.unreset);
         let is_finished = unreset.is_empty();
@@ -327,7 +314,7 @@ impl Filters {
             unreset,
         };
         self.sandboxes.insert(sandbox.task, rules);
-        Ok(())
+        Ok(route)
     }
 
     /// Restores the rules. Passes the differences of each rule set to `note`.

@@ -1,9 +1,7 @@
 //! Source guard: the packet filter learns the addresses of a port before the port exists.
 
-use std::collections::BTreeSet;
-
 use nft::Difference;
-use nft::source_guard::{Sender, SourceGuard};
+use nft::source_guard::{PortPolicy, SourceGuard};
 
 use crate::state::PREFIX;
 
@@ -12,16 +10,16 @@ use crate::state::PREFIX;
 pub(super) struct Sources {
     /// `None` while the rules are not known to be in force.
     guard: Option<SourceGuard>,
-    senders: BTreeSet<Sender>,
+    policy: PortPolicy,
 }
 
 impl Sources {
     /// Limits the source addresses of bridge ports to those of their endpoints.
-    pub(super) fn limit(&mut self, senders: &BTreeSet<Sender>) -> Result<(), nft::Error> {
-        if self.guard.is_some() && self.senders == *senders {
+    pub(super) fn limit(&mut self, policy: &PortPolicy) -> Result<(), nft::Error> {
+        if self.guard.is_some() && self.policy == *policy {
             return Ok(());
         }
-        self.senders.clone_from(senders);
+        self.policy.clone_from(policy);
         self.install()
     }
 
@@ -39,10 +37,10 @@ impl Sources {
             Some(guard) => guard,
             None => SourceGuard::open_here()?,
         };
-        if self.senders.is_empty() {
+        if self.policy.senders.is_empty() {
             guard.clear()?;
         } else {
-            guard.replace(PREFIX, &self.senders)?;
+            guard.replace(PREFIX, &self.policy)?;
         }
         self.guard = Some(guard);
         Ok(())

@@ -123,6 +123,8 @@ pub(crate) struct Node {
     pub(crate) data_path: Vec<IpAddr>,
     pub(crate) network: Option<NetworkHandle>,
     pub(crate) key: PrivateKey,
+    /// Applies from its next start.
+    pub(crate) uses_egress_hook: bool,
     dir: PathBuf,
 }
 
@@ -161,6 +163,7 @@ impl Lab {
                 data_path,
                 network: None,
                 key: PrivateKey::generate(),
+                uses_egress_hook: true,
                 dir: dir.path().join(index.to_string()),
             });
         }
@@ -188,6 +191,7 @@ impl Lab {
     pub(crate) fn start_with(&mut self, node: usize, pass_period: Duration) {
         let node = &mut self.nodes[node];
         let mut options = Options::new(node.dir.clone());
+        options.uses_egress_hook = node.uses_egress_hook;
         options.pass_period = pass_period;
         options.pass_delay = Duration::from_millis(50);
         node.network = Some(

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::BorrowedFd;
 
-use super::{ETHERNET_DESTINATION, NODE_MAC_PREFIX, clamp_handshake};
+use super::{ETHERNET_DESTINATION, ETHERNET_SOURCE, NODE_MAC_PREFIX, clamp_handshake};
 use crate::balancer::{PRIORITY_REFUSE, add_translation};
 use crate::compile::{Layout, address_and_mask, family_of, is_translated};
 use crate::conntrack::Flow;
@@ -34,9 +34,6 @@ pub struct NodeBridges {
     pub outbound: Vec<Outbound>,
     /// Bridges without routing.
     pub internal: Vec<String>,
-    /// Also translates the source of mesh connections, so that tasks see the node instead of the
-    /// client. Required for kernels that do not support [`super::ReturnPath`].
-    pub hides_clients: bool,
 }
 
 impl NodeBridges {
@@ -44,6 +41,11 @@ impl NodeBridges {
     pub fn translated_bridges(&self) -> impl Iterator<Item = &str> {
         let outbound = self.outbound.iter().map(|one| &one.bridge);
         outbound.chain(&self.ingress).map(String::as_str)
+    }
+
+    /// The MAC address of the ingress bridge.
+    fn own_mac(&self) -> Vec<u8> {
+        [&NODE_MAC_PREFIX[..], &self.index.to_be_bytes()].concat()
     }
 }
 
@@ -287,10 +289,9 @@ fn guard(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
 /// packets, and conntrack would change the port of a client that also uses this node.
 fn bridged_ingress(bridges: &NodeBridges) -> Option<Expressions> {
     let ingress = bridges.ingress.as_ref()?;
-    let own = [&NODE_MAC_PREFIX[..], &bridges.index.to_be_bytes()].concat();
     let to_others = match_input(ingress)
         .payload(Register(0), Header::Link, ETHERNET_DESTINATION, 6)
-        .compare(Register(0), Compare::Different, &own);
+        .compare(Register(0), Compare::Different, &bridges.own_mac());
     (bridges.index != 0).then(|| to_others.untracked())
 }
 
@@ -321,8 +322,28 @@ fn forward(bridges: &NodeBridges) -> Vec<Expressions> {
     }
     if let Some(ingress) = &bridges.ingress {
         rules.push(into(ingress).verdict(Verdict::Drop));
+        rules.extend(routed_between_tasks(ingress, &bridges.own_mac()));
     }
     rules
+}
+
+/// Drops packets that a task asks the node to route to another task, where they would arrive with the
+/// node's MAC address. With `br_netfilter`, bridged packets from and to other nodes have the same
+/// interfaces, and must pass.
+fn routed_between_tasks(ingress: &str, own_mac: &[u8]) -> [Expressions; 2] {
+    let from_task = || {
+        match_output(match_input(ingress), Compare::Equal, ingress)
+            .payload(Register(0), Header::Link, ETHERNET_SOURCE, 2)
+            .compare(Register(0), Compare::Different, &NODE_MAC_PREFIX)
+    };
+    let to_bridge = from_task()
+        .payload(Register(0), Header::Link, ETHERNET_DESTINATION, 6)
+        .equals(Register(0), own_mac);
+    // The node also receives frames for the MAC addresses of the bridge's ports.
+    let to_port = from_task()
+        .payload(Register(0), Header::Link, ETHERNET_DESTINATION, 2)
+        .compare(Register(0), Compare::Different, &NODE_MAC_PREFIX);
+    [to_bridge, to_port].map(|rule| rule.counter().verdict(Verdict::Drop))
 }
 
 /// Limits the segment size of translated connections in both directions, so that they do not depend
@@ -343,9 +364,6 @@ fn masquerade(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
         };
         let rule = coming_from(layout, translated.clone(), loopback);
         rules.push(match_output(rule, Compare::Different, "lo").masquerade());
-    }
-    if let (true, Some(ingress)) = (bridges.hides_clients, &bridges.ingress) {
-        rules.push(match_output(translated.clone(), Compare::Equal, ingress).masquerade());
     }
     for outbound in &bridges.outbound {
         let bridge = &outbound.bridge;

@@ -21,10 +21,21 @@ const TABLE: &str = "swarm-way-back";
 /// Priority of iptables' mangle table.
 const PRIORITY_MANGLE: i32 = -150;
 
+/// The place where replies get the MAC address of their node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReplyHook {
+    /// Where they leave the ingress interface. Requires Linux 5.16.
+    Egress,
+    /// Where they arrive at the loopback interface, through which the namespace must route them. This
+    /// is the only other hook at which they have both their mark and an Ethernet header.
+    Loopback {
+        /// Index and MAC address of the ingress interface, through which they continue.
+        index: u32,
+        mac: [u8; 6],
+    },
+}
+
 /// Rules for the return path of mesh connections in a task's namespace.
-///
-/// Requires the kernel's egress hook (5.16). [`Self::install`] fails without it, and the node must
-/// translate sources instead: see [`super::NodeBridges::hides_clients`].
 #[derive(Debug)]
 pub struct ReturnPath {
     forwarder: RulesetSync,
@@ -43,10 +54,15 @@ impl ReturnPath {
     /// by default: those of the interface with the default route. A UDP server that listens on all
     /// addresses replies from there, and its replies would not match their connections. Requests
     /// are therefore translated to this address.
-    pub fn install(&mut self, interface: &str, sends_from: &[IpAddr]) -> Result<Applied> {
+    pub fn install(
+        &mut self,
+        interface: &str,
+        sends_from: &[IpAddr],
+        hook: ReplyHook,
+    ) -> Result<Applied> {
         check_interface(interface)?;
         self.forwarder
-            .replace(rules(interface, sends_from), Services::new())
+            .replace(rules(interface, sends_from, hook), Services::new())
     }
 
     /// Compares the kernel with the last applied state.
@@ -64,7 +80,7 @@ impl ReturnPath {
     }
 }
 
-fn rules(interface: &str, sends_from: &[IpAddr]) -> Ruleset {
+fn rules(interface: &str, sends_from: &[IpAddr], reply_hook: ReplyHook) -> Ruleset {
     let mut rules = Ruleset::default();
     let inet = rules.table(Family::Inet, TABLE);
     let hook = |kind, number, priority| Some(Hook::new(kind, number, priority));
@@ -113,11 +129,29 @@ fn rules(interface: &str, sends_from: &[IpAddr]) -> Ruleset {
     let mangle = hook("filter", Hook::POSTROUTING, PRIORITY_MANGLE);
     inet.chain("fit", mangle, vec![clamp_handshake(fit)]);
 
-    let device = Hook {
-        device: Some(interface.to_owned()),
-        ..Hook::new("filter", Hook::EGRESS, 0)
+    let (device, number, address) = match reply_hook {
+        ReplyHook::Egress => (interface, Hook::EGRESS, address_node()),
+        ReplyHook::Loopback { index, mac } => {
+            let address = address_node()
+                .constant(Register(0), &mac)
+                .set_link_payload(Register(0), ETHERNET_SOURCE, 6)
+                .constant(Register(0), &index.to_ne_bytes())
+                .forward_to(Register(0));
+            ("lo", Hook::INGRESS, address)
+        }
     };
-    let address = Expressions::default()
+    let device = Hook {
+        device: Some(device.to_owned()),
+        ..Hook::new("filter", number, 0)
+    };
+    let netdev = rules.table(Family::Netdev, TABLE);
+    netdev.chain("address", Some(device), vec![address]);
+    rules
+}
+
+/// Addresses a frame to the node in its mark. Ends the rule if there is none.
+fn address_node() -> Expressions {
+    Expressions::default()
         .meta(Register(0), Meta::Mark)
         .any_bit(Register(0), MARK)
         .meta(Register(0), Meta::Mark)
@@ -125,10 +159,7 @@ fn rules(interface: &str, sends_from: &[IpAddr]) -> Ruleset {
         .swap(Register(0), true)
         .set_link_payload(Register(0), ETHERNET_DESTINATION + 2, 4)
         .constant(Register(0), &NODE_MAC_PREFIX)
-        .set_link_payload(Register(0), ETHERNET_DESTINATION, 2);
-    let netdev = rules.table(Family::Netdev, TABLE);
-    netdev.chain("address", Some(device), vec![address]);
-    rules
+        .set_link_payload(Register(0), ETHERNET_DESTINATION, 2)
 }
 
 /// Ends the rule unless a node forwarded the packet over the ingress network.

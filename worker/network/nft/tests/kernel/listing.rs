@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use swarm_nft::host_firewall::{ClusterPorts, Forwarding, HostFirewall, HostPolicy};
-use swarm_nft::mesh::{NodeBridges, NodeNat, Outbound, ReturnPath, Subnet};
+use swarm_nft::mesh::{NodeBridges, NodeNat, Outbound, ReplyHook, ReturnPath, Subnet};
 use swarm_nft::plaintext_guard::{EncryptedNetworks, PlaintextGuard, TunnelDevice};
-use swarm_nft::source_guard::{Sender, SourceGuard};
+use swarm_nft::source_guard::{PortPolicy, Sender, SourceGuard};
 use swarm_nft::{Backend, Balancer, Frontend, Protocol, Service, Services};
 use test_machine::{has_namespaces, has_program, skip};
 
@@ -70,7 +70,7 @@ fn nft_lists_the_rules_of_a_task() -> Result<()> {
     Balancer::open(namespace.fd(), 1)?.replace(all)?;
     namespace.ip("link add ing0 type veth peer name ing1")?;
     let sends_from = ["172.30.0.2".parse()?, "fd30::2".parse()?];
-    ReturnPath::open(namespace.fd())?.install("ing0", &sends_from)?;
+    ReturnPath::open(namespace.fd())?.install("ing0", &sends_from, ReplyHook::Egress)?;
     let listed = namespace.list_rules()?;
     for expected in [
         "table ip swarm-balancer",
@@ -85,14 +85,17 @@ fn nft_lists_the_rules_of_a_task() -> Result<()> {
 }
 
 /// One of each kind.
-fn senders() -> Result<BTreeSet<Sender>> {
+fn port_policy() -> Result<PortPolicy> {
     let sender = |address| Sender {
         port: "sw-0abcdefghij".to_owned(),
         mac: [2, 0x42, 10, 0, 0, 1],
         address,
     };
     let addresses = [Some("10.0.0.1".parse()?), Some("fd00::1".parse()?), None];
-    Ok(addresses.map(sender).into())
+    Ok(PortPolicy {
+        senders: addresses.map(sender).into(),
+        ingress_ports: ["sw-x4096".to_owned()].into(),
+    })
 }
 
 fn host_policy() -> Result<HostPolicy> {
@@ -160,7 +163,6 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
             isolated: true,
         }],
         internal: vec!["internal".to_owned()],
-        hides_clients: true,
     };
     NodeNat::open(namespace.fd(), 1)?.replace(bridges, ports)?;
     PlaintextGuard::open(namespace.fd())?.replace(&EncryptedNetworks {
@@ -171,13 +173,14 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
             senders: [(4097, BTreeSet::from([([240, 0, 0, 2].into(), [2; 6])]))].into(),
         }),
     })?;
-    SourceGuard::open(namespace.fd())?.replace("sw-", &senders()?)?;
+    SourceGuard::open(namespace.fd())?.replace("sw-", &port_policy()?)?;
     HostFirewall::open(namespace.fd())?.replace(&host_policy()?)?;
     let listed = namespace.list_rules()?;
     for expected in [
         "table bridge swarm-sources",
         "iifname != \"sw-*\" accept",
         "sw-0abcdefghij",
+        "iifname != @ingress-ports accept",
         "table ip swarm-host",
         "table ip6 swarm-host",
         "iifname \"sw-*\" oifname != \"sw-*\" goto containers-out",

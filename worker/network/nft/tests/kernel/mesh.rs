@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, Result};
 use rustix::net::{AddressFamily, SocketType};
-use swarm_nft::mesh::{NodeBridges, NodeNat, ReturnPath};
+use swarm_nft::mesh::{NodeBridges, NodeNat, ReplyHook, ReturnPath};
 use swarm_nft::{Backend, Frontend, Protocol, Service, Services};
 use test_machine::network::Subnet;
 use test_machine::{Network, has_namespaces};
@@ -84,7 +84,11 @@ impl Mesh {
             ReturnPath::open(tasks_on[1].fd())?,
         ];
         for way_back in &mut ways_back {
-            way_back.install("ing0", &["172.30.0.2".parse()?, "fd30::2".parse()?])?;
+            way_back.install(
+                "ing0",
+                &["172.30.0.2".parse()?, "fd30::2".parse()?],
+                ReplyHook::Egress,
+            )?;
         }
         let mut rules = [
             NodeNat::open(nodes[0].fd(), 1)?,

@@ -106,25 +106,3 @@ fn rejections_by_the_task_reach_the_client() -> Result<()> {
     }
     Ok(())
 }
-
-#[test]
-fn node_address_can_hide_clients() -> Result<()> {
-    let Some(mut mesh) = Mesh::new(&[1])? else {
-        return Ok(());
-    };
-    // As on kernels without the return path.
-    for way_back in &mut mesh.ways_back {
-        way_back.clear()?;
-    }
-    mesh.tasks[1].ip("neigh add 10.255.0.241 lladdr 02:4e:00:00:00:01 dev ing0")?;
-    let wanted = NodeBridges {
-        hides_clients: true,
-        ..bridges(1)
-    };
-    mesh.rules[0].replace(wanted, published(&[1]))?;
-    let (label, seen) = mesh.client.request("10.0.0.1:8080")?;
-    assert_eq!((label.as_str(), seen), ("task1", "10.255.0.241".parse()?));
-    let (label, seen) = request_udp(&mesh.client.udp("10.0.0.1:8080")?)?;
-    assert_eq!((label.as_str(), seen), ("task1", "10.255.0.241".parse()?));
-    Ok(())
-}

@@ -1,0 +1,53 @@
+//! Selects how replies of a task return to the node that has forwarded their request.
+
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixDatagram;
+
+use nft::mesh::{ReplyHook, ReturnPath};
+use rustix::net::netdevice::name_to_index;
+
+use crate::sandbox::Sandbox;
+use crate::{Error, namespace};
+
+/// The route of replies in a container. See [`ReplyHook`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReplyRoute {
+    #[default]
+    Direct,
+    ThroughLoopback,
+}
+
+/// Installs the rules of a container on the ingress network, with the egress hook if the kernel has it.
+pub(crate) fn install(
+    namespace: &OwnedFd,
+    sandbox: &Sandbox,
+    uses_egress_hook: bool,
+) -> Result<(Option<ReturnPath>, ReplyRoute), Error> {
+    let Some(ingress) = sandbox.ingress() else {
+        return Ok((None, ReplyRoute::Direct));
+    };
+    let install = |hook| {
+        let mut rules = ReturnPath::open(namespace.as_fd())?;
+        rules.install(&ingress.name, &sandbox.outer_addresses(), hook)?;
+        Ok::<_, nft::Error>(rules)
+    };
+    if uses_egress_hook {
+        match install(ReplyHook::Egress) {
+            Ok(rules) => return Ok((Some(rules), ReplyRoute::Direct)),
+            // The second attempt reports problems that have another cause.
+            Err(error) => tracing::debug!(
+                error = failure::chain(&error),
+                "failed to use the netfilter egress hook"
+            ),
+        }
+    }
+    let index = namespace::inside(namespace, || {
+        Ok(name_to_index(UnixDatagram::unbound()?, &ingress.name)?)
+    });
+    let hook = ReplyHook::Loopback {
+        index: index.map_err(Error::kernel("find a container's ingress interface"))?,
+        mac: ingress.mac,
+    };
+    let rules = install(hook).map_err(Error::filter)?;
+    Ok((Some(rules), ReplyRoute::ThroughLoopback))
+}

@@ -1,7 +1,7 @@
 //! Keys with which users name an object: its ID, its name, or the start of its ID.
 
 /// Returns the objects that a key names. A complete ID precedes a name, and a name the start of an ID, so
-/// that nobody can redirect an ID by naming an object after it. Several objects mean that it is ambiguous.
+/// that an object named after an ID cannot take its place. Several objects mean that it is ambiguous.
 pub fn select<T>(
     objects: impl IntoIterator<Item = T>,
     key: &str,

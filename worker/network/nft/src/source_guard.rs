@@ -189,7 +189,7 @@ fn arriving(prefix: &str) -> Vec<Expressions> {
     ]
 }
 
-/// Frames between a port and the node itself do not pass this hook. Nobody needs address resolution on
+/// Frames between a port and the node itself do not pass this hook. Address resolution is not needed on
 /// the ingress network, because nodes and tasks have permanent neighbor entries.
 fn between_ports() -> Vec<Expressions> {
     let other_port = Expressions::default()

@@ -20,7 +20,7 @@ use types::node::Availability;
 
 use crate::Error;
 
-/// Time limit for joining.
+/// Time limit for an attempt to join, and then for the node to become ready.
 pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay before a manager that does not respond is tried again.
 const JOIN_RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -29,6 +29,9 @@ const JOIN_RETRIES_TIME: Duration = Duration::from_secs(5);
 /// Time after which a manager without a leader is not tried again. It waits 3 s for a leader before
 /// it responds.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(10);
+/// Time after which the replacement of a node that is still ready is given up. A node stays ready for
+/// 15 s after its daemon has stopped.
+const IN_USE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time limit for a renewal by one manager.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -48,7 +51,8 @@ pub(crate) async fn join(
     token: &JoinToken,
     availability: Availability,
 ) -> Result<Issued, Error> {
-    repeated(|| join_once(addr, token, availability)).await
+    let attempt = || Box::pin(join_once(addr, token, availability));
+    repeated(|| within(addr, JOIN_TIMEOUT, attempt())).await
 }
 
 /// Repeats an attempt to join while it fails without effect.
@@ -60,10 +64,7 @@ where
     loop {
         match attempt().await {
             Err(error) if started_at.elapsed() + JOIN_RETRY_PAUSE < retries_time(&error) => {
-                tracing::info!(
-                    error = failure::chain(&error),
-                    "failed to reach manager or leader, retrying"
-                );
+                tracing::info!(error = failure::chain(&error), "failed to join, retrying");
                 tokio::time::sleep(JOIN_RETRY_PAUSE).await;
             }
             done => return done,
@@ -79,6 +80,7 @@ fn retries_time(error: &Error) -> Duration {
         Error::Refused { status, .. } if manager::signer::has_no_leader(status) => {
             ELECTION_TIME_MAX
         }
+        Error::Refused { status, .. } if manager::signer::is_in_use(status) => IN_USE_TIME_MAX,
         _ => Duration::ZERO,
     }
 }
@@ -155,13 +157,13 @@ pub(crate) async fn renew(tls: &Tls, managers: &[String]) -> Result<Issued, Rene
     let (mut unknown, mut refused) = (None, None);
     for addr in managers {
         let mut tried = match identity.is_expired(Timestamp::now()) {
-            true => within(addr, reissue_at(&identity, addr)).await,
-            false => within(addr, renew_at(tls, addr)).await,
+            true => within(addr, RENEW_TIMEOUT, reissue_at(&identity, addr)).await,
+            false => within(addr, RENEW_TIMEOUT, renew_at(tls, addr)).await,
         };
         if let Err(error) = &tried
             && is_rejected(error)
         {
-            tried = within(addr, reissue_at(&identity, addr)).await;
+            tried = within(addr, RENEW_TIMEOUT, reissue_at(&identity, addr)).await;
         }
         match tried {
             Ok(issued) => return Ok(issued),
@@ -186,13 +188,14 @@ pub(crate) async fn renew(tls: &Tls, managers: &[String]) -> Result<Issued, Rene
 
 async fn within(
     addr: &str,
+    limit: Duration,
     tried: impl Future<Output = Result<Issued, Error>>,
 ) -> Result<Issued, Error> {
-    let timeout = tokio::time::timeout(RENEW_TIMEOUT, tried).await;
+    let timeout = tokio::time::timeout(limit, tried).await;
     timeout.unwrap_or_else(|_| {
         Err(Error::Timeout {
             addr: addr.to_owned(),
-            after: RENEW_TIMEOUT,
+            after: limit,
         })
     })
 }
@@ -310,6 +313,23 @@ mod tests {
         let joined = join(&addr, &token, Availability::Active).await;
         assert!(matches!(joined, Err(Error::Unreachable { .. })));
         assert!(started_at.elapsed() < 2 * JOIN_RETRIES_TIME);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn replacement_waits_until_the_previous_machine_is_down() {
+        let mut in_use = Status::failed_precondition("node n is still in use");
+        let value = "true".parse().unwrap();
+        in_use.metadata_mut().insert("swarm-node-in-use", value);
+        for (down_after, joins) in [(20, true), (60, false)] {
+            let down_at = Instant::now() + Duration::from_secs(down_after);
+            let joined = repeated(|| async {
+                if Instant::now() < down_at {
+                    return Err(refused("m1")(in_use.clone()));
+                }
+                Ok(())
+            });
+            assert_eq!(joined.await.is_ok(), joins, "{down_after} s");
+        }
     }
 
     #[tokio::test(start_paused = true)]

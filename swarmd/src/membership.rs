@@ -263,19 +263,14 @@ impl Membership {
             .unwrap_or(wanted);
         let advertise = advertise_towards(&request.advertise_addr, bound, remote, &machine)?;
         let remote = remote.to_string();
-        let started_at = tokio::time::Instant::now();
         let joining = certificate::join(&remote, &token, request.availability);
         let Issued {
             identity,
             mut managers,
         } = canceled
-            .run_until_cancelled(tokio::time::timeout(JOIN_TIMEOUT, joining))
+            .run_until_cancelled(joining)
             .await
-            .ok_or(Error::Stopping)?
-            .map_err(|_| Error::Timeout {
-                addr: remote.clone(),
-                after: JOIN_TIMEOUT,
-            })??;
+            .ok_or(Error::Stopping)??;
         if !managers.contains(&remote) {
             managers.push(remote);
         }
@@ -296,9 +291,8 @@ impl Membership {
             })
             .await?;
         tracing::info!(node = %node_id, %role, "joined a swarm");
-        let left = JOIN_TIMEOUT.saturating_sub(started_at.elapsed());
         *current = Some(node);
-        match self.settled_within(left).await {
+        match self.settled_within(JOIN_TIMEOUT).await {
             true => Ok(node_id),
             false => Err(Error::StillJoining {
                 after: JOIN_TIMEOUT,

@@ -15,4 +15,4 @@ mod token_grant;
 
 pub use issue::{IssueError, Issued, issue_restored};
 pub use rotation::{BATCH_MAX, RootRotator};
-pub use service::{Options, Signer, has_no_leader, proves_removal};
+pub use service::{Options, Signer, has_no_leader, is_in_use, proves_removal};

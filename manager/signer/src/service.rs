@@ -53,6 +53,16 @@ pub fn has_no_leader(status: &Status) -> bool {
     status.metadata().contains_key(NO_LEADER_KEY)
 }
 
+/// Metadata key of the response to a machine whose node is still ready.
+const IN_USE_KEY: &str = "swarm-node-in-use";
+
+/// Whether a manager rejected the replacement of a node that is still ready. The request had no
+/// effect, and succeeds once the managers have noticed the end of the previous machine.
+#[must_use]
+pub fn is_in_use(status: &Status) -> bool {
+    status.metadata().contains_key(IN_USE_KEY)
+}
+
 /// Options of a signer.
 pub struct Options {
     /// Store with the signing key.
@@ -411,8 +421,12 @@ fn status(refusal: IssueError) -> Status {
             status
         }
         IssueError::Unknown(_) => Status::not_found(text),
-        IssueError::StillMember(_) | IssueError::UnknownKey(_) | IssueError::InUse(_) => {
-            Status::failed_precondition(text)
+        IssueError::StillMember(_) | IssueError::UnknownKey(_) => Status::failed_precondition(text),
+        IssueError::InUse(_) => {
+            let mut status = Status::failed_precondition(text);
+            let value = MetadataValue::from_static("true");
+            status.metadata_mut().insert(IN_USE_KEY, value);
+            status
         }
         IssueError::Authority(_) => Status::internal(text),
         IssueError::NoCluster => Status::unavailable(text),

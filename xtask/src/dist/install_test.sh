@@ -77,7 +77,7 @@ if SWARM_JOIN=10.9.0.1:9 SWARM_TOKEN_FILE=/tmp/link SWARM_WAIT=5 sh "$installer"
     fail "the node joined a missing manager"
 fi
 grep 'check its address and firewall' /tmp/output || fail "$(cat /tmp/output)"
-attempts=$(grep -c 'failed to reach manager' /var/log/swarmd.log)
+attempts=$(grep -c 'failed to join, retrying' /var/log/swarmd.log)
 [ "$attempts" -le 4 ] || fail "SWARM_WAIT is ignored: $attempts attempts"
 rm /run/token
 SWARM_INIT=1 sh "$installer" > /tmp/output 2>&1 || fail "$(cat /tmp/output)"

@@ -260,6 +260,7 @@ async fn machine_replaces_a_lost_node_once() {
     set(NodeState::Ready).await;
     let refused = f.signer.join(&request(&token), FROM).await.unwrap_err();
     assert!(refused.message().contains("still in use"), "{refused}");
+    assert!(is_in_use(&refused), "{refused:?}");
 
     set(NodeState::Down).await;
     let new = PrivateKey::generate().unwrap();

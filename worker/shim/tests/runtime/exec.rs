@@ -290,7 +290,9 @@ async fn spawned_program_has_a_terminal() {
     // Ctrl-C.
     process.write(&[3]);
     let (output, _, code) = finish(process).await;
-    assert_eq!((output.as_str(), code), ("^Cinterrupted\r\n", 9));
+    // The kernel sends the signal before it echoes the key, so the program can be faster.
+    assert_eq!(output.matches("^C").count(), 1, "{output:?}");
+    assert_eq!((&*output.replace("^C", ""), code), ("interrupted\r\n", 9));
 
     // CVE-2025-52565: a terminal is never opened through a file of a volume or an image.
     let spec = RuntimeSpec {

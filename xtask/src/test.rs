@@ -44,9 +44,9 @@ const LONGEST: &[&str] = &[
     "swarm-tests",
 ];
 
-/// Time limit of a job. The longest takes a quarter of it on 2 cores.
-const JOB_TIME_MAX: Duration = Duration::from_secs(600);
-const SLOW_JOB_TIME_MAX: Duration = Duration::from_secs(1800);
+/// Time limit of a job. The longest takes half of it on 2 slow cores.
+const JOB_TIME_MAX: Duration = Duration::from_mins(20);
+const SLOW_JOB_TIME_MAX: Duration = Duration::from_mins(45);
 
 /// A test program or one of its tests.
 struct Job<'a> {
@@ -193,7 +193,7 @@ fn prepare_machines(built: &[Executable]) -> Result<Machines> {
 fn run_machines(machines: Machines) -> Result<Results> {
     let name = "cargo xtask vm";
     match machines {
-        Ok(tests) => run_command(name, tests.command().arg("--ci"), "vm", JOB_TIME_MAX),
+        Ok(tests) => run_command(name, tests.command().arg("--ci"), "vm", SLOW_JOB_TIME_MAX),
         Err(reason) => Ok(Results::skipped(name.to_owned(), reason)),
     }
 }

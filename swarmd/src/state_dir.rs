@@ -16,6 +16,10 @@ const LOCK: &str = "lock";
 const SETTINGS: &str = "swarm.json";
 /// Version of the settings.
 const SETTINGS_VERSION: u32 = 1;
+/// Version of the files of containers and of the agent that have none of their own.
+const WORKER_FORMAT: u32 = 1;
+/// Version of the tasks, their records and the keys of networks in the run directory.
+const RUN_FORMAT: u32 = 1;
 const CERTIFICATES: &str = "certificates";
 const RAFT: &str = "raft";
 const WORKER: &str = "worker";
@@ -42,6 +46,9 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
+    /// A newer version has written the files.
+    #[error(transparent)]
+    Format(#[from] durable::FileError),
     /// The settings are corrupted.
     #[error("cannot read {}", path.display())]
     Settings {
@@ -122,6 +129,10 @@ impl StateDir {
             run_dir: run_dir.to_owned(),
             lock: Mutex::new(Some(file)),
         };
+        let worker = this.containers();
+        durable::create_private_dir(&worker).map_err(io_error("create", &worker))?;
+        durable::require_format(&worker, WORKER_FORMAT)?;
+        durable::require_format(run_dir, RUN_FORMAT)?;
         this.move_agent_files()?;
         Ok(this)
     }
@@ -334,7 +345,7 @@ mod tests {
             }
             drop(open());
             assert_eq!(fs::read_to_string(&current).unwrap(), content);
-            assert_eq!(fs::read_dir(&worker).unwrap().count(), 1);
+            assert!(!worker.join(ENDPOINTS).exists() && !worker.join("managers").exists());
         }
         // An outdated file does not replace the current one.
         fs::write(worker.join(ENDPOINTS), "outdated").unwrap();
@@ -342,7 +353,7 @@ mod tests {
         outdated.set_modified(std::time::UNIX_EPOCH).unwrap();
         drop(open());
         assert_eq!(fs::read_to_string(&current).unwrap(), "second");
-        assert_eq!(fs::read_dir(&worker).unwrap().count(), 1);
+        assert!(!worker.join(ENDPOINTS).exists());
     }
 
     #[test]
@@ -367,6 +378,21 @@ mod tests {
         assert!(!copy.join("raft/log/1").exists());
         assert!(copy.join(SETTINGS).exists());
         assert!(!state.raft().exists());
+    }
+
+    #[test]
+    fn directories_of_a_newer_version_are_not_opened() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || StateDir::open(dir.path(), &dir.path().join("run"));
+        drop(open().unwrap());
+        for name in ["worker/format", "run/format"] {
+            let path = dir.path().join(name);
+            let current = fs::read(&path).unwrap();
+            fs::write(&path, "99\n").unwrap();
+            let error = failure::chain(&open().unwrap_err());
+            assert!(error.contains("install a newer version"), "{error}");
+            fs::write(&path, current).unwrap();
+        }
     }
 
     #[test]

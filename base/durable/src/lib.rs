@@ -5,6 +5,7 @@
 //! Relative paths stay relative, so the directory may be renamed meanwhile.
 
 mod error;
+mod format;
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
@@ -13,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use error::{FileError, failed_to};
+pub use format::require_format;
 
 /// Only the owner can read and write.
 const FILE_MODE: u32 = 0o600;

@@ -20,6 +20,8 @@ use types::{Event, EventIndex, EventQuery, Timestamp};
 use crate::segments::Series;
 use crate::unwritten::{Unwritten, missed, missed_before, series_of};
 
+/// Version of the files.
+const FORMAT: u32 = 1;
 const EVENTS: &str = "events";
 const AUDIT: &str = "audit";
 /// Largest block: a batch of events, each of which is limited.
@@ -92,6 +94,7 @@ impl Files {
     pub(crate) fn open(options: DiskOptions) -> Result<Self, FileError> {
         let dir = options.dir;
         durable::create_private_dir(&dir).map_err(failed_to("create", &dir))?;
+        durable::require_format(&dir, FORMAT)?;
         let open = |name, limit| Series::open(&dir, name, limit).map_err(failed_to("read", &dir));
         let mut series = [open(EVENTS, options.events)?, open(AUDIT, options.audit)?];
         let keys = Arc::new(store_keys(&options.keys));

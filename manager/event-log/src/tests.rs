@@ -114,6 +114,9 @@ async fn incomplete_writes_of_a_crash_are_skipped() {
     write(&log).await;
     for file in std::fs::read_dir(dir.path().join("events")).unwrap() {
         let path = file.unwrap().path();
+        if path.ends_with("format") {
+            continue;
+        }
         let mut content = std::fs::read(&path).unwrap();
         content.extend([200, 0, 0, 0, 7, 7]);
         std::fs::write(&path, content).unwrap();

@@ -170,3 +170,19 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Each change is a single call.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_of_earlier_versions_are_read() {
+        for (version, dir) in stored::copies(&["manager/state/worker/builds/steps.json"]) {
+            let text = std::fs::read(dir.path().join(FILE)).unwrap();
+            let records: BTreeMap<Digest, Record> = serde_json::from_slice(&text).expect(&version);
+            let old = serde_json::from_slice(&text).unwrap();
+            let lost = stored::lost_fields(&old, &serde_json::to_value(records).unwrap(), &[]);
+            assert!(lost.is_empty(), "{version}: {lost:?}");
+        }
+    }
+}

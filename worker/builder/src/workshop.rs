@@ -20,6 +20,8 @@ use crate::program::{Caches, ProgramOptions, Programs};
 
 /// Time between two checks of the free space during a build.
 const DISK_INTERVAL: Duration = Duration::from_millis(200);
+/// Version of the steps, contexts and cache mounts in the directory.
+const FORMAT: u32 = 1;
 const CACHES: &str = "caches";
 
 /// Resources that all builds of a node share.
@@ -60,6 +62,8 @@ impl Workshop {
     ) -> Result<Arc<Self>, Error> {
         let failed = |error| Error::file("use the directory", directory, error);
         durable::create_private_dir(directory).map_err(failed)?;
+        let format = durable::require_format(directory, FORMAT);
+        format.map_err(|error| failed(std::io::Error::other(error)))?;
         let work = directory.join("work");
         // Those of a daemon that has crashed.
         removal::remove_tree(&work).map_err(failed)?;

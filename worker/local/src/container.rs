@@ -285,3 +285,22 @@ impl Status {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn containers_of_earlier_versions_are_complete() {
+        for (version, dir) in stored::copies(&["worker/state/worker/local"]) {
+            for entry in std::fs::read_dir(dir.path().join("local")).unwrap() {
+                let text = std::fs::read(entry.unwrap().path()).unwrap();
+                let container: LocalContainer = serde_json::from_slice(&text).expect(&version);
+                let old = serde_json::from_slice(&text).unwrap();
+                let new = serde_json::to_value(container).unwrap();
+                let lost = stored::lost_fields(&old, &new, &[]);
+                assert!(lost.is_empty(), "{version}: {lost:?}");
+            }
+        }
+    }
+}

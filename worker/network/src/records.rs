@@ -15,6 +15,8 @@ use crate::local::LocalSubnets;
 use crate::sandbox::Sandbox;
 use crate::saved_file::read;
 
+/// Version of the reservations, subnets and networks in the directory.
+const FORMAT: u32 = 1;
 const SUFFIX: &str = ".json";
 
 /// Reservation and container of a task.
@@ -77,6 +79,7 @@ impl Records {
         let dir = dir.to_owned();
         let sandboxes = dir.join("sandboxes");
         durable::create_private_dir(&sandboxes).map_err(failed_to("create", &sandboxes))?;
+        durable::require_format(&dir, FORMAT)?;
         let failed = || failed_to("read", &sandboxes);
         let mut all = BTreeMap::new();
         for entry in std::fs::read_dir(&sandboxes).map_err(failed())? {
@@ -163,6 +166,24 @@ mod tests {
     use std::process::Command;
 
     use super::*;
+
+    #[test]
+    fn reservations_and_networks_of_earlier_versions_are_read() {
+        let paths = ["worker/state/worker/network", "expected/bridges.json"];
+        for (version, dir) in stored::copies(&paths) {
+            let dir = dir.path().join("network");
+            let count = |name| std::fs::read_dir(dir.join(name)).unwrap().count();
+            let expected = (count("sandboxes"), count("networks"));
+            let records = Records::open(&dir).unwrap();
+            let networks = crate::network_files::NetworkFiles::open(&dir.join("networks")).unwrap();
+            assert_eq!(
+                (records.all.len(), networks.all().len()),
+                expected,
+                "{version}"
+            );
+            assert!(read::<LocalSubnets>(&dir.join("subnets.json")).is_some());
+        }
+    }
 
     #[test]
     fn containers_run_until_their_process_ends() {

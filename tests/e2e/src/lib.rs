@@ -7,6 +7,7 @@ pub mod docker;
 pub mod docker_registry;
 pub mod load;
 pub mod pages;
+pub mod released;
 
 use std::fmt::Write as _;
 use std::os::unix::fs::PermissionsExt;

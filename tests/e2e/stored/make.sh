@@ -1,6 +1,6 @@
 #!/bin/bash
 # Makes an archive with the state that given programs store, see README.md.
-#   make.sh PROGRAMS IMAGE.tar ARCHIVE.tar.xz     (as root; needs ip, tar and xz)
+#   make.sh PROGRAMS IMAGE.tar ARCHIVE.tar.xz     (as root; needs ip, openssl, tar and xz)
 # IMAGE.tar is a root file system with the static program /hello, which answers each connection at
 # port 8080 with /hello.txt, /data/file, /run/secrets/secret1 and /config1.
 name=10.97.0.9:5000/hello:1 # no node has this address, so no registry is ever used
@@ -59,6 +59,59 @@ done
 ctl 1 service create -q --name everywhere --mode global --network dual --network private --stop-grace-period 1s \
   --mount type=tmpfs,target=/tmp,tmpfs-size=1m $name || die service
 ctl 1 service update -q --env-add A=C on-manager || die update
+
+# A signed image, a stack, a job and local containers.
+signed=10.97.0.9:5000/signed:1
+P=$O/project; mkdir -p "$P/build"; printf built-file >"$P/build/hello.txt"
+printf 'FROM %s\nCOPY hello.txt /hello.txt\n' $name >"$P/build/Dockerfile"
+ctl 1 build -q -t $signed "$P/build" >"$O/expected/built-image" || die build
+openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out "$W/sign.key"; openssl pkey -in "$W/sign.key" -pubout -out "$W/sign.pub"
+ctl 1 update --trusted-key "${signed%:*}=$W/sign.pub" --replace-after 3s >/dev/null || die "trusted key"
+ctl 1 image sign --key "$W/sign.key" $signed >/dev/null || die sign
+ctl 1 info | grep -A1 -E 'Trusted Keys|Replace After' >"$O/expected/settings"
+for v in first second; do # The first deployment has a config that the second one removes.
+  cat >"$P/stack-$v.yaml" <<Y
+services:
+  db: {image: "$name", stop_grace_period: 1s, deploy: {placement: {constraints: [node.labels.place==manager]}}}
+  web:
+    image: "$signed"
+    stop_grace_period: 1s
+    environment: {DEPLOYMENT: $v}
+    depends_on: [db]
+    ports: ["8083:8080"]
+    configs: [{source: $v, target: /config1}]
+    deploy: {placement: {constraints: [node.labels.place==manager]}, update_config: {monitor: 1s}}
+configs: {$v: {content: "config $v"}}
+Y
+  ctl 1 stack deploy -q --wait --prune --resolve-image never -c "$P/stack-$v.yaml" shop >/dev/null || die "stack deploy"
+done
+# The job is due on February 29 only. Its one run has failed for good, and must not be repeated.
+ctl 1 service create -q --name nightly --mode replicated-job --replicas 2 --max-concurrent 1 --schedule '0 3 29 2 *' --schedule-timezone Europe/Berlin \
+  --schedule-overlap replace --schedule-window 1m --restart-condition none --no-resolve-image --entrypoint /missing $name >/dev/null || die job
+ctl 1 job run -q nightly >/dev/null 2>&1
+ctl 1 client create --role reader --expiry 87600h --docker-certs "$O/docker-certs" docker1 >/dev/null 2>&1 || die "client"
+
+# Local containers, on the worker.
+ctl 2 network create -d bridge --scope local --subnet 10.80.0.0/24 --label kind=fixture bridge1 >/dev/null || die bridge
+ctl 2 volume create local1 >/dev/null; echo "volume local" >"$(ctl 2 volume inspect local1 --format '{{.Mountpoint}}')/file"
+run() { local n=$1; shift; ctl 2 run -d --name "$n" --stop-timeout 1 -l kind=fixture -e A=B "$@" $name >/dev/null || die "run $n"; }
+run always --restart always --network bridge1 --ip 10.80.0.7 --network-alias other -p 8084:8080 -v local1:/data --memory 32m
+run unless-stopped --restart unless-stopped --network net1
+run stopped --restart unless-stopped --network bridge1 -p 8085:8080
+run no-policy
+printf 'own file' >"$W/own"; ctl 2 cp "$W/own" stopped:/config1 && ctl 2 stop stopped >/dev/null || die stop
+ctl 2 create --name created --restart on-failure:3 $name >/dev/null || die create
+cat >"$P/compose.yaml" <<Y
+name: project
+services:
+  app: {image: "$name", restart: always, stop_grace_period: 1s, ports: ["8086:8080"], volumes: ["data:/data"]}
+volumes: {data: {}}
+Y
+ctl 2 compose -f "$P/compose.yaml" up -d >/dev/null 2>&1 || die "compose up"
+ctl 2 container inspect always unless-stopped stopped no-policy created project-app-1 >"$O/expected/containers.json" || die inspect
+ctl 2 network inspect bridge1 project_default >"$O/expected/bridges.json" || die inspect
+ctl 1 job ps -q nightly | sort >"$O/expected/job-tasks"
+
 for n in 1 2; do echo "volume $n" >"$(ctl $n volume inspect vol$n --format '{{.Mountpoint}}')/file"; done
 printf testtest >"$W/key"; ctl 1 backup --key-file "$W/key" "$O/swarm.backup" || die backup
 sleep 1
@@ -69,6 +122,8 @@ for n in 1 2; do ctl $n volume inspect vol$n >"$O/expected/volume$n.json"; ctl $
 env -u SWARM_HOST HOME="$O/config" "$bin/swarmctl" context import prod "$O/client.context"
 env -u SWARM_HOST HOME="$O/config" "$bin/swarmctl" context create --host ssh://root@10.97.0.1 lab
 env -u SWARM_HOST HOME="$O/config" "$bin/swarmctl" context use prod
+ctl 1 events --since 1h --until 0s --format json >"$O/expected/events.jsonl" || die events
+ctl 1 events --since 1h --until 0s --format json --filter type=audit >"$O/expected/audit.jsonl" || die audit
 power_off 1; power_off 2
 
 # A locked manager.

@@ -9,5 +9,5 @@ mod membership;
 mod recovery;
 mod restart;
 mod rolling;
+mod slow;
 mod stale_managers;
-mod upgrade;

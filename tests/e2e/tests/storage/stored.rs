@@ -2,6 +2,8 @@
 //! (`tests/e2e/stored`).
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod level4;
+
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::net::IpAddr;
@@ -98,6 +100,10 @@ impl Stored {
     /// Compares stored objects with the output of `KIND inspect`. Archives contain only what their
     /// version had.
     fn compare(&self, node: usize, kind: &str, file: &str) -> Result<()> {
+        self.compare_without(node, kind, file, &[])
+    }
+
+    fn compare_without(&self, node: usize, kind: &str, file: &str, fields: &[&str]) -> Result<()> {
         let Ok(text) = std::fs::read_to_string(self.expected(file)) else {
             return Ok(());
         };
@@ -108,22 +114,43 @@ impl Stored {
                 .find_map(|key| object[key].as_str());
             let id = id.context("each object has an ID or a name")?;
             let found = self.lab.node(node).ctl_json(&[kind, "inspect", id])?;
-            let lost = stored::lost_fields(&object, &found[0], &VOLATILE);
+            let lost = stored::lost_fields(&object, &found[0], &[&VOLATILE, fields].concat());
             if !lost.is_empty() {
                 bail!("{file}: {kind} {id}: {}", lost.join("\n"));
             }
         }
         Ok(())
     }
+
+    /// Waits until the port at `10.97.0.NUMBER` responds with these files.
+    fn wait_for_response(&self, number: u8, port: u16, expected: &str) {
+        let address = IpAddr::from([10, 97, 0, number]);
+        let fetch = || self.lab.fetch(address, port, "/");
+        wait_for_text(&format!("the files at port {port}"), expected, fetch);
+    }
+}
+
+fn wait_for_text(what: &str, expected: &str, get: impl Fn() -> Result<String>) {
+    wait_for(what, || {
+        let found = get()?;
+        Ok(if found == expected {
+            Ok(())
+        } else {
+            Err(found)
+        })
+    })
+    .unwrap();
 }
 
 /// The swarm continues with all objects, and the containers with their files.
 fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
     wait_for("both nodes and all tasks", || {
         let nodes = stored.ctl(manager, "node ls --format {{.Status}}")?;
-        let services = stored.ctl(manager, "service ls --format {{.Replicas}}")?;
+        let services = stored.ctl(manager, "service ls --format {{.Name}}:{{.Replicas}}")?;
         let is_ready = nodes.lines().eq(["Ready"; 2]);
-        let runs = |it: &str| it.starts_with("1/1") || it.starts_with("2/2");
+        let runs = |line: &str| {
+            line.contains(":1/1") || line.contains(":2/2") || line.starts_with("nightly:")
+        };
         Ok(match is_ready && services.lines().all(runs) {
             true => Ok(()),
             false => Err(format!("{nodes}{services}")),
@@ -151,14 +178,12 @@ fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
     for (command, expected) in [
         ("join-token -q worker", token.as_str()),
         ("token ls --format {{.Name}}:{{.Uses}}", "token1:0 of 5\n"),
-        (
-            "client ls --format {{.Name}}:{{.Role}}",
-            "client1:operator\n",
-        ),
     ] {
         let found = stored.ctl(manager, command).unwrap();
         assert_eq!(found, expected, "{command}");
     }
+    let clients = stored.ctl(manager, "client ls --format {{.Name}}:{{.Role}}");
+    assert!(clients.unwrap().starts_with("client1:operator\n"));
     // The program responds with files of its image and volume, the secret and the config.
     let has_volumes = stored.expected("volume1.json").exists();
     for number in [1, 2] {
@@ -168,16 +193,7 @@ fn swarm_continues(stored: &Stored, manager: usize, worker: usize) {
             String::new()
         };
         let expected = format!("image-file\n{volume}secret oneconfig one");
-        let address = IpAddr::from([10, 97, 0, number]);
-        wait_for("the stored files", || {
-            let response = stored.lab.fetch(address, 8080 + u16::from(number), "/")?;
-            Ok(if response == expected {
-                Ok(())
-            } else {
-                Err(response)
-            })
-        })
-        .unwrap();
+        stored.wait_for_response(number, 8080 + u16::from(number), &expected);
     }
     let logs = stored.ctl(manager, "service logs on-worker").unwrap();
     assert!(logs.contains("hello started"), "{logs}");
@@ -203,7 +219,7 @@ fn clients_continue(stored: &mut Stored, manager: usize) {
         let contexts = remote(&["context", "ls", "--format", "{{.Name}}"]).unwrap();
         assert!(contexts.contains("prod"), "{contexts}");
         let services = remote(&["service", "ls", "-q"]).unwrap();
-        assert_eq!(services.lines().count(), 3, "{services}");
+        assert_eq!(services, stored.ctl(manager, "service ls -q").unwrap());
     }
     let token = stored.expected_text("join-token-worker");
     stored
@@ -264,6 +280,12 @@ fn stored_state_of_earlier_versions_opens() {
         let manager = stored.add(1, "manager").unwrap();
         let worker = stored.add(2, "worker").unwrap();
         swarm_continues(&stored, manager, worker);
+        if stored.expected("containers.json").exists() {
+            level4::events_remain(&stored, manager);
+            level4::local_containers_continue(&stored, worker);
+            level4::stack_and_job_continue(&stored, manager);
+            level4::build_cache_is_used(&stored, manager);
+        }
         locked_manager_continues(&mut stored);
         clients_continue(&mut stored, manager);
         let mut problems = BTreeSet::new();

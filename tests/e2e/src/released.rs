@@ -1,0 +1,73 @@
+//! The programs of the last release, which are built from the repository once and then kept.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, Result};
+use harness::{Programs, run};
+
+const COMMIT: &str = include_str!("../../released/commit.txt");
+/// Each is the only program of the package with its name.
+const PROGRAMS: [&str; 4] = ["swarmd", "swarmctl", "swarm-shim", "swarm-datapath"];
+
+/// Why the release cannot be built here, if so.
+#[must_use]
+pub fn unavailable() -> Option<String> {
+    let commit = COMMIT.trim();
+    let found = run(git().args(["cat-file", "-e", commit]));
+    found.err()?;
+    Some(format!("needs git, and a clone with the commit {commit}"))
+}
+
+/// The programs of the last release, with the example service and the test's own programs of
+/// `current`. The first call for a `cache` takes as long as the first build of the project.
+pub fn programs(current: &Programs, cache: &Path) -> Result<Programs> {
+    let dir = cache.join(format!("release-{}", COMMIT.trim()));
+    fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+    let lock = File::create(dir.join("lock"))?;
+    lock.lock()?;
+    let programs = dir.join("programs");
+    if !programs.exists() {
+        let work = dir.join("work");
+        build(&work)?;
+        fs::rename(work.join("programs"), &programs)?;
+        fs::remove_dir_all(work)?;
+    }
+    Ok(Programs {
+        swarmd: programs.join("swarmd"),
+        swarmctl: programs.join("swarmctl"),
+        shim: programs.join("swarm-shim"),
+        ..current.clone()
+    })
+}
+
+/// Builds the programs in `work`, and puts them in its directory `programs`. Continues an interrupted
+/// build.
+fn build(work: &Path) -> Result<()> {
+    let (archive, programs) = (work.join("source.tar"), work.join("programs"));
+    fs::create_dir_all(&programs)?;
+    run(git().args(["archive", COMMIT.trim(), "-o"]).arg(&archive))?;
+    run(Command::new("tar")
+        .arg("-xf")
+        .arg(&archive)
+        .current_dir(work))?;
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.args(["build", "--locked", "--bins", "--message-format=json"]);
+    cargo.args(PROGRAMS.iter().flat_map(|name| ["-p", name]));
+    let messages = run(cargo.args(["--target-dir", "target"]).current_dir(work))?;
+    for line in messages.lines() {
+        let message: serde_json::Value = serde_json::from_str(line)?;
+        if let Some(path) = message["executable"].as_str().map(Path::new) {
+            let name = path.file_name().context("a program has a name")?;
+            fs::copy(path, programs.join(name))?;
+        }
+    }
+    Ok(())
+}
+
+fn git() -> Command {
+    let mut git = Command::new("git");
+    git.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+    git
+}

@@ -1,0 +1,3 @@
+//! Tests that build the last release.
+
+mod upgrade;

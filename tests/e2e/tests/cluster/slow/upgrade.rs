@@ -1,0 +1,151 @@
+//! A swarm is upgraded from the last release while it runs services, and back.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use anyhow::Result;
+use harness::image::ImageRecipe;
+use harness::{Lab, Probe, Programs, busybox, skip, wait_for};
+use swarm_e2e::load::Load;
+use swarm_e2e::{calls, released};
+
+const MANAGERS: usize = 3;
+const WORKERS: usize = 1;
+const PORT: u16 = 8080;
+
+fn ctl(lab: &Lab, node: usize, line: &str) -> Result<String> {
+    lab.node(node).ctl(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// Replaces the programs of a node and restarts its daemon.
+fn install(lab: &mut Lab, node: usize, programs: &Programs) {
+    lab.node(node).stop_daemon(15).unwrap();
+    lab.node_mut(node).install(programs.clone());
+    lab.node(node).start_daemon().unwrap();
+    let ready = ["Ready"; MANAGERS + WORKERS];
+    wait_for("all nodes to be ready", || {
+        // The daemon of this node may still have no connection to the leader.
+        let other = (node + 1) % MANAGERS;
+        let list = ctl(lab, other, "node ls --format {{.Status}}")?;
+        let is_ready = list.lines().eq(ready.iter().copied());
+        Ok(if is_ready { Ok(()) } else { Err(list) })
+    })
+    .unwrap();
+}
+
+/// Replaces the programs of a worker while all managers are off. Its containers still find services by
+/// name.
+fn install_without_managers(lab: &mut Lab, node: usize, programs: &Programs) {
+    let tasks = Probe::of_service(lab, 0, "web", MANAGERS + WORKERS).unwrap();
+    let task = tasks.into_iter().find(|task| task.node == node).unwrap();
+    for manager in 0..MANAGERS {
+        lab.node(manager).stop_daemon(15).unwrap();
+    }
+    lab.node(node).stop_daemon(15).unwrap();
+    lab.node_mut(node).install(programs.clone());
+    lab.node(node).start_daemon().unwrap();
+    wait_for("the name of the service", || {
+        let addresses = task.addresses_of("web")?;
+        Ok(if addresses.is_empty() {
+            Err("no address".to_owned())
+        } else {
+            Ok(())
+        })
+    })
+    .unwrap();
+    for manager in 0..MANAGERS {
+        lab.node(manager).start_daemon().unwrap();
+    }
+}
+
+fn containers(lab: &Lab) -> BTreeMap<String, Vec<u32>> {
+    let pids = |node: &harness::Node| {
+        let pids = ["web", "busybox"].map(|program| node.pids_of(program).unwrap());
+        (node.name().to_owned(), pids.concat())
+    };
+    lab.nodes().iter().map(pids).collect()
+}
+
+/// Runs a command in the task and in the local container of the worker, the first one through a manager.
+fn enter_containers(lab: &Lab, manager: usize) {
+    let program = busybox::PROGRAM;
+    for (node, container) in [(manager, "db.1"), (MANAGERS, "local")] {
+        wait_for("a command in a container", || {
+            let output = ctl(lab, node, &format!("exec {container} {program} echo here"))?;
+            Ok(if output == "here\n" {
+                Ok(())
+            } else {
+                Err(output)
+            })
+        })
+        .unwrap();
+    }
+}
+
+/// Starts `web` on all nodes, and a task and a local container on the worker.
+fn deploy(lab: &Lab) {
+    lab.load_example("1").unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let sleep = format!("busybox:1 {} sleep 100000", busybox::PROGRAM);
+    let on_worker = format!("--constraint node.hostname=={}", lab.node(MANAGERS).name());
+    for line in [
+        "network create --attachable front",
+        "service create --name web --mode global --network front --publish 8080:8080 web:1",
+        &format!("service create --name db --publish 5432:5432 {on_worker} {sleep}"),
+    ] {
+        ctl(lab, 0, line).unwrap();
+    }
+    let run = format!("run -d --name local --restart always --network front {sleep}");
+    ctl(lab, MANAGERS, &run).unwrap();
+}
+
+#[test]
+fn running_swarm_is_upgraded_and_downgraded() {
+    if let Some(reason) = released::unavailable() {
+        return skip(&reason);
+    }
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    let new = lab.programs().clone();
+    let old = released::programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
+    lab.install(old.clone());
+    lab.form_swarm(MANAGERS, WORKERS).unwrap();
+    deploy(&lab);
+    let nodes = lab.nodes().iter();
+    let at: Vec<_> = nodes
+        .map(|node| SocketAddr::new(node.address(), PORT))
+        .collect();
+    for at in &at {
+        wait_for("an answer", || lab.outside(|| calls::whoami(*at)).map(Ok)).unwrap();
+    }
+    let before = containers(&lab);
+    let load = Load::start(&lab, &at);
+
+    // A part of the swarm is upgraded and goes back, while the others keep the release.
+    for (node, programs) in [(0, &new), (1, &new), (1, &old), (0, &old)] {
+        install(&mut lab, node, programs);
+        ctl(&lab, node, "service update -d --label-add a=b web").unwrap();
+    }
+    for node in 0..MANAGERS {
+        install(&mut lab, node, &new);
+        enter_containers(&lab, node);
+    }
+    install_without_managers(&mut lab, MANAGERS, &new);
+    enter_containers(&lab, 0);
+    // Nothing has used a new feature, so the way back is open.
+    for programs in [&old, &new] {
+        for node in (0..MANAGERS + WORKERS).rev() {
+            install(&mut lab, node, programs);
+            enter_containers(&lab, 0);
+        }
+    }
+
+    let outcome = load.stop().unwrap();
+    assert!(outcome.lost.is_empty(), "{:#?}", outcome.lost);
+    println!("{} requests were answered", outcome.responses);
+    assert_eq!(containers(&lab), before, "a container was replaced");
+    ctl(&lab, 2, "service update --env-add A=B web").unwrap();
+}

@@ -9,7 +9,7 @@ use hyper_util::rt::TokioIo;
 use proto::control::control_client::ControlClient;
 use proto::control::{
     CreateServiceRequest, GetServiceRequest, ImageOptions, ListNodesRequest, ListTasksRequest,
-    RemoveServiceRequest,
+    RemoveServiceRequest, UpdateServiceRequest,
 };
 use proto::objects::{
     ContainerSpec, NetworkAttachmentSpec, ReplicatedMode, RestartPolicy, ServiceSpec, Task,
@@ -118,6 +118,29 @@ impl Client {
         self.runtime
             .block_on(async { tokio::time::timeout(limit, call).await })??;
         Ok(())
+    }
+
+    /// Replaces the spec of the service with its name. Repeats this if the leader has changed the
+    /// service meanwhile.
+    pub(crate) fn update(&mut self, spec: &ServiceSpec) -> Result<()> {
+        self.wait("an update", |client| {
+            let key = spec.name.clone();
+            let found = client.control.get_service(GetServiceRequest { key });
+            let view = client.runtime.block_on(found)?.into_inner().service;
+            let service = view.and_then(|view| view.service).context("a service")?;
+            let CreateServiceRequest { spec, image } = creation(spec.clone());
+            let update = client.control.update_service(UpdateServiceRequest {
+                id: service.id,
+                version: service.meta.context("a version")?.version,
+                spec,
+                rollback: false,
+                image,
+            });
+            match client.runtime.block_on(update) {
+                Err(status) if status.code() == tonic::Code::Aborted => Ok(false),
+                updated => Ok(updated.map(|_| true)?),
+            }
+        })
     }
 
     pub(crate) fn remove(&mut self, key: &str) -> Result<()> {

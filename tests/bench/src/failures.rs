@@ -7,7 +7,7 @@ use harness::{Lab, Programs};
 
 use crate::client::{Client, RUNNING, spec};
 use crate::results::Results;
-use crate::{short_grace, swarm};
+use crate::swarm;
 
 /// Number of runs. Each one needs a new swarm.
 const RUNS: usize = 3;
@@ -50,7 +50,6 @@ pub(crate) fn worker(programs: &Programs, results: &mut Results) -> Result<()> {
         let mut times = Vec::new();
         for _ in 0..RUNS {
             let mut lab = swarm(programs, 1, 2)?;
-            short_grace(&lab)?;
             wait_ready(&lab, 3)?;
             let mut client = Client::new(lab.node(0))?;
             client.create(spec("f", 12))?;

@@ -18,6 +18,7 @@ mod docker;
 mod events;
 mod exec;
 mod failures;
+mod growth;
 mod images;
 mod large;
 mod logs;
@@ -95,6 +96,11 @@ const MEASUREMENTS: &[Measurement] = &[
         name: "memory",
         peer_tests: &["mem"],
         run: memory::idle_and_loaded,
+    },
+    Measurement {
+        name: "growth",
+        peer_tests: &[],
+        run: growth::many_rounds,
     },
     Measurement {
         name: "overlay_tasks",
@@ -271,12 +277,6 @@ fn main() -> Result<()> {
         bail!("not measured: {}", broken.join(", "));
     }
     Ok(())
-}
-
-/// Sets a disconnect grace of 1.5 s, to measure failure detection and not the default grace.
-fn short_grace(lab: &Lab) -> Result<()> {
-    let update = ["update", "--disconnect-grace", "1500ms"];
-    lab.node(0).ctl(&update).map(drop)
 }
 
 /// Creates a swarm with the example image on all nodes.

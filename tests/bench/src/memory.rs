@@ -80,6 +80,19 @@ pub(crate) fn daemon_mib(node: &Node) -> Result<f64> {
     Ok(mib(node.memory_kib(pid)?))
 }
 
+/// Memory of the daemon without the pages of files.
+pub(crate) fn anonymous_mib(node: &Node) -> Result<f64> {
+    let init = node.pid().context("the node is on")?;
+    let pid = *node.pids_of("swarmd")?.first().context("the daemon runs")?;
+    let status = std::fs::read_to_string(format!("/proc/{init}/root/proc/{pid}/status"))?;
+    let mut words = status.split_ascii_whitespace();
+    words.find(|word| *word == "RssAnon:");
+    Ok(mib(words
+        .next()
+        .context("no RssAnon in the status")?
+        .parse()?))
+}
+
 fn mib(kib: u64) -> f64 {
     #[expect(
         clippy::cast_precision_loss,

@@ -10,7 +10,7 @@ use types::Timestamp;
 
 use crate::client::{Client, RUNNING};
 use crate::results::Results;
-use crate::{short_grace, swarm};
+use crate::swarm;
 
 const NEW_RUNS: usize = 10;
 const DEAD_RUNS: usize = 5;
@@ -76,7 +76,6 @@ pub(crate) fn new_endpoint(programs: &Programs, results: &mut Results) -> Result
 /// Measures the time from a node failure to the last failed connection.
 pub(crate) fn dead_node(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, 1, 3)?;
-    short_grace(&lab)?;
     let silent = lab.node(3);
     start(&lab, "web", "--mode global")?;
     Probe::of_service(&lab, 0, "web", 4)?;

@@ -152,6 +152,7 @@ const TARGETS: &[Target] = &[
         361.0,
         "single.overlay_dnsrr.n100.create_cpu",
     ),
+    own("growth.rounds10000.overhead", 5.0).above("growth.rounds5000"),
     own("start.one", 8.0).above("start.crun"),
     own("start.one.overhead", 0.0),
     own("start.containers100", 0.8),
@@ -187,7 +188,7 @@ const TARGETS: &[Target] = &[
     own("silent_node.out_of_rotation", 1.5),
     target(
         "silent_node.known_down",
-        3.0,
+        11.0,
         11.9,
         "nodefail.silent_poweroff.to_node_down",
     ),

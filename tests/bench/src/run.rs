@@ -133,7 +133,7 @@ fn memory(node: &Node, results: &mut Results) -> Result<()> {
     Ok(())
 }
 
-fn program() -> objects::ContainerSpec {
+pub(crate) fn program() -> objects::ContainerSpec {
     objects::ContainerSpec {
         image: IMAGE.into(),
         command: [busybox::PROGRAM, "sleep", "100000"]
@@ -144,13 +144,13 @@ fn program() -> objects::ContainerSpec {
 }
 
 /// Sends requests for many containers, whose names are numbers.
-struct Local {
+pub(crate) struct Local {
     runtime: tokio::runtime::Runtime,
     client: LocalContainersClient<Channel>,
 }
 
 impl Local {
-    fn new(node: &Node) -> Result<Self> {
+    pub(crate) fn new(node: &Node) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -161,7 +161,7 @@ impl Local {
         })
     }
 
-    fn create(&self, count: usize) -> Result<()> {
+    pub(crate) fn create(&self, count: usize) -> Result<()> {
         let spec = ContainerSpec {
             task: Some(objects::TaskSpec {
                 container: Some(program()),
@@ -175,13 +175,13 @@ impl Local {
         })
     }
 
-    fn start(&self, count: usize) -> Result<()> {
+    pub(crate) fn start(&self, count: usize) -> Result<()> {
         self.each(count, |mut client, key| async move {
             client.start(StartRequest { key }).await.map(drop)
         })
     }
 
-    fn remove(&self, count: usize) -> Result<()> {
+    pub(crate) fn remove(&self, count: usize) -> Result<()> {
         self.each(count, |mut client, key| async move {
             let request = RemoveRequest {
                 key,

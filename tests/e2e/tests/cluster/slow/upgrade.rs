@@ -84,7 +84,19 @@ fn enter_containers(lab: &Lab, manager: usize) {
     }
 }
 
-/// Starts `web` on all nodes, and a task and a local container on the worker.
+/// The addresses at which `web` reaches `other`. They only share the ingress network.
+fn open_addresses(lab: &Lab) -> Vec<SocketAddr> {
+    let clients = Probe::of_service(lab, 0, "web", MANAGERS + WORKERS).unwrap();
+    let client = clients.iter().find(|task| task.node == MANAGERS).unwrap();
+    let server = &Probe::of_service(lab, 0, "other", 1).unwrap()[0];
+    let addresses = server.addresses().unwrap().into_iter();
+    addresses
+        .map(|(_, address, _)| SocketAddr::new(address, PORT))
+        .filter(|address| client.connect(*address).is_ok())
+        .collect()
+}
+
+/// Starts `web` on all nodes, and two tasks and a local container on the worker.
 fn deploy(lab: &Lab) {
     lab.load_example("1").unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
@@ -93,7 +105,8 @@ fn deploy(lab: &Lab) {
     for line in [
         "network create --attachable front",
         "service create --name web --mode global --network front --publish 8080:8080 web:1",
-        &format!("service create --name db --publish 5432:5432 {on_worker} {sleep}"),
+        &format!("service create --name other --publish 8081:8080 {on_worker} web:1"),
+        &format!("service create --name db {on_worker} {sleep}"),
     ] {
         ctl(lab, 0, line).unwrap();
     }
@@ -121,6 +134,11 @@ fn running_swarm_is_upgraded_and_downgraded() {
     for at in &at {
         wait_for("an answer", || lab.outside(|| calls::whoami(*at)).map(Ok)).unwrap();
     }
+    assert_ne!(
+        open_addresses(&lab),
+        [],
+        "the release does not isolate tasks"
+    );
     let before = containers(&lab);
     let load = Load::start(&lab, &at);
 
@@ -135,6 +153,7 @@ fn running_swarm_is_upgraded_and_downgraded() {
     }
     install_without_managers(&mut lab, MANAGERS, &new);
     enter_containers(&lab, 0);
+    assert_eq!(open_addresses(&lab), []);
     // Nothing has used a new feature, so the way back is open.
     for programs in [&old, &new] {
         for node in (0..MANAGERS + WORKERS).rev() {

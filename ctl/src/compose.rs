@@ -9,6 +9,7 @@ mod down;
 mod exec;
 pub(crate) mod files;
 mod follow;
+mod interrupts;
 mod logs;
 mod network;
 mod plan;

@@ -1,5 +1,8 @@
 //! The containers of an application on this node.
 
+use std::fs::{File, TryLockError};
+use std::time::Duration;
+
 use compose::{
     Container, NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, Project, Pull, SERVICE_LABEL, Service,
 };
@@ -18,6 +21,9 @@ use crate::output;
 pub(super) const REPLACEMENT: &str = ".replacement";
 /// End of the name of a stopped container until the one that replaces it runs.
 pub(super) const REPLACED: &str = ".replaced";
+
+/// Time between two attempts to lock a project.
+const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
 /// A project and the daemon that runs it.
 pub(super) struct Application {
@@ -86,8 +92,23 @@ impl Application {
         Ok(own.cloned().collect())
     }
 
+    /// Waits until no other command replaces containers from the same directory, and cleans up after one that
+    /// was killed. Others wait until the file is closed. There is none if the file system has no locks.
+    pub(super) async fn take_turn(&self) -> Result<Option<File>, Error> {
+        let lock = File::open(&self.project.directory).ok();
+        let is_taken = |file: &File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+        if lock.as_ref().is_some_and(is_taken) {
+            output::note("Waiting for another compose command in this directory");
+            while lock.as_ref().is_some_and(is_taken) {
+                tokio::time::sleep(LOCK_PAUSE).await;
+            }
+        }
+        self.recover().await?;
+        Ok(lock)
+    }
+
     /// Removes the spare containers of an interrupted `up`, and returns their names to the others.
-    pub(super) async fn recover(&self) -> Result<(), Error> {
+    async fn recover(&self) -> Result<(), Error> {
         let all = containers(&self.connection, &self.project.name).await?;
         for container in all
             .iter()
@@ -95,7 +116,10 @@ impl Application {
         {
             if is_spare(container, &all) {
                 remove(&self.connection, container, false).await?;
-            } else if let Some(name) = container.name.strip_suffix(REPLACED) {
+            } else if let Some(name) = container.name.strip_suffix(REPLACED)
+                // Another service can have taken the name of an orphan.
+                && all.iter().all(|other| other.name != name)
+            {
                 self.rename(&container.id, name).await?;
             }
         }

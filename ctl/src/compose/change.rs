@@ -4,10 +4,13 @@
 use std::collections::BTreeSet;
 
 use compose::Service;
+use proto::local::Container;
 
 use super::application::{Application, REPLACED, discard, remove, stop};
+use super::interrupts::Interrupts;
 use super::plan::{Action, NewContainer, Plan, Step, UpOptions};
 use crate::container::foreground;
+use crate::container::ls::is_running;
 use crate::error::Error;
 use crate::output;
 
@@ -18,18 +21,26 @@ struct Progress {
     done: usize,
     /// Steps whose old container is stopped, has another name, and still exists.
     set_aside: BTreeSet<usize>,
+    /// Number of orphans that are stopped and have another name.
+    orphans: usize,
 }
 
 impl Application {
     /// Makes the containers of services match the files, and starts them.
-    pub(super) async fn up(&self, services: &[&Service], options: &UpOptions) -> Result<(), Error> {
+    pub(super) async fn up(
+        &self,
+        services: &[&Service],
+        options: &UpOptions,
+        interrupts: &mut Interrupts,
+    ) -> Result<(), Error> {
         let mut plan = Plan::new(self, options);
         let mut progress = Progress::default();
-        let mut result = Box::pin(plan.add(services)).await;
+        let mut result = interrupts.cancel(plan.add(services)).await;
         let steps = &plan.steps;
         if result.is_ok() {
-            result = Box::pin(self.take_all(steps, options, &mut progress)).await;
+            result = Box::pin(self.take_all(steps, options, &mut progress, interrupts)).await;
         }
+        let is_complete = result.is_ok();
         let mut errors: Vec<Error> = result.err().into_iter().collect();
         let undone = undone(steps, &progress);
         errors.extend(self.undo(steps, &undone, &progress).await);
@@ -37,29 +48,63 @@ impl Application {
         for old in replaced.filter_map(|index| steps[*index].old.as_ref()) {
             errors.extend(discard(&self.connection, &old.id, false).await.err());
         }
+        // A service that was only renamed has the volumes of its orphan.
+        let has_new_data = steps[..progress.done].iter().any(Step::has_new_data);
+        for orphan in &options.orphans[..progress.orphans] {
+            let result = if is_complete {
+                remove(&self.connection, orphan, false).await
+            } else {
+                self.restore_orphan(orphan, has_new_data).await
+            };
+            errors.extend(result.err());
+        }
         Error::join(errors)
     }
 
+    async fn restore_orphan(&self, orphan: &Container, has_new_data: bool) -> Result<(), Error> {
+        self.rename(&orphan.id, &orphan.name).await?;
+        if !is_running(orphan) {
+            return Ok(());
+        }
+        if has_new_data {
+            return Err(Error::Failed(format!(
+                "container {0} stays stopped, because a new one may use its data: if not, run \
+                 \"swarmctl start {0}\"",
+                orphan.name
+            )));
+        }
+        self.start(&orphan.id, &orphan.name).await
+    }
+
+    /// A signal ends this between two steps, because half a step leaves a service without a container.
     async fn take_all(
         &self,
         steps: &[Step<'_>],
         options: &UpOptions,
         progress: &mut Progress,
+        interrupts: &mut Interrupts,
     ) -> Result<(), Error> {
         for orphan in &options.orphans {
-            remove(&self.connection, orphan, false).await?;
+            let aside = format!("{}{REPLACED}", orphan.name);
+            self.rename(&orphan.id, &aside).await?;
+            progress.orphans += 1;
+            stop(&self.connection, &orphan.id).await?;
         }
         for (index, step) in steps.iter().enumerate() {
             let (service, earlier) = (step.service, &steps[..index]);
             let is_first = earlier
                 .last()
                 .is_none_or(|last| last.service.name != service.name);
-            for dependency in service.dependencies().iter().filter(|_| is_first) {
-                let is_its_step = |other: &Step| other.service.name == dependency.service;
-                if step.is_selected || earlier.iter().any(is_its_step) {
-                    self.wait_for(dependency).await?;
+            let dependencies = async {
+                for dependency in service.dependencies().iter().filter(|_| is_first) {
+                    let is_its_step = |other: &Step| other.service.name == dependency.service;
+                    if step.is_selected || earlier.iter().any(is_its_step) {
+                        self.wait_for(dependency).await?;
+                    }
                 }
-            }
+                Ok(())
+            };
+            interrupts.cancel(dependencies).await?;
             self.take(step, progress).await?;
             progress.done += 1;
             // Containers with common namespaces can only return together, so they stay until the end.
@@ -137,7 +182,17 @@ impl Application {
                 errors.extend(self.rename(&old.id, &old.name).await.err());
             }
             let is_cut_off = restored.iter().any(|owner| owner.hosts(step.service));
-            if step.was_running() && (is_set_aside || is_cut_off) {
+            let mut staying = progress
+                .set_aside
+                .difference(undone)
+                .map(|index| &steps[*index]);
+            if let Some(owner) = staying.find(|owner| owner.hosts(step.service)) {
+                errors.push(Error::Failed(format!(
+                    "container {} is down until the next successful \"up\": it needs the previous container \
+                     of {}, whose data may have changed",
+                    old.name, owner.service.name
+                )));
+            } else if step.was_running() && (is_set_aside || is_cut_off) {
                 output::note(format_args!(
                     "Container {} keeps its previous settings",
                     old.name
@@ -150,8 +205,8 @@ impl Application {
     }
 }
 
-/// The steps that are not complete, and the complete ones that share namespaces with them. Others stay,
-/// because a program that has run may have changed its data for the new version.
+/// The steps that are not complete, and the complete ones that share namespaces with them. These stay too if
+/// one of them has data, because a program that has run may have changed it for the new version.
 fn undone(steps: &[Step], progress: &Progress) -> BTreeSet<usize> {
     let mut undone: BTreeSet<usize> = (progress.done..steps.len()).collect();
     let mut pending: Vec<usize> = undone.iter().copied().collect();
@@ -165,6 +220,10 @@ fn undone(steps: &[Step], progress: &Progress) -> BTreeSet<usize> {
                 pending.push(index);
             }
         }
+    }
+    let mut complete = undone.range(..progress.done);
+    if complete.any(|index| steps[*index].has_new_data()) {
+        return undone.split_off(&progress.done);
     }
     undone
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use proto::containers::{ReadLogsRequest, WaitRequest};
 use proto::local::{KillRequest, StopRequest};
 use proto::logs::{LogLine, LogOptions, LogStream};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use types::Timestamp;
 
 use super::application::Application;
+use super::interrupts::Interrupts;
 use crate::connect::Connection;
 use crate::container::ls::is_running;
 use crate::error::Error;
@@ -88,10 +88,8 @@ pub(super) async fn until_interrupted(
     application: &Application,
     services: &[String],
     since: Timestamp,
+    mut interrupts: Interrupts,
 ) -> Result<(), Error> {
-    let failed = |error| Error::Failed(format!("failed to handle signals: {error}"));
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut followers = JoinSet::new();
     for (id, prefix) in sources(application, services).await? {
         let connection = application.connection.clone();
@@ -103,14 +101,13 @@ pub(super) async fn until_interrupted(
                 None => return Ok(()),
                 Some(end) => end.unwrap_or_else(|error| Err(Error::Failed(error.to_string())))?,
             },
-            _ = interrupt.recv() => break,
-            _ = terminate.recv() => break,
+            () = interrupts.next() => break,
         }
     }
     output::note("Stopping the containers; press Ctrl-C again to kill them");
     tokio::select! {
         stopped = stop(application) => stopped?,
-        _ = interrupt.recv() => kill(application).await?,
+        () = interrupts.next() => kill(application).await?,
     }
     // The rest of the output.
     while followers.join_next().await.is_some() {}

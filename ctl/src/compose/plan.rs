@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use compose::{Container, Service};
 use prost::Message as _;
 use proto::local;
+use types::container_spec::{Mount, MountKind};
 use types::local::LocalSpec;
 
 use super::application::{Application, REPLACEMENT, all_containers, number_of};
@@ -25,7 +26,7 @@ const SHARED: &str = "container:";
 pub(super) struct UpOptions {
     pub(super) is_forced: bool,
     pub(super) is_quiet: bool,
-    /// Containers to remove before others start, because these can need their ports and names.
+    /// Containers to remove. They stop before others start, because these can need their ports and names.
     pub(super) orphans: Vec<local::Container>,
 }
 
@@ -53,6 +54,8 @@ pub(super) struct NewContainer {
     /// The name that it must have when it starts.
     pub(super) name: String,
     pub(super) has_name: bool,
+    /// Whether it can write files that outlive it.
+    pub(super) has_data: bool,
 }
 
 impl Step<'_> {
@@ -61,6 +64,10 @@ impl Step<'_> {
             Action::Create(new) => Some(new),
             Action::Keep | Action::Restart | Action::Remove => None,
         }
+    }
+
+    pub(super) fn has_new_data(&self) -> bool {
+        self.new_container().is_some_and(|new| new.has_data)
     }
 
     pub(super) fn was_running(&self) -> bool {
@@ -226,7 +233,7 @@ impl<'a> Plan<'a> {
         Ok(container)
     }
 
-    /// Whether a container has the wanted settings and image, and shares with no container that is gone.
+    /// Whether a container has the wanted name, settings and image, and shares with no container that is gone.
     async fn is_current(
         &self,
         old: &local::Container,
@@ -235,7 +242,8 @@ impl<'a> Plan<'a> {
     ) -> Result<bool, Error> {
         let image = image.inspect().await?.unwrap_or_default();
         let hash = wanted.spec.task.container.labels.get(HASH_LABEL);
-        if old.labels.get(HASH_LABEL) != hash || image["Id"] != old.image_id.as_str() {
+        let is_same = old.name == wanted.name && old.labels.get(HASH_LABEL) == hash;
+        if !is_same || image["Id"] != old.image_id.as_str() {
             return Ok(false);
         }
         let spec = self.with_ids(wanted.spec.clone());
@@ -297,6 +305,12 @@ impl<'a> Plan<'a> {
             let connection = &self.application.connection;
             volumes::inherit(connection, &old.id, &mut container.spec, image).await?;
         }
+        let is_data = |mount: &Mount| {
+            matches!(mount.kind, MountKind::Volume | MountKind::Bind) && !mount.read_only
+        };
+        let spec = &container.spec;
+        let has_data =
+            spec.task.container.mounts.iter().any(is_data) || !spec.volumes_from.is_empty();
         let name = container.name.clone();
         let has_name = !self.available.contains(&name);
         if !has_name {
@@ -311,6 +325,7 @@ impl<'a> Plan<'a> {
             number,
             name,
             has_name,
+            has_data,
         }))
     }
 }

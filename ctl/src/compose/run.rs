@@ -10,6 +10,7 @@ use types::id::OsRandom;
 use types::local::RestartPolicy;
 
 use super::contents;
+use super::interrupts::Interrupts;
 use super::plan::UpOptions;
 use super::project::{ProjectFlags, select};
 use crate::build::project::build;
@@ -89,13 +90,16 @@ impl Run {
             build(connection, project, other, &[]).await?;
         }
         application.prepare().await?;
+        let mut interrupts = Interrupts::new()?;
         if !self.no_deps {
             let mut needed = needed;
             needed.retain(|other| other.name != service.name);
-            application.recover().await?;
-            application.up(&needed, &UpOptions::default()).await?;
+            let turn = interrupts.cancel(application.take_turn()).await?;
+            let options = UpOptions::default();
+            application.up(&needed, &options, &mut interrupts).await?;
+            drop(turn);
             for dependency in service.dependencies() {
-                application.wait_for(dependency).await?;
+                interrupts.cancel(application.wait_for(dependency)).await?;
             }
         }
         let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
@@ -107,8 +111,9 @@ impl Run {
         self.apply(&project.name, &mut container, has_terminal)?;
         contents::write(&project.name, &mut container)?;
         let mut image = application.image(service, false)?;
-        image.pull_always().await?;
-        let id = application.create(&mut image, container).await?.id;
+        interrupts.cancel(image.pull_always()).await?;
+        let created = interrupts.cancel(application.create(&mut image, container));
+        let id = created.await?.id;
         if is_detached {
             foreground::start(connection, &id).await?;
             return Ok(output::line(id)?);

@@ -5,6 +5,7 @@ use types::Timestamp;
 
 use super::application::warn_of_orphan;
 use super::follow;
+use super::interrupts::Interrupts;
 use super::plan::UpOptions;
 use super::project::ProjectFlags;
 use crate::build::project::build;
@@ -51,7 +52,8 @@ impl Up {
             build(&application.connection, &application.project, service, &[]).await?;
         }
         application.prepare().await?;
-        application.recover().await?;
+        let mut interrupts = Interrupts::new()?;
+        let turn = interrupts.cancel(application.take_turn()).await?;
         let mut orphans = application.orphans().await?;
         if !self.remove_orphans {
             orphans.drain(..).for_each(|orphan| warn_of_orphan(&orphan));
@@ -62,12 +64,13 @@ impl Up {
             orphans,
         };
         let since = Timestamp::now();
-        application.up(&services, &options).await?;
+        application.up(&services, &options, &mut interrupts).await?;
+        drop(turn);
         if self.detach {
             return Ok(());
         }
         let shown = services.iter().filter(|service| service.is_attached);
         let shown: Vec<String> = shown.map(|service| service.name.clone()).collect();
-        follow::until_interrupted(&application, &shown, since).await
+        follow::until_interrupted(&application, &shown, since, interrupts).await
     }
 }

@@ -1,8 +1,11 @@
 //! The containers, volumes and networks that changes of an application must keep or replace.
 
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
+use std::process::Stdio;
 
-use harness::Node;
+use harness::{Node, eventually};
+use rustix::process::{Pid, Signal};
 
 /// The user of the project `app`.
 struct User<'a> {
@@ -69,6 +72,8 @@ pub(super) fn check(node: &Node, directory: &Path) {
     up_keeps_what_it_cannot_replace(&user);
     up_keeps_data_and_drops_mounts(&user);
     up_recovers_from_an_interruption(&user);
+    containers_without_data_return_after_a_failure(&user);
+    up_completes_its_step_despite_signals_and_other_commands(&user);
     dependents_follow_their_dependency(&user);
     deletions_keep_what_is_not_named(&user);
     projects_with_capitals_keep_their_volumes(&user);
@@ -136,6 +141,60 @@ fn up_recovers_from_an_interruption(user: &User) {
     assert_eq!(user.ctl("volume ls -q"), "");
 }
 
+fn containers_without_data_return_after_a_failure(user: &User) {
+    let plain = "<<: *box, image: 'busybox:1', entrypoint: [/bin/busybox, sleep, '999']";
+    let typo = "<<: *box, image: 'busybox:1', entrypoint: /typo";
+    let sidecar = "network_mode: 'service:vpn'";
+    user.write(&format!(
+        "\n  vpn: {{{plain}}}\n  web: {{{plain}, {sidecar}}}"
+    ));
+    user.succeeds("up -d");
+    let before = user.states();
+    for services in [
+        // The old container can only run in the namespace of the old one.
+        format!("\n  vpn: {{{plain}, environment: [A=B]}}\n  web: {{{typo}, {sidecar}}}"),
+        format!("\n  renamed: {{{typo}}}"),
+    ] {
+        user.write(&services);
+        let text = user.fails("up -d --remove-orphans");
+        assert_eq!(user.states(), before, "{text}");
+    }
+    user.write(&format!("\n  vpn: {{{plain}, container_name: other}}"));
+    user.succeeds("up -d --remove-orphans");
+    assert_eq!(user.names(), "other");
+    user.clear();
+}
+
+fn up_completes_its_step_despite_signals_and_other_commands(user: &User) {
+    // The container ignores its stop signal, so `up` waits until the test kills it.
+    let slow = "stop_signal: WINCH, stop_grace_period: 5m";
+    let job = "job: {<<: *box, network_mode: none, profiles: [jobs]}";
+    user.write(&format!("\n  web: {{<<: *box, {slow}}}\n  {job}"));
+    user.succeeds("up -d");
+    user.write(&format!(
+        "\n  web: {{<<: *box, environment: [A=new]}}\n  {job}"
+    ));
+    let start = |words| {
+        let mut command = super::command(user.node, user.directory, words);
+        command
+            .stdin(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap()
+    };
+    let mut up = start("up -d");
+    eventually("the stop", || Ok(user.names().contains(".replaced"))).unwrap();
+    rustix::process::kill_process(Pid::from_child(&up), Signal::TERM).unwrap();
+    let mut run = start("run --rm job true");
+    let mut notes = BufReader::new(run.stderr.take().unwrap()).lines();
+    assert!(notes.any(|line| line.unwrap().contains("Waiting for another")));
+    user.ctl("kill app-web-1.replaced");
+    assert!(up.wait().unwrap().success() && run.wait().unwrap().success());
+    assert!(user.succeeds("exec web busybox env").contains("A=new"));
+    assert_eq!(user.names(), "app-web-1");
+    user.clear();
+}
+
 fn dependents_follow_their_dependency(user: &User) {
     let write = |region: &str, command: &str| {
         user.write(&format!(
@@ -171,11 +230,13 @@ fn dependents_follow_their_dependency(user: &User) {
     let text = user.succeeds("restart vpn");
     assert_eq!(restarted(&text), "vpn web linked client", "{text}");
 
-    // The old container can only run in the namespace of the old one.
-    let before = user.states();
+    // The previous version must not run on the volume that the new one has used.
     write("east", "/typo");
     let text = user.fails("up -d");
-    assert_eq!(user.states(), before, "{text}");
+    assert!(text.contains("app-web-1 is down"), "{text}");
+    assert!(user.succeeds("exec vpn busybox env").contains("=east"));
+    write("east", "sleep 999");
+    user.succeeds("up -d");
     assert_connected();
 
     user.ctl("stop app-files-1");

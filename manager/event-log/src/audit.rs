@@ -22,7 +22,22 @@ pub(crate) fn event(change: &Change, author: &Author, now: Timestamp) -> Event {
         .with("type", object.id().kind())
         .with("name", name(object))
         .with("changed", fields.join(", "))
+        .with("abandoned", abandoned(change).join(", "))
         .by(author)
+}
+
+/// The volumes of removed nodes that a change gives up, as `HOSTNAME:VOLUME`.
+fn abandoned(change: &Change) -> Vec<String> {
+    let (Some(Object::Cluster(old)), Some(Object::Cluster(new))) = (&change.old, &change.new)
+    else {
+        return vec![];
+    };
+    let given_up = old
+        .lost_volumes
+        .iter()
+        .filter(|lost| !new.lost_volumes.contains(lost));
+    let names = given_up.map(|lost| format!("{}:{}", lost.hostname, lost.name));
+    names.take(FIELDS_MAX).collect()
 }
 
 fn name(object: &Object) -> String {

@@ -78,5 +78,7 @@ fn commands_follow_tasks_and_keep_their_data() {
     let status = until(manager, tasks, "which was removed");
     let command = status.split('`').nth(1).unwrap();
     succeeds(manager, command.strip_prefix("swarmctl ").unwrap(), "data");
+    let audit = "events --since 1h --until 0s --filter type=audit";
+    until(manager, audit, &format!("abandoned={name}:data"));
     until(manager, exec, &on(manager));
 }

@@ -49,7 +49,8 @@ fn serve(lab: &mut Lab) -> Vec<SocketAddr> {
     let mut demo = Demo::new(lab, &mut silent, None);
     demo.form().unwrap();
     load_images(demo.lab);
-    let create = "service create -d --name web --replicas 5 --publish 8080:8080 \
+    // Five daemons and their clients share the processors, which makes each of them a busy node.
+    let create = "service create -d --name web --replicas 5 --publish 8080:8080 --stop-delay 3s \
                   --update-order start-first --update-monitor 500ms --restart-delay 0s checked:1";
     demo.lab.node(0).ctl(&words(create)).unwrap();
     demo.wait_replicas("web", "5/5").unwrap();

@@ -37,6 +37,11 @@ impl Assignments {
         self.set(Kind::Complete, state, changes)
     }
 
+    /// The version of a task that the node has.
+    pub(crate) fn sent(&self, task: TaskId) -> Option<&Task> {
+        self.sent.get(&task).map(Arc::as_ref)
+    }
+
     /// Returns the changes for these tasks; `None` if there are none.
     pub(crate) fn incremental(
         &mut self,

@@ -6,6 +6,7 @@
 //! | combines statuses into transactions | `writer` | with `run` |
 //! | combines events of nodes | [`event_log::EventWriter`] | with `run` |
 //! | calls a secret driver for a task | `fetch` | with the response or the session |
+//! | waits until nodes have removed stopping tasks | `stops` | with their confirmations, a time limit or the session |
 //! | one per session | `session` | with its stream, a newer session, expiry or `run` |
 //!
 //! Writes use a bounded queue. Sessions are notified through a mailbox that only contains dirty
@@ -37,6 +38,7 @@ mod reports;
 mod secret_driver;
 mod service;
 mod session;
+mod stops;
 mod traces;
 mod wireguard_keys;
 mod writer;

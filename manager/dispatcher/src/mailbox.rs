@@ -10,6 +10,7 @@ use types::{NetworkId, NodeId, TaskId};
 
 use crate::endpoints::DirtyEndpoints;
 use crate::network_check;
+use crate::stops::Hold;
 
 /// Maximum number of permissions that wait for the connection to the node.
 const PERMISSIONS_MAX: usize = 1000;
@@ -31,6 +32,10 @@ pub(crate) struct Dirty {
     pub(crate) image_readers: BTreeSet<(NodeId, String)>,
     /// Requests that managers may send to containers of the node.
     pub(crate) permissions: Vec<ContainerPermission>,
+    /// Stops that wait until the node has applied `endpoints`.
+    pub(crate) holds: Vec<Hold>,
+    /// Tasks of the node whose stop waits no longer.
+    pub(crate) released: BTreeSet<TaskId>,
 }
 
 /// Mailbox of a session, which can also end the session.

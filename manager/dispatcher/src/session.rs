@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 use types::id::RandomSource;
-use types::{NodeId, NodeRole};
+use types::{NodeId, NodeRole, TaskId};
 
 use crate::assignments::Assignments;
 use crate::content::Contents;
@@ -28,6 +28,7 @@ use crate::network_check::{self, Checks, Next};
 use crate::node_events::{self, PendingEvents};
 use crate::node_notice::SentNotice;
 use crate::reports;
+use crate::stops::{self, Confirmations, HeldStops};
 use crate::traces;
 use crate::wireguard_keys;
 use crate::writer::{Written, unwritten};
@@ -46,6 +47,8 @@ pub(crate) struct Session {
     endpoints: SentEndpoints,
     contents: Contents,
     checks: Checks,
+    stops: HeldStops,
+    confirmations: Confirmations,
     sent_notice: SentNotice,
     /// The batch that is being stored.
     batch: Option<(u64, Written)>,
@@ -98,6 +101,8 @@ impl Session {
             endpoints: SentEndpoints::default(),
             contents: Contents::new(node, seal_key, fetches),
             checks: Checks::default(),
+            stops: HeldStops::default(),
+            confirmations: Confirmations::default(),
             sent_notice,
             batch: None,
             attaching: JoinSet::new(),
@@ -161,6 +166,9 @@ impl Session {
                     Ok(None) | Err(_) => Err(End::Gone),
                 },
                 dirty = mailbox.next() => self.send_changes(dirty).await,
+                released = self.stops.released() => {
+                    self.send_changes(Dirty { released, ..Dirty::default() }).await
+                }
                 () = self.checks.due() => self.check().await,
                 ack = stored(&mut self.batch) => self.acknowledge(ack).await,
                 ack = node_events::stored(&mut self.events) => self.acknowledge_events(ack).await,
@@ -262,17 +270,47 @@ impl Session {
             around.updates.extend(endpoints);
             Some(self.assignments.complete(&state, around))
         } else {
-            let mut around = self.contents.incremental(&state, &dirty.tasks);
+            let tasks = self.hold_stops(&state, &dirty.tasks, dirty.released);
+            let mut around = self.contents.incremental(&state, &tasks);
             around.updates.extend(endpoints);
-            self.assignments.incremental(&state, &dirty.tasks, around)
+            self.assignments.incremental(&state, &tasks, around)
         };
-        match set {
-            Some(mut set) => {
-                set.traces = traces::record(&set, &state, self.leadership.system.now());
-                self.send(manager_message::Message::Assignments(set)).await
-            }
-            None => Ok(()),
+        if let Some(mut set) = set {
+            set.traces = traces::record(&set, &state, self.leadership.system.now());
+            self.send(manager_message::Message::Assignments(set))
+                .await?;
         }
+        self.confirmations.add(dirty.holds, Instant::now());
+        self.request_confirmation().await
+    }
+
+    /// Returns the tasks to send now: the released ones, and those whose change waits for no other node.
+    fn hold_stops(
+        &mut self,
+        state: &State,
+        dirty: &BTreeSet<TaskId>,
+        released: BTreeSet<TaskId>,
+    ) -> BTreeSet<TaskId> {
+        let (mut tasks, mut stopping) = (released, Vec::new());
+        for id in dirty {
+            match self.assignments.sent(*id).zip(state.task(*id)) {
+                Some((sent, now)) if stops::must_wait(sent, now) => stopping.push(now.as_ref()),
+                Some(_) | None => tasks.extend([*id]),
+            }
+        }
+        if !stopping.is_empty() {
+            self.stops.hold(stopping, &self.leadership.audiences());
+        }
+        tasks
+    }
+
+    async fn request_confirmation(&mut self) -> Result<(), End> {
+        if !self.confirmations.request(Instant::now()) {
+            return Ok(());
+        }
+        let request = wire::ConfirmEndpoints {};
+        self.send(manager_message::Message::ConfirmEndpoints(request))
+            .await
     }
 
     /// Returns the changes of the endpoint table.
@@ -334,6 +372,10 @@ impl Session {
                 let responding = respond(leadership, self.node, containers, outgoing, mailbox);
                 self.attaching.spawn(responding);
                 Ok(())
+            }
+            Some(agent_message::Message::EndpointsApplied(wire::EndpointsApplied {})) => {
+                self.confirmations.confirm();
+                self.request_confirmation().await
             }
             Some(agent_message::Message::Register(_)) => {
                 Err(Status::invalid_argument("the session is already registered").into())

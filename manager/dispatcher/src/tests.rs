@@ -7,3 +7,4 @@ pub(crate) mod fixture;
 mod liveness;
 mod reports;
 mod sessions;
+mod stops;

@@ -38,7 +38,7 @@ pub struct ContainerRequest {
 pub struct AgentMessage {
     #[prost(
         oneof = "agent_message::Message",
-        tags = "1, 2, 3, 4, 5, 110, 120, 130, 140, 150"
+        tags = "1, 2, 3, 4, 5, 110, 120, 130, 140, 150, 160"
     )]
     pub message: ::core::option::Option<agent_message::Message>,
 }
@@ -69,8 +69,13 @@ pub mod agent_message {
         Events(super::NodeEvents),
         #[prost(message, tag = "150")]
         ConnectedContainers(super::ConnectedContainers),
+        #[prost(message, tag = "160")]
+        EndpointsApplied(super::EndpointsApplied),
     }
 }
+/// The response to ConfirmEndpoints. An agent that gives it also sends one at the start of its session.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndpointsApplied {}
 /// All containers without a service that are on networks of the swarm. The next message of this kind follows the
 /// response.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -157,7 +162,7 @@ pub struct TaskReport {
 pub struct ManagerMessage {
     #[prost(
         oneof = "manager_message::Message",
-        tags = "1, 2, 3, 4, 5, 110, 120, 130, 131, 140, 141, 150"
+        tags = "1, 2, 3, 4, 5, 110, 120, 130, 131, 140, 141, 150, 160"
     )]
     pub message: ::core::option::Option<manager_message::Message>,
 }
@@ -190,8 +195,14 @@ pub mod manager_message {
         EventsAck(super::NodeEventsAck),
         #[prost(message, tag = "150")]
         ContainersAttached(super::ContainersAttached),
+        #[prost(message, tag = "160")]
+        ConfirmEndpoints(super::ConfirmEndpoints),
     }
 }
+/// Requests a response when the load balancers and DNS of the node use the assignments sent before. The next message of
+/// this kind follows the response.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmEndpoints {}
 /// The response to ConnectedContainers, in the same order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ContainersAttached {

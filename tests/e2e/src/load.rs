@@ -72,6 +72,11 @@ impl Load {
         self.shared.responses.load(Ordering::Relaxed)
     }
 
+    /// Persistent connections that the service has closed gracefully so far.
+    pub fn reconnects(&self) -> u64 {
+        self.shared.reconnects.load(Ordering::Relaxed)
+    }
+
     /// Stops the clients.
     ///
     /// # Panics

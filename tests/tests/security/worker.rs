@@ -203,6 +203,7 @@ async fn worker_receives_and_reports_only_its_own_tasks() {
                     panic!("the node received an image of another node's task")
                 }
                 manager_message::Message::ContainerPermission(_)
+                | manager_message::Message::ConfirmEndpoints(_)
                 | manager_message::Message::ContainersAttached(_)
                 | manager_message::Message::EventsAck(_) => panic!("nothing requested this"),
             }

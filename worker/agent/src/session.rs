@@ -97,8 +97,11 @@ pub(crate) async fn run(
         recovered_at: Timestamp(established.started.recovered_at),
         last_message_at: Instant::now(),
         checks: JoinSet::new(),
+        applying: JoinSet::new(),
         attaching: Attaching::default(),
     };
+    // The first confirmation tells the leader that it can request them.
+    session.confirm_endpoints();
     session.context.tasks.shared.outbox.resend();
     session.context.events.resend();
     for request in session.context.images.waiting() {
@@ -123,6 +126,8 @@ struct Session<'a> {
     recovered_at: Timestamp,
     last_message_at: Instant,
     checks: JoinSet<wire::NetworksChecked>,
+    /// Waits until the networks use the endpoint table of the last request.
+    applying: JoinSet<()>,
     attaching: Attaching,
 }
 
@@ -173,6 +178,10 @@ impl Session<'_> {
                     Some(checked) => self.send(agent_message::Message::NetworksChecked(checked)),
                     None => Ok(()),
                 },
+                Some(applied) = self.applying.join_next() => {
+                    joined(applied);
+                    self.send(agent_message::Message::EndpointsApplied(wire::EndpointsApplied {}))
+                }
                 _ = describe.tick() => self.describe().await,
                 () = executor.description_changed() => self.describe().await,
                 () = networks.description_changed() => self.describe().await,
@@ -241,6 +250,7 @@ impl Session<'_> {
             }
             Some(manager_message::Message::Node(notice)) => self.notice(notice),
             Some(manager_message::Message::CheckNetworks(order)) => self.check(&order),
+            Some(manager_message::Message::ConfirmEndpoints(_)) => self.confirm_endpoints(),
             Some(manager_message::Message::Probe(wire::HeartbeatProbe {})) => {
                 self.send(agent_message::Message::Heartbeat(wire::Heartbeat {}))?;
             }
@@ -286,6 +296,13 @@ impl Session<'_> {
             containers: all.values().map(Into::into).collect(),
         };
         self.send(agent_message::Message::ConnectedContainers(message))
+    }
+
+    fn confirm_endpoints(&mut self) {
+        let networks = Arc::clone(&self.context.networks);
+        self.applying = JoinSet::new();
+        self.applying
+            .spawn(async move { networks.endpoints_applied().await });
     }
 
     /// Starts a network check against the current records.

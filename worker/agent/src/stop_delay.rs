@@ -6,8 +6,8 @@ use types::Task;
 use types::endpoint_table::{EndpointTable, TaskEndpoint};
 use types::network::{NetworkAttachment, TASK_DNS_TTL_SECS};
 
-/// Time until no node sends new connections to a stopping task. Managers notify all nodes when they
-/// stop it. A node changes its rules within 100 ms, and a busy node within 500 ms.
+/// Time for connections that are on their way, and for the nodes whose confirmation the leader has not
+/// awaited, such as those of earlier releases. They change their rules within 500 ms unless overloaded.
 const PROPAGATION_TIME: Duration = Duration::from_millis(750);
 
 /// The time between the request to stop a running task and its stop signal.

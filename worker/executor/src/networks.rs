@@ -43,6 +43,9 @@ pub trait NodeNetworks: Send + Sync + 'static {
     /// means that the node is in no cluster.
     fn set_endpoints(&self, endpoints: Arc<EndpointTable>);
 
+    /// Waits until load balancers and DNS use the latest endpoint table.
+    async fn endpoints_applied(&self);
+
     /// Peers that gossip considers dead, as they change.
     fn dead_peers(&self) -> watch::Receiver<DeadPeers>;
 

@@ -88,6 +88,8 @@ impl NodeNetworks for NoNetworks {
         self.endpoints.send_replace(Some(endpoints));
     }
 
+    async fn endpoints_applied(&self) {}
+
     fn dead_peers(&self) -> watch::Receiver<DeadPeers> {
         watch::channel(None).1
     }

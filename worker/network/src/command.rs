@@ -50,6 +50,9 @@ pub(crate) enum Command {
     Verify {
         reply: Reply<VerifyResult>,
     },
+    Flush {
+        reply: Reply<()>,
+    },
     Look {
         reply: Reply<()>,
     },

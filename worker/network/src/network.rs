@@ -222,6 +222,11 @@ impl NetworkHandle {
         self.shared.published.sandboxes.clone()
     }
 
+    /// Waits until the rules of the node and of its containers follow the latest inputs.
+    pub async fn flush(&self) -> Result<(), Error> {
+        self.request(|reply| Command::Flush { reply }).await
+    }
+
     /// Compares and repairs the complete state.
     pub async fn verify(&self) -> Result<VerifyResult, Error> {
         self.request(|reply| Command::Verify { reply }).await

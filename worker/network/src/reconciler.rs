@@ -114,6 +114,7 @@ impl Reconciler {
             let mut released = Vec::new();
             let mut retaining = Vec::new();
             let mut verifying = Vec::new();
+            let mut flushing = Vec::new();
             loop {
                 match self.commands.try_recv() {
                     Ok(Command::Reserve {
@@ -142,6 +143,7 @@ impl Reconciler {
                         retaining.push((reply, retained));
                     }
                     Ok(Command::Verify { reply }) => verifying.push(reply),
+                    Ok(Command::Flush { reply }) => flushing.push(reply),
                     Ok(Command::Look { reply }) => {
                         self.schedule.pass_now();
                         response(reply, Ok(()));
@@ -161,6 +163,7 @@ impl Reconciler {
             for (reply, result) in released {
                 response(reply, result);
             }
+            self.flush(flushing);
             let is_pass_due = self.view.is_some() && self.schedule.is_pass_due();
             if !verifying.is_empty() || is_pass_due {
                 self.verify(verifying);
@@ -326,6 +329,16 @@ impl Reconciler {
     fn update_containers(&mut self) {
         let (balancing, records) = (&mut self.filter.balancing, &self.reservations.records);
         balancing.update_containers(records, &mut self.journal);
+    }
+
+    /// Updates the containers despite their pause, because a stop waits for it.
+    fn flush(&mut self, replies: Vec<Reply<()>>) {
+        if !replies.is_empty() {
+            self.update_containers();
+        }
+        for reply in replies {
+            response(reply, Ok(()));
+        }
     }
 
     /// Applies the changes since the last time without reading the kernel state. Returns rejected

@@ -10,6 +10,7 @@ use swarm_e2e::calls;
 use swarm_e2e::load::{Load, Outcome};
 
 const NODES: usize = MANAGERS + WORKERS;
+const REPLICAS: usize = 5;
 const PORT: u16 = 8080;
 
 /// Number of successful requests between two changes.
@@ -49,8 +50,7 @@ fn serve(lab: &mut Lab) -> Vec<SocketAddr> {
     let mut demo = Demo::new(lab, &mut silent, None);
     demo.form().unwrap();
     load_images(demo.lab);
-    // Five daemons and their clients share the processors, which makes each of them a busy node.
-    let create = "service create -d --name web --replicas 5 --publish 8080:8080 --stop-delay 3s \
+    let create = "service create -d --name web --replicas 5 --publish 8080:8080 \
                   --update-order start-first --update-monitor 500ms --restart-delay 0s checked:1";
     demo.lab.node(0).ctl(&words(create)).unwrap();
     demo.wait_replicas("web", "5/5").unwrap();
@@ -121,12 +121,18 @@ fn rolling_updates_lose_no_request() {
             })
         })
         .unwrap();
+        // An update is complete before the last of the old tasks have stopped.
+        eventually("the end of the old tasks", || {
+            let nodes = lab.nodes().iter();
+            let counts = nodes.map(|node| Ok(node.container_pids()?.len()));
+            Ok(counts.sum::<anyhow::Result<usize>>()? == REPLICAS)
+        })
+        .unwrap();
+        eventually("closed connections", || Ok(load.reconnects() > 0)).unwrap();
         breathe(&load);
-        let outcome = load.stop().unwrap();
-        nothing_lost(&format!("update to version {version}"), &outcome);
-        assert!(
-            outcome.reconnects > 0,
-            "connections to ended tasks remained open"
+        nothing_lost(
+            &format!("update to version {version}"),
+            &load.stop().unwrap(),
         );
         for at in &at {
             assert_eq!(lab.outside(|| calls::whoami(*at)).unwrap().version, version);

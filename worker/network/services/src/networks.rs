@@ -355,6 +355,14 @@ impl NodeNetworks for Networks {
         self.apply(&known);
     }
 
+    async fn endpoints_applied(&self) {
+        // A thread that has stopped ends the worker, and with it the session that waits for this.
+        drop(self.network.flush().await);
+        if let Some(discovery) = self.discovery() {
+            discovery.flush().await;
+        }
+    }
+
     fn dead_peers(&self) -> watch::Receiver<DeadPeers> {
         let none = || watch::channel(None).1;
         let gossip = self.process.as_ref().map(|process| &process.gossip);

@@ -1,0 +1,118 @@
+//! Order of a stop: a node learns that its task must stop after all nodes have removed the task from
+//! their load balancers and from DNS.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use types::{Task, TaskId, TaskState};
+
+use crate::audiences::Audiences;
+
+/// Longest time for which other nodes delay a stop.
+pub(crate) const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Delays the stop of some tasks until its last clone is dropped.
+#[derive(Clone, Debug)]
+pub(crate) struct Hold(Arc<DropGuard>);
+
+impl PartialEq for Hold {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Hold {}
+
+/// Whether clients may still be sent to a task whose node was not yet told to stop it.
+pub(crate) fn must_wait(sent: &Task, now: &Task) -> bool {
+    let mut attachments = now.attachments.iter();
+    sent.is_runnable()
+        && !now.is_runnable()
+        && now.status.state == TaskState::Running
+        && now.spec.container.stop_delay != Some(Duration::ZERO)
+        && attachments.any(|attachment| !attachment.addresses.is_empty())
+}
+
+/// The stops that a session has not sent yet.
+#[derive(Debug, Default)]
+pub(crate) struct HeldStops {
+    tasks: BTreeSet<TaskId>,
+    waits: JoinSet<Vec<TaskId>>,
+}
+
+impl HeldStops {
+    /// Asks the nodes on the networks of these tasks for a confirmation, once for each task.
+    pub(crate) fn hold(&mut self, mut stopping: Vec<&Task>, audiences: &Audiences) {
+        stopping.retain(|task| self.tasks.insert(task.id));
+        if stopping.is_empty() {
+            return;
+        }
+        let released = CancellationToken::new();
+        let hold = Hold(Arc::new(released.clone().drop_guard()));
+        for task in &stopping {
+            let attachments = task.attachments.iter();
+            for mailbox in attachments.flat_map(|attachment| audiences.of(attachment.network)) {
+                // The mark of the commit itself may still be on its way.
+                mailbox.mark(|dirty| {
+                    dirty.endpoints.tasks.insert(task.id);
+                    if dirty.holds.last() != Some(&hold) {
+                        dirty.holds.push(hold.clone());
+                    }
+                });
+            }
+        }
+        let tasks = stopping.iter().map(|task| task.id).collect();
+        self.waits.spawn(async move {
+            let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, released.cancelled()).await;
+            tasks
+        });
+    }
+
+    /// Waits for tasks that may stop now. Cancel safe.
+    pub(crate) async fn released(&mut self) -> BTreeSet<TaskId> {
+        let Some(tasks) = self.waits.join_next().await else {
+            return std::future::pending().await;
+        };
+        let tasks = tasks.unwrap_or_default().into_iter();
+        tasks.filter(|task| self.tasks.remove(task)).collect()
+    }
+}
+
+/// The stops that wait for the node of a session. It has one request at a time.
+#[derive(Debug, Default)]
+pub(crate) struct Confirmations {
+    /// Agents of earlier releases never confirm.
+    is_supported: bool,
+    requested: Option<(Instant, Vec<Hold>)>,
+    queued: Vec<Hold>,
+}
+
+impl Confirmations {
+    /// Adds stops whose endpoints were sent. A node that has let one stop wait in vain delays no other
+    /// until it has caught up.
+    pub(crate) fn add(&mut self, holds: Vec<Hold>, now: Instant) {
+        let mut requested = self.requested.iter();
+        let is_late = requested.any(|(since, _)| now >= *since + CONFIRMATION_TIMEOUT);
+        if self.is_supported && !is_late {
+            self.queued.extend(holds);
+        }
+    }
+
+    pub(crate) fn confirm(&mut self) {
+        self.is_supported = true;
+        self.requested = None;
+    }
+
+    /// Returns whether the session must send a request now.
+    pub(crate) fn request(&mut self, now: Instant) -> bool {
+        let is_due = self.requested.is_none() && !self.queued.is_empty();
+        if is_due {
+            self.requested = Some((now, std::mem::take(&mut self.queued)));
+        }
+        is_due
+    }
+}

@@ -1,0 +1,127 @@
+//! A task stops after the other nodes have removed it from their load balancers.
+
+use std::time::Duration;
+
+use proto::dispatcher::assignment_change::Change;
+use proto::dispatcher::{self as wire, agent_message, manager_message};
+use store::Action;
+use tokio::time::Instant;
+use types::network::{NetworkAttachment, Subnet};
+use types::node::NodeState;
+use types::{Meta, Network, NetworkId, NetworkSpec, Task, TaskId, TaskState};
+
+use super::fixture::{Agent, Fixture, task};
+use crate::stops::CONFIRMATION_TIMEOUT;
+
+const NETWORK: NetworkId = NetworkId::MIN;
+
+/// Node 1 has the tasks 1 to 3, node 2 has task 4, all on one network. No agent confirms yet.
+async fn two_nodes() -> (Fixture, Agent, Agent) {
+    let mut fixture = Fixture::leading(&[(1, NodeState::Unknown), (2, NodeState::Unknown)]).await;
+    let network = Network {
+        id: NETWORK,
+        meta: Meta::default(),
+        spec: NetworkSpec {
+            name: "back".to_owned(),
+            ..NetworkSpec::default()
+        },
+        subnets: vec![Subnet {
+            subnet: "10.1.0.0/24".parse().unwrap(),
+            gateway: "10.1.0.1".parse().unwrap(),
+            vni: 4096,
+        }],
+    };
+    let tasks = [(1, 1), (2, 1), (3, 1), (4, 2)].map(|(number, node)| Task {
+        attachments: vec![NetworkAttachment {
+            network: NETWORK,
+            addresses: vec![format!("10.1.0.1{number}/24").parse().unwrap()],
+            aliases: vec![],
+        }],
+        ..task(number, node, TaskState::Running)
+    });
+    let mut actions = vec![Action::Create(network.into())];
+    actions.extend(tasks.map(|task| Action::Create(task.into())));
+    fixture.propose(actions).await;
+    let mut owner = fixture.register(1).await.unwrap();
+    let mut other = fixture.register(2).await.unwrap();
+    owner.assignments().await;
+    other.assignments().await;
+    (fixture, owner, other)
+}
+
+/// Confirms, and waits until the dispatcher has read it.
+async fn confirm(agent: &mut Agent) {
+    let applied = agent_message::Message::EndpointsApplied(wire::EndpointsApplied {});
+    agent.send(applied).await;
+    agent.beat().await;
+    while !matches!(
+        agent.receive().await.unwrap().unwrap(),
+        manager_message::Message::Heartbeat(_)
+    ) {}
+}
+
+async fn stop(fixture: &Fixture, number: u128) {
+    let stop = Action::TaskDesired {
+        task: TaskId::from_number(number),
+        desired: TaskState::Shutdown,
+    };
+    fixture.propose(vec![stop]).await;
+}
+
+/// Returns the time until the node is told to stop a task.
+async fn time_until_stop(owner: &mut Agent) -> Duration {
+    let start = Instant::now();
+    let is_task =
+        |change: &wire::AssignmentChange| matches!(change.change, Some(Change::UpdateTask(_)));
+    while !owner.assignments().await.changes.iter().any(is_task) {}
+    start.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_waits_until_other_nodes_have_removed_the_task() {
+    let (fixture, mut owner, mut other) = two_nodes().await;
+    confirm(&mut other).await;
+    stop(&fixture, 1).await;
+    let busy = Duration::from_secs(2);
+    let (waited, ()) = tokio::join!(time_until_stop(&mut owner), async {
+        let changes = other.assignments().await.changes;
+        let [
+            wire::AssignmentChange {
+                change: Some(Change::UpdateEndpoint(endpoint)),
+            },
+        ] = &changes[..]
+        else {
+            panic!("expected one endpoint, got {changes:?}");
+        };
+        assert!(!endpoint.serving);
+        let request = manager_message::Message::ConfirmEndpoints(wire::ConfirmEndpoints {});
+        assert_eq!(other.receive().await.unwrap(), Some(request));
+        tokio::time::sleep(busy).await;
+        confirm(&mut other).await;
+    });
+    assert!((busy..CONFIRMATION_TIMEOUT).contains(&waited), "{waited:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_does_not_confirm_delays_one_stop() {
+    let (fixture, mut owner, mut other) = two_nodes().await;
+    stop(&fixture, 1).await;
+    let waited = time_until_stop(&mut owner).await;
+    assert_eq!(waited.as_secs(), 0, "an earlier release never confirms");
+    confirm(&mut other).await;
+    for (number, expected) in [(2, CONFIRMATION_TIMEOUT.as_secs()), (3, 0)] {
+        stop(&fixture, number).await;
+        let waited = time_until_stop(&mut owner).await;
+        assert_eq!(waited.as_secs(), expected, "task {number}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_does_not_wait_for_a_node_that_has_disconnected() {
+    let (fixture, mut owner, mut other) = two_nodes().await;
+    confirm(&mut other).await;
+    stop(&fixture, 1).await;
+    other.assignments().await;
+    other.disconnect();
+    assert_eq!(time_until_stop(&mut owner).await.as_secs(), 0);
+}

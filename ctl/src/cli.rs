@@ -1,16 +1,17 @@
 //! The top-level command line: global options and commands.
 
+pub(crate) mod command_line;
+pub(crate) mod completion;
+pub(crate) mod hints;
+
 use clap::{Parser, Subcommand};
 
-use crate::connect::Host;
-use crate::context::{ContextStore, DEFAULT};
-use crate::daemon_address::HOST_DEFAULT;
+use crate::connection::connect::Host;
+use crate::connection::context::{ContextStore, DEFAULT};
+use crate::connection::daemon_address::HOST_DEFAULT;
 use crate::error::Error;
-use crate::{
-    backup, build, client, compose, config, container, context, debug, docker_check, doctor,
-    events, image, info, inspect, job, manifest, network, node, port_forward, registry, search,
-    secret, service, stack, swarm, system, token, version, volume,
-};
+use crate::commands::{backup, build, client, compose, config, container, debug, docker_check, doctor, events, image, info, inspect, job, manifest, network, node, port_forward, registry, search, secret, service, stack, swarm, system, token, version, volume};
+use crate::connection::context;
 
 /// Manage a swarm of container hosts
 #[derive(Debug, Parser)]

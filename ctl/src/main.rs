@@ -6,84 +6,22 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
-mod archive_output;
-mod attach;
-mod backup;
-mod build;
-mod change_plan;
 mod cli;
-mod client;
-mod command_line;
-mod commit;
-mod completion;
-mod compose;
-mod config;
-mod connect;
-mod container;
-mod container_flags;
-mod content;
-mod context;
-mod cp;
-mod daemon_address;
-mod debug;
-mod diff;
-mod docker;
-mod docker_check;
-mod doctor;
-mod edit;
+mod commands;
+mod connection;
 mod error;
-mod events;
-mod exec;
-mod export;
-mod filter;
-mod format;
-mod human;
-mod image;
-mod image_changes;
-mod info;
-mod inspect;
-mod job;
-mod list_flags;
-mod logs;
-mod manifest;
-mod natural;
-mod network;
-mod node;
-mod object;
+mod flags;
 mod output;
-mod parse;
-mod port_forward;
-mod prune;
-mod registry;
 #[cfg(test)]
 #[path = "../../tests/released/commands.rs"]
 mod released;
-mod search;
-mod secret;
-mod secret_input;
-mod service;
-mod session;
-mod signing_keys;
-mod ssh;
-mod stack;
-mod stale;
-mod stats;
-mod swarm;
-mod system;
-mod table;
-mod task_list;
-mod token;
-mod top;
-mod version;
-mod volume;
-mod wait;
-mod wait_timeout;
 
 use std::process::ExitCode;
 
 use clap::{ArgMatches, FromArgMatches as _};
 use trace::Span;
 
+use crate::cli::{command_line, completion};
 use crate::error::Error;
 
 fn main() -> ExitCode {

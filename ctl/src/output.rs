@@ -2,6 +2,15 @@
 //! (see [`types::escape`]), except for container output that was requested with `--raw` and the output
 //! of `swarmctl exec`.
 
+pub(crate) mod archive;
+pub(crate) mod change_plan;
+pub(crate) mod format;
+pub(crate) mod human;
+pub(crate) mod natural;
+pub(crate) mod object;
+pub(crate) mod table;
+pub(crate) mod task_list;
+
 use std::fmt::Display;
 use std::io::{self, BufRead as _, IsTerminal as _, Write};
 

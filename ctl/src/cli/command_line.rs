@@ -1,0 +1,250 @@
+//! Parses the command line. Boolean flags accept a value, as in Docker, and errors name the
+//! equivalents of Docker's commands and flags.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _, Error};
+
+use crate::cli::Cli;
+use crate::cli::hints;
+use crate::error::NOT_EXECUTED;
+use crate::flags::parse::boolean;
+
+/// Parses the arguments of this process. On errors, prints the reason and exits.
+pub(crate) fn parse() -> ArgMatches {
+    let arguments: Vec<_> = std::env::args_os().collect();
+    parse_from(&arguments).unwrap_or_else(|error| {
+        let words = arguments.iter().filter_map(|argument| argument.to_str());
+        if error.use_stderr() && subcommand(words).get_name() == "run" {
+            drop(error.print());
+            std::process::exit(NOT_EXECUTED.into());
+        }
+        error.exit()
+    })
+}
+
+fn parse_from(arguments: &[OsString]) -> Result<ArgMatches, Error> {
+    let parsed = with_boolean_values(Cli::command()).try_get_matches_from(arguments);
+    parsed.map_err(|error| match error.kind() {
+        // Help texts show boolean flags without their optional value.
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            let plain = Cli::command().try_get_matches_from(arguments).err();
+            plain
+                .filter(|it| it.kind() == error.kind())
+                .unwrap_or(error)
+        }
+        _ => explain(error, arguments),
+    })
+}
+
+/// Lets all boolean flags accept a value, such as `--force=true` and `-d=false`.
+fn with_boolean_values(command: Command) -> Command {
+    command
+        .mut_args(|argument| match argument.get_action() {
+            ArgAction::SetTrue => {
+                let is_set = argument.get_default_values().contains(&"true".into());
+                argument
+                    .action(ArgAction::Set)
+                    .num_args(0..=1)
+                    .require_equals(true)
+                    .default_value(if is_set { "true" } else { "false" })
+                    .default_missing_value("true")
+                    .value_name("true|false")
+                    .value_parser(boolean)
+            }
+            ArgAction::Set if is_boolean(&argument) => argument.value_parser(boolean),
+            _ => argument,
+        })
+        // Only for the command that runs: there are hundreds of flags.
+        .mut_subcommands(|command| command.defer(with_boolean_values))
+}
+
+fn is_boolean(argument: &Arg) -> bool {
+    let values = argument.get_possible_values();
+    let names = values.iter().map(|value| value.get_name());
+    argument.get_action().takes_values() && names.eq(["true", "false"])
+}
+
+/// Replaces suggestions that are only similar words by advice about what Docker calls so.
+fn explain(mut error: Error, arguments: &[OsString]) -> Error {
+    let (given, suggested) = match error.kind() {
+        ErrorKind::InvalidSubcommand => (
+            ContextKind::InvalidSubcommand,
+            ContextKind::SuggestedSubcommand,
+        ),
+        ErrorKind::UnknownArgument => (ContextKind::InvalidArg, ContextKind::SuggestedArg),
+        ErrorKind::InvalidValue => (ContextKind::InvalidValue, ContextKind::SuggestedValue),
+        _ => return error,
+    };
+    let Some(ContextValue::String(given)) = error.get(given).cloned() else {
+        return error;
+    };
+    let arguments = arguments.iter().filter_map(|argument| argument.to_str());
+    let advice = match error.kind() {
+        ErrorKind::InvalidSubcommand => hints::command(&given),
+        ErrorKind::UnknownArgument => hints::flag(&given, &subcommand(arguments)),
+        _ => hints::value(&given),
+    };
+    // Passing an unknown flag as an argument after `--` is never useful.
+    error.remove(ContextKind::Suggested);
+    if let Some(advice) = advice {
+        error.remove(suggested);
+        let advice = ContextValue::StyledStrs(vec![advice.into()]);
+        error.insert(ContextKind::Suggested, advice);
+    } else {
+        keep_typos(&mut error, suggested, &given);
+    }
+    error
+}
+
+/// Removes suggestions that are not a typo of `word`.
+fn keep_typos(error: &mut Error, kind: ContextKind, word: &str) {
+    let suggested = match error.remove(kind) {
+        Some(ContextValue::String(one)) => vec![one],
+        Some(ContextValue::Strings(several)) => several,
+        _ => return,
+    };
+    let is_typo = |known: &String| {
+        let distance = strsim::damerau_levenshtein(word, known);
+        known.starts_with(word) || distance == 1 || distance * 3 <= known.len()
+    };
+    if let Some(known) = suggested.into_iter().rfind(is_typo) {
+        error.insert(kind, ContextValue::String(known));
+    }
+}
+
+/// The subcommand that `arguments` select.
+fn subcommand<'a>(arguments: impl Iterator<Item = &'a str>) -> Command {
+    arguments.fold(Cli::command(), |command, argument| {
+        let next = command.find_subcommand(argument).cloned();
+        next.unwrap_or(command)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<ArgMatches, Error> {
+        let words = format!("swarmctl {line}");
+        parse_from(&words.split(' ').map(OsString::from).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn every_boolean_flag_accepts_a_value() {
+        fn check(command: &Command, path: &str, count: &mut usize) {
+            for argument in command.get_arguments() {
+                let long = argument.get_long().map(|long| format!("--{long}"));
+                let short = argument.get_short().map(|short| format!("-{short}"));
+                if !matches!(argument.get_action(), ArgAction::SetTrue) && !is_boolean(argument) {
+                    continue;
+                }
+                for flag in long.into_iter().chain(short) {
+                    for value in ["", "=true", "=false", "=1", "=F"] {
+                        let line = format!("{path} {flag}{value}");
+                        if let Err(error) = parse(line.trim_start()) {
+                            let is_complete = [
+                                ErrorKind::MissingRequiredArgument,
+                                ErrorKind::MissingSubcommand,
+                                ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
+                            ];
+                            assert!(is_complete.contains(&error.kind()), "{line}: {error}");
+                        }
+                    }
+                    *count += 1;
+                }
+            }
+            for command in command.get_subcommands() {
+                let path = format!("{path} {}", command.get_name());
+                check(command, path.trim_start(), count);
+            }
+        }
+        let mut count = 0;
+        check(&Cli::command(), "", &mut count);
+        assert!(count > 50, "only {count} flags were found");
+        let error = parse("service update -d=maybe web")
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("it must be true or false"), "{error}");
+    }
+
+    #[test]
+    fn errors_name_the_equivalent_of_docker() {
+        for (line, expected) in [
+            ("run --limit-memory 1g web", "tip: use '--memory'"),
+            ("run --host a:b web", "tip: use '--add-host'"),
+            (
+                "plugin ls",
+                "tip: there is no equivalent of 'docker plugin'",
+            ),
+            ("buildx x", "tip: use 'swarmctl build'"),
+            ("nde ls", "tip: a similar subcommand exists: 'node'"),
+            (
+                "service create --memory 1g web",
+                "tip: use '--limit-memory'",
+            ),
+            ("service create -m 1g web", "tip: use '--limit-memory'"),
+            ("service create --cpus=2 web", "tip: use '--limit-cpu'"),
+            (
+                "service create --restart always web",
+                "tip: use '--restart-condition'",
+            ),
+            (
+                "service update --publish 80:80 web",
+                "tip: use '--publish-add'",
+            ),
+            ("service update -e A=1 web", "tip: use '--env-add'"),
+            ("service update --add-host a:b web", "tip: use '--host-add'"),
+            (
+                "service create --replica 2 web",
+                "tip: a similar argument exists: '--replicas'",
+            ),
+        ] {
+            let error = parse(line).unwrap_err().to_string();
+            assert!(error.contains(expected), "{line}: {error}");
+            assert_eq!(error.matches("tip:").count(), 1, "{line}: {error}");
+        }
+        for line in ["foo", "service create --color red web", "node ls --size"] {
+            let error = parse(line).unwrap_err().to_string();
+            assert!(!error.contains("tip:"), "{line}: {error}");
+        }
+    }
+
+    #[test]
+    fn stale_is_accepted_at_every_level() {
+        for (line, expected) in [
+            ("--stale service ls", true),
+            ("service --stale ls", true),
+            ("service ls --stale", true),
+            ("service ls --stale=false", false),
+            ("service ls", false),
+            ("run web:1 --stale", false),
+        ] {
+            assert_eq!(parse(line).unwrap().get_flag("stale"), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn every_wait_has_a_timeout() {
+        fn check(command: &Command) {
+            let has = |name: &str| command.get_arguments().any(|flag| flag.get_id() == name);
+            assert!(
+                !has("wait") || has("wait_timeout"),
+                "{}",
+                command.get_name()
+            );
+            command.get_subcommands().for_each(check);
+        }
+        check(&Cli::command());
+    }
+
+    #[test]
+    fn help_shows_boolean_flags_without_a_value() {
+        let help = parse("node rm --help").unwrap_err().to_string();
+        assert!(
+            help.contains("--force") && !help.contains("--force["),
+            "{help}"
+        );
+    }
+}

@@ -1,0 +1,59 @@
+//! `swarmctl attach`: the program of a running container.
+
+use clap::Args;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::object::container;
+use crate::connection::session::{DetachKeys, Session, SessionOptions};
+
+/// Attach local standard input, output, and error streams to a running container
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl attach console.1
+  swarmctl attach --no-stdin --sig-proxy=false web.3
+
+Ctrl-P Ctrl-Q detaches from a terminal. The exit code is that of the container.")]
+pub(crate) struct Attach {
+    /// Name, ID or unique ID prefix of a task, or a service with one running task
+    #[arg(value_name = "TASK")]
+    task: String,
+    /// Override the key sequence for detaching from the container
+    #[arg(long, value_name = "KEYS", default_value = "ctrl-p,ctrl-q")]
+    detach_keys: DetachKeys,
+    /// Do not attach standard input
+    #[arg(long)]
+    no_stdin: bool,
+    /// Proxy all received signals to the process
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    sig_proxy: bool,
+}
+
+impl Attach {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut containers = host.connect().await?.container(&self.task)?;
+        let document = container(&mut containers, false).await?;
+        // The daemon would wait for the next start.
+        let problem = match document["State"]["Status"].as_str() {
+            Some("running") => None,
+            Some("paused") => Some("is paused: unpause it first"),
+            _ => Some("is not running"),
+        };
+        if let Some(problem) = problem {
+            return Err(Error::Failed(format!("container {} {problem}", self.task)));
+        }
+        let config = &document["Config"];
+        let has_terminal = config["Tty"] == true;
+        let options = SessionOptions {
+            has_input: config["OpenStdin"] == true && !self.no_stdin,
+            has_terminal,
+            detach_keys: self.detach_keys,
+            // With a terminal, the program receives the keys instead.
+            forwards_signals: self.sig_proxy && !has_terminal,
+        };
+        options.check("use --no-stdin")?;
+        let mut session = Session::attach(&mut containers, options).await?;
+        session.redraw();
+        session.run().await?.into_exit()
+    }
+}

@@ -1,0 +1,160 @@
+//! `swarmctl backup`: writes the state of the swarm to encrypted files.
+
+mod file;
+pub(crate) mod restore;
+mod verify;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use proto::daemon::{BackupHeader, BackupRequest, backup_response};
+use types::Timestamp;
+use types::duration;
+use zeroize::Zeroizing;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::human;
+use crate::output;
+use crate::flags::secret_input;
+
+/// Shortest interval between backups.
+const EVERY_MIN: Duration = Duration::from_secs(1);
+/// Delay before a failed backup is repeated, unless the next one is due earlier.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// Write a backup of the swarm to an encrypted file
+#[derive(Args, Debug)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    after_help = "Examples:
+  swarmctl backup swarm.backup                                 Prompt for a passphrase
+  swarmctl backup --key-file /root/backup.key /backups/swarm.backup
+  swarmctl backup --key-file /root/backup.key --every 24h --keep 7 /backups/swarm.backup
+  swarmctl backup verify swarm.backup
+
+The backup contains all services, networks, secrets, configs, nodes, join tokens and keys, but no
+images and no data of containers. The passphrase cannot be an option, because other processes can
+read command-line arguments."
+)]
+pub(crate) struct Backup {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    create: Create,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    Verify(verify::Verify),
+}
+
+#[derive(Args, Debug)]
+struct Create {
+    /// Backup file; with --every or --keep, the time is added to its name
+    #[arg(required = true)]
+    file: Option<PathBuf>,
+    /// File with the passphrase or key, or - for standard input [default: prompt]
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Repeat the backup at this interval until interrupted
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, requires = "key_file")]
+    every: Option<Duration>,
+    /// Number of backups to keep; older ones are deleted [default: all]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    keep: Option<u32>,
+}
+
+impl Backup {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self.command {
+            Some(Command::Verify(command)) => command.run(host).await,
+            None => self.create.run(host).await,
+        }
+    }
+}
+
+impl Create {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let file = self.file.clone().unwrap_or_default();
+        if self.every.is_some_and(|every| every < EVERY_MIN) {
+            let problem = format!("--every must be at least {EVERY_MIN:?}");
+            return Err(Error::Usage(problem));
+        }
+        let key = secret_input::backup_key(self.key_file.as_deref(), true)?;
+        let Some(every) = self.every else {
+            return self.write(host, &file, &key).await;
+        };
+        loop {
+            let pause = match self.write(host, &file, &key).await {
+                Ok(()) => every,
+                Err(error) => {
+                    error.print();
+                    every.min(RETRY_PAUSE)
+                }
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Writes one backup and deletes old ones.
+    async fn write(&self, host: &Host, file: &Path, key: &Zeroizing<Vec<u8>>) -> Result<(), Error> {
+        let is_series = self.every.is_some() || self.keep.is_some();
+        let path = match is_series {
+            true => file::with_time(file, Timestamp::now()),
+            false => file.to_owned(),
+        };
+        let (header, state) = download(host).await?;
+        file::check_replaced(&path, &header.cluster_id)?;
+        let content = file::encode(&header, &state);
+        drop(state);
+        let encrypted = backup::encrypt(&content, &header.cluster_id, key);
+        let encrypted = encrypted.map_err(|error| file::unusable(&path, &error))?;
+        let written = durable::replace(&path, &encrypted);
+        written.map_err(|source| Error::File {
+            path: path.clone(),
+            source,
+        })?;
+        let size = human::size(encrypted.len() as u64);
+        output::line(format!("{}: {size}, {}", path.display(), summary(&header)))?;
+        match self.keep {
+            Some(keep) => file::delete_old(file, &path, &header.cluster_id, keep),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Requests the state of the swarm.
+async fn download(host: &Host) -> Result<(BackupHeader, Zeroizing<Vec<u8>>), Error> {
+    use backup_response::Part;
+    let incomplete = || Error::Failed("the daemon sent an incomplete backup".to_owned());
+    let mut daemon = host.connect().await?.daemon()?;
+    let mut parts = daemon.backup(BackupRequest {}).await?.into_inner();
+    let first = parts.message().await?.and_then(|it| it.part);
+    let Some(Part::Header(header)) = first else {
+        return Err(incomplete());
+    };
+    let mut state = Zeroizing::new(Vec::new());
+    while let Some(Part::Data(data)) = parts.message().await?.and_then(|it| it.part) {
+        state.extend_from_slice(&data);
+    }
+    match state.len() as u64 == header.size_bytes {
+        true => Ok((header, state)),
+        false => Err(incomplete()),
+    }
+}
+
+/// The content of a backup in one line.
+fn summary(header: &BackupHeader) -> String {
+    format!(
+        "swarm {} with {} services, {} networks, {} secrets, {} configs and {} nodes",
+        header.cluster_id,
+        header.services,
+        header.networks,
+        header.secrets,
+        header.configs,
+        header.nodes
+    )
+}

@@ -1,0 +1,85 @@
+//! `swarmctl restore`
+
+use std::path::PathBuf;
+
+use clap::Args;
+use proto::daemon::get_status_response::State;
+use proto::daemon::{GetStatusRequest, RestoreOptions, RestoreRequest, restore_request};
+
+use super::{file, summary};
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::flags::secret_input;
+
+/// Size of the messages to the daemon.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// Restore a swarm from a backup, with this machine as its only manager
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl restore swarm.backup
+  swarmctl restore --key-file /root/backup.key --advertise-addr 10.0.1.1 /backups/swarm.backup
+
+Workers of the swarm reconnect on their own if this machine can reach them. Their containers then
+follow the restored state. Stop the previous managers first if they still run.")]
+pub(crate) struct Restore {
+    /// Backup file
+    file: PathBuf,
+    /// File with the passphrase or key, or - for standard input [default: prompt]
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Advertised address [default: the only address of this host]
+    #[arg(long, value_name = "IP|INTERFACE[:PORT]")]
+    advertise_addr: Option<String>,
+    /// Address or interface for container traffic [default: the advertised address]
+    #[arg(long, value_name = "IP|INTERFACE")]
+    data_path_addr: Option<String>,
+    /// Listen address for cluster traffic
+    #[arg(
+        long,
+        value_name = "IP|INTERFACE[:PORT]",
+        default_value = "0.0.0.0:2377"
+    )]
+    listen_addr: String,
+}
+
+impl Restore {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        use restore_request::Part;
+        let mut daemon = host.connect().await?.daemon()?;
+        let status = daemon.get_status(GetStatusRequest {}).await?.into_inner();
+        if status.state() != State::Inactive {
+            return Err(Error::Failed(format!(
+                "this node is part of swarm {}: use a new machine, or `swarmctl leave --force` first",
+                status.cluster_id
+            )));
+        }
+        let key = secret_input::backup_key(self.key_file.as_deref(), false)?;
+        let (header, state) = file::read(&self.file, &key)?;
+        let options = RestoreOptions {
+            listen_addr: self.listen_addr,
+            advertise_addr: self.advertise_addr.unwrap_or_default(),
+            data_path_addr: self.data_path_addr.unwrap_or_default(),
+            size_bytes: header.size_bytes,
+        };
+        let chunks = (0..state.len().div_ceil(CHUNK_BYTES)).map(move |number| {
+            let start = number * CHUNK_BYTES;
+            Part::Data(state[start..state.len().min(start + CHUNK_BYTES)].to_vec())
+        });
+        let parts = std::iter::once(Part::Options(options)).chain(chunks);
+        let requests = parts.map(|part| RestoreRequest { part: Some(part) });
+        let restored = daemon.restore(tokio_stream::iter(requests)).await?;
+        let restored = restored.into_inner();
+        output::text(format!(
+            "Restored {}.\nCurrent node ({}) is its only manager, at {}.\n",
+            summary(&header),
+            restored.node_id,
+            restored.advertise_addr
+        ))?;
+        Ok(output::line(
+            "To add managers, run 'swarmctl node promote NODE', or 'swarmctl join-token manager' and \
+             follow the instructions.",
+        )?)
+    }
+}

@@ -1,0 +1,56 @@
+//! `swarmctl backup verify`
+
+use std::path::PathBuf;
+
+use clap::Args;
+use proto::daemon::GetStatusRequest;
+use types::Timestamp;
+
+use super::{file, summary};
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::human;
+use crate::output;
+use crate::flags::secret_input;
+
+/// Check that a backup file is complete and can be restored
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl backup verify swarm.backup
+  swarmctl backup verify --key-file /root/backup.key /backups/swarm.backup
+
+Works without a daemon. On a node, the backup must be from its swarm.")]
+pub(super) struct Verify {
+    /// Backup file
+    file: PathBuf,
+    /// File with the passphrase or key, or - for standard input [default: prompt]
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+}
+
+impl Verify {
+    pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
+        let key = secret_input::backup_key(self.key_file.as_deref(), false)?;
+        let (header, state) = file::read(&self.file, &key)?;
+        file::check(&self.file, &state)?;
+        if let Some(own) = own_cluster(host).await
+            && own != header.cluster_id
+        {
+            return Err(file::other_cluster(&self.file, &header.cluster_id, &own));
+        }
+        let created = human::ago(Timestamp::now(), Timestamp(header.created_at));
+        Ok(output::line(format!(
+            "{}: valid, created {created} by version {}, {}",
+            self.file.display(),
+            header.version,
+            summary(&header)
+        ))?)
+    }
+}
+
+/// The swarm of the local node. `None` if there is no daemon, or if it is in no swarm.
+async fn own_cluster(host: &Host) -> Option<String> {
+    let mut daemon = host.connect().await.ok()?.daemon().ok()?;
+    let status = daemon.get_status(GetStatusRequest {}).await.ok()?;
+    Some(status.into_inner().cluster_id).filter(|id| !id.is_empty())
+}

@@ -1,0 +1,189 @@
+//! `swarmctl build`: images from Dockerfiles.
+
+mod agents;
+mod answers;
+mod caches;
+mod context;
+mod credentials;
+mod exports;
+mod flags;
+mod node;
+mod options;
+mod progress;
+pub(crate) mod project;
+mod raw_json;
+mod result;
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use futures::future::{LocalBoxFuture, OptionFuture};
+use proto::builds as wire;
+use proto::builds::build_request::Request;
+use proto::builds::build_response::Response;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::connection::connect::{Builds, Connection, Host};
+use crate::error::Error;
+use crate::output;
+use crate::flags::prune::print_reclaimed;
+use crate::connection::session::{DetachKeys, Session, SessionOptions};
+use agents::Agents;
+use answers::Answers;
+use context::BuildFiles;
+use exports::Exports;
+pub(crate) use flags::Build;
+use progress::{Progress, ProgressMode};
+
+/// Maximum number of messages that the daemon has not read.
+const QUEUE_MAX: usize = 4;
+/// Time after which the running steps are drawn again.
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The subcommands of `swarmctl builder`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum BuilderCommand {
+    Prune(Prune),
+}
+
+/// Remove the build cache: results of steps, cache mounts and copies of contexts
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl builder prune")]
+pub(crate) struct Prune {
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    force: bool,
+}
+
+impl BuilderCommand {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let Self::Prune(prune) = self;
+        if !prune.force && !output::confirm("This will remove the build cache.")? {
+            return Ok(());
+        }
+        let mut builds = host.connect().await?.build_cache()?;
+        let pruned = builds.prune(wire::PruneRequest {}).await?;
+        print_reclaimed(pruned.into_inner().reclaimed_bytes)
+    }
+}
+
+impl Build {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let files = self.files()?;
+        let connection = host.connect().await?;
+        let built = Box::pin(self.build(&connection, &files)).await?;
+        match self.check {
+            true => Ok(()),
+            false => self.done(&built),
+        }
+    }
+
+    /// Runs the build, and shows its progress.
+    async fn build(
+        &self,
+        connection: &Connection,
+        files: &BuildFiles,
+    ) -> Result<wire::Built, Error> {
+        let mut exports = Exports::new(&self.output, self.cache_to.as_ref())?;
+        let start = self.start(files);
+        let (requests, stream) = mpsc::channel(QUEUE_MAX);
+        let mut agents = Agents::start(&self.ssh, requests.clone()).await?;
+        let node = node::select(connection, self).await?;
+        let mut builds = connection.builds(node.as_deref())?;
+        // The queue is empty.
+        send(&requests, Request::Start(start)).await;
+        let mut responses = builds
+            .build(ReceiverStream::new(stream))
+            .await?
+            .into_inner();
+        let mode = if self.quiet {
+            ProgressMode::Quiet
+        } else {
+            self.progress
+        };
+        let mut progress = Progress::new(mode, files, self.check);
+        let (questions, asked) = mpsc::channel(QUEUE_MAX);
+        let mut answering = Box::pin(Answers::new(requests, connection, files, self)?.run(asked));
+        let mut redraws = tokio::time::interval(REDRAW_INTERVAL);
+        let mut session: Option<LocalBoxFuture<Result<(), Error>>> = None;
+        let built = loop {
+            let response = tokio::select! {
+                response = responses.message() => response?,
+                never = &mut answering => match never {},
+                Some(ended) = OptionFuture::from(session.as_mut()), if session.is_some() => {
+                    session = None;
+                    ended?;
+                    continue;
+                }
+                _ = redraws.tick(), if session.is_none() => {
+                    progress.draw(None);
+                    continue;
+                }
+            };
+            let lost = || Error::Failed("the daemon has ended the build".to_owned());
+            match response.ok_or_else(lost)?.response {
+                Some(Response::Built(built)) => break built,
+                Some(Response::Failure(failure)) => {
+                    // The last output of a shell has a stream of its own.
+                    drop(OptionFuture::from(session).await);
+                    return Err(progress.failure(&failure));
+                }
+                Some(
+                    question @ (Response::List(_)
+                    | Response::Read(_)
+                    | Response::Secret(_)
+                    | Response::FindStep(_)),
+                ) => {
+                    // The daemon sends the next one after the answer.
+                    drop(questions.try_send(question));
+                }
+                Some(Response::Agent(data)) => agents.receive(data),
+                Some(Response::Export(export)) => exports.write(export).await?,
+                Some(Response::Shell(key)) => {
+                    progress.interrupt();
+                    session = Some(Box::pin(shell(builds.clone(), key)));
+                }
+                Some(Response::Dockerfile(text)) => progress.set_dockerfile(&text),
+                Some(Response::Step(step)) => progress.step(&step),
+                Some(Response::Output(output)) => progress.output(&output),
+                Some(Response::Warning(warning)) => progress.warning(warning),
+                None => {}
+            }
+        };
+        progress.finish()?;
+        Ok(built)
+    }
+}
+
+/// The daemon explains why it has ended the connection.
+async fn send(requests: &mpsc::Sender<wire::BuildRequest>, request: Request) {
+    let request = Some(request);
+    drop(requests.send(wire::BuildRequest { request }).await);
+}
+
+fn has_terminal() -> bool {
+    std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
+}
+
+/// Connects the user to the shell in a failed step.
+async fn shell(mut builds: Builds, key: String) -> Result<(), Error> {
+    output::note(
+        "This shell has the files and variables of the failed step. `exit` ends the build.",
+    );
+    let options = SessionOptions {
+        has_input: true,
+        has_terminal: has_terminal(),
+        detach_keys: "ctrl-p,ctrl-q"
+            .parse::<DetachKeys>()
+            .map_err(Error::Usage)?,
+        forwards_signals: true,
+    };
+    Session::shell(&mut builds, &key, options)
+        .await?
+        .run()
+        .await
+        .map(drop)
+}

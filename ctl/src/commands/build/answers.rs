@@ -1,0 +1,272 @@
+//! Answers the requests of the daemon for files and secrets.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dockerfile::Ignore;
+use proto::builds as wire;
+use proto::builds::build_request::Request;
+use proto::builds::build_response::Response;
+use rustix::fs::{Mode, OFlags};
+use tokio::sync::mpsc;
+
+use super::caches::CacheSource;
+use super::context::{self, Archive, BuildFiles, Listed, Source};
+use super::options::Secret;
+use super::{Build, send};
+use crate::connection::connect::{Builds, Connection};
+use crate::error::Error;
+use crate::output;
+
+/// Size of the files in a message in bytes, well below the default message limit of 4 MiB.
+const CONTENT_BYTES_MAX: usize = 1 << 20;
+/// Number of files in a part of a listing.
+const LISTED_FILES_MAX: usize = 2000;
+
+/// The files and secrets of the user. The node gets nothing that the command does not name.
+pub(super) struct Answers {
+    requests: mpsc::Sender<wire::BuildRequest>,
+    directories: BTreeMap<String, (PathBuf, Ignore)>,
+    archives: BTreeMap<String, Archive>,
+    listed: BTreeMap<String, Arc<Listed>>,
+    secrets: Vec<Secret>,
+    /// Other nodes whose cache is used.
+    nodes: Vec<(String, Builds)>,
+}
+
+impl Answers {
+    pub(super) fn new(
+        requests: mpsc::Sender<wire::BuildRequest>,
+        connection: &Connection,
+        files: &BuildFiles,
+        build: &Build,
+    ) -> Result<Self, Error> {
+        let (mut directories, mut archives, mut nodes) =
+            (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        match files.source.clone() {
+            Source::Directory(path) => {
+                drop(directories.insert(String::new(), (path, files.ignore.clone())))
+            }
+            Source::Archive(archive) => drop(archives.insert(String::new(), archive)),
+            Source::Empty | Source::Url(_) => {}
+        }
+        for named in &build.build_context {
+            if let Some(path) = named.directory() {
+                let (ignore, _) = context::read_ignore(&path.join(context::IGNORE))?;
+                directories.insert(named.name.clone(), (path, ignore));
+            }
+        }
+        for source in &build.cache_from {
+            match source {
+                CacheSource::Archive(path) => {
+                    archives.insert(path.display().to_string(), Archive::File(path.clone()));
+                }
+                CacheSource::Node(name) => {
+                    nodes.push((name.clone(), connection.builds(Some(name))?))
+                }
+                CacheSource::Image(_) => {}
+            }
+        }
+        Ok(Self {
+            requests,
+            directories,
+            archives,
+            listed: BTreeMap::new(),
+            secrets: build.secret.clone(),
+            nodes,
+        })
+    }
+
+    /// Answers all questions.
+    pub(super) async fn run(mut self, mut questions: mpsc::Receiver<Response>) -> Infallible {
+        while let Some(question) = questions.recv().await {
+            let answered = match question {
+                Response::List(context) => self.list(&context).await,
+                Response::Read(read) => self.read(read).await,
+                Response::Secret(id) => self.secret(&id).await,
+                Response::FindStep(key) => self.find_step(key).await,
+                _ => Ok(()),
+            };
+            if let Err(reason) = answered {
+                self.send(Request::Failure(reason)).await;
+            }
+        }
+        std::future::pending().await
+    }
+
+    async fn send(&self, request: Request) {
+        send(&self.requests, request).await;
+    }
+
+    /// Passes the result of a step on from the first node that has it.
+    async fn find_step(&mut self, key: String) -> Result<(), String> {
+        let content = |data, is_last| {
+            let parts = vec![wire::Part {
+                file: 0,
+                data,
+                is_last,
+            }];
+            Request::Content(wire::Content { parts })
+        };
+        for at in 0..self.nodes.len() {
+            let (name, mut node) = self.nodes[at].clone();
+            let mut is_found = false;
+            let copying = async {
+                let request = wire::ReadStepRequest { key: key.clone() };
+                let mut parts = node.read_step(request).await?.into_inner();
+                while let Some(part) = parts.message().await? {
+                    is_found = true;
+                    self.send(content(part.data, false)).await;
+                }
+                Ok::<_, tonic::Status>(())
+            };
+            if let Err(status) = copying.await {
+                output::note(format_args!(
+                    "warning: cache of node {name}: {}",
+                    status.message()
+                ));
+                self.nodes.remove(at);
+                return Err(status.message().to_owned());
+            }
+            if is_found {
+                break;
+            }
+        }
+        self.send(content(Vec::new(), true)).await;
+        Ok(())
+    }
+
+    async fn list(&mut self, context: &str) -> Result<(), String> {
+        let listed = match self.directories.get(context) {
+            Some((directory, ignore)) => {
+                let (directory, ignore) = (directory.clone(), ignore.clone());
+                let listing = move || context::list(&directory, &ignore);
+                let listed = tokio::task::spawn_blocking(listing).await;
+                let listed = listed.map_err(|error| error.to_string())?;
+                listed.map_err(|error| error.to_string())?
+            }
+            None => Listed::default(),
+        };
+        let mut parts = listed.files.chunks(LISTED_FILES_MAX).peekable();
+        let mut is_last = parts.peek().is_none();
+        loop {
+            let files = parts.next().unwrap_or_default().to_vec();
+            is_last |= parts.peek().is_none();
+            let part = wire::Listing {
+                origin: listed.origin.clone(),
+                listed_at: listed.listed_at_ns,
+                files,
+                is_last,
+            };
+            self.send(Request::Listing(part)).await;
+            if is_last {
+                break;
+            }
+        }
+        self.listed.insert(context.to_owned(), Arc::new(listed));
+        Ok(())
+    }
+
+    async fn read(&self, read: wire::ReadFiles) -> Result<(), String> {
+        let mut parts = Parts {
+            requests: self.requests.clone(),
+            parts: Vec::new(),
+            bytes: 0,
+        };
+        let archive = self.archives.get(&read.context).cloned();
+        let directory = self
+            .directories
+            .get(&read.context)
+            .map(|(path, _)| path.clone());
+        let listed = directory.zip(self.listed.get(&read.context).cloned());
+        let sending = move || {
+            if let Some(archive) = archive {
+                let content = archive.open().map_err(|error| failure::chain(&error))?;
+                parts.add(0, content).map_err(|error| error.to_string())?;
+            } else {
+                let (directory, listed) = listed.ok_or("unknown context")?;
+                for number in read.files {
+                    let path = directory.join(
+                        &listed
+                            .files
+                            .get(number as usize)
+                            .ok_or("unknown file")?
+                            .path,
+                    );
+                    let added = open(&path).and_then(|file| parts.add(number, file));
+                    added.map_err(|error| format!("{}: {error}", path.display()))?;
+                }
+            }
+            parts.flush().map_err(|error| error.to_string())
+        };
+        let sent = tokio::task::spawn_blocking(sending).await;
+        sent.map_err(|error| error.to_string())?
+    }
+
+    async fn secret(&self, id: &str) -> Result<(), String> {
+        let secret = self.secrets.iter().find(|secret| secret.id == id);
+        let value = secret.map(Secret::read).transpose();
+        let value = value.map_err(|error| error.to_string())?;
+        self.send(Request::Secret(wire::Secret {
+            exists: value.is_some(),
+            value: value.map(|value| value.to_vec()).unwrap_or_default(),
+        }))
+        .await;
+        Ok(())
+    }
+}
+
+/// Opens a file of a context. A link could lead out of it.
+fn open(path: &Path) -> std::io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
+}
+
+/// Sends files in messages of similar size. Blocks.
+struct Parts {
+    requests: mpsc::Sender<wire::BuildRequest>,
+    parts: Vec<wire::Part>,
+    bytes: usize,
+}
+
+impl Parts {
+    fn add(&mut self, file: u32, mut content: impl Read) -> std::io::Result<()> {
+        loop {
+            let mut data = Vec::new();
+            let wanted = CONTENT_BYTES_MAX - self.bytes;
+            // A full part can be followed by an empty one.
+            let is_last = content
+                .by_ref()
+                .take(wanted as u64)
+                .read_to_end(&mut data)?
+                < wanted;
+            self.bytes += data.len();
+            self.parts.push(wire::Part {
+                file,
+                data,
+                is_last,
+            });
+            if self.bytes >= CONTENT_BYTES_MAX || self.parts.len() >= LISTED_FILES_MAX {
+                self.flush()?;
+            }
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        if self.parts.is_empty() {
+            return Ok(());
+        }
+        self.bytes = 0;
+        let parts = std::mem::take(&mut self.parts);
+        let request = Some(Request::Content(wire::Content { parts }));
+        let sent = self.requests.blocking_send(wire::BuildRequest { request });
+        sent.map_err(|_| std::io::Error::other("the daemon has ended the build"))
+    }
+}

@@ -1,0 +1,64 @@
+//! Selects the node that builds.
+
+use oci::Digest;
+use proto::control::ListNodesRequest;
+use types::Node;
+use types::constraint::Constraint;
+use types::node::{Availability, NodeState};
+
+use super::Build;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output;
+
+pub(super) fn constraint(text: &str) -> Result<Constraint, String> {
+    let condition = Constraint::from(text);
+    condition.value().map_err(|error| error.to_string())?;
+    match condition.has_known_key() {
+        true => Ok(condition),
+        false => Err(
+            "the key is unknown: use one like node.role, node.platform.arch or node.labels.NAME"
+                .to_owned(),
+        ),
+    }
+}
+
+/// The name or ID of the node; `None` for that of the connection. The same directory is built on the same
+/// node as long as it is available, because that has its cache.
+pub(super) async fn select(
+    connection: &Connection,
+    build: &Build,
+) -> Result<Option<String>, Error> {
+    if build.constraint.is_empty() {
+        return Ok(build.node.clone());
+    }
+    let list = connection
+        .control()
+        .list_nodes(ListNodesRequest::default())
+        .await?;
+    let nodes = list
+        .into_inner()
+        .nodes
+        .into_iter()
+        .filter_map(|view| view.node);
+    let mut nodes = nodes.map(Node::try_from).collect::<Result<Vec<_>, _>>()?;
+    nodes.retain(|node| {
+        node.status.state == NodeState::Ready
+            && node.spec.availability == Availability::Active
+            && build.constraint.iter().all(|it| it.matches(node))
+    });
+    let path = build
+        .path
+        .canonicalize()
+        .unwrap_or_else(|_| build.path.clone());
+    let rank = |node: &Node| Digest::of(format!("{} {}", node.id, path.display()).as_bytes());
+    let node = nodes.into_iter().min_by_key(rank);
+    let none = || {
+        Error::Failed("no active node fulfills the constraints: see `swarmctl node ls`".to_owned())
+    };
+    let node = node.ok_or_else(none)?;
+    if build.shows_lines() {
+        output::note(format_args!("Building on node {}", node.hostname()));
+    }
+    Ok(Some(node.id.to_string()))
+}

@@ -1,0 +1,74 @@
+//! Builds the images of the services in a compose file.
+
+use clap::Parser;
+use compose::{Project, Service};
+
+use super::Build;
+use super::context::BuildFiles;
+use super::options::Secret;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output;
+
+#[derive(Parser)]
+#[command(no_binary_name = true)]
+struct Flags {
+    #[command(flatten)]
+    build: Build,
+}
+
+/// Builds the image of a service if it has a section `build`, and returns its digest. `flags` are added to those
+/// of the file.
+pub(crate) async fn build(
+    connection: &Connection,
+    project: &Project,
+    service: &Service,
+    flags: &[&str],
+) -> Result<Option<String>, Error> {
+    let Some(section) = &service.build else {
+        return Ok(None);
+    };
+    let failed =
+        |problem: &str| Error::Failed(format!("services.{}.build: {problem}", service.name));
+    let tag = format!("--tag={}", service.image());
+    let own = section
+        .flags
+        .iter()
+        .map(String::as_str)
+        .filter(|flag| !flags.contains(flag));
+    let arguments = own
+        .chain(flags.iter().copied())
+        .chain([&*tag, "--", &section.context]);
+    let parsed = Flags::try_parse_from(arguments).map_err(|error| {
+        let text = error.to_string();
+        failed(
+            text.lines()
+                .next()
+                .unwrap_or_default()
+                .trim_start_matches("error: "),
+        )
+    });
+    let mut build = parsed?.build;
+    for (id, value) in project.build_secrets(section) {
+        build.secret.push(Secret::with_value(&id, value));
+    }
+    let files = match section.dockerfile.clone().map(String::into_bytes) {
+        Some(text) if build.path.is_dir() => {
+            BuildFiles::in_directory(&build.path, None, Some(text))
+        }
+        Some(dockerfile) => build.files().map(|files| BuildFiles {
+            dockerfile,
+            ..files
+        }),
+        None => build.files(),
+    };
+    let files = files.map_err(|error| {
+        failed(&format!(
+            "{}; --no-build uses an existing image",
+            failure::chain(&error)
+        ))
+    })?;
+    output::note(format_args!("Building {}", service.image()));
+    let built = Box::pin(build.build(connection, &files)).await?;
+    Ok(Some(built.digest))
+}

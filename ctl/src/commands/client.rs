@@ -1,0 +1,237 @@
+//! `swarmctl client`: certificates that give users on other hosts access to the cluster.
+
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use proto::control::{CreateClientRequest, ListClientsRequest, RemoveClientRequest};
+use proto::objects;
+use serde_json::Value;
+use types::Timestamp;
+use types::access::{Client, ClientRole};
+use types::duration;
+
+use crate::connection::connect::Host;
+use crate::connection::context::{Document, Endpoint, save, write_new};
+use crate::error::Error;
+use crate::output::format::{Column, Format, print_list, row, shown};
+use crate::output::human;
+use crate::output;
+
+/// The subcommands of `swarmctl client`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Create(Create),
+    Ls(Ls),
+    Rm(Rm),
+}
+
+impl Command {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Create(command) => command.run(host).await,
+            Self::Ls(command) => command.run(host).await,
+            Self::Rm(command) => command.run(host).await,
+        }
+    }
+}
+
+/// Permissions of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum RoleFlag {
+    // Read access, except for secrets and join tokens
+    Reader,
+    // Read and write access
+    Operator,
+}
+
+impl From<RoleFlag> for ClientRole {
+    fn from(flag: RoleFlag) -> Self {
+        match flag {
+            RoleFlag::Reader => Self::Reader,
+            RoleFlag::Operator => Self::Operator,
+        }
+    }
+}
+
+/// Create a client certificate for remote access
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl client create laptop --role operator
+  swarmctl client create dashboard --role reader --expiry 720h -o dashboard.context
+  ssh manager swarmctl client create ci --role operator -o - | swarmctl context import prod -
+  swarmctl client create portainer --role operator --docker-certs certs
+
+Generates a key and a client certificate, and writes both to a context file. Import the file on the
+other host with `swarmctl context import`.")]
+pub(crate) struct Create {
+    /// Client name
+    name: String,
+    /// Role of the client
+    #[arg(long, value_enum, default_value = "reader")]
+    role: RoleFlag,
+    /// Validity period of the certificate [default: 2160h]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    expiry: Option<Duration>,
+    /// Output file, or - for standard output [default: NAME.context]
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Manager address to store in the context; repeatable [default: all managers]
+    #[arg(long = "manager", value_name = "HOST:PORT")]
+    managers: Vec<String>,
+    /// Write ca.pem, cert.pem and key.pem for `docker --tlsverify` to this directory, instead of a context
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["output", "managers"])]
+    docker_certs: Option<PathBuf>,
+}
+
+/// The files that Docker's clients read from `DOCKER_CERT_PATH`: root CA, certificate and key.
+const DOCKER_FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
+
+/// Writes all of [`DOCKER_FILES`], or none.
+fn save_for_docker(dir: &Path, contents: [&str; 3]) -> Result<(), Error> {
+    let mut builder = std::fs::DirBuilder::new();
+    let created = builder.recursive(true).mode(0o700).create(dir);
+    created.map_err(|source| Error::File {
+        path: dir.to_owned(),
+        source,
+    })?;
+    for (index, content) in contents.into_iter().enumerate() {
+        let path = dir.join(DOCKER_FILES[index]);
+        if let Err(source) = write_new(&path, content.as_bytes()) {
+            for written in &DOCKER_FILES[..index] {
+                drop(std::fs::remove_file(dir.join(written)));
+            }
+            return Err(Error::File { path, source });
+        }
+    }
+    output::note(format!(
+        "Written to {}. The file key.pem contains a private key.",
+        dir.display()
+    ));
+    Ok(())
+}
+
+impl Create {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let file = self.output;
+        let file = file.unwrap_or_else(|| PathBuf::from(format!("{}.context", self.name)));
+        let (files, advice) = match &self.docker_certs {
+            Some(dir) => (
+                DOCKER_FILES.map(|name| dir.join(name)).to_vec(),
+                "use another directory",
+            ),
+            None => (vec![file.clone()], "use --output to write another file"),
+        };
+        if let Some(file) = files.iter().find(|file| file.exists()) {
+            let text = format!("{} already exists: {advice}", file.display());
+            return Err(Error::Failed(text));
+        }
+        let no_key = |error: identity::Error| Error::Failed(error.to_string());
+        let key = identity::PrivateKey::generate().map_err(no_key)?;
+        let expiry = self.expiry.unwrap_or_default();
+        let request = CreateClientRequest {
+            name: self.name.clone(),
+            role: objects::ClientRole::from(ClientRole::from(self.role)).into(),
+            expires_in: u64::try_from(expiry.as_nanos()).unwrap_or(u64::MAX),
+            csr_pem: key.csr_pem().map_err(no_key)?,
+        };
+        let mut control = host.connect().await?.control();
+        let response = control.create_client(request).await?.into_inner();
+        let (root, certificate) = (response.root_cert_pem, response.certificate_pem);
+        let saved = if let Some(dir) = &self.docker_certs {
+            save_for_docker(dir, [&root, &certificate, &key.to_pem()])
+        } else {
+            let managers = match self.managers.is_empty() {
+                true => response.managers,
+                false => self.managers,
+            };
+            let document = Document {
+                version: types::FormatVersion,
+                name: self.name.clone(),
+                description: format!("Cluster {}", response.cluster_id),
+                endpoint: Endpoint::Remote {
+                    managers,
+                    root,
+                    certificate,
+                    key: key.to_pem().to_string(),
+                },
+            };
+            save(&document, &file)
+        };
+        if saved.is_err() {
+            // The key is lost, so the certificate must not stay registered.
+            let request = RemoveClientRequest { key: self.name };
+            drop(control.remove_client(request).await);
+        }
+        saved
+    }
+}
+
+const COLUMNS: [Column; 5] = [
+    shown("ID", "ID"),
+    shown("Name", "NAME"),
+    shown("Role", "ROLE"),
+    shown("Created", "CREATED"),
+    shown("Expires", "EXPIRES"),
+];
+
+/// List clients
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl client ls
+  swarmctl client ls --format '{{.Name}} {{.Expires}}'")]
+pub(crate) struct Ls {
+    /// Format output as table, json or a Go template such as {{.ID}} {{.Name}}
+    #[arg(long)]
+    format: Option<Format>,
+    /// Only display IDs
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl Ls {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut control = host.connect().await?.control();
+        let response = control.list_clients(ListClientsRequest {}).await?;
+        let now = Timestamp::now();
+        let mut rows = vec![];
+        for view in response.into_inner().clients {
+            let client = Client::try_from(view.client.unwrap_or_default())?;
+            let expires = match client.expires_at > now {
+                true => format!("in {}", human::duration(client.expires_at.since(now))),
+                false => "expired".to_owned(),
+            };
+            let created = human::ago(now, client.created_at);
+            let values = [
+                view.id,
+                client.name,
+                client.role.to_string(),
+                created,
+                expires,
+            ];
+            rows.push(row(&COLUMNS, values.map(Value::from)));
+        }
+        print_list(&COLUMNS, rows, self.format.as_ref(), self.quiet)
+    }
+}
+
+/// Revoke client certificates and close their connections
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl client rm laptop")]
+pub(crate) struct Rm {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "CLIENT")]
+    clients: Vec<String>,
+}
+
+impl Rm {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut control = host.connect().await?.control();
+        output::each(self.clients, async |key| {
+            control.remove_client(RemoveClientRequest { key }).await
+        })
+        .await
+    }
+}

@@ -1,0 +1,62 @@
+//! `swarmctl commit`: images from containers.
+
+use clap::Args;
+use proto::local::CommitRequest;
+
+use crate::connection::connect::Host;
+use crate::commands::container::task::not_here;
+use crate::error::Error;
+use crate::flags::image_changes::ChangeFlags;
+use crate::output;
+
+/// Create a new image from a container's changes
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl commit db db:seeded
+  swarmctl commit --change 'CMD [\"/web\"]' --message 'Fix the configuration' web web:2
+
+Files in volumes are not part of the image.")]
+pub(crate) struct Commit {
+    /// Name, ID or unique ID prefix
+    #[arg(value_name = "CONTAINER")]
+    container: String,
+    /// Image name
+    #[arg(
+        value_name = "REPOSITORY[:TAG]",
+        default_value = "",
+        hide_default_value = true
+    )]
+    image: String,
+    /// Author (e.g., "John Hannibal Smith <hannibal@a-team.com>")
+    #[arg(
+        short,
+        long,
+        value_name = "TEXT",
+        default_value = "",
+        hide_default_value = true
+    )]
+    author: String,
+    #[command(flatten)]
+    changes: ChangeFlags,
+    /// Disable pausing container during commit
+    #[arg(long)]
+    no_pause: bool,
+}
+
+impl Commit {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let request = CommitRequest {
+            key: self.container.clone(),
+            image: self.image,
+            author: self.author,
+            message: self.changes.message,
+            changes: self.changes.change,
+            pause: !self.no_pause,
+        };
+        match connection.local_containers()?.commit(request).await {
+            Ok(committed) => Ok(output::line(committed.into_inner().image_id)?),
+            Err(status) => Err(not_here(&connection, &self.container, status.into()).await),
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! The containers of an application on this node.
+
+use std::fs::{File, TryLockError};
+use std::time::Duration;
+
+use compose::{
+    Container, NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, Project, Pull, SERVICE_LABEL, Service,
+};
+use proto::local;
+use proto::local::{
+    CreateRequest, ListRequest, RemoveRequest, RenameRequest, RestartRequest, StopRequest,
+};
+
+use super::{network, volumes};
+use crate::connection::connect::Connection;
+use crate::commands::container::new::{Image, PullPolicy};
+use crate::error::Error;
+use crate::output;
+
+/// End of the name of a new container while another one has its name. It has never run.
+pub(super) const REPLACEMENT: &str = ".replacement";
+/// End of the name of a stopped container until the one that replaces it runs.
+pub(super) const REPLACED: &str = ".replaced";
+
+/// Time between two attempts to lock a project.
+const LOCK_PAUSE: Duration = Duration::from_millis(50);
+
+/// A project and the daemon that runs it.
+pub(super) struct Application {
+    pub(super) connection: Connection,
+    pub(super) project: Project,
+}
+
+impl Application {
+    /// Checks the external volumes, and creates the networks.
+    pub(super) async fn prepare(&self) -> Result<(), Error> {
+        volumes::check_external(&self.connection, &self.project).await?;
+        network::create(&self.connection, &self.project).await
+    }
+
+    pub(super) fn image(&self, service: &Service, is_quiet: bool) -> Result<Image, Error> {
+        let policy = match service.pull {
+            Pull::Missing => PullPolicy::Missing,
+            Pull::Always => PullPolicy::Always,
+            Pull::Never => PullPolicy::Never,
+        };
+        Image::new(&self.connection, service.image(), policy, is_quiet)
+    }
+
+    pub(super) async fn create(
+        &self,
+        image: &mut Image,
+        container: Container,
+    ) -> Result<local::CreateResponse, Error> {
+        let request = CreateRequest {
+            name: container.name,
+            spec: Some((&container.spec).into()),
+        };
+        image.create(&self.connection, request).await
+    }
+
+    /// Stops a container if it runs, and starts it.
+    pub(super) async fn restart(&self, container: &local::Container) -> Result<(), Error> {
+        let request = RestartRequest {
+            key: container.id.clone(),
+            ..RestartRequest::default()
+        };
+        self.connection.local_containers()?.restart(request).await?;
+        output::note(format_args!("Container {} restarted", container.name));
+        Ok(())
+    }
+
+    pub(super) async fn rename(&self, id: &str, name: &str) -> Result<(), Error> {
+        let request = RenameRequest {
+            key: id.to_owned(),
+            name: name.to_owned(),
+        };
+        self.connection.local_containers()?.rename(request).await?;
+        Ok(())
+    }
+
+    /// The containers of a service, without those of `compose run`.
+    pub(super) async fn containers_of(
+        &self,
+        service: &str,
+    ) -> Result<Vec<local::Container>, Error> {
+        let all = containers(&self.connection, &self.project.name).await?;
+        let own = all
+            .iter()
+            .filter(|container| service_of(container) == Some(service));
+        let own = own.filter(|container| !is_spare(container, &all));
+        Ok(own.cloned().collect())
+    }
+
+    /// Waits until no other command replaces containers from the same directory, and cleans up after one that
+    /// was killed. Others wait until the file is closed. There is none if the file system has no locks.
+    pub(super) async fn take_turn(&self) -> Result<Option<File>, Error> {
+        let lock = File::open(&self.project.directory).ok();
+        let is_taken = |file: &File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+        if lock.as_ref().is_some_and(is_taken) {
+            output::note("Waiting for another compose command in this directory");
+            while lock.as_ref().is_some_and(is_taken) {
+                tokio::time::sleep(LOCK_PAUSE).await;
+            }
+        }
+        self.recover().await?;
+        Ok(lock)
+    }
+
+    /// Removes the spare containers of an interrupted `up`, and returns their names to the others.
+    async fn recover(&self) -> Result<(), Error> {
+        let all = containers(&self.connection, &self.project.name).await?;
+        for container in all
+            .iter()
+            .filter(|container| service_of(container).is_some())
+        {
+            if is_spare(container, &all) {
+                remove(&self.connection, container, false).await?;
+            } else if let Some(name) = container.name.strip_suffix(REPLACED)
+                // Another service can have taken the name of an orphan.
+                && all.iter().all(|other| other.name != name)
+            {
+                self.rename(&container.id, name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The containers of services that the files do not have, in any profile.
+    pub(super) async fn orphans(&self) -> Result<Vec<local::Container>, Error> {
+        let mut all = containers(&self.connection, &self.project.name).await?;
+        let is_unknown = |service: &str| !self.project.has_service(service);
+        all.retain(|container| service_of(container).is_some_and(is_unknown));
+        Ok(all)
+    }
+}
+
+pub(super) fn warn_of_orphan(container: &local::Container) {
+    output::note(format_args!(
+        "warning: container {} belongs to no service of the files: use --remove-orphans",
+        container.name
+    ));
+}
+
+/// The service of a container, unless it is one of `compose run`.
+pub(super) fn service_of(container: &local::Container) -> Option<&str> {
+    let service = container.labels.get(SERVICE_LABEL)?;
+    (!is_one_off(container)).then_some(service)
+}
+
+pub(super) fn is_one_off(container: &local::Container) -> bool {
+    let label = container.labels.get(ONE_OFF_LABEL);
+    label.is_some_and(|value| value == "True")
+}
+
+/// The number of a container in its service.
+pub(super) fn number_of(container: &local::Container) -> Option<u64> {
+    container.labels.get(NUMBER_LABEL)?.parse().ok()
+}
+
+/// Whether a container only exists during a replacement.
+fn is_spare(container: &local::Container, all: &[local::Container]) -> bool {
+    let is_successor = |other: &local::Container| {
+        (service_of(other), number_of(other)) == (service_of(container), number_of(container))
+            && !other.name.ends_with(REPLACED)
+            && !other.name.ends_with(REPLACEMENT)
+    };
+    container.name.ends_with(REPLACEMENT)
+        || container.name.ends_with(REPLACED) && all.iter().any(is_successor)
+}
+
+/// All containers of this node without a task, running or not, sorted by name.
+pub(super) async fn all_containers(
+    connection: &Connection,
+) -> Result<Vec<local::Container>, Error> {
+    let request = ListRequest {
+        all: true,
+        with_size: false,
+    };
+    let listed = connection.local_containers()?.list(request).await?;
+    let mut containers = listed.into_inner().containers;
+    containers.retain(|container| !container.is_task);
+    containers.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(containers)
+}
+
+/// All containers of a project.
+pub(super) async fn containers(
+    connection: &Connection,
+    project: &str,
+) -> Result<Vec<local::Container>, Error> {
+    let mut containers = all_containers(connection).await?;
+    containers.retain(|container| is_of(project, container.labels.get(PROJECT_LABEL)));
+    Ok(containers)
+}
+
+/// Whether the value of [`PROJECT_LABEL`] names a project.
+pub(super) fn is_of(project: &str, label: Option<&String>) -> bool {
+    label.is_some_and(|name| name == project)
+}
+
+pub(super) async fn stop(connection: &Connection, id: &str) -> Result<(), Error> {
+    let request = StopRequest {
+        key: id.to_owned(),
+        ..StopRequest::default()
+    };
+    connection.local_containers()?.stop(request).await?;
+    Ok(())
+}
+
+/// Stops and removes a container without a message.
+pub(super) async fn discard(
+    connection: &Connection,
+    id: &str,
+    with_volumes: bool,
+) -> Result<(), Error> {
+    stop(connection, id).await?;
+    let request = RemoveRequest {
+        key: id.to_owned(),
+        force: true,
+        with_volumes,
+        ..RemoveRequest::default()
+    };
+    connection.local_containers()?.remove(request).await?;
+    Ok(())
+}
+
+/// Stops and removes a container.
+pub(super) async fn remove(
+    connection: &Connection,
+    container: &local::Container,
+    with_volumes: bool,
+) -> Result<(), Error> {
+    discard(connection, &container.id, with_volumes).await?;
+    output::note(format_args!("Container {} removed", container.name));
+    Ok(())
+}

@@ -1,0 +1,117 @@
+//! `swarmctl compose down`
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use compose::Project;
+use proto::local::Container;
+use tokio::task::JoinSet;
+
+use super::application::{containers, is_one_off, remove, service_of, warn_of_orphan};
+use super::project::ProjectFlags;
+use super::{contents, network, volumes};
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+
+/// Stop and remove the containers and networks of an application
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl compose down
+  swarmctl compose --profile '*' down --volumes --remove-orphans
+
+Only the services of the files and of enabled profiles are removed. With --project-name and
+without any file, all that the project has created is removed.")]
+pub(super) struct Down {
+    /// Remove the volumes of the services too, with their data, except for external ones
+    #[arg(short, long)]
+    volumes: bool,
+    /// Remove containers of services that are not in the files, and those of "compose run"
+    #[arg(long)]
+    remove_orphans: bool,
+}
+
+impl Down {
+    pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
+        let error = match flags.open(host, &[]).await {
+            Ok(application) => {
+                let (connection, project) = (&application.connection, &application.project);
+                return self.remove(connection, &project.name, Some(project)).await;
+            }
+            Err(error) => error,
+        };
+        // Invalid files can still mark volumes as external.
+        let needs_files = flags.selects_files() || self.volumes && flags.has_files()?;
+        match flags.given_name(host).await? {
+            Some(name) if !needs_files => self.remove(&host.connect().await?, &name, None).await,
+            Some(_) | None => Err(error),
+        }
+    }
+
+    async fn remove(
+        &self,
+        connection: &Connection,
+        name: &str,
+        project: Option<&Project>,
+    ) -> Result<(), Error> {
+        let mut remaining = containers(connection, name).await?;
+        let mut take = |is_taken: &dyn Fn(&Container) -> bool| -> Vec<Container> {
+            remaining
+                .extract_if(.., |container| is_taken(container))
+                .collect()
+        };
+        // Dependents stop first. Without files, all stop at once.
+        let mut groups = vec![];
+        if let Some(project) = project {
+            let is_unknown = |service: &str| !project.has_service(service);
+            let is_orphan = |container: &Container| {
+                is_one_off(container) || service_of(container).is_some_and(is_unknown)
+            };
+            if self.remove_orphans {
+                // The files do not say what their volumes are for.
+                remove_all(connection, take(&is_orphan), false).await?;
+            }
+            for level in project.start_levels().into_iter().rev() {
+                let is_in_level = |name: &str| level.iter().any(|service| service.name == name);
+                groups.push(take(&|container| {
+                    service_of(container).is_some_and(is_in_level)
+                }));
+            }
+            let orphans = remaining.iter().filter(|container| is_orphan(container));
+            orphans.for_each(warn_of_orphan);
+        } else {
+            groups.push(take(&|_| true));
+        }
+        let removed = groups.iter().flatten();
+        let mounted: BTreeSet<String> = removed.flat_map(|old| old.mounts.clone()).collect();
+        for group in groups {
+            remove_all(connection, group, self.volumes).await?;
+        }
+        network::remove(connection, name, project, &remaining).await?;
+        // Others need their secrets when they start again.
+        if remaining.is_empty() {
+            contents::remove(name)?;
+        }
+        if self.volumes {
+            volumes::remove(connection, name, project, &mounted).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn remove_all(
+    connection: &Connection,
+    containers: Vec<Container>,
+    with_volumes: bool,
+) -> Result<(), Error> {
+    let mut removals = JoinSet::new();
+    for container in containers {
+        let connection = connection.clone();
+        removals.spawn(async move { remove(&connection, &container, with_volumes).await });
+    }
+    let mut errors = vec![];
+    while let Some(removed) = removals.join_next().await {
+        let removed = removed.unwrap_or_else(|error| Err(Error::Failed(error.to_string())));
+        errors.extend(removed.err());
+    }
+    Error::join(errors)
+}

@@ -1,0 +1,55 @@
+//! `swarmctl compose exec`
+
+use clap::Args;
+
+use super::application::number_of;
+use super::project::ProjectFlags;
+use crate::connection::connect::Host;
+use crate::commands::container::ls::is_running;
+use crate::error::Error;
+use crate::commands::exec::ExecOptions;
+
+/// Execute a command in a running container of a service
+#[derive(Args, Debug)]
+#[command(
+    mut_arg("interactive", |flag| flag.default_value("true").help("Connect standard input, unless it is --interactive=false")),
+    after_help = "Examples:
+  swarmctl compose exec db psql
+  swarmctl compose exec -T db psql <dump.sql
+  swarmctl compose exec --index 2 web sh"
+)]
+pub(super) struct Exec {
+    /// Number of the container if the service has several
+    #[arg(long, value_name = "NUMBER", default_value = "1", value_parser = clap::value_parser!(u64).range(1..))]
+    index: u64,
+    /// Do not allocate a pseudo-TTY
+    #[arg(short = 'T', long)]
+    no_tty: bool,
+    /// Service name
+    service: String,
+    #[command(flatten)]
+    options: ExecOptions,
+}
+
+impl Exec {
+    pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
+        let services = [self.service.clone()];
+        let application = project.open(host, &services).await?;
+        let name = &self.service;
+        let running = application.containers_of(name).await?;
+        let mut running = running.into_iter().filter(is_running);
+        let container = running.find(|container| number_of(container) == Some(self.index));
+        let container = container.ok_or_else(|| {
+            Error::Failed(format!(
+                "service {name:?} has no running container {}: run \"swarmctl compose up -d {name}\"",
+                self.index
+            ))
+        })?;
+        let options = if self.no_tty {
+            self.options
+        } else {
+            self.options.with_terminal()
+        };
+        options.run(host, &container.id).await
+    }
+}

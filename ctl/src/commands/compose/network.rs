@@ -1,0 +1,133 @@
+//! Networks of an application on this node.
+
+use compose::{PROJECT_LABEL, Project};
+use proto::local::{CreateNetworkRequest, ListNetworksRequest, LocalNetwork, RemoveNetworkRequest};
+use types::NetworkSpec;
+
+use super::application::is_of;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output;
+
+/// Creates the networks that do not exist yet.
+pub(super) async fn create(connection: &Connection, project: &Project) -> Result<(), Error> {
+    let mut networks = connection.local_networks()?;
+    let existing = list(connection).await?;
+    for (spec, is_external) in project.local_networks() {
+        let found = existing.iter().find(|found| found.spec.name == spec.name);
+        match found {
+            None if is_external => {
+                return Err(Error::Failed(format!(
+                    "network {:?} does not exist: create it with \"swarmctl network create --scope local {0}\"",
+                    spec.name
+                )));
+            }
+            None => {
+                let request = CreateNetworkRequest {
+                    spec: Some((&spec).into()),
+                };
+                networks.create(request).await?;
+                output::note(format_args!("Network {} created", spec.name));
+            }
+            Some(found) if !is_external && differs(&found.spec, &spec) => {
+                return Err(Error::Failed(format!(
+                    "network {:?} has other settings than the files: run \"swarmctl compose down\" first",
+                    spec.name
+                )));
+            }
+            Some(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Whether a network must be created again. The node has chosen subnets that the files do not set, and
+/// Docker Compose adds labels of its own.
+fn differs(found: &NetworkSpec, wanted: &NetworkSpec) -> bool {
+    let is_setting = |(key, _): &(String, String)| !key.starts_with("com.docker.compose.");
+    let comparable = |spec: &NetworkSpec| NetworkSpec {
+        labels: spec.labels.clone().into_iter().filter(is_setting).collect(),
+        pools: match wanted.pools.is_empty() {
+            true => vec![],
+            false => spec
+                .pools
+                .iter()
+                .map(|pool| types::network::AddressPool {
+                    gateway: None,
+                    ..pool.clone()
+                })
+                .collect(),
+        },
+        ..spec.clone()
+    };
+    comparable(found) != comparable(wanted)
+}
+
+/// Removes the networks that a project has created and that its enabled services use; without files, all that
+/// it has created. Those of running containers and of its `remaining` ones stay.
+pub(super) async fn remove(
+    connection: &Connection,
+    name: &str,
+    project: Option<&Project>,
+    remaining: &[proto::local::Container],
+) -> Result<(), Error> {
+    let used = project.map(Project::local_networks);
+    for network in list(connection).await? {
+        let spec = &network.spec;
+        let is_it =
+            |(own, is_external): &(NetworkSpec, bool)| own.name == spec.name && !is_external;
+        let is_declared = used.as_ref().is_none_or(|used| used.iter().any(is_it));
+        if !is_declared || !is_of(name, spec.labels.get(PROJECT_LABEL)) {
+            continue;
+        }
+        let mut remaining = remaining.iter();
+        let stopped = remaining.find(|container| container.networks.contains(&spec.name));
+        if let Some(user) = network
+            .user
+            .as_ref()
+            .or(stopped.map(|container| &container.name))
+        {
+            output::note(format_args!(
+                "Network {} remains: container {user} uses it",
+                spec.name
+            ));
+            continue;
+        }
+        let request = RemoveNetworkRequest { key: network.id };
+        connection.local_networks()?.remove(request).await?;
+        output::note(format_args!("Network {} removed", spec.name));
+    }
+    Ok(())
+}
+
+/// A network of this node.
+pub(super) struct ListedNetwork {
+    id: String,
+    pub(super) spec: NetworkSpec,
+    /// The name of a container that runs on it.
+    user: Option<String>,
+}
+
+/// All networks of this node.
+pub(super) async fn list(connection: &Connection) -> Result<Vec<ListedNetwork>, Error> {
+    let listed = connection
+        .local_networks()?
+        .list(ListNetworksRequest {})
+        .await?;
+    let networks = listed.into_inner().networks.into_iter();
+    let networks = networks.map(
+        |LocalNetwork {
+             network,
+             mut endpoints,
+             ..
+         }| {
+            let network = network.unwrap_or_default();
+            Ok(ListedNetwork {
+                id: network.id,
+                spec: NetworkSpec::try_from(network.spec.unwrap_or_default())?,
+                user: endpoints.pop().map(|endpoint| endpoint.container_name),
+            })
+        },
+    );
+    networks.collect()
+}

@@ -1,0 +1,382 @@
+//! The first half of `up`: finds the containers that must change, and creates their replacements. Nothing
+//! stops yet, so a missing image or an invalid setting does no harm.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compose::{Container, Service};
+use prost::Message as _;
+use proto::local;
+use types::container_spec::{Mount, MountKind};
+use types::local::LocalSpec;
+
+use super::application::{Application, REPLACEMENT, all_containers, number_of};
+use super::{contents, volumes};
+use crate::commands::container::ls::is_running;
+use crate::commands::container::new::Image;
+use crate::error::Error;
+use crate::output::object;
+
+/// Label with a digest of the settings of a container, as in Docker Compose.
+const HASH_LABEL: &str = "com.docker.compose.config-hash";
+/// Prefix of the modes that select the namespace of another container.
+const SHARED: &str = "container:";
+
+/// Options of `up`.
+#[derive(Debug, Default)]
+pub(super) struct UpOptions {
+    pub(super) is_forced: bool,
+    pub(super) is_quiet: bool,
+    /// Containers to remove. They stop before others start, because these can need their ports and names.
+    pub(super) orphans: Vec<local::Container>,
+}
+
+/// The change of one container.
+pub(super) struct Step<'a> {
+    pub(super) service: &'a Service,
+    /// Whether the user has asked for the service, and not only for one that it depends on.
+    pub(super) is_selected: bool,
+    pub(super) old: Option<local::Container>,
+    pub(super) action: Action,
+}
+
+pub(super) enum Action {
+    /// The old container starts unless it runs.
+    Keep,
+    Restart,
+    Remove,
+    Create(NewContainer),
+}
+
+/// A container that has not run yet.
+pub(super) struct NewContainer {
+    pub(super) id: String,
+    pub(super) number: u64,
+    /// The name that it must have when it starts.
+    pub(super) name: String,
+    pub(super) has_name: bool,
+    /// Whether it can write files that outlive it.
+    pub(super) has_data: bool,
+}
+
+impl Step<'_> {
+    pub(super) fn new_container(&self) -> Option<&NewContainer> {
+        match &self.action {
+            Action::Create(new) => Some(new),
+            Action::Keep | Action::Restart | Action::Remove => None,
+        }
+    }
+
+    pub(super) fn has_new_data(&self) -> bool {
+        self.new_container().is_some_and(|new| new.has_data)
+    }
+
+    pub(super) fn was_running(&self) -> bool {
+        self.old.as_ref().is_some_and(is_running)
+    }
+
+    /// Whether a service runs in the namespaces of this one.
+    pub(super) fn hosts(&self, other: &Service) -> bool {
+        other
+            .namespace_owners()
+            .any(|name| name == self.service.name)
+    }
+
+    /// Whether the containers of a later service must be replaced because of this step.
+    fn outdates(&self, other: &Service) -> bool {
+        self.new_container().is_some_and(|new| new.number == 1)
+            && other.references().any(|name| name == self.service.name)
+    }
+
+    /// Whether the running containers of a later service must restart because of this step.
+    pub(super) fn restarts(&self, other: &Service) -> bool {
+        match self.action {
+            // It gets new namespaces when it starts.
+            Action::Keep => !self.was_running() && self.hosts(other),
+            Action::Remove => false,
+            Action::Restart | Action::Create(_) => {
+                self.old.is_some() && other.restarts_with(&self.service.name)
+            }
+        }
+    }
+}
+
+/// The steps of an `up`, in their order.
+pub(super) struct Plan<'a> {
+    pub(super) steps: Vec<Step<'a>>,
+    application: &'a Application,
+    options: &'a UpOptions,
+    /// The IDs that the names of containers will have after these steps.
+    ids: BTreeMap<String, String>,
+    /// Names of containers that must give way to a new one with the same name.
+    available: BTreeSet<String>,
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn new(application: &'a Application, options: &'a UpOptions) -> Self {
+        let orphans = options.orphans.iter();
+        Self {
+            steps: vec![],
+            application,
+            options,
+            ids: BTreeMap::new(),
+            available: orphans.map(|orphan| orphan.name.clone()).collect(),
+        }
+    }
+
+    /// Adds the steps for services, and for the running containers of others that these affect. After an
+    /// error, the steps have the containers that were created before it.
+    pub(super) async fn add(&mut self, selected: &[&Service]) -> Result<(), Error> {
+        let all = all_containers(&self.application.connection).await?;
+        let ids = all
+            .into_iter()
+            .map(|container| (container.name, container.id));
+        self.ids = ids.collect();
+        for service in self.application.project.start_order() {
+            let existing = self.application.containers_of(&service.name).await?;
+            let names = existing.iter().map(|container| container.name.clone());
+            self.available.extend(names);
+            if selected.iter().any(|other| other.name == service.name) {
+                self.add_selected(service, existing).await?;
+            } else {
+                self.add_affected(service, existing).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_selected(
+        &mut self,
+        service: &'a Service,
+        mut existing: Vec<local::Container>,
+    ) -> Result<(), Error> {
+        let is_outdated = self.steps.iter().any(|step| step.outdates(service));
+        let is_restarted = self.steps.iter().any(|step| step.restarts(service));
+        let mut image = self.application.image(service, self.options.is_quiet)?;
+        if service.scale() > 0 {
+            image.obtain().await?;
+        }
+        for number in 1..=service.scale() {
+            let index = existing
+                .iter()
+                .position(|old| number_of(old) == Some(number));
+            let old = index.map(|index| existing.swap_remove(index));
+            let container = self.container(service, number)?;
+            let is_kept = match &old {
+                Some(old) if !is_outdated && !self.options.is_forced => {
+                    self.is_current(old, &container, &mut image).await?
+                }
+                Some(_) | None => false,
+            };
+            let action = if !is_kept {
+                self.create(container, number, old.as_ref(), &mut image)
+                    .await?
+            } else if is_restarted && old.as_ref().is_some_and(is_running) {
+                Action::Restart
+            } else {
+                Action::Keep
+            };
+            self.push(service, true, old, action);
+        }
+        for surplus in existing {
+            self.push(service, true, Some(surplus), Action::Remove);
+        }
+        Ok(())
+    }
+
+    async fn add_affected(
+        &mut self,
+        service: &'a Service,
+        existing: Vec<local::Container>,
+    ) -> Result<(), Error> {
+        let is_outdated = self.steps.iter().any(|step| step.outdates(service));
+        let is_restarted = self.steps.iter().any(|step| step.restarts(service));
+        for old in existing.into_iter().filter(is_running) {
+            let action = match number_of(&old) {
+                Some(number) if is_outdated => {
+                    let mut image = self.application.image(service, self.options.is_quiet)?;
+                    image.obtain().await?;
+                    let container = self.container(service, number)?;
+                    self.create(container, number, Some(&old), &mut image)
+                        .await?
+                }
+                _ if is_restarted => Action::Restart,
+                _ => continue,
+            };
+            self.push(service, false, Some(old), action);
+        }
+        Ok(())
+    }
+
+    fn push(
+        &mut self,
+        service: &'a Service,
+        is_selected: bool,
+        old: Option<local::Container>,
+        action: Action,
+    ) {
+        self.steps.push(Step {
+            service,
+            is_selected,
+            old,
+            action,
+        });
+    }
+
+    /// A container as the files describe it.
+    fn container(&self, service: &Service, number: u64) -> Result<Container, Error> {
+        let project = &self.application.project;
+        let mut container = project.container(service, number);
+        contents::write(&project.name, &mut container)?;
+        let hash = hash(&container.spec);
+        let task = std::sync::Arc::make_mut(&mut container.spec.task);
+        task.container.labels.insert(HASH_LABEL.to_owned(), hash);
+        Ok(container)
+    }
+
+    /// Whether a container has the wanted name, settings and image, and shares with no container that is gone.
+    async fn is_current(
+        &self,
+        old: &local::Container,
+        wanted: &Container,
+        image: &mut Image,
+    ) -> Result<bool, Error> {
+        let image = image.inspect().await?.unwrap_or_default();
+        let hash = wanted.spec.task.container.labels.get(HASH_LABEL);
+        let is_same = old.name == wanted.name && old.labels.get(HASH_LABEL) == hash;
+        if !is_same || image["Id"] != old.image_id.as_str() {
+            return Ok(false);
+        }
+        let spec = self.with_ids(wanted.spec.clone());
+        if spec == wanted.spec {
+            return Ok(true);
+        }
+        let mut container = self.application.connection.container(&old.id)?;
+        let host = &object::container(&mut container, false).await?["HostConfig"];
+        let modes = [
+            ("NetworkMode", &spec.network_mode),
+            ("PidMode", &spec.pid_mode),
+            ("IpcMode", &spec.ipc_mode),
+        ];
+        let mut shared = modes.iter().filter(|(_, mode)| mode.starts_with(SHARED));
+        // A key that is no name is the ID of a container, or its beginning.
+        let has_namespaces = shared.all(|(key, mode)| {
+            let found = host[key].as_str();
+            found.is_some_and(|found| found.starts_with(mode.as_str()))
+        });
+        // Earlier releases have stored names.
+        let sources = host["VolumesFrom"].as_array().into_iter().flatten();
+        let sources = sources.filter_map(|source| Some(self.with_id(source.as_str()?)));
+        Ok(has_namespaces && sources.eq(spec.volumes_from.iter().cloned()))
+    }
+
+    /// Refers to other containers by ID, because their names can still belong to the old ones. Links follow
+    /// the name.
+    fn with_ids(&self, mut spec: LocalSpec) -> LocalSpec {
+        for mode in [
+            &mut spec.network_mode,
+            &mut spec.pid_mode,
+            &mut spec.ipc_mode,
+        ] {
+            if let Some(name) = mode.strip_prefix(SHARED) {
+                *mode = format!("{SHARED}{}", self.with_id(name));
+            }
+        }
+        for source in &mut spec.volumes_from {
+            *source = self.with_id(source);
+        }
+        spec
+    }
+
+    /// Replaces the name in `NAME[:MODE]`.
+    fn with_id(&self, text: &str) -> String {
+        let (name, mode) = text.split_at(text.find(':').unwrap_or(text.len()));
+        format!("{}{mode}", self.ids.get(name).map_or(name, String::as_str))
+    }
+
+    async fn create(
+        &mut self,
+        mut container: Container,
+        number: u64,
+        old: Option<&local::Container>,
+        image: &mut Image,
+    ) -> Result<Action, Error> {
+        container.spec = self.with_ids(container.spec);
+        if let Some(old) = old {
+            let connection = &self.application.connection;
+            volumes::inherit(connection, &old.id, &mut container.spec, image).await?;
+        }
+        let is_data = |mount: &Mount| {
+            matches!(mount.kind, MountKind::Volume | MountKind::Bind) && !mount.read_only
+        };
+        let spec = &container.spec;
+        let has_data =
+            spec.task.container.mounts.iter().any(is_data) || !spec.volumes_from.is_empty();
+        let name = container.name.clone();
+        let has_name = !self.available.contains(&name);
+        if !has_name {
+            container.name.push_str(REPLACEMENT);
+        }
+        let created = Box::pin(self.application.create(image, container)).await;
+        let created = created.map_err(|error| Error::Failed(format!("container {name}: {error}")));
+        let id = created?.id;
+        self.ids.insert(name.clone(), id.clone());
+        Ok(Action::Create(NewContainer {
+            id,
+            number,
+            name,
+            has_name,
+            has_data,
+        }))
+    }
+}
+
+/// A digest of the settings. If it changes between releases, the next `up` replaces every container.
+fn hash(spec: &LocalSpec) -> String {
+    oci::Digest::of(&local::ContainerSpec::from(spec).encode_to_vec()).hex()
+}
+
+#[cfg(test)]
+mod tests {
+    use compose::{Dialect, Input};
+
+    use super::super::files::Machine;
+    use super::*;
+
+    const FILE: &str = "name: shop
+services:
+  db:
+    image: box:1
+    command: sleep 999
+    environment: {A: b}
+    ports: ['8080:80', '127.0.0.1:81:81/udp']
+    volumes: ['data:/data:ro', /cache, '/tmp:/host']
+    healthcheck: {test: 'true', interval: 1s}
+    extra_hosts: {x: 10.0.0.1}
+    restart: always
+    mem_limit: 64m
+  app: {image: 'box:1', network_mode: 'service:db', volumes_from: [db]}
+volumes: {data: }
+";
+
+    #[test]
+    fn hashes_are_those_of_the_last_release() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("compose.yaml"), FILE).unwrap();
+        let input = Input {
+            files: vec!["compose.yaml".to_owned()],
+            directory: directory.path().to_owned(),
+            dialect: Dialect::Compose,
+            ..Input::default()
+        };
+        let project = Machine::default().load(&input).unwrap();
+        let services = project.services.iter();
+        let hashes = services.map(|service| hash(&project.container(service, 1).spec));
+        assert_eq!(
+            hashes.collect::<Vec<_>>(),
+            [
+                "08dc474b5c1ed43f1858d7893603cf262d5432466f570b2d2908762ce2f57874",
+                "c9a7a0295aaa314170bce11124d222ebde9b9dd24f353370b501d7e00e3f3644"
+            ]
+        );
+    }
+}

@@ -1,0 +1,50 @@
+//! `swarmctl compose restart`
+
+use clap::Args;
+
+use super::project::ProjectFlags;
+use crate::connection::connect::Host;
+use crate::commands::container::ls::is_running;
+use crate::error::Error;
+
+/// Restart the containers of an application, without changes of its files
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl compose restart
+  swarmctl compose restart web
+
+Running services restart too if they depend on these with \"restart: true\", link to them or share
+their namespaces.")]
+pub(super) struct Restart {
+    /// Services [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+impl Restart {
+    pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
+        let application = project.open(host, &self.services).await?;
+        let mut restarted: Vec<&str> = vec![];
+        for service in application.project.start_order() {
+            let mut containers = application.containers_of(&service.name).await?;
+            let is_cause = |name: &str| restarted.contains(&name) && service.restarts_with(name);
+            if !self.services.is_empty() && !self.services.contains(&service.name) {
+                let is_affected = restarted.iter().any(|name| is_cause(name));
+                containers.retain(|container| is_affected && is_running(container));
+            }
+            if containers.is_empty() {
+                continue;
+            }
+            for dependency in service.dependencies() {
+                if is_cause(&dependency.service) {
+                    application.wait_for(dependency).await?;
+                }
+            }
+            for container in &containers {
+                application.restart(container).await?;
+            }
+            restarted.push(&service.name);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,136 @@
+//! Volumes of an application on this node.
+
+use std::collections::BTreeSet;
+
+use compose::{PROJECT_LABEL, Project};
+use proto::daemon::{ListVolumesRequest, RemoveVolumeRequest, Volume};
+use types::container_spec::{Mount, MountKind, plain_path};
+use types::local::LocalSpec;
+use types::volume::ANONYMOUS_LABEL;
+
+use super::application::is_of;
+use crate::connection::connect::Connection;
+use crate::commands::container::new::Image;
+use crate::error::Error;
+use crate::output::object;
+use crate::output;
+
+/// All volumes of this node.
+pub(super) async fn list(connection: &Connection) -> Result<Vec<Volume>, Error> {
+    let listed = connection
+        .volumes()?
+        .list(ListVolumesRequest::default())
+        .await?;
+    Ok(listed.into_inner().volumes)
+}
+
+/// Checks that external volumes exist, because a container would create an empty one.
+pub(super) async fn check_external(
+    connection: &Connection,
+    project: &Project,
+) -> Result<(), Error> {
+    let existing = list(connection).await?;
+    for (name, is_external) in project.local_volumes() {
+        if is_external && existing.iter().all(|volume| volume.name != name) {
+            return Err(Error::Failed(format!(
+                "volume {name:?} does not exist: create it with \"swarmctl volume create {name}\""
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Gives a container the unnamed volumes of the one that it replaces, where it would get empty ones.
+pub(super) async fn inherit(
+    connection: &Connection,
+    old_id: &str,
+    spec: &mut LocalSpec,
+    image: &mut Image,
+) -> Result<(), Error> {
+    let image = image.inspect().await?.unwrap_or_default();
+    let declared = image["Config"]["Volumes"].as_object().into_iter().flatten();
+    let mut declared: BTreeSet<String> = declared.map(|(path, _)| plain_path(path)).collect();
+    for source in &spec.volumes_from {
+        let key = source.split(':').next().unwrap_or_default();
+        for (target, _) in mounts_of(connection, key).await? {
+            declared.remove(&target);
+        }
+    }
+    let mut unnamed = list(connection).await?;
+    unnamed.retain(is_unnamed);
+    let mounts = &mut std::sync::Arc::make_mut(&mut spec.task).container.mounts;
+    for (target, name) in mounts_of(connection, old_id).await? {
+        if unnamed.iter().all(|volume| volume.name != name) {
+            continue;
+        }
+        match mounts
+            .iter_mut()
+            .find(|mount| plain_path(&mount.target) == target)
+        {
+            Some(mount) if mount.kind == MountKind::Volume && mount.source.is_empty() => {
+                mount.source = name;
+            }
+            None if declared.contains(&target) => mounts.push(Mount {
+                kind: MountKind::Volume,
+                source: name,
+                target: target.into(),
+                ..Mount::default()
+            }),
+            Some(_) | None => {}
+        }
+    }
+    Ok(())
+}
+
+/// The paths of the mounts in a container, with the names of those that are volumes.
+async fn mounts_of(connection: &Connection, key: &str) -> Result<Vec<(String, String)>, Error> {
+    let document = object::container(&mut connection.container(key)?, false).await?;
+    let mounts = document["Mounts"].as_array().into_iter().flatten();
+    let mounts = mounts.map(|mount| {
+        let text = |key: &str| mount[key].as_str().unwrap_or_default();
+        (plain_path(text("Destination")), text("Name").to_owned())
+    });
+    Ok(mounts.collect())
+}
+
+fn is_unnamed(volume: &Volume) -> bool {
+    volume.labels.contains_key(ANONYMOUS_LABEL)
+}
+
+/// Removes the volumes that a project has created and that its enabled services use; without files, all that
+/// it has created. Also removes the unnamed ones that were `mounted` in its containers and are unused now.
+pub(super) async fn remove(
+    connection: &Connection,
+    name: &str,
+    project: Option<&Project>,
+    mounted: &BTreeSet<String>,
+) -> Result<(), Error> {
+    let used = project.map(Project::local_volumes).unwrap_or_default();
+    let mut errors = vec![];
+    for volume in list(connection).await? {
+        let is_own = is_of(name, volume.labels.get(PROJECT_LABEL));
+        let is_removed = match used.iter().find(|(name, _)| *name == volume.name) {
+            Some((_, false)) if !is_own => {
+                let reason = "the project has not created it";
+                output::note(format_args!("Volume {} remains: {reason}", volume.name));
+                false
+            }
+            Some((_, is_external)) => !is_external,
+            None if is_unnamed(&volume) => {
+                mounted.contains(&volume.name) && volume.tasks.is_empty()
+            }
+            None => is_own && project.is_none(),
+        };
+        if !is_removed {
+            continue;
+        }
+        let request = RemoveVolumeRequest {
+            name: volume.name.clone(),
+        };
+        match connection.volumes()?.remove(request).await {
+            Ok(_) => output::note(format_args!("Volume {} removed", volume.name)),
+            Err(status) => errors.push(status.into()),
+        }
+    }
+    Error::join(errors)
+}

@@ -1,0 +1,78 @@
+//! Requests for several containers at once.
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use proto::local::local_containers_client::LocalContainersClient;
+use tonic::Status;
+use tonic::transport::Channel;
+use types::container_spec::Signal;
+
+use super::task::TaskContainer;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output;
+
+/// Maximum number of requests at the same time, as in Docker.
+const AT_ONCE_MAX: usize = 50;
+
+/// The behavior of a command if a key selects no local container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Otherwise {
+    Fail,
+    /// It succeeds, unless there is such a task.
+    Skip,
+    KillTask(Signal),
+    /// With a signal and a grace period instead of those of the task.
+    StopTask(Option<Signal>, Option<Duration>),
+}
+
+/// Performs a request for each container, and prints the keys for which it succeeds, in the order of
+/// `keys`. A failure does not prevent the other requests.
+pub(super) async fn each<T>(
+    connection: &Connection,
+    keys: Vec<String>,
+    otherwise: Otherwise,
+    request: impl AsyncFn(LocalContainersClient<Channel>, String) -> Result<T, Status>,
+) -> Result<(), Error> {
+    let results = keys.iter().map(async |key| {
+        let local = async { Ok(request(connection.local_containers()?, key.clone()).await?) };
+        let is_done = match local.await {
+            Ok(_) => true,
+            Err(error) => otherwise.perform(connection, key, error).await?,
+        };
+        Ok(is_done.then_some(key))
+    });
+    let mut results = futures::stream::iter(results).buffered(AT_ONCE_MAX);
+    let mut errors = vec![];
+    while let Some(result) = results.next().await {
+        match result {
+            Ok(Some(key)) => output::line(key)?,
+            Ok(None) => {}
+            Err(error) => errors.push(error),
+        }
+    }
+    Error::join(errors)
+}
+
+impl Otherwise {
+    /// Continues after the `error` of a request to the local containers. Returns false if it skips the key.
+    pub(super) async fn perform(
+        self,
+        connection: &Connection,
+        key: &str,
+        error: Error,
+    ) -> Result<bool, Error> {
+        if !error.is_missing() && !connection.is_remote() {
+            return Err(error);
+        }
+        match (TaskContainer::find(connection, key).await?, self) {
+            (None, Self::Skip) if error.is_missing() => return Ok(false),
+            (None, _) => return Err(error),
+            (Some(task), Self::Fail | Self::Skip) => return Err(task.refusal()),
+            (Some(mut task), Self::KillTask(signal)) => task.kill(signal).await?,
+            (Some(mut task), Self::StopTask(signal, grace)) => task.stop(signal, grace).await?,
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,265 @@
+//! Flags that describe a new container.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgAction, Args};
+use proto::local::ContainerSpec;
+use syntax::duration::grace_period;
+use types::container_spec::Mount;
+use types::local::{RestartCondition, RestartPolicy};
+use types::{LogDriver, TaskSpec};
+
+use super::limits::LimitFlags;
+use super::network::NetworkFlags;
+use crate::flags::container::ContainerFlags;
+use crate::flags::container::dns::DnsFlags;
+use crate::flags::container::health::HealthFlags;
+use crate::flags::container::limits::RateFlags;
+use crate::flags::container::lists::ContainerLists;
+use crate::error::Error;
+use crate::flags::parse::amount::bytes;
+use crate::flags::parse::restart::restart_policy;
+use crate::flags::parse::tmpfs::tmpfs;
+use crate::flags::parse::{env, key_value};
+
+#[derive(Args, Clone, Debug)]
+#[command(
+    // `-h` is the hostname, as in Docker.
+    disable_help_flag = true,
+    mut_arg("host", |flag| flag.long("add-host")),
+    mut_arg("cpu_shares", |flag| flag.short('c')),
+)]
+pub(super) struct SpecFlags {
+    /// Image, and a command that replaces the image's command
+    #[arg(
+        required = true,
+        trailing_var_arg = true,
+        value_name = "IMAGE [COMMAND] [ARG]"
+    )]
+    words: Vec<String>,
+    /// Overwrite the image's entrypoint with a program; empty to use none
+    #[arg(long, value_name = "PROGRAM")]
+    entrypoint: Option<String>,
+    /// Container hostname
+    #[arg(short = 'h', long, value_name = "NAME")]
+    hostname: Option<String>,
+    /// Container NIS domain name
+    #[arg(long, value_name = "NAME")]
+    domainname: Option<String>,
+    /// Container label
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
+    label: Vec<(String, String)>,
+    /// Read in a file of labels
+    #[arg(long, value_name = "FILE")]
+    label_file: Vec<PathBuf>,
+    /// Supplementary group of the container user
+    #[arg(long, value_name = "GROUP")]
+    group_add: Vec<String>,
+    /// Restart policy: no, on-failure[:MAX], always or unless-stopped
+    #[arg(long, value_name = "POLICY", default_value = "no", value_parser = restart_policy)]
+    restart: RestartPolicy,
+    /// Remove the container and its unnamed volumes when it exits
+    #[arg(long)]
+    pub(super) rm: bool,
+    /// Limit the size of the files that the container writes, such as size=10g
+    #[arg(long, value_name = "KEY=VALUE", value_parser = storage_size)]
+    storage_opt: Option<u64>,
+    /// Add an annotation for programs that prepare the container, such as those of GPU vendors
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    annotation: Vec<(String, String)>,
+    /// Parent cgroup for the container, such as tenant.slice
+    #[arg(
+        long,
+        value_name = "PATH",
+        default_value = "",
+        hide_default_value = true
+    )]
+    cgroup_parent: String,
+    /// Not possible with cgroup version 2
+    #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = oom_kill_disable)]
+    oom_kill_disable: Option<bool>,
+    /// Give extended privileges to the container
+    #[arg(long)]
+    privileged: bool,
+    /// Seconds to wait before force killing the container (-1 = forever) [default: 10]
+    #[arg(long, value_name = "SECONDS", value_parser = grace_period, allow_hyphen_values = true)]
+    stop_timeout: Option<Duration>,
+    /// Logging driver: json-file, local, journald, syslog or none [default: the node's]
+    #[arg(long, value_name = "DRIVER")]
+    log_driver: Option<String>,
+    /// Logging driver option, such as max-size=10m
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    log_opt: Vec<(String, String)>,
+    /// Mount a temporary file system, such as /run:size=64m
+    #[arg(long, value_name = "PATH[:OPTIONS]", value_parser = tmpfs)]
+    tmpfs: Vec<Mount>,
+    /// Mount the volumes of another container
+    #[arg(long, value_name = "CONTAINER[:ro]")]
+    volumes_from: Vec<String>,
+    /// Driver of the volumes of --volume
+    #[arg(long, value_name = "DRIVER")]
+    volume_driver: Option<String>,
+    /// Process namespace: host, or container:CONTAINER
+    #[arg(long, value_name = "NAMESPACE", value_parser = pid_mode)]
+    pid: Option<String>,
+    /// IPC namespace: private, shareable, host, or container:CONTAINER
+    #[arg(long, value_name = "NAMESPACE", value_parser = ipc_mode)]
+    ipc: Option<String>,
+    /// Namespace of the hostname: host
+    #[arg(long, value_name = "NAMESPACE", value_parser = ["host"])]
+    uts: Option<String>,
+    /// User namespace: host, on a node with --userns-remap
+    #[arg(long, value_name = "NAMESPACE", value_parser = ["host"])]
+    userns: Option<String>,
+    /// No effect; accepted for compatibility with Docker
+    #[arg(long, hide = true, value_parser = ["private"])]
+    cgroupns: Option<String>,
+    /// No effect; accepted for compatibility with Docker
+    #[arg(long, hide = true, value_parser = ["default"])]
+    isolation: Option<String>,
+    /// No effect; accepted for compatibility with Docker
+    #[arg(long, hide = true, value_parser = ["runc", "io.containerd.runc.v2"])]
+    runtime: Option<String>,
+    /// Print help
+    #[arg(long, action = ArgAction::Help)]
+    help: Option<bool>,
+    #[command(flatten)]
+    container: ContainerFlags,
+    #[command(flatten)]
+    lists: ContainerLists,
+    #[command(flatten)]
+    network: NetworkFlags,
+    #[command(flatten)]
+    dns: DnsFlags,
+    #[command(flatten)]
+    health: HealthFlags,
+    #[command(flatten)]
+    limits: LimitFlags,
+    #[command(flatten)]
+    rates: RateFlags,
+}
+
+/// Parses `size=BYTES`.
+fn storage_size(text: &str) -> Result<u64, String> {
+    let size = text.strip_prefix("size=");
+    bytes(size.ok_or("the only option is size, such as size=10g")?)
+}
+
+fn oom_kill_disable(text: &str) -> Result<bool, String> {
+    match text {
+        "false" => Ok(false),
+        "true" => Err(
+            "the kernel cannot disable the OOM killer with cgroup version 2: use --oom-score-adj=-1000"
+                .to_owned(),
+        ),
+        _ => Err("it must be true or false".to_owned()),
+    }
+}
+
+fn pid_mode(text: &str) -> Result<String, String> {
+    match text {
+        "" | "host" => Ok(text.to_owned()),
+        text if is_container(text) => Ok(text.to_owned()),
+        _ => Err("it must be host or container:CONTAINER".to_owned()),
+    }
+}
+
+fn ipc_mode(text: &str) -> Result<String, String> {
+    match text {
+        "" | "private" | "shareable" | "host" => Ok(text.to_owned()),
+        text if is_container(text) => Ok(text.to_owned()),
+        _ => Err("it must be private, shareable, host or container:CONTAINER".to_owned()),
+    }
+}
+
+fn is_container(mode: &str) -> bool {
+    let key = mode.strip_prefix("container:");
+    key.is_some_and(|key| !key.is_empty())
+}
+
+impl SpecFlags {
+    /// The image as given by the user.
+    pub(super) fn image(&self) -> &str {
+        self.words.first().map_or("", String::as_str)
+    }
+
+    /// Whether the container can start again on its own.
+    pub(super) fn restarts(&self) -> bool {
+        self.restart.condition != RestartCondition::No
+    }
+
+    /// Whether the container has standard input, and whether it has a terminal.
+    pub(super) fn streams(&self) -> (bool, bool) {
+        self.container.streams()
+    }
+
+    /// Converts the flags. `local` returns the value of a local environment variable.
+    pub(super) fn into_spec(
+        mut self,
+        local: impl Fn(&str) -> Option<String>,
+    ) -> Result<ContainerSpec, Error> {
+        if self.rm && self.restarts() {
+            let problem = "--rm cannot be combined with --restart";
+            return Err(Error::Usage(problem.to_owned()));
+        }
+        let mut spec = ContainerSpec {
+            restart: Some((&self.restart).into()),
+            auto_remove: self.rm,
+            privileged: self.privileged,
+            pid_mode: self.pid.take().unwrap_or_default(),
+            ipc_mode: self.ipc.take().unwrap_or_default(),
+            uts_mode: self.uts.take().unwrap_or_default(),
+            userns_mode: self.userns.take().unwrap_or_default(),
+            cgroup_parent: std::mem::take(&mut self.cgroup_parent),
+            storage_bytes: self.storage_opt.unwrap_or_default(),
+            annotations: std::mem::take(&mut self.annotation).into_iter().collect(),
+            volumes_from: std::mem::take(&mut self.volumes_from),
+            ..ContainerSpec::default()
+        };
+        std::mem::take(&mut self.network).apply(&mut spec)?;
+        spec.task = Some((&self.into_task(local)?).into());
+        Ok(spec)
+    }
+
+    fn into_task(mut self, local: impl Fn(&str) -> Option<String>) -> Result<TaskSpec, Error> {
+        let mut task = TaskSpec::default();
+        self.limits.apply(&mut task.resources)?;
+        self.rates.apply(&mut task.resources);
+        if self.log_driver.is_some() || !self.log_opt.is_empty() {
+            task.log_driver = Some(LogDriver {
+                name: self.log_driver.unwrap_or(LogDriver::default().name),
+                options: self.log_opt.into_iter().collect(),
+            });
+        }
+        let container = &mut task.container;
+        let mut words = self.words.into_iter();
+        container.image = words.next().unwrap_or_default().into();
+        container.args = words.collect();
+        container.command = self.entrypoint.into_iter().collect();
+        container.hostname = self.hostname.unwrap_or_default();
+        container.groups = self.group_add;
+        container.stop_grace_period = self.stop_timeout;
+        for path in &self.label_file {
+            // A label without a value is an empty one.
+            let labels = env::file(path, |_| Some(String::new()))?;
+            let pairs = labels.iter().filter_map(|label| label.split_once('='));
+            let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            container.labels.extend(pairs);
+        }
+        container.labels.extend(self.label);
+        self.container.apply(container);
+        self.lists.complete_volumes(self.volume_driver.as_deref());
+        self.lists.apply(container, local)?;
+        container.mounts.extend(self.tmpfs);
+        if let Some(name) = self.domainname {
+            container.sysctls.insert("kernel.domainname".into(), name);
+        }
+        self.dns.apply(container);
+        self.health.apply(container)?;
+        Ok(task)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,63 @@
+//! Containers that run in the foreground: connected to the user's terminal or standard streams.
+
+use proto::EXIT_CODE_KEY;
+use proto::containers::{WaitCondition, WaitRequest};
+use proto::local::StartRequest;
+use tonic::{Code, Status};
+
+use crate::connection::connect::Connection;
+use crate::error::{Error, NOT_EXECUTED};
+use crate::output::Stream;
+use crate::connection::session::{Session, SessionEnd, SessionOptions};
+
+/// Starts a container, and waits until its program ends or the user detaches from it. The user does not see
+/// the `hidden` streams. `end` is the state of the container to wait for after its program.
+pub(crate) async fn run(
+    connection: &Connection,
+    id: &str,
+    options: SessionOptions,
+    hidden: Vec<Stream>,
+    end: Option<WaitCondition>,
+) -> Result<SessionEnd, Error> {
+    // Connected first, so that no output is lost.
+    let mut containers = connection.container(id)?;
+    let mut session = Session::attach(&mut containers, options).await?;
+    session.hide(hidden);
+    start(connection, id).await?;
+    let result = session.run().await?;
+    if let (SessionEnd::Exited(_), Some(condition)) = (&result, end) {
+        // Otherwise, the next command could find a running container, or its name in use.
+        let condition = condition.into();
+        match containers.wait(WaitRequest { condition }).await {
+            Err(status) if status.code() != Code::NotFound => return Err(status.into()),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(result)
+}
+
+/// The state of a container after its program, unless it starts again.
+pub(crate) fn end(is_removed: bool, restarts: bool) -> Option<WaitCondition> {
+    match (is_removed, restarts) {
+        (true, _) => Some(WaitCondition::Removed),
+        (false, true) => None,
+        (false, false) => Some(WaitCondition::NotRunning),
+    }
+}
+
+/// Starts a container.
+pub(crate) async fn start(connection: &Connection, id: &str) -> Result<(), Error> {
+    let request = StartRequest { key: id.to_owned() };
+    let started = connection.local_containers()?.start(request).await;
+    started.map(drop).map_err(|status| not_started(&status))
+}
+
+/// The error with the exit code of a shell if the program does not exist or cannot be executed.
+fn not_started(status: &Status) -> Error {
+    let code = status.metadata().get(EXIT_CODE_KEY);
+    let code = code.and_then(|code| code.to_str().ok()?.parse().ok());
+    Error::Program {
+        code: code.unwrap_or(NOT_EXECUTED),
+        reason: status.message().to_owned(),
+    }
+}

@@ -1,0 +1,47 @@
+//! `swarmctl container kill`
+
+use clap::Args;
+use proto::local::KillRequest;
+use types::container_spec::Signal;
+
+use super::each::{Otherwise, each};
+use crate::connection::connect::Host;
+use crate::error::Error;
+
+/// Kill one or more running containers
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl container kill web
+  swarmctl container kill --signal SIGHUP web
+  swarmctl kill web.3                 A task of any node, which its service replaces")]
+pub(crate) struct Kill {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "CONTAINER")]
+    containers: Vec<String>,
+    /// Signal to send
+    #[arg(short, long, default_value = "SIGKILL")]
+    signal: String,
+}
+
+impl Kill {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let otherwise = Otherwise::KillTask(signal(&self.signal)?);
+        each(
+            &connection,
+            self.containers,
+            otherwise,
+            async |mut local, key| {
+                let signal = self.signal.clone();
+                local.kill(KillRequest { key, signal }).await
+            },
+        )
+        .await
+    }
+}
+
+/// Parses the value of `--signal`.
+pub(super) fn signal(text: &str) -> Result<Signal, Error> {
+    let invalid = |problem| Error::Failed(format!("Invalid signal: {problem}"));
+    text.parse().map_err(invalid)
+}

@@ -1,0 +1,170 @@
+//! `swarmctl container ls`
+
+use clap::Args;
+pub(crate) use container_list::is_running;
+use container_list::{InvalidSelection, Selection, state, status};
+use proto::local::{Container, ListRequest};
+use types::Timestamp;
+
+use super::ports;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::filter::Filter;
+use crate::output::format::{Column, Row, hidden, labels, row, shown, table_only};
+use crate::output::human;
+use crate::flags::list::{ListFlags, help};
+use crate::output::task_list::{truncate, without_digest};
+
+/// The column `Size` follows with `--size`.
+const COLUMNS: [Column; 17] = [
+    shown("ID", "CONTAINER ID"),
+    shown("Image", "IMAGE"),
+    shown("Command", "COMMAND"),
+    shown("RunningFor", "CREATED"),
+    shown("Status", "STATUS"),
+    shown("Ports", "PORTS"),
+    table_only("MarkedNames", "NAMES"),
+    hidden("Names", "NAMES"),
+    hidden("CreatedAt", "CREATED AT"),
+    hidden("State", "STATE"),
+    hidden("HealthStatus", "HEALTH STATUS"),
+    hidden("Networks", "NETWORKS"),
+    hidden("Mounts", "MOUNTS"),
+    hidden("LocalVolumes", "LOCAL VOLUMES"),
+    hidden("Labels", "LABELS"),
+    hidden("IsTask", "IS TASK"),
+    hidden("Size", "SIZE"),
+];
+
+/// Length of an ID in tables.
+const ID_LEN: usize = 12;
+/// Length of a command in tables, without quotes.
+const COMMAND_LEN: usize = 20;
+/// Length of a mount in tables.
+const MOUNT_LEN: usize = 15;
+
+/// List containers of this node, with those of tasks
+#[derive(Args, Debug)]
+#[command(mut_args(help(
+    "ancestor, before, exited, expose, health, id, is-task, label, name, network, publish, since, \
+     status or volume",
+    "{{.Names}}"
+)))]
+#[command(after_help = "Examples:
+  swarmctl container ls --all
+  swarmctl container ls --filter status=exited --format '{{.Names}}: {{.Status}}'
+  swarmctl container rm $(swarmctl container ls --all --quiet --filter label=stage=test)")]
+pub(crate) struct Ls {
+    /// Show all containers, not just running ones
+    #[arg(short, long)]
+    all: bool,
+    /// Show the last created containers, running or not (-1 = all)
+    #[arg(
+        short = 'n',
+        long,
+        value_name = "NUMBER",
+        default_value = "-1",
+        hide_default_value = true,
+        allow_hyphen_values = true
+    )]
+    last: i64,
+    /// Show the latest created container, running or not
+    #[arg(short, long)]
+    latest: bool,
+    #[command(flatten)]
+    list: ListFlags,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+    /// Display the size of the files that each container has written
+    #[arg(short, long)]
+    size: bool,
+}
+
+impl Ls {
+    /// Only lists containers with this label.
+    pub(crate) fn with_label(mut self, label: &str, value: &str) -> Self {
+        self.list.filters.push(Filter {
+            key: "label".to_owned(),
+            value: format!("{label}={value}"),
+        });
+        self
+    }
+
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let count_max = match self.latest {
+            true => Some(1),
+            false => usize::try_from(self.last).ok().filter(|last| *last > 0),
+        };
+        let usage = |error: InvalidSelection| Error::Usage(error.to_string());
+        let selection = Selection::new(&self.list.filters, self.all, count_max).map_err(usage)?;
+        let request = ListRequest {
+            all: selection.needs_all(),
+            with_size: self.size,
+        };
+        let mut client = host.connect().await?.local_containers()?;
+        let mut containers = client.list(request).await?.into_inner().containers;
+        selection.apply(&mut containers).map_err(usage)?;
+        let now = Timestamp::now();
+        let rows = containers.iter().map(|it| self.row(it, now)).collect();
+        let mut columns = COLUMNS;
+        if self.size {
+            columns[COLUMNS.len() - 1] = shown("Size", "SIZE");
+        }
+        self.list.print(&columns, rows)
+    }
+
+    fn row(&self, container: &Container, now: Timestamp) -> Row {
+        let cut = |text: &str, len: usize| match text.chars().count() > len && !self.no_trunc {
+            true => format!("{}…", truncate(text, len - 1)),
+            false => text.to_owned(),
+        };
+        let id = match self.no_trunc {
+            true => container.id.clone(),
+            false => truncate(&container.id, ID_LEN),
+        };
+        let image = match self.no_trunc {
+            true => &container.image,
+            false => without_digest(&container.image),
+        };
+        let marked = match container.is_task {
+            true => format!("{} (task)", container.name),
+            false => container.name.clone(),
+        };
+        let created = Timestamp(container.created);
+        let mounts = container.mounts.iter().map(|it| cut(it, MOUNT_LEN));
+        let volumes = container.mounts.iter().filter(|it| !it.starts_with('/'));
+        let cells = [
+            id.into(),
+            image.into(),
+            format!("\"{}\"", cut(&container.command.join(" "), COMMAND_LEN)).into(),
+            human::ago(now, created).into(),
+            status(container, now).into(),
+            ports::summary(&container.ports).into(),
+            marked.into(),
+            container.name.clone().into(),
+            created.to_string().into(),
+            state(container.state()).into(),
+            container.health.clone().into(),
+            container.networks.join(",").into(),
+            mounts.collect::<Vec<_>>().join(",").into(),
+            volumes.count().to_string().into(),
+            labels(&container.labels),
+            container.is_task.into(),
+            size(container).into(),
+        ];
+        row(&COLUMNS, cells)
+    }
+}
+
+/// The size of the written files, and that of the image with them.
+fn size(container: &Container) -> String {
+    let own = human::size(container.size_bytes);
+    match container.total_size_bytes {
+        0 => own,
+        total => format!("{own} (virtual {})", human::size(total)),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,129 @@
+//! Tests for the table of containers.
+
+use clap::Parser as _;
+use proto::local::State;
+
+use super::*;
+use crate::output::format::{Format, list};
+
+#[derive(clap::Parser)]
+struct Line {
+    #[command(flatten)]
+    ls: Ls,
+}
+
+fn at(seconds: u64) -> u64 {
+    Timestamp::from_secs(seconds).0
+}
+
+fn web() -> Container {
+    Container {
+        id: "a1".repeat(32),
+        name: "web".to_owned(),
+        image: "nginx:1@sha256:00".to_owned(),
+        command: ["sh", "-c", "echo a long command"]
+            .map(str::to_owned)
+            .into(),
+        created: at(100),
+        started: at(110),
+        state: State::Running.into(),
+        labels: [("tier".to_owned(), "front".to_owned())].into(),
+        mounts: vec!["/srv/www".to_owned(), "b".repeat(20)],
+        ..Container::default()
+    }
+}
+
+fn show(flags: &str, container: &Container) -> String {
+    let words = ["ls"].into_iter().chain(flags.split_whitespace());
+    let ls = Line::parse_from(words).ls;
+    let rows = vec![ls.row(container, Timestamp::from_secs(170))];
+    list(&COLUMNS, rows, ls.list.format.as_ref(), ls.list.quiet).unwrap()
+}
+
+#[test]
+fn table_matches_docker() {
+    let columns = |cells: [&str; 7]| {
+        let [id, image, command, created, status, ports, names] = cells;
+        format!("{id:15}{image:10}{command:25}{created:21}{status:20}{ports:10}{names}\n")
+    };
+    let header = [
+        "CONTAINER ID",
+        "IMAGE",
+        "COMMAND",
+        "CREATED",
+        "STATUS",
+        "PORTS",
+        "NAMES",
+    ];
+    let (created, status) = ("About a minute ago", "Up About a minute");
+    let command = "\"sh -c echo a long c…\"";
+    let cells = [
+        "a1a1a1a1a1a1",
+        "nginx:1",
+        command,
+        created,
+        status,
+        "",
+        "web",
+    ];
+    assert_eq!(show("", &web()), columns(header) + &columns(cells));
+    let task = Container {
+        is_task: true,
+        ..web()
+    };
+    assert!(show("", &task).ends_with(" web (task)\n"));
+    assert_eq!(show("--format {{.Names}}", &task), "web\n");
+    assert_eq!(show("-q", &web()), "a1a1a1a1a1a1\n");
+    assert_eq!(show("-q --no-trunc", &web()), format!("{}\n", web().id));
+    let mounts = show("--format {{.Mounts}}:{{.LocalVolumes}}", &web());
+    assert_eq!(mounts, "/srv/www,bbbbbbbbbbbbbb…:1\n");
+}
+
+#[test]
+fn templates_can_select_a_label() {
+    let container = web();
+    let show = |text: &str| {
+        let format: Format = text.parse().unwrap();
+        let ls = Line::parse_from(["ls"]).ls;
+        let rows = vec![ls.row(&container, Timestamp::from_secs(170))];
+        list(&COLUMNS, rows, Some(&format), false).unwrap()
+    };
+    assert_eq!(show("{{.Label \"tier\"}}|{{.Label \"x\"}}"), "front|\n");
+    assert_eq!(show("{{.Labels}}"), "tier=front\n");
+    assert!(!show("json").contains("\"Label\""));
+}
+
+#[test]
+fn status_names_state_and_duration() {
+    let table = [
+        (State::Created, "", "Created"),
+        (State::Running, "", "Up About a minute"),
+        (State::Running, "healthy", "Up About a minute (healthy)"),
+        (
+            State::Running,
+            "starting",
+            "Up About a minute (health: starting)",
+        ),
+        (State::Paused, "healthy", "Up About a minute (Paused)"),
+        (State::Restarting, "", "Restarting (3) 5 seconds ago"),
+        (State::Exited, "", "Exited (3) 5 seconds ago"),
+        (State::Removing, "", "Removal In Progress"),
+        (State::Dead, "", "Dead"),
+    ];
+    for (state, health, expected) in table {
+        let container = Container {
+            state: state.into(),
+            health: health.to_owned(),
+            exit_code: 3,
+            finished: at(165),
+            ..web()
+        };
+        assert_eq!(status(&container, Timestamp::from_secs(170)), expected);
+    }
+    let sized = Container {
+        size_bytes: 1234,
+        total_size_bytes: 5_000_000,
+        ..web()
+    };
+    assert_eq!(size(&sized), "1.23kB (virtual 5MB)");
+}

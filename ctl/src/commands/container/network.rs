@@ -1,0 +1,322 @@
+//! Flags for the networks and ports of a new container.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use clap::Args;
+use proto::local::{ContainerSpec, NetworkEndpoint};
+use types::local::PortRange;
+use types::network::{PublishMode, PublishedPort};
+
+use crate::error::Error;
+use crate::flags::parse::csv;
+use crate::flags::parse::port::{exposed, ports};
+
+/// The default network, also under the name in Docker's API.
+const DEFAULT: [&str; 2] = ["bridge", "default"];
+
+#[derive(Args, Clone, Debug, Default)]
+pub(super) struct NetworkFlags {
+    /// Connect to a network: bridge, host, none, container:CONTAINER, a name, or name=web,alias=www,ip=10.0.5.9
+    #[arg(long, alias = "net", value_name = "NETWORK", value_parser = endpoint)]
+    network: Vec<NetworkEndpoint>,
+    /// Add a network-scoped alias
+    #[arg(long, alias = "net-alias", value_name = "NAME")]
+    network_alias: Vec<String>,
+    /// IPv4 address [default: a free address]
+    #[arg(long, value_name = "IPV4")]
+    ip: Option<Ipv4Addr>,
+    /// IPv6 address [default: a free address]
+    #[arg(long, value_name = "IPV6")]
+    ip6: Option<Ipv6Addr>,
+    /// Link-local address, such as 169.254.8.8
+    #[arg(long, value_name = "IP")]
+    link_local_ip: Vec<IpAddr>,
+    /// MAC address, such as 92:d0:c6:0a:29:33
+    #[arg(long, value_name = "ADDRESS", value_parser = mac_address)]
+    mac_address: Option<String>,
+    /// Resolve another container by this name
+    #[arg(long, value_name = "CONTAINER[:ALIAS]")]
+    link: Vec<String>,
+    /// Publish a port on this node, such as 8080:80, 127.0.0.1:8080:80, 53:53/udp, or 8000-8010:80 for
+    /// a free one of them
+    #[arg(short, long, value_name = "PORT", value_parser = host_ports)]
+    publish: Vec<HostPorts>,
+    /// Publish all exposed ports to random ports
+    #[arg(short = 'P', long)]
+    publish_all: bool,
+    /// Expose a port or a range of ports, such as 3000-3010/udp
+    #[arg(long, value_name = "PORT", value_parser = exposed)]
+    expose: Vec<Vec<String>>,
+}
+
+/// The ports of one flag.
+#[derive(Clone, Debug)]
+enum HostPorts {
+    All(std::vec::Vec<PublishedPort>),
+    /// A container port on the first free port.
+    One(PortRange),
+}
+
+impl NetworkFlags {
+    pub(super) fn apply(self, spec: &mut ContainerSpec) -> Result<(), Error> {
+        let ipv4 = self.ip.map(IpAddr::from);
+        let addresses = ipv4.into_iter().chain(self.ip6.map(IpAddr::from));
+        let settings = NetworkEndpoint {
+            network: String::new(),
+            aliases: self.network_alias,
+            ips: addresses.map(|address| address.to_string()).collect(),
+            mac_address: self.mac_address.unwrap_or_default(),
+            link_local_ips: self.link_local_ip.iter().map(ToString::to_string).collect(),
+        };
+        let mut networks = self.network;
+        if networks.is_empty() {
+            networks.push(named(DEFAULT[0]));
+        }
+        // As in Docker, these flags are for the first network.
+        merge(&mut networks[0], settings)?;
+        match &networks[..] {
+            [only] if *only == named(&only.network) && is_mode(&only.network) => {
+                only.network.clone_into(&mut spec.network_mode);
+            }
+            several => {
+                let mode = several.iter().find(|it| is_exclusive(&it.network));
+                if let Some(mode) = mode {
+                    let mode = &mode.network;
+                    return Err(Error::Usage(format!(
+                        "--network {mode} cannot be combined with other networks, addresses or \
+                         aliases"
+                    )));
+                }
+                spec.networks = networks;
+            }
+        }
+        for ports in &self.publish {
+            match ports {
+                HostPorts::All(ports) => spec.ports.extend(ports.iter().map(Into::into)),
+                HostPorts::One(range) => spec.port_ranges.push(range.into()),
+            }
+        }
+        spec.publish_all = self.publish_all;
+        spec.exposed_ports = self.expose.into_iter().flatten().collect();
+        spec.links = self.link;
+        Ok(())
+    }
+}
+
+/// Whether the container uses the network of something else, or none.
+fn is_exclusive(network: &str) -> bool {
+    matches!(network, "host" | "none") || network.starts_with("container:")
+}
+
+fn is_mode(network: &str) -> bool {
+    is_exclusive(network) || network == DEFAULT[0]
+}
+
+fn named(network: &str) -> NetworkEndpoint {
+    NetworkEndpoint {
+        network: network.to_owned(),
+        ..NetworkEndpoint::default()
+    }
+}
+
+/// Adds settings of separate flags to those of `--network`.
+fn merge(endpoint: &mut NetworkEndpoint, flags: NetworkEndpoint) -> Result<(), Error> {
+    let conflict = |flag: &str| {
+        Error::Usage(format!(
+            "--{flag} cannot be combined with the same setting in --network"
+        ))
+    };
+    if !flags.ips.is_empty() {
+        if !endpoint.ips.is_empty() {
+            return Err(conflict("ip"));
+        }
+        endpoint.ips = flags.ips;
+    }
+    if !flags.mac_address.is_empty() {
+        if !endpoint.mac_address.is_empty() {
+            return Err(conflict("mac-address"));
+        }
+        endpoint.mac_address = flags.mac_address;
+    }
+    endpoint.aliases.extend(flags.aliases);
+    endpoint.link_local_ips.extend(flags.link_local_ips);
+    Ok(())
+}
+
+/// Parses a name, or comma-separated keys.
+fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
+    let mut endpoint = NetworkEndpoint::default();
+    if text.contains('=') {
+        for field in csv::fields(text)? {
+            let (key, value) = field.split_once('=').unwrap_or((&field, ""));
+            match key {
+                "name" => value.clone_into(&mut endpoint.network),
+                "alias" => endpoint.aliases.push(value.to_owned()),
+                "ip" | "ip6" => {
+                    let address = value.parse::<IpAddr>().ok();
+                    let address = address.filter(|address| address.is_ipv6() == (key == "ip6"));
+                    let problem = || format!("{key} {value:?} is not a valid address");
+                    endpoint.ips.push(address.ok_or_else(problem)?.to_string());
+                }
+                "link-local-ip" => endpoint.link_local_ips.push(value.to_owned()),
+                "mac-address" => endpoint.mac_address = mac_address(value)?,
+                _ => {
+                    return Err(format!(
+                        "unexpected key {key:?}: valid keys are name, alias, ip, ip6, link-local-ip \
+                         and mac-address"
+                    ));
+                }
+            }
+        }
+    } else {
+        text.clone_into(&mut endpoint.network);
+    }
+    if endpoint.network.is_empty() {
+        return Err("a network is required: use its name, or name=NAME".to_owned());
+    }
+    if DEFAULT.contains(&endpoint.network.as_str()) {
+        DEFAULT[0].clone_into(&mut endpoint.network);
+    }
+    Ok(endpoint)
+}
+
+/// Parses six bytes in hexadecimal notation, separated by colons or hyphens.
+fn mac_address(text: &str) -> Result<String, String> {
+    let bytes = text.split([':', '-']).map(|byte| {
+        let is_byte = byte.len() == 2 && byte.bytes().all(|it| it.is_ascii_hexdigit());
+        is_byte.then(|| byte.to_ascii_lowercase())
+    });
+    let bytes: Option<Vec<String>> = bytes.collect();
+    let bytes = bytes.filter(|bytes| bytes.len() == 6);
+    let problem = || format!("{text:?} is not a valid MAC address like 92:d0:c6:0a:29:33");
+    Ok(bytes.ok_or_else(problem)?.join(":"))
+}
+
+/// Parses the ports of one flag. They are always published on this node only.
+fn host_ports(text: &str) -> Result<HostPorts, String> {
+    let mut ports = ports(text)?;
+    for port in &mut ports {
+        port.mode = PublishMode::Host;
+    }
+    Ok(match &ports[..] {
+        [first, .., last] if first.target_port == last.target_port => HostPorts::One(PortRange {
+            port: first.clone(),
+            last: last.published_port,
+        }),
+        _ => HostPorts::All(ports),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+    use proto::objects;
+
+    use super::*;
+
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(flatten)]
+        flags: NetworkFlags,
+    }
+
+    fn spec(line: &str) -> Result<ContainerSpec, String> {
+        let words = ["run"].into_iter().chain(line.split_whitespace());
+        let line = Line::try_parse_from(words).map_err(|error| error.to_string())?;
+        let mut spec = ContainerSpec::default();
+        let applied = line.flags.apply(&mut spec);
+        applied.map(|()| spec).map_err(|error| error.to_string())
+    }
+
+    fn attached(name: &str, alias: &str, ip: &str) -> NetworkEndpoint {
+        let texts = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+        NetworkEndpoint {
+            aliases: texts(alias),
+            ips: texts(ip),
+            ..named(name)
+        }
+    }
+
+    #[test]
+    fn single_networks_without_settings_are_modes() {
+        for (line, mode) in [
+            ("", "bridge"),
+            ("--network default", "bridge"),
+            ("--net host", "host"),
+            ("--network none", "none"),
+            ("--network container:web", "container:web"),
+            ("--network front", ""),
+        ] {
+            let spec = spec(line).unwrap();
+            assert_eq!(spec.network_mode, mode, "{line}");
+            assert_eq!(spec.networks.is_empty(), !mode.is_empty(), "{line}");
+        }
+    }
+
+    #[test]
+    fn addresses_and_aliases_belong_to_the_first_network() {
+        for (line, expected) in [
+            (
+                "--network a --network b --network-alias x --ip 10.0.0.5 --ip6 fd00::5",
+                vec![attached("a", "x", "10.0.0.5 fd00::5"), named("b")],
+            ),
+            (
+                "--network name=a,alias=x,alias=y,ip=10.0.0.5 --network-alias z",
+                vec![attached("a", "x y z", "10.0.0.5")],
+            ),
+            (
+                "--mac-address 92-D0-c6-0a-29-33",
+                vec![NetworkEndpoint {
+                    mac_address: "92:d0:c6:0a:29:33".to_owned(),
+                    ..named("bridge")
+                }],
+            ),
+        ] {
+            assert_eq!(spec(line).unwrap().networks, expected, "{line}");
+        }
+        for (line, words) in [
+            ("--network host --network a", "--network host cannot be"),
+            ("--network none --ip 10.0.0.5", "--network none cannot be"),
+            ("--network name=a,ip=10.0.0.5 --ip 10.0.0.6", "--ip cannot"),
+            ("--network alias=a", "a network is required"),
+            ("--network name=a,ip=fd00::1", "is not a valid address"),
+            ("--network name=a,speed=1", "unexpected key \"speed\""),
+            ("--mac-address 1:2:3", "is not a valid MAC address"),
+        ] {
+            let problem = spec(line).unwrap_err();
+            assert!(problem.contains(words), "{line}: {problem}");
+        }
+    }
+
+    #[test]
+    fn ports_are_published_on_this_node() {
+        let given = spec("-p 127.0.0.1:8080:80 -p 53/udp -P --expose 90-91/udp --expose 99");
+        let given = given.unwrap();
+        let host = i32::from(objects::PublishMode::Host);
+        let port = |target_port, published_port, host_ip: &str, protocol: objects::Protocol| {
+            objects::PublishedPort {
+                target_port,
+                published_port,
+                host_ip: host_ip.to_owned(),
+                protocol: protocol.into(),
+                mode: host,
+                ..objects::PublishedPort::default()
+            }
+        };
+        let expected = [
+            port(80, 8080, "127.0.0.1", objects::Protocol::Tcp),
+            port(53, 0, "", objects::Protocol::Udp),
+        ];
+        assert_eq!(given.ports, expected);
+        assert!(given.publish_all);
+        assert_eq!(given.exposed_ports, ["90/udp", "91/udp", "99/tcp"]);
+        let given = spec("-p 9100-9102:80 -p 81-82:81-82").unwrap();
+        assert_eq!(given.ports.len(), 2);
+        let [range] = &given.port_ranges[..] else {
+            panic!("{given:?}");
+        };
+        let first = range.port.as_ref().unwrap().published_port;
+        assert_eq!((first, range.last), (9100, 9102));
+        assert!(spec("--expose 80:80").is_err());
+    }
+}

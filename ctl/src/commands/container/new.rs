@@ -1,0 +1,227 @@
+//! Creation of containers, with the download of their images.
+
+use std::fs::File;
+use std::io::{ErrorKind, Write as _};
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use proto::daemon::InspectImageRequest;
+use proto::daemon::images_client::ImagesClient;
+use proto::local::{CreateRequest, CreateResponse};
+use serde_json::Value;
+use tonic::Code;
+use tonic::transport::Channel;
+
+use super::flags::SpecFlags;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::commands::network::scopes::Scopes;
+use crate::output::object::parse;
+use crate::commands::image;
+use crate::output;
+
+/// Flags that `container create` and `container run` share.
+#[derive(Args, Clone, Debug)]
+pub(super) struct NewFlags {
+    /// Assign a name to the container [default: a random name]
+    #[arg(long)]
+    name: Option<String>,
+    /// Write the container ID to a new file
+    #[arg(long, value_name = "FILE")]
+    cidfile: Option<PathBuf>,
+    /// Pull the image before creating the container
+    #[arg(long, value_enum, value_name = "WHEN", default_value = "missing")]
+    pull: PullPolicy,
+    /// Require a platform of the image, such as linux/arm64
+    #[arg(long, value_name = "OS[/ARCHITECTURE]")]
+    platform: Option<String>,
+    /// Suppress the pull output
+    #[arg(short, long)]
+    quiet: bool,
+    #[command(flatten)]
+    pub(super) spec: SpecFlags,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum PullPolicy {
+    Always,
+    Missing,
+    Never,
+}
+
+impl NewFlags {
+    /// Creates the container.
+    pub(super) async fn create(self, connection: &Connection) -> Result<CreateResponse, Error> {
+        let mut image = Image::new(connection, self.spec.image(), self.pull, self.quiet)?;
+        let mut spec = self.spec.into_spec(|name| std::env::var(name).ok())?;
+        if !spec.networks.is_empty() {
+            let mut scopes = Scopes::new(connection).await?;
+            for endpoint in &mut spec.networks {
+                endpoint.network = scopes.key_for_container(&endpoint.network).await?;
+            }
+        }
+        let request = CreateRequest {
+            name: self.name.unwrap_or_default(),
+            spec: Some(spec),
+        };
+        let id_file = self.cidfile.map(IdFile::create).transpose()?;
+        image.pull_always().await?;
+        if let Some(platform) = self.platform {
+            image.check_platform(&platform).await?;
+        }
+        let created = Box::pin(image.create(connection, request)).await?;
+        if let Some(file) = id_file {
+            file.write(&created.id)?;
+        }
+        Ok(created)
+    }
+}
+
+/// The image of a new container.
+pub(crate) struct Image {
+    name: String,
+    policy: PullPolicy,
+    is_quiet: bool,
+    images: ImagesClient<Channel>,
+}
+
+impl Image {
+    pub(crate) fn new(
+        connection: &Connection,
+        name: &str,
+        policy: PullPolicy,
+        is_quiet: bool,
+    ) -> Result<Self, Error> {
+        Ok(Self {
+            name: name.to_owned(),
+            policy,
+            is_quiet,
+            images: connection.images()?,
+        })
+    }
+
+    /// Creates a container, and downloads the image before if it is missing.
+    pub(crate) async fn create(
+        &mut self,
+        connection: &Connection,
+        request: CreateRequest,
+    ) -> Result<CreateResponse, Error> {
+        let mut containers = connection.local_containers()?;
+        let created = match containers.create(request.clone()).await {
+            // Something else than the image can be missing.
+            Err(status) if status.code() == Code::NotFound && self.pull_missing().await? => {
+                containers.create(request).await
+            }
+            result => result,
+        };
+        let created = created?.into_inner();
+        for warning in &created.warnings {
+            output::note(format_args!("warning: {warning}"));
+        }
+        Ok(created)
+    }
+
+    /// Downloads the image if the policy requires it for each container.
+    pub(crate) async fn pull_always(&mut self) -> Result<(), Error> {
+        match self.policy {
+            PullPolicy::Always => self.pull().await,
+            PullPolicy::Missing | PullPolicy::Never => Ok(()),
+        }
+    }
+
+    /// Downloads the image as the policy requires, before a container needs it.
+    pub(crate) async fn obtain(&mut self) -> Result<(), Error> {
+        self.pull_always().await?;
+        self.pull_missing().await.map(drop)
+    }
+
+    async fn pull(&mut self) -> Result<(), Error> {
+        image::pull(&mut self.images, &self.name, self.is_quiet).await
+    }
+
+    /// Downloads the image if it is missing. Returns whether it did.
+    async fn pull_missing(&mut self) -> Result<bool, Error> {
+        let is_missing = self.policy == PullPolicy::Missing && self.inspect().await?.is_none();
+        if is_missing {
+            if !self.is_quiet {
+                output::note(format_args!("Unable to find image '{}' locally", self.name));
+            }
+            self.pull().await?;
+        }
+        Ok(is_missing)
+    }
+
+    /// The description of the image, if this node has it.
+    pub(crate) async fn inspect(&mut self) -> Result<Option<Value>, Error> {
+        let request = InspectImageRequest {
+            key: self.name.clone(),
+        };
+        match self.images.inspect(request).await {
+            Ok(response) => parse(&response.into_inner().json).map(Some),
+            Err(status) if status.code() == Code::NotFound => Ok(None),
+            Err(status) => Err(status.into()),
+        }
+    }
+
+    /// Nodes download images for their own platform, so another one is an error.
+    async fn check_platform(&mut self, platform: &str) -> Result<(), Error> {
+        self.pull_missing().await?;
+        let Some(image) = self.inspect().await? else {
+            // The daemon reports it.
+            return Ok(());
+        };
+        let parts = ["Os", "Architecture", "Variant"].map(|name| image[name].as_str());
+        let parts: Vec<&str> = parts.into_iter().flatten().collect();
+        let mut given = platform.split('/').enumerate();
+        if given.all(|(index, part)| parts.get(index).is_none_or(|found| *found == part)) {
+            return Ok(());
+        }
+        Err(Error::Failed(format!(
+            "image {} has the platform {}, not {platform}",
+            self.name,
+            parts.join("/")
+        )))
+    }
+}
+
+/// A new file for the ID of a container. It is removed if no container is created.
+struct IdFile {
+    path: PathBuf,
+    file: File,
+    is_written: bool,
+}
+
+impl IdFile {
+    fn create(path: PathBuf) -> Result<Self, Error> {
+        match File::create_new(&path) {
+            Ok(file) => Ok(Self {
+                path,
+                file,
+                is_written: false,
+            }),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(Error::Usage(format!(
+                "container ID file {} exists: remove it if its container is no longer needed",
+                path.display()
+            ))),
+            Err(source) => Err(Error::File { path, source }),
+        }
+    }
+
+    fn write(mut self, id: &str) -> Result<(), Error> {
+        self.is_written = true;
+        let written = self.file.write_all(id.as_bytes());
+        written.map_err(|source| Error::File {
+            path: self.path.clone(),
+            source,
+        })
+    }
+}
+
+impl Drop for IdFile {
+    fn drop(&mut self) {
+        if !self.is_written {
+            // An empty file is harmless.
+            let _ = std::fs::remove_file(&self.path);
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! `swarmctl container prune`
+
+use clap::Args;
+use proto::local::PruneRequest;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::prune::{PruneFlags, help, print_deleted, print_reclaimed};
+
+/// Remove all stopped containers
+#[derive(Args, Debug)]
+#[command(mut_args(help("until, label or label!")))]
+#[command(after_help = "Examples:
+  swarmctl container prune
+  swarmctl container prune --force --filter until=24h")]
+pub(crate) struct Prune {
+    #[command(flatten)]
+    flags: PruneFlags,
+}
+
+impl Prune {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        self.flags.filters(&["until", "label", "label!"])?;
+        let what = "This will remove all stopped containers.";
+        if !self.flags.confirm(what)? {
+            return Ok(());
+        }
+        let mut containers = host.connect().await?.local_containers()?;
+        let filters = self.flags.texts();
+        let pruned = containers.prune(PruneRequest { filters }).await?;
+        let pruned = pruned.into_inner();
+        print_deleted("Containers", &pruned.ids)?;
+        print_reclaimed(pruned.reclaimed_bytes)
+    }
+}

@@ -1,0 +1,36 @@
+//! `swarmctl container rename`
+
+use clap::Args;
+use proto::local::RenameRequest;
+
+use super::each::Otherwise;
+use crate::connection::connect::Host;
+use crate::error::Error;
+
+/// Rename a container
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl container rename web old-web")]
+pub(crate) struct Rename {
+    /// Name, ID or unique ID prefix
+    #[arg(value_name = "CONTAINER")]
+    container: String,
+    /// New name
+    #[arg(value_name = "NEW_NAME")]
+    name: String,
+}
+
+impl Rename {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let (connection, key) = (host.connect().await?, self.container);
+        let request = RenameRequest {
+            key: key.clone(),
+            name: self.name,
+        };
+        if let Err(status) = connection.local_containers()?.rename(request).await {
+            let failed = Otherwise::Fail.perform(&connection, &key, status.into());
+            failed.await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,53 @@
+//! `swarmctl container rm`
+
+use clap::Args;
+use proto::local::RemoveRequest;
+
+use super::each::{Otherwise, each};
+use crate::connection::connect::Host;
+use crate::error::Error;
+
+/// Remove one or more containers
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl container rm web
+  swarmctl container rm --force --volumes db")]
+pub(crate) struct Rm {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "CONTAINER")]
+    containers: Vec<String>,
+    /// Kill running containers, and ignore missing ones
+    #[arg(short, long)]
+    force: bool,
+    /// Remove a link, given as CONTAINER/ALIAS, instead of a container
+    #[arg(short, long, conflicts_with_all = ["force", "volumes"])]
+    link: bool,
+    /// Remove the unnamed volumes of the container too
+    #[arg(short, long)]
+    volumes: bool,
+}
+
+impl Rm {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let otherwise = match self.force {
+            true => Otherwise::Skip,
+            false => Otherwise::Fail,
+        };
+        let connection = host.connect().await?;
+        each(
+            &connection,
+            self.containers,
+            otherwise,
+            async |mut local, key| {
+                let request = RemoveRequest {
+                    key,
+                    force: self.force,
+                    with_volumes: self.volumes,
+                    is_link: self.link,
+                };
+                local.remove(request).await
+            },
+        )
+        .await
+    }
+}

@@ -1,0 +1,104 @@
+//! `swarmctl container run`
+
+use clap::{Args, ValueEnum};
+
+use super::foreground;
+use super::new::NewFlags;
+use crate::connection::connect::Host;
+use crate::error::{Error, NOT_EXECUTED};
+use crate::output::{self, Stream};
+use crate::connection::session::{DetachKeys, SessionOptions};
+
+/// Create and run a new container from an image
+#[derive(Args, Clone, Debug)]
+#[command(
+    override_usage = "swarmctl run [OPTIONS] IMAGE [COMMAND] [ARG]...",
+    after_help = "Examples:
+  swarmctl run -it --rm busybox sh
+  swarmctl run -d --name web -p 8080:80 --restart unless-stopped nginx
+  swarmctl run -d --name db -e POSTGRES_PASSWORD=x -v data:/var/lib/postgresql/data postgres:17
+  swarmctl run --rm -v ./src:/src -w /src golang:1.25 go test ./...
+
+The exit code is that of the command, 126 if it cannot be executed, 127 if it does not exist, and
+125 if the container cannot be created."
+)]
+pub(crate) struct Run {
+    /// Only attach some streams [default: all]
+    #[arg(short, long, value_enum, value_name = "STREAM")]
+    attach: Vec<StreamFlag>,
+    /// Run the container in the background and print its ID
+    #[arg(short, long)]
+    detach: bool,
+    /// Key sequence for detaching from the terminal
+    #[arg(long, value_name = "KEYS", default_value = "ctrl-p,ctrl-q")]
+    detach_keys: DetachKeys,
+    /// Proxy all received signals to the process
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    sig_proxy: bool,
+    #[command(flatten)]
+    new: NewFlags,
+}
+
+/// A stream of the program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum StreamFlag {
+    Stdin,
+    Stdout,
+    Stderr,
+}
+
+impl Run {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        Box::pin(self.execute(host))
+            .await
+            .map_err(|error| match error {
+                Error::Program { .. } | Error::Interrupted(_) | Error::Output(_) => error,
+                error => Error::Program {
+                    code: NOT_EXECUTED,
+                    reason: error.to_string(),
+                },
+            })
+    }
+
+    async fn execute(self, host: &Host) -> Result<(), Error> {
+        let (options, hidden) = self.session()?;
+        let end = foreground::end(self.new.spec.rm, self.new.spec.restarts());
+        let connection = host.connect().await?;
+        let id = self.new.create(&connection).await?.id;
+        if self.detach {
+            let started = foreground::start(&connection, &id).await;
+            // Also if it does not start, because it exists.
+            output::line(&id)?;
+            return started;
+        }
+        let ended = foreground::run(&connection, &id, options, hidden, end).await?;
+        ended.into_exit()
+    }
+
+    /// The user's side of the container, and the streams that the user does not see.
+    fn session(&self) -> Result<(SessionOptions, Vec<Stream>), Error> {
+        if self.detach && !self.attach.is_empty() {
+            let problem = "--attach cannot be combined with --detach";
+            return Err(Error::Usage(problem.to_owned()));
+        }
+        let is_attached = |stream| self.attach.is_empty() || self.attach.contains(&stream);
+        let (is_open, has_terminal) = self.new.spec.streams();
+        let has_input = is_open && is_attached(StreamFlag::Stdin);
+        let options = SessionOptions {
+            has_input,
+            has_terminal,
+            detach_keys: self.detach_keys.clone(),
+            // With a terminal, the program receives the keys instead.
+            forwards_signals: self.sig_proxy && !(has_input && has_terminal),
+        };
+        if !self.detach {
+            options.check("omit --tty")?;
+        }
+        let outputs = [
+            (StreamFlag::Stdout, Stream::Stdout),
+            (StreamFlag::Stderr, Stream::Stderr),
+        ];
+        let hidden = outputs.into_iter().filter(|(flag, _)| !is_attached(*flag));
+        Ok((options, hidden.map(|(_, stream)| stream).collect()))
+    }
+}

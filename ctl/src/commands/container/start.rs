@@ -1,0 +1,68 @@
+//! `swarmctl container start`
+
+use clap::Args;
+use proto::local::StartRequest;
+
+use super::each::{Otherwise, each};
+use super::foreground;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::object::container;
+use crate::connection::session::{DetachKeys, SessionOptions};
+
+/// Start one or more stopped containers
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl container start web db
+  swarmctl container start --attach --interactive shell")]
+pub(crate) struct Start {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "CONTAINER")]
+    containers: Vec<String>,
+    /// Attach standard output and error, and forward signals
+    #[arg(short, long)]
+    attach: bool,
+    /// Attach the container's standard input
+    #[arg(short, long)]
+    interactive: bool,
+    /// Key sequence for detaching from the terminal
+    #[arg(long, value_name = "KEYS", default_value = "ctrl-p,ctrl-q")]
+    detach_keys: DetachKeys,
+}
+
+impl Start {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        if !self.attach && !self.interactive {
+            return each(
+                &connection,
+                self.containers,
+                Otherwise::Fail,
+                async |mut local, key| local.start(StartRequest { key }).await,
+            )
+            .await;
+        }
+        let [id] = &self.containers[..] else {
+            let problem = "only one container can be attached at a time";
+            return Err(Error::Usage(problem.to_owned()));
+        };
+        let document = container(&mut connection.container(id)?, false).await?;
+        let config = &document["Config"];
+        let has_input = self.interactive && config["OpenStdin"] == true;
+        let has_terminal = config["Tty"] == true;
+        let options = SessionOptions {
+            has_input,
+            has_terminal,
+            detach_keys: self.detach_keys,
+            forwards_signals: !(has_input && has_terminal),
+        };
+        options.check("omit --interactive")?;
+        let policy = document["HostConfig"]["RestartPolicy"]["Name"].as_str();
+        let end = foreground::end(
+            document["HostConfig"]["AutoRemove"] == true,
+            policy.is_some_and(|policy| !matches!(policy, "" | "no")),
+        );
+        let ended = foreground::run(&connection, id, options, vec![], end).await?;
+        ended.into_exit()
+    }
+}

@@ -1,0 +1,98 @@
+//! `swarmctl container stop` and `restart`
+
+use std::time::Duration;
+
+use clap::Args;
+use proto::local::{RestartRequest, StopRequest};
+use syntax::duration::grace_period;
+
+use super::each::{Otherwise, each};
+use super::kill::signal;
+use crate::connection::connect::Host;
+use crate::error::Error;
+
+/// Stop one or more running containers
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl container stop web
+  swarmctl container stop --timeout 60 db cache
+  swarmctl stop web.3                 A task of any node, which its service replaces")]
+pub(crate) struct Stop {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "CONTAINER")]
+    containers: Vec<String>,
+    #[command(flatten)]
+    flags: StopFlags,
+}
+
+/// Restart one or more containers
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl container restart web
+  swarmctl container restart --signal SIGINT db")]
+pub(crate) struct Restart {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "CONTAINER")]
+    containers: Vec<String>,
+    #[command(flatten)]
+    flags: StopFlags,
+}
+
+#[derive(Args, Clone, Debug)]
+struct StopFlags {
+    /// Signal to send [default: that of the container]
+    #[arg(short, long)]
+    signal: Option<String>,
+    /// Seconds to wait before killing the container (-1 = forever) [default: those of the container]
+    #[arg(short, long, alias = "time", value_name = "SECONDS", value_parser = grace_period, allow_hyphen_values = true)]
+    timeout: Option<Duration>,
+}
+
+impl StopFlags {
+    fn nanos(&self) -> Option<u64> {
+        let nanos = self.timeout.map(|timeout| timeout.as_nanos());
+        nanos.map(|nanos| u64::try_from(nanos).unwrap_or(u64::MAX))
+    }
+}
+
+impl Stop {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let (connection, flags) = (host.connect().await?, self.flags);
+        let signal = flags.signal.as_deref().map(signal).transpose()?;
+        let otherwise = Otherwise::StopTask(signal, flags.timeout);
+        each(
+            &connection,
+            self.containers,
+            otherwise,
+            async |mut local, key| {
+                let request = StopRequest {
+                    key,
+                    grace_period: flags.nanos(),
+                    signal: flags.signal.clone().unwrap_or_default(),
+                };
+                local.stop(request).await
+            },
+        )
+        .await
+    }
+}
+
+impl Restart {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let (connection, flags) = (host.connect().await?, self.flags);
+        each(
+            &connection,
+            self.containers,
+            Otherwise::Fail,
+            async |mut local, key| {
+                let request = RestartRequest {
+                    key,
+                    grace_period: flags.nanos(),
+                    signal: flags.signal.clone().unwrap_or_default(),
+                };
+                local.restart(request).await
+            },
+        )
+        .await
+    }
+}

@@ -1,0 +1,133 @@
+//! Containers of tasks in the commands that change containers. Their service decides when they exist and
+//! run, so users can only end them.
+
+use std::time::Duration;
+
+use proto::containers::exec_request::Request;
+use proto::containers::{DetachExec, StartAttach, WaitRequest};
+use tonic::Code;
+use types::ContainerSpec;
+use types::container_spec::Signal;
+
+use crate::connection::connect::{Connection, Containers};
+use crate::error::Error;
+use crate::output::object::container;
+use crate::connection::session::message;
+
+/// The container of a task, on any node.
+pub(crate) struct TaskContainer {
+    containers: Containers,
+    /// The key of the user.
+    key: String,
+    service: String,
+    is_running: bool,
+    stop_signal: Signal,
+    stop_grace: Duration,
+}
+
+impl TaskContainer {
+    /// Finds the task with this key, if there is one.
+    pub(crate) async fn find(connection: &Connection, key: &str) -> Result<Option<Self>, Error> {
+        let document = match container(&mut connection.container(key)?, false).await {
+            Err(Error::Refused(status))
+                if matches!(status.code(), Code::NotFound | Code::Unimplemented) =>
+            {
+                return Ok(None);
+            }
+            document => document?,
+        };
+        let config = &document["Config"];
+        let label = |name| config["Labels"][format!("com.docker.swarm.{name}")].as_str();
+        let (Some(id), Some(service)) = (label("task.id"), label("service.name")) else {
+            return Ok(None);
+        };
+        let signal = config["StopSignal"].as_str().and_then(|it| it.parse().ok());
+        let grace = config["StopTimeout"].as_u64().map(Duration::from_secs);
+        Ok(Some(Self {
+            // Its replacement has the same name.
+            containers: connection.container(id)?,
+            key: key.to_owned(),
+            service: service.to_owned(),
+            is_running: document["State"]["Running"] == true,
+            stop_signal: signal.unwrap_or(Signal::TERM),
+            stop_grace: grace.unwrap_or_else(|| ContainerSpec::default().stop_grace()),
+        }))
+    }
+
+    /// The error for a change that only its service can have.
+    pub(super) fn refusal(&self) -> Error {
+        let Self { key, service, .. } = self;
+        Error::Failed(format!(
+            "{key} is managed as service {service}: use `swarmctl service scale`, `service update` or \
+             `service rm`"
+        ))
+    }
+
+    /// Sends a signal to its program. Waits for the end after SIGKILL.
+    pub(super) async fn kill(&mut self, signal: Signal) -> Result<(), Error> {
+        self.signal(signal).await?;
+        match signal {
+            Signal::KILL => self.wait().await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Sends the stop signal, and SIGKILL after the grace period.
+    pub(super) async fn stop(
+        &mut self,
+        signal: Option<Signal>,
+        grace: Option<Duration>,
+    ) -> Result<(), Error> {
+        if !self.is_running {
+            return Ok(());
+        }
+        self.signal(signal.unwrap_or(self.stop_signal)).await?;
+        let grace = grace.unwrap_or(self.stop_grace);
+        if let Ok(ended) = tokio::time::timeout(grace, self.wait()).await {
+            return ended;
+        }
+        match self.signal(Signal::KILL).await {
+            // It has ended in the meantime.
+            Err(Error::Refused(status)) if status.code() == Code::FailedPrecondition => {}
+            killed => killed?,
+        }
+        self.wait().await
+    }
+
+    /// Like `swarmctl attach`, with its permission and its audit event.
+    async fn signal(&mut self, signal: Signal) -> Result<(), Error> {
+        // Who names a service wants it to stay stopped.
+        if self.key == self.service {
+            return Err(self.refusal());
+        }
+        let requests = [
+            Request::Attach(StartAttach::default()),
+            Request::Signal(signal.number()),
+            Request::Detach(DetachExec {}),
+        ];
+        let requests = futures::stream::iter(requests.map(message));
+        let mut responses = self.containers.attach(requests).await?.into_inner();
+        while responses.message().await?.is_some() {}
+        Ok(())
+    }
+
+    async fn wait(&mut self) -> Result<(), Error> {
+        match self.containers.wait(WaitRequest::default()).await {
+            // The service has already removed it.
+            Err(status) if status.code() == Code::NotFound => Ok(()),
+            ended => Ok(ended.map(drop)?),
+        }
+    }
+}
+
+/// Explains why a request to the containers of this node has failed, if another node has the container.
+pub(crate) async fn not_here(connection: &Connection, key: &str, error: Error) -> Error {
+    if error.is_missing()
+        && let Ok(Some(_)) = TaskContainer::find(connection, key).await
+    {
+        let problem =
+            "is on another node, which `swarmctl service ps` shows: run this command there";
+        return Error::Failed(format!("container {key} {problem}"));
+    }
+    error
+}

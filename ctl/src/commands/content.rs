@@ -1,0 +1,319 @@
+//! Code that `secret` and `config` share: files, lists, objects and labels.
+
+pub(crate) mod commands;
+pub(crate) mod reference;
+
+use std::io::{IsTerminal as _, Read as _};
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use clap::Args;
+use proto::control::{ListServicesRequest, ServiceSelection};
+use serde_json::{Value, json as value};
+use types::secret::{Content, ContentId, ContentSpec};
+use types::{Labels, Service, Timestamp};
+
+use self::commands::ContentKind;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output::format::{Column, Format, Row, hidden, json, labels, print_objects, row, shown};
+use crate::commands::service::{Operation, WaitFlags};
+use crate::output::{human, natural};
+use crate::output;
+
+/// Maximum number of bytes to read from a file. Exceeds the limit of the cluster, which then
+/// reports the error.
+const FILE_BYTES_MAX: u64 = 2 << 20;
+
+/// Columns of `ls`.
+const COLUMNS: [Column; 8] = [
+    shown("ID", "ID"),
+    shown("Name", "NAME"),
+    shown("Driver", "DRIVER"),
+    shown("Version", "VERSION"),
+    shown("CreatedAt", "CREATED"),
+    shown("UpdatedAt", "UPDATED"),
+    hidden("Labels", "LABELS"),
+    hidden("Versions", "VERSIONS"),
+];
+
+/// Selects the services that an update of a secret or config restarts.
+#[derive(Args, Debug)]
+struct RestartFlags {
+    /// Do not restart services. They keep the current version until an update with --service
+    #[arg(long, requires = "file", conflicts_with = "services")]
+    no_restart: bool,
+    /// Only restart this service, without FILE to change it to the newest version (repeatable)
+    #[arg(long = "service", id = "services", value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl RestartFlags {
+    /// Whether services are named.
+    fn has_services(&self) -> bool {
+        !self.services.is_empty()
+    }
+
+    fn selection(&self) -> Option<ServiceSelection> {
+        let is_limited = self.no_restart || self.has_services();
+        is_limited.then(|| ServiceSelection {
+            keys: self.services.clone(),
+        })
+    }
+
+    /// Lists the services that an update restarts. Prompts for confirmation on a terminal.
+    async fn confirm(&self, connection: &Connection, id: ContentId) -> Result<bool, Error> {
+        if self.no_restart {
+            return Ok(true);
+        }
+        let names = match self.has_services() {
+            true => self.services.clone(),
+            false => users(connection, id).await?,
+        };
+        if names.is_empty() {
+            return Ok(true);
+        }
+        let what = format!("This will restart the tasks of: {}.", names.join(", "));
+        if self.yes || !std::io::stdin().is_terminal() {
+            output::note(what);
+            return Ok(true);
+        }
+        output::confirm(&what)
+    }
+}
+
+/// Names of the services that use a secret or config.
+async fn users(connection: &Connection, id: ContentId) -> Result<Vec<String>, Error> {
+    let mut control = connection.control();
+    let list = control.list_services(ListServicesRequest::default());
+    let mut names = vec![];
+    for view in list.await?.into_inner().services {
+        let spec = Service::try_from(view.service.unwrap_or_default())?.spec;
+        if spec.task.container.contents().any(|it| it.id == id) {
+            names.push(spec.name);
+        }
+    }
+    names.sort_by(|a, b| natural::order(a, b));
+    Ok(names)
+}
+
+/// Parses `--template-driver`. Returns true if the content is a template.
+pub(crate) fn template_driver(text: &str) -> Result<bool, String> {
+    match text {
+        "golang" => Ok(true),
+        "" => Ok(false),
+        other => Err(format!("unknown template driver {other:?}: use golang")),
+    }
+}
+
+/// Reads a file, or standard input for `-`.
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
+    let mut content = vec![];
+    let read = if path == Path::new("-") {
+        std::io::stdin()
+            .take(FILE_BYTES_MAX)
+            .read_to_end(&mut content)
+    } else {
+        let file = std::fs::File::open(path);
+        file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut content))
+    };
+    match read {
+        Ok(_) => Ok(content),
+        Err(source) => Err(Error::File {
+            path: path.to_owned(),
+            source,
+        }),
+    }
+}
+
+pub(crate) async fn find<Id: ContentKind>(
+    connection: &Connection,
+    key: &str,
+) -> Result<Value, Error> {
+    Ok(object(&Id::get(connection, key).await?))
+}
+
+/// The object in the format of Docker's API, with its versions. Includes the content of configs.
+fn object<Id: ContentKind>(content: &Content<Id>) -> Value {
+    let mut spec = json(&content.spec);
+    reshape(&mut spec, content.spec.templated);
+    if let ContentId::Config(_) = content.id.into() {
+        let newest = content.versions.last().map(|newest| newest.data.bytes());
+        spec["Data"] = STANDARD.encode(newest.unwrap_or_default()).into();
+    }
+    let versions = content.versions.iter().map(
+        |version| value!({ "Number": version.number, "CreatedAt": version.created_at.to_string() }),
+    );
+    value!({
+        "ID": content.id.to_string(),
+        "Version": json(content.meta.version),
+        "CreatedAt": content.meta.created_at.to_string(),
+        "UpdatedAt": content.meta.updated_at.to_string(),
+        "Spec": spec,
+        "Versions": versions.collect::<Vec<_>>(),
+    })
+}
+
+/// A secret or config in a human-friendly format. Includes the content of configs.
+fn pretty<Id: ContentKind>(content: &Content<Id>) -> String {
+    let spec = &content.spec;
+    let mut text = String::new();
+    let mut put = |line: String| output::push_line(&mut text, line);
+    put(format!("ID:\t\t\t{}", content.id));
+    put(format!("Name:\t\t\t{}", spec.name));
+    if !spec.labels.is_empty() {
+        put("Labels:".to_owned());
+    }
+    for (key, value) in &spec.labels {
+        put(format!(" - {key}={value}"));
+    }
+    if !driver(spec).is_empty() {
+        put(format!("Driver:\t\t\t{}", driver(spec)));
+    }
+    put(format!("Created at:\t\t{}", content.meta.created_at));
+    put(format!("Updated at:\t\t{}", content.meta.updated_at));
+    if !content.versions.is_empty() {
+        put("Versions:".to_owned());
+    }
+    for version in &content.versions {
+        put(format!(" {}\t\t\t{}", version.number, version.created_at));
+    }
+    if let Some(newest) = content.versions.last().filter(|it| !it.data.is_empty()) {
+        let data = String::from_utf8_lossy(newest.data.bytes());
+        text.push_str(&format!("Data:\n{data}\n"));
+    }
+    text
+}
+
+fn driver(spec: &ContentSpec) -> &str {
+    spec.driver.as_ref().map_or("", |driver| &driver.name)
+}
+
+/// Prints secrets or configs in a human-friendly format or as objects.
+fn show<Id: ContentKind>(
+    contents: &[Content<Id>],
+    is_pretty: bool,
+    format: Option<&Format>,
+) -> Result<(), Error> {
+    if is_pretty {
+        let texts: Vec<_> = contents.iter().map(pretty).collect();
+        return Ok(output::write(&texts.join("\n"))?);
+    }
+    let objects: Vec<_> = contents.iter().map(object).collect();
+    print_objects(&objects, format)
+}
+
+/// Rows for secrets or configs, sorted by name.
+fn rows<Id: ContentKind>(mut contents: Vec<Content<Id>>, now: Timestamp) -> Vec<Row> {
+    contents.sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
+    let columns = |content: &Content<Id>| {
+        let numbers: Vec<String> = content
+            .versions
+            .iter()
+            .map(|version| version.number.to_string())
+            .collect();
+        row(
+            &COLUMNS,
+            [
+                content.id.to_string().into(),
+                content.spec.name.as_str().into(),
+                driver(&content.spec).into(),
+                content.newest().into(),
+                human::ago(now, content.meta.created_at).into(),
+                human::ago(now, content.meta.updated_at).into(),
+                labels(&content.spec.labels),
+                numbers.join(",").into(),
+            ],
+        )
+    };
+    contents.iter().map(columns).collect()
+}
+
+/// Removes and adds labels.
+fn change_labels(
+    labels: &mut Labels,
+    removed: &[String],
+    new: &[(String, String)],
+) -> Result<(), Error> {
+    for key in removed {
+        if labels.remove(key).is_none() {
+            return Err(Error::Usage(format!("label {key:?} does not exist")));
+        }
+    }
+    labels.extend(new.iter().cloned());
+    Ok(())
+}
+
+/// Waits for the services that use the new version.
+async fn wait(
+    connection: &Connection,
+    wait: WaitFlags,
+    services: Vec<proto::objects::Service>,
+) -> Result<(), Error> {
+    let mut errors = vec![];
+    for service in services {
+        let service = Service::try_from(service)?;
+        if let Err(error) = wait.wait(connection, &service, Operation::Update).await {
+            errors.push(error);
+        }
+    }
+    Error::join(errors)
+}
+
+/// Replaces the `Templated` field by the `Templating` object of Docker's API.
+fn reshape(spec: &mut Value, is_templated: bool) {
+    if let Value::Object(fields) = spec {
+        fields.shift_remove("Templated");
+        if is_templated {
+            fields.insert("Templating".to_owned(), value!({ "Name": "golang" }));
+        }
+        if fields.get("Driver").is_some_and(Value::is_null) {
+            fields.shift_remove("Driver");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use types::secret::ContentVersion;
+    use types::{Meta, Secret, SecretBytes, SecretId, SecretSpec};
+
+    #[test]
+    fn unknown_labels_cannot_be_removed() {
+        let mut labels = Labels::from([("a".to_owned(), "1".to_owned())]);
+        let new = [("b".to_owned(), "2".to_owned())];
+        change_labels(&mut labels, &["a".to_owned()], &new).unwrap();
+        assert_eq!(labels.keys().collect::<Vec<_>>(), ["b"]);
+        assert!(change_labels(&mut labels, &["a".to_owned()], &[]).is_err());
+    }
+
+    #[test]
+    fn secret_object_has_versions_without_content() {
+        let version = ContentVersion {
+            number: 3,
+            created_at: Timestamp(0),
+            data: SecretBytes::default(),
+        };
+        let secret = Secret {
+            id: SecretId::from_number(1),
+            meta: Meta::default(),
+            spec: SecretSpec {
+                name: "db".into(),
+                templated: true,
+                ..SecretSpec::default()
+            },
+            versions: vec![version],
+        };
+        let object = object(&secret);
+        assert_eq!(object["Spec"]["Name"], "db");
+        assert_eq!(object["Spec"]["Templating"]["Name"], "golang");
+        assert_eq!(object["Versions"][0]["Number"], 3);
+        assert!(object["Spec"].get("Data").is_none());
+        assert!(!pretty(&secret).contains("Data"));
+    }
+}

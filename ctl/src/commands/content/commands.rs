@@ -1,0 +1,155 @@
+//! The subcommands that `swarmctl secret` and `swarmctl config` share.
+
+use std::fmt::Display;
+use std::path::PathBuf;
+
+use clap::Args;
+use proto::control::{Filter as WireFilter, ServiceSelection};
+use types::secret::{Content, ContentId};
+use types::{Timestamp, filter};
+
+use super::{COLUMNS, RestartFlags, change_labels, read, rows, show, wait};
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::flags::filter::checked;
+use crate::output::format::Format;
+use crate::flags::list::{ListFlags, help};
+use crate::output;
+use crate::flags::parse::key_value;
+use crate::commands::service::WaitFlags;
+
+/// Maximum number of retries after concurrent changes to the object.
+const STALE_RETRIES_MAX: usize = 10;
+
+/// The ID of a secret or config, and the requests for them.
+pub(crate) trait ContentKind: Copy + Display + Into<ContentId> {
+    /// Name of the command.
+    const COMMAND: &'static str;
+
+    async fn list(
+        connection: &Connection,
+        filters: Vec<WireFilter>,
+    ) -> Result<Vec<Content<Self>>, Error>;
+
+    async fn get(connection: &Connection, key: &str) -> Result<Content<Self>, Error>;
+
+    /// Writes the labels and the new data, if any. Returns the services that receive it.
+    async fn update(
+        connection: &Connection,
+        changed: &Content<Self>,
+        data: Option<Vec<u8>>,
+        services: Option<ServiceSelection>,
+    ) -> Result<Vec<proto::objects::Service>, Error>;
+
+    async fn remove(connection: &Connection, key: String) -> Result<(), tonic::Status>;
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Inspect {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "NAME")]
+    keys: Vec<String>,
+    /// Format output as json or a Go template such as {{.Spec.Name}}
+    #[arg(short, long)]
+    format: Option<Format>,
+    /// Print the information in a human-friendly format
+    #[arg(long, conflicts_with = "format")]
+    pretty: bool,
+}
+
+impl Inspect {
+    pub(crate) async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let mut contents: Vec<Content<Id>> = vec![];
+        let mut errors = vec![];
+        for key in &self.keys {
+            match Id::get(&connection, key).await {
+                Ok(found) => contents.push(found),
+                Err(error) => errors.push(error),
+            }
+        }
+        show(&contents, self.pretty, self.format.as_ref())?;
+        Error::join(errors)
+    }
+}
+
+#[derive(Args, Debug)]
+#[command(mut_args(help("id, name or label", "{{.ID}} {{.Name}}")))]
+pub(crate) struct Ls {
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl Ls {
+    pub(crate) async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
+        let filters = checked(&self.list.filters, filter::CONTENT)?;
+        let list = Id::list(&host.connect().await?, filters).await?;
+        self.list.print(&COLUMNS, rows(list, Timestamp::now()))
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Rm {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "NAME")]
+    keys: Vec<String>,
+}
+
+impl Rm {
+    pub(crate) async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        output::each(self.keys, async |key| Id::remove(&connection, key).await).await
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Update {
+    /// Name, ID or unique ID prefix
+    #[arg(index = 1, value_name = "NAME")]
+    key: String,
+    /// File with new content, or - for standard input
+    #[arg(index = 2)]
+    file: Option<PathBuf>,
+    /// Add or update a label
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    label_add: Vec<(String, String)>,
+    /// Remove a label
+    #[arg(long, value_name = "KEY")]
+    label_rm: Vec<String>,
+    #[command(flatten)]
+    restart: RestartFlags,
+    #[command(flatten)]
+    wait: WaitFlags,
+}
+
+impl Update {
+    pub(crate) async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
+        let changes_services = self.file.is_some() || self.restart.has_services();
+        if !changes_services && self.label_add.is_empty() && self.label_rm.is_empty() {
+            return Err(Error::Usage(format!(
+                "nothing to change: see 'swarmctl {} update --help'",
+                Id::COMMAND
+            )));
+        }
+        let data = self.file.as_deref().map(read).transpose()?;
+        let connection = host.connect().await?;
+        let id = Id::get(&connection, &self.key).await?.id.into();
+        if changes_services && !self.restart.confirm(&connection, id).await? {
+            return Ok(());
+        }
+        let mut tries = 0;
+        loop {
+            let mut found = Id::get(&connection, &self.key).await?;
+            change_labels(&mut found.spec.labels, &self.label_rm, &self.label_add)?;
+            let services = self.restart.selection();
+            match Id::update(&connection, &found, data.clone(), services).await {
+                Ok(services) => {
+                    output::line(&self.key)?;
+                    return wait(&connection, self.wait, services).await;
+                }
+                Err(error) if error.is_stale() && tries < STALE_RETRIES_MAX => tries += 1,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}

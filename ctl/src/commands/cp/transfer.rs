@@ -1,0 +1,171 @@
+//! Reads an archive from the source of a copy, and writes it to the destination.
+
+use std::path::PathBuf;
+
+use archive::{Descriptors, Ids, Node, Packer, Replaced, TarReader, Tree};
+use proto::containers::write_files_request::Part;
+use proto::containers::{ReadFilesRequest, WriteFilesOptions, WriteFilesRequest};
+use rustix::fs::{CWD, Mode, OFlags, openat};
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::Notify;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::chunks::{Chunks, Feed};
+use crate::connection::connect::Containers;
+use crate::error::Error;
+use crate::output::{self, Stream};
+
+/// Maximum size of a chunk of standard input in bytes.
+const CHUNK_BYTES: usize = 256 << 10;
+/// The archive in error messages.
+const ARCHIVE: &str = "the copy";
+
+/// The source of a copy. `name` is that of the file or directory in the archive.
+pub(super) enum Source {
+    Stdin,
+    Local {
+        file: Node,
+        name: String,
+    },
+    Container {
+        client: Containers,
+        path: String,
+        follow_link: bool,
+        name: String,
+    },
+}
+
+/// The destination of a copy: an existing directory, or standard output.
+#[expect(clippy::large_enum_variant, reason = "a command has only one")]
+pub(super) enum Sink {
+    Stdout,
+    Local {
+        directory: PathBuf,
+        keep_owners: bool,
+    },
+    Container {
+        client: Containers,
+        path: String,
+        keep_owners: bool,
+    },
+}
+
+/// Reads the source until the user interrupts the copy.
+pub(super) async fn read(source: Source, feed: Feed, interrupt: &Notify) -> Result<(), Error> {
+    tokio::select! {
+        read = source.read(feed) => read,
+        () = interrupt.notified() => Err(interrupted()),
+    }
+}
+
+pub(super) fn interrupted() -> Error {
+    Error::Interrupted("interrupted: the copy is incomplete".to_owned())
+}
+
+impl Source {
+    /// Reads the archive. A destination that no longer receives it reports the reason itself.
+    async fn read(self, feed: Feed) -> Result<(), Error> {
+        match self {
+            Self::Stdin => {
+                let mut stdin = tokio::io::stdin();
+                loop {
+                    let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+                    let count = tokio::select! {
+                        count = stdin.read_buf(&mut chunk) => count?,
+                        () = feed.closed() => 0,
+                    };
+                    if count == 0 || !feed.send(chunk).await {
+                        return Ok(());
+                    }
+                }
+            }
+            Self::Local { file, name } => {
+                let pack = move || -> std::io::Result<()> {
+                    let mut packer = Packer::new(feed, Descriptors::open()?, Ids::default());
+                    packer.tree(name.as_bytes(), &file)?;
+                    packer.finish().map(drop)
+                };
+                match blocking(pack).await? {
+                    Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
+                    packed => packed.map_err(|error| Error::Failed(error.to_string())),
+                }
+            }
+            Self::Container {
+                mut client,
+                path,
+                follow_link,
+                name,
+            } => {
+                let request = ReadFilesRequest {
+                    path,
+                    follow_link,
+                    name,
+                };
+                let mut responses = client.read_files(request).await?.into_inner();
+                while let Some(response) = responses.message().await? {
+                    if !feed.send(response.data).await {
+                        break;
+                    }
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+impl Sink {
+    pub(super) async fn write(self, mut chunks: Chunks) -> Result<(), Error> {
+        match self {
+            Self::Stdout => {
+                while let Some(chunk) = chunks.receiver.recv().await {
+                    output::program(Stream::Stdout, &chunk)?;
+                }
+                Ok(())
+            }
+            Self::Local {
+                directory,
+                keep_owners,
+            } => {
+                let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+                let root = openat(CWD, &directory, flags, Mode::empty());
+                let root = root.map_err(|errno| Error::File {
+                    path: directory.clone(),
+                    source: errno.into(),
+                })?;
+                let owners = keep_owners.then(Ids::default);
+                let tree = Tree::at(root, &directory, ARCHIVE, owners, Replaced::Kept);
+                let extract = move || {
+                    let mut tar = TarReader::new(chunks, ARCHIVE).with_all_holes();
+                    archive::extract(&mut tar, tree, ARCHIVE)
+                };
+                let extracted = blocking(extract).await?;
+                extracted.map_err(|error| Error::Failed(failure::chain(&error)))
+            }
+            Self::Container {
+                mut client,
+                path,
+                keep_owners,
+            } => {
+                let options = WriteFilesOptions {
+                    path,
+                    keep_owners,
+                    keep_kinds: true,
+                };
+                let message = |part| WriteFilesRequest { part: Some(part) };
+                let data = ReceiverStream::new(chunks.receiver).map(Part::Data);
+                let parts = tokio_stream::once(Part::Options(options)).chain(data);
+                client.write_files(parts.map(message)).await?;
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Runs blocking work outside of the async thread.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.map_err(|error| Error::Failed(format!("the copy failed: {error}")))
+}

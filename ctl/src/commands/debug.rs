@@ -1,0 +1,201 @@
+//! `swarmctl debug`: details of the daemon, for people who look for the cause of a problem.
+
+mod bundle;
+
+use clap::{Args, Subcommand};
+use proto::daemon::{GetDebugInfoRequest, GetDebugInfoResponse, SetLogFilterRequest};
+use serde_json::Value;
+use types::escape;
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output::format::{Format, print_objects};
+use crate::output;
+use crate::output::table::table;
+
+/// The subcommands of `swarmctl debug`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Display the Raft group as this manager sees it
+    #[command(after_help = "Examples:
+  swarmctl debug raft
+  swarmctl debug raft --format '{{.State}} {{.Term}}'")]
+    Raft(Topic),
+    /// Display the loops of the leader, with their errors and restarts
+    #[command(after_help = "Examples:
+  swarmctl debug loops
+  swarmctl debug loops --format json")]
+    Loops(Topic),
+    /// Display the number of stored objects
+    #[command(after_help = "Examples:
+  swarmctl debug store
+  swarmctl debug store --format '{{.Tasks}}'")]
+    Store(Topic),
+    /// Display repairs of this node's networks, and free addresses
+    #[command(after_help = "Examples:
+  swarmctl debug network
+  swarmctl debug network --format '{{.FailedChanges}}'
+
+`swarmctl network verify` checks the networks of all nodes.")]
+    Network(Topic),
+    Log(Log),
+    Bundle(bundle::Bundle),
+}
+
+impl Command {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Raft(topic) => topic.run(host, "Raft").await,
+            Self::Loops(topic) => topic.run(host, "Loops").await,
+            Self::Store(topic) => topic.run(host, "Store").await,
+            Self::Network(topic) => topic.run(host, "Network").await,
+            Self::Log(command) => command.run(host).await,
+            Self::Bundle(command) => command.run(host).await,
+        }
+    }
+}
+
+/// Output options of a topic.
+#[derive(Args, Debug)]
+pub(crate) struct Topic {
+    /// Format output as json or a Go template
+    #[arg(short, long)]
+    format: Option<Format>,
+}
+
+impl Topic {
+    async fn run(self, host: &Host, name: &str) -> Result<(), Error> {
+        let (mut topics, _) = fetch(&host.connect().await?).await?;
+        let topic = topics[name].take();
+        if topic.is_null() {
+            let problem = "this node is not a manager: run the command on a manager";
+            return Err(Error::Failed(problem.to_owned()));
+        }
+        match &self.format {
+            None => Ok(output::write(&page(&topic))?),
+            Some(format) => print_objects(&[topic], Some(format)),
+        }
+    }
+}
+
+/// Requests the details of the local daemon. Returns the topics separately.
+async fn fetch(connection: &Connection) -> Result<(Value, GetDebugInfoResponse), Error> {
+    let mut daemon = connection.daemon()?;
+    let info = daemon.get_debug_info(GetDebugInfoRequest {}).await?;
+    let info = info.into_inner();
+    let topics = serde_json::from_str(&info.json);
+    let topics = topics.map_err(|error| Error::Failed(format!("invalid response: {error}")))?;
+    Ok((topics, info))
+}
+
+/// Display or change the log filter of the daemon until it restarts
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl debug log                       Display the filter
+  swarmctl debug log debug                 Log everything
+  swarmctl debug log info,swarm_raft=debug
+  swarmctl debug log info                  Restore the default")]
+pub(crate) struct Log {
+    /// LEVEL or TARGET=LEVEL,...
+    filter: Option<String>,
+}
+
+impl Log {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        match self.filter {
+            None => Ok(output::line(fetch(&connection).await?.1.log_filter)?),
+            Some(filter) => {
+                let mut daemon = connection.daemon()?;
+                daemon
+                    .set_log_filter(SetLogFilterRequest { filter })
+                    .await?;
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Single values as lines, followed by lists as tables.
+fn page(topic: &Value) -> String {
+    let fields = || topic.as_object().into_iter().flatten();
+    let mut page = String::new();
+    for (name, value) in fields().filter(|(_, value)| !value.is_array()) {
+        output::push_line(&mut page, format!("{}: {}", words(name), cell(value)));
+    }
+    for rows in fields().filter_map(|(_, value)| value.as_array()) {
+        let Some(Value::Object(first)) = rows.first() else {
+            continue;
+        };
+        let header = first
+            .keys()
+            .map(|name| words(name).to_uppercase())
+            .collect();
+        let cells = |row: &Value| -> Vec<String> {
+            row.as_object()
+                .into_iter()
+                .flatten()
+                .map(|(_, it)| cell(it))
+                .collect()
+        };
+        let rows = rows.iter().map(cells);
+        page.push('\n');
+        page += &table(
+            &[header]
+                .into_iter()
+                .chain(rows)
+                .collect::<Vec<Vec<String>>>(),
+        );
+    }
+    page
+}
+
+fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::Bool(true) => "yes".to_owned(),
+        Value::Bool(false) => "no".to_owned(),
+        Value::String(text) if text.is_empty() => "-".to_owned(),
+        Value::String(text) => escape::value(text).into_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// Converts `LastApplied` to `Last applied`.
+fn words(name: &str) -> String {
+    let mut words = String::new();
+    for (index, letter) in name.char_indices() {
+        if index > 0 && letter.is_uppercase() {
+            words.push(' ');
+        }
+        match index {
+            0 => words.push(letter),
+            _ => words.extend(letter.to_lowercase()),
+        }
+    }
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn lists_are_tables() {
+        let topic = json!({
+            "Members": [{ "Address": "a\n", "IsLeader": true }, { "Address": "b", "IsLeader": null }],
+            "Empty": [],
+            "LastApplied": 7,
+        });
+        let expected = "\
+Last applied: 7
+
+ADDRESS   IS LEADER
+a\\n       yes
+b         -
+";
+        assert_eq!(page(&topic), expected);
+    }
+}

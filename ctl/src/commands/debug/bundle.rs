@@ -1,0 +1,168 @@
+//! `swarmctl debug bundle`: information for a bug report in one file.
+//!
+//! The bundle only contains the fields that are listed here. Environment variables, arguments and
+//! labels of services can contain passwords, so they are not among them.
+
+use std::fs::OpenOptions;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+
+use clap::Args;
+use proto::control::{ListNodesRequest, ListServicesRequest, ListTasksRequest};
+use proto::daemon::GetStatusRequest;
+use proto::daemon::get_status_response::State;
+use serde_json::{Value, json};
+use types::{Node, Service, Task, Timestamp};
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output;
+use crate::commands::version::RELEASE;
+
+/// Write information for a bug report to a file, without secrets
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl debug bundle swarm.json
+
+The file contains the latest log lines of this node, its status and that of the swarm: nodes,
+services, tasks and networks with their names and addresses. It contains no secrets, configs,
+tokens, keys, environment variables, arguments or labels.")]
+pub(crate) struct Bundle {
+    /// Output file, which must not exist
+    file: PathBuf,
+}
+
+impl Bundle {
+    pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let bundle = collect(&connection).await?;
+        let failed = |source| Error::File {
+            path: self.file.clone(),
+            source,
+        };
+        let mut options = OpenOptions::new();
+        let mut file = options
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&self.file)
+            .map_err(failed)?;
+        file.write_all(format!("{bundle:#}\n").as_bytes())
+            .map_err(failed)?;
+        Ok(output::line(format!("Written to {}", self.file.display()))?)
+    }
+}
+
+async fn collect(connection: &Connection) -> Result<Value, Error> {
+    let (topics, info) = super::fetch(connection).await?;
+    let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
+    let status = status.into_inner();
+    let problems = status.problems.iter();
+    // A bundle of a swarm without a leader is especially useful.
+    let cluster = match status.state() {
+        State::Active => cluster(connection).await,
+        State::Inactive | State::Pending | State::Error | State::Locked => Ok(Value::Null),
+    };
+    Ok(json!({
+        "Time": Timestamp::now().to_string(),
+        "ClientVersion": RELEASE,
+        "ServerVersion": status.version,
+        "Node": {
+            "ID": status.node_id,
+            "State": status.state().as_str_name(),
+            "Role": status.role().as_str_name(),
+            "Address": status.advertise_addr,
+            "Managers": status.managers,
+            "CertificateExpiry": Timestamp(status.certificate_expiry).to_string(),
+            "Problems": problems.map(|it| format!("{}: {}", it.check, it.problem)).collect::<Vec<_>>(),
+        },
+        "Daemon": topics,
+        "Cluster": cluster.unwrap_or_else(|error| json!({ "Error": error.to_string() })),
+        "LogFilter": info.log_filter,
+        "Log": info.log,
+    }))
+}
+
+async fn cluster(connection: &Connection) -> Result<Value, Error> {
+    let mut control = connection.control();
+    let nodes = control
+        .list_nodes(ListNodesRequest::default())
+        .await?
+        .into_inner();
+    let services = control
+        .list_services(ListServicesRequest::default())
+        .await?;
+    let tasks = control.list_tasks(ListTasksRequest::default()).await?;
+    let nodes = nodes.nodes.into_iter().map(|view| {
+        let reachable = view.leader || view.reachable;
+        Ok(node(&view.node.unwrap_or_default().try_into()?, reachable))
+    });
+    let services = services.into_inner().services.into_iter().map(|view| {
+        let counts = (view.running_tasks, view.desired_tasks);
+        Ok(service(
+            &view.service.unwrap_or_default().try_into()?,
+            counts,
+        ))
+    });
+    let tasks = tasks.into_inner().tasks.into_iter();
+    let tasks = tasks.map(|it| Ok(task(&it.try_into()?)));
+    Ok(json!({
+        "Nodes": nodes.collect::<Result<Vec<_>, Error>>()?,
+        "Services": services.collect::<Result<Vec<_>, Error>>()?,
+        "Tasks": tasks.collect::<Result<Vec<_>, Error>>()?,
+    }))
+}
+
+fn node(node: &Node, is_reachable: bool) -> Value {
+    let description = node.description.as_ref();
+    json!({
+        "ID": node.id.to_string(),
+        "Hostname": node.hostname(),
+        "Role": node.spec.role.to_string(),
+        "Availability": node.spec.availability.to_string(),
+        "State": node.status.state.to_string(),
+        "Message": node.status.message,
+        "Address": node.status.addr,
+        "IsReachableManager": is_reachable,
+        "Version": description.map(|it| &it.engine_version),
+        "MemoryBytes": description.map(|it| it.resources.memory_bytes),
+        "NanoCPUs": description.map(|it| it.resources.nano_cpus),
+    })
+}
+
+fn service(service: &Service, (running, desired): (u64, u64)) -> Value {
+    let spec = &service.spec;
+    let update = service.update_status.as_ref();
+    json!({
+        "ID": service.id.to_string(),
+        "Name": spec.name,
+        "Image": spec.task.container.image,
+        "Mode": spec.mode,
+        "RunningTasks": running,
+        "DesiredTasks": desired,
+        "Resources": spec.task.resources,
+        "RestartPolicy": spec.task.restart_policy,
+        "Constraints": spec.task.placement.constraints,
+        "UpdateConfig": spec.update_config,
+        "UpdateState": update.map(|it| it.state),
+        "UpdateMessage": update.map(|it| &it.message),
+        "Ports": service.endpoint.ports,
+        "VirtualIPs": service.endpoint.virtual_ips,
+    })
+}
+
+fn task(task: &Task) -> Value {
+    json!({
+        "ID": task.id.to_string(),
+        "Name": task.name(),
+        "NodeID": task.node_id.map(|id| id.to_string()),
+        "DesiredState": task.desired_state.to_string(),
+        "State": task.status.state.to_string(),
+        "Since": task.status.timestamp.to_string(),
+        "Message": task.status.message,
+        "Error": task.status.err,
+        "Container": task.status.container_status,
+        "Attachments": task.attachments,
+    })
+}

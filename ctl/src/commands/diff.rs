@@ -1,0 +1,39 @@
+//! `swarmctl diff`: files that a container has changed.
+
+use clap::Args;
+use proto::containers::{ChangeKind, ListChangesRequest};
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+
+/// Inspect changes to files or directories on a container's filesystem
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl diff web.3
+
+A: added, C: changed, D: deleted. Files in volumes are not listed.")]
+pub(crate) struct Diff {
+    /// Name, ID or unique ID prefix
+    #[arg(value_name = "CONTAINER")]
+    container: String,
+}
+
+impl Diff {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut client = host.connect().await?.container(&self.container)?;
+        let responses = client.list_changes(ListChangesRequest {}).await?;
+        let mut responses = responses.into_inner();
+        while let Some(response) = responses.message().await? {
+            for change in response.changes {
+                let kind = match change.kind() {
+                    ChangeKind::Added => 'A',
+                    ChangeKind::Deleted => 'D',
+                    ChangeKind::Modified => 'C',
+                };
+                output::line(format_args!("{kind} {}", change.path))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,88 @@
+//! `swarmctl docker-check`: finds out what of a Docker installation runs here. Changes nothing.
+
+mod dockerd;
+mod finding;
+mod objects;
+mod settings;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde_json::Value;
+
+use crate::error::Error;
+use crate::output::format::{Column, Format, print_list, row, shown};
+use crate::output;
+use finding::{Finding, Verdict};
+
+const CONFIG_DEFAULT: &str = "/etc/docker/daemon.json";
+const SOCKET_DEFAULT: &str = "/var/run/docker.sock";
+
+const COLUMNS: [Column; 4] = [
+    shown("Kind", "KIND"),
+    shown("Name", "NAME"),
+    shown("Result", "RESULT"),
+    shown("Details", "DETAILS"),
+];
+
+/// Check what of the Docker on this machine runs here
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl docker-check
+  swarmctl docker-check --format json
+
+Reads the settings and the networks of dockerd; on a manager of Docker Swarm also services, stacks,
+configs and the names of secrets. Each result is same, different or refused. The command changes
+nothing, and swarmd does not need to run.
+
+Exit codes: 0 nothing is refused, 1 something is refused or cannot be read, 2 usage error")]
+pub(crate) struct DockerCheck {
+    /// Configuration file of dockerd [default: /etc/docker/daemon.json]
+    #[arg(long, value_name = "FILE")]
+    config_file: Option<PathBuf>,
+    /// Socket of dockerd [default: /var/run/docker.sock]
+    #[arg(long, value_name = "PATH")]
+    docker_socket: Option<PathBuf>,
+    /// Format output as table, json or a Go template such as {{.Name}} {{.Result}}
+    #[arg(long)]
+    format: Option<Format>,
+}
+
+impl DockerCheck {
+    pub(crate) async fn run(self) -> Result<(), Error> {
+        let config = given_or_existing(self.config_file, CONFIG_DEFAULT);
+        let socket = given_or_existing(self.docker_socket, SOCKET_DEFAULT);
+        if config.is_none() && socket.is_none() {
+            let text = "found no Docker: use --config-file or --docker-socket";
+            return Err(Error::Failed(text.to_owned()));
+        }
+        let mut findings = vec![];
+        if let Some(path) = config {
+            findings.extend(settings::check_file(&path)?);
+        }
+        if let Some(path) = socket {
+            findings.extend(objects::check(&dockerd::read(&path).await?).await?);
+        }
+        let is_refused = findings.iter().any(|it| it.verdict == Verdict::Refused);
+        let rows = findings.into_iter().map(|finding: Finding| {
+            let (kind, verdict) = (finding.kind.to_owned(), finding.verdict.as_str().to_owned());
+            let values = [kind, finding.name, verdict, finding.details];
+            row(&COLUMNS, values.map(Value::from))
+        });
+        print_list(&COLUMNS, rows.collect(), self.format.as_ref(), false)?;
+        match is_refused {
+            // The reasons are the output.
+            true => Err(Error::Several(vec![])),
+            false => Ok(()),
+        }
+    }
+}
+
+fn given_or_existing(given: Option<PathBuf>, default: &str) -> Option<PathBuf> {
+    let is_missing = given.is_none() && matches!(Path::new(default).try_exists(), Ok(false));
+    if is_missing {
+        output::note(format!("{default} does not exist."));
+        return None;
+    }
+    Some(given.unwrap_or_else(|| default.into()))
+}

@@ -1,0 +1,232 @@
+//! `swarmctl doctor`: finds problems of machines, nodes and the connections between them.
+
+mod cluster;
+mod node;
+
+use std::path::Path;
+
+use clap::Args;
+use proto::daemon::GetStatusRequest;
+use proto::daemon::get_status_response::State;
+use proto::objects::NodeRole;
+use serde_json::Value;
+use types::Timestamp;
+use types::host_check::Finding;
+
+use crate::connection::connect::{Connection, Host};
+use crate::connection::daemon_address::DaemonAddress;
+use crate::error::Error;
+use crate::output::format::{Column, Format, print_list, row, shown};
+use crate::output;
+
+/// State directory of a daemon that does not run.
+const STATE_DIR_DEFAULT: &str = "/var/lib/swarmd";
+
+const COLUMNS: [Column; 5] = [
+    shown("Node", "NODE"),
+    shown("Level", "LEVEL"),
+    shown("Check", "CHECK"),
+    shown("Problem", "PROBLEM"),
+    shown("Remedy", "REMEDY"),
+];
+
+/// Check this machine and the swarm for problems
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl doctor
+  swarmctl doctor --format json
+  swarmctl -H ssh://root@10.0.0.1 doctor
+
+On a manager, the command checks all nodes and the connections between them. On other machines, it
+checks only the machine itself, which can be done before it joins a swarm.
+
+Exit codes: 0 no errors, 1 errors, 2 usage error")]
+pub(crate) struct Doctor {
+    /// Format output as table, json or a Go template such as {{.Node}} {{.Problem}}
+    #[arg(long)]
+    format: Option<String>,
+}
+
+/// A finding and the node to which it belongs.
+type OfNode = (String, Finding);
+
+impl Doctor {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let format = self
+            .format
+            .as_deref()
+            .map(str::parse::<Format>)
+            .transpose()?;
+        if let Some(DaemonAddress::Ssh(remote)) = host.daemon()? {
+            // The checks need the files of the machine.
+            let format = self.format.map(|format| quote(&format));
+            let mut arguments = vec!["doctor"];
+            if let Some(format) = &format {
+                arguments.extend(["--format", format.as_str()]);
+            }
+            return remote.run(&arguments).await;
+        }
+        let (nodes, findings) = match host.connect().await {
+            Ok(connection) => check(&connection).await?,
+            // Other errors are no problems of this machine.
+            Err(error) => match host.daemon()? {
+                Some(DaemonAddress::Socket(path)) if !is_denied(&path) => {
+                    (1, without_daemon(&error).await)
+                }
+                _ => return Err(error),
+            },
+        };
+        match format {
+            Some(format) => {
+                let rows = findings.iter().map(as_row).collect();
+                print_list(&COLUMNS, rows, Some(&format), false)?;
+            }
+            None => output::write(&page(nodes, &findings))?,
+        }
+        match findings.iter().any(|(_, finding)| finding.is_error) {
+            // The errors are the output.
+            true => Err(Error::Several(vec![])),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Whether this user must not access the daemon, which probably runs.
+fn is_denied(socket: &Path) -> bool {
+    let connected = std::os::unix::net::UnixStream::connect(socket);
+    connected.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
+}
+
+/// Quotes an argument for the shell of another machine.
+fn quote(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+fn hostname() -> String {
+    rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned()
+}
+
+/// Checks this machine, which has no daemon.
+async fn without_daemon(error: &Error) -> Vec<OfNode> {
+    let remedy =
+        "start it with `systemctl start swarmd`, and see its log with `journalctl -u swarmd`";
+    let mut findings = vec![Finding::error("daemon", error.to_string(), remedy)];
+    findings.extend(machine(STATE_DIR_DEFAULT.to_owned(), true).await);
+    of_node(findings)
+}
+
+/// Checks this machine, and that the ports of a node are free.
+async fn machine(state_dir: String, with_ports: bool) -> Vec<Finding> {
+    let check = move || {
+        let mut findings = host_check::check(Path::new(&state_dir), Timestamp::now());
+        if with_ports {
+            findings.extend(host_check::check_ports());
+        }
+        findings
+    };
+    tokio::task::spawn_blocking(check).await.unwrap_or_default()
+}
+
+fn of_node(findings: Vec<Finding>) -> Vec<OfNode> {
+    let hostname = hostname();
+    findings
+        .into_iter()
+        .map(|finding| (hostname.clone(), finding))
+        .collect()
+}
+
+/// Checks all that the daemon or manager knows. Returns the number of checked nodes.
+async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
+    if connection.is_remote() {
+        return cluster::check(connection).await;
+    }
+    let status = connection
+        .daemon()?
+        .get_status(GetStatusRequest {})
+        .await?
+        .into_inner();
+    let mut own = node::check(&status);
+    own.extend(node::unreachable_managers(&status).await);
+    let mut findings = of_node(own);
+    if status.role() == NodeRole::Manager && status.state() == State::Active {
+        match cluster::check(connection).await {
+            Ok((nodes, found)) => {
+                findings.extend(found);
+                return Ok((nodes, findings));
+            }
+            Err(error) => {
+                let remedy = "start the other managers: more than half of them must run";
+                findings.extend(of_node(vec![Finding::error(
+                    "swarm",
+                    error.to_string(),
+                    remedy,
+                )]));
+            }
+        }
+    }
+    let is_free = status.state() == State::Inactive;
+    findings.extend(of_node(machine(status.state_dir, is_free).await));
+    Ok((1, findings))
+}
+
+fn level(finding: &Finding) -> &'static str {
+    if finding.is_error { "error" } else { "warning" }
+}
+
+fn as_row((node, finding): &OfNode) -> crate::output::format::Row {
+    let values = [
+        node.as_str(),
+        level(finding),
+        finding.check.as_str(),
+        finding.problem.as_str(),
+        finding.remedy.as_str(),
+    ];
+    row(&COLUMNS, values.map(Value::from))
+}
+
+/// Each problem with its solution below.
+fn page(nodes: usize, findings: &[OfNode]) -> String {
+    let mut page = String::new();
+    for (node, finding) in findings {
+        let Finding {
+            check,
+            problem,
+            remedy,
+            ..
+        } = finding;
+        let line = format!("{node}: {}: {check}: {problem}", level(finding));
+        output::push_line(&mut page, line);
+        output::push_line(&mut page, format!("    {remedy}"));
+    }
+    let plural = |count: usize, word: &str| {
+        let ending = if count == 1 { "" } else { "s" };
+        format!("{count} {word}{ending}")
+    };
+    let (problems, nodes) = (plural(findings.len(), "problem"), plural(nodes, "node"));
+    output::push_line(&mut page, format!("Checked {nodes}: {problems}"));
+    page
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn problems_are_followed_by_their_solution() {
+        let finding = Finding::warning("disk", "full", "clean\nup");
+        let findings = [("n1".to_owned(), finding)];
+        assert_eq!(
+            page(2, &findings),
+            "n1: warning: disk: full\n    clean\\nup\nChecked 2 nodes: 1 problem\n"
+        );
+        assert_eq!(page(1, &[]), "Checked 1 node: 0 problems\n");
+    }
+
+    #[test]
+    fn templates_are_quoted_for_remote_shells() {
+        assert_eq!(quote("{{.Node}} it's"), r"'{{.Node}} it'\''s'");
+    }
+}

@@ -1,0 +1,281 @@
+//! Problems of all nodes, and of the connections between them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::control::{ListNodesRequest, NodeView, VerifyNetworksRequest};
+use types::host_check::{BlockedPath, Finding};
+use types::network_check::NodeCheck;
+use types::node::NodeState;
+use types::{Node, NodeId};
+
+use super::OfNode;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+
+/// Permitted difference between the clocks of two nodes. Includes the time that a node needs to
+/// respond.
+const CLOCK_OFFSET_MAX_MS: i64 = 5_000;
+
+/// Returns the number of nodes and the problems.
+pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
+    let request = VerifyNetworksRequest {
+        with_hosts: true,
+        ..VerifyNetworksRequest::default()
+    };
+    let mut control = connection.control();
+    let checks = control.verify_networks(request).await?.into_inner().nodes;
+    let checks = checks.into_iter().map(NodeCheck::try_from);
+    let checks: Vec<NodeCheck> = checks.collect::<Result<_, _>>()?;
+    let views = control
+        .list_nodes(ListNodesRequest::default())
+        .await?
+        .into_inner();
+    let mut nodes = vec![];
+    for NodeView {
+        node,
+        leader,
+        reachable,
+    } in views.nodes
+    {
+        let node = Node::try_from(node.unwrap_or_default())?;
+        nodes.push((node, leader || reachable));
+    }
+    Ok((nodes.len(), findings(&checks, &nodes)))
+}
+
+fn findings(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
+    let mut findings = vec![];
+    let mut add = |node: &str, finding| findings.push((node.to_owned(), finding));
+    for check in checks {
+        if !check.problem.is_empty() {
+            let node = nodes.iter().find(|(node, _)| node.id == check.node);
+            let remedy = remedy(node.map(|(node, _)| node.status.state));
+            add(
+                &check.hostname,
+                Finding::error("node", &check.problem, remedy),
+            );
+        }
+        for finding in &check.host.findings {
+            add(&check.hostname, finding.clone());
+        }
+        if let Some(finding) = clock(check.host.clock_offset_ms) {
+            add(&check.hostname, finding);
+        }
+    }
+    for (node, finding) in blocked(checks, nodes) {
+        add(&node, finding);
+    }
+    let mut names = BTreeMap::new();
+    for (node, is_reachable) in nodes {
+        let hostname = node.hostname();
+        if node.manager_status.is_some() && !is_reachable {
+            let remedy = "check that swarmd runs there, and that the firewall accepts 2377/tcp";
+            let problem = "the other managers do not reach this manager";
+            add(&hostname, Finding::error("managers", problem, remedy));
+        }
+        *names.entry(hostname).or_insert(0) += 1;
+    }
+    for (hostname, count) in names.into_iter().filter(|(_, count)| *count > 1) {
+        let problem = format!("{count} nodes have this hostname: commands need their IDs");
+        let remedy = "set unique names with `hostnamectl hostname NAME` and restart swarmd, or \
+                      remove nodes that no longer exist with `swarmctl node rm ID`";
+        add(&hostname, Finding::warning("hostname", problem, remedy));
+    }
+    findings
+}
+
+/// The remedy for a node in this state that was not checked.
+fn remedy(state: Option<NodeState>) -> &'static str {
+    match state {
+        Some(NodeState::Down) | None => {
+            "check that the machine is on, and run `swarmctl doctor` there"
+        }
+        Some(NodeState::Disconnected) => {
+            "check that swarmd runs there, and run `swarmctl doctor` there"
+        }
+        // The leader has changed, or has just lost the connection.
+        Some(NodeState::Unknown | NodeState::Ready) => {
+            "try again in a few seconds, and run `swarmctl doctor` there if the problem remains"
+        }
+    }
+}
+
+fn clock(offset_ms: i64) -> Option<Finding> {
+    (offset_ms.abs() > CLOCK_OFFSET_MAX_MS).then(|| {
+        let direction = if offset_ms > 0 { "ahead of" } else { "behind" };
+        let seconds = offset_ms.abs() / 1000;
+        Finding::error(
+            "clock",
+            format!("the clock is {seconds} s {direction} that of the leader: certificates can be invalid"),
+            "synchronize the clocks, for example with `timedatectl set-ntp true`",
+        )
+    })
+}
+
+/// Blocked ports between nodes that both have responded.
+fn blocked(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
+    let responding = checks.iter().filter(|check| check.problem.is_empty());
+    let names: BTreeMap<NodeId, &str> = responding
+        .map(|check| (check.node, check.hostname.as_str()))
+        .collect();
+    let paths: Vec<&BlockedPath> = checks
+        .iter()
+        .flat_map(|check| &check.host.blocked)
+        .collect();
+    let ways: BTreeSet<_> = paths
+        .iter()
+        .map(|path| (path.from, path.to, &path.port))
+        .collect();
+    let mut findings = vec![];
+    for path in paths {
+        let (Some(from), Some(to)) = (names.get(&path.from), names.get(&path.to)) else {
+            continue;
+        };
+        let port = &path.port;
+        let is_one_way = !ways.contains(&(path.to, path.from, port));
+        let finding = match path.packet_bytes {
+            0 => Finding::error(
+                "ports",
+                format!(
+                    "packets from {from} to {port} do not arrive{}",
+                    if is_one_way {
+                        ", only those in the other direction"
+                    } else {
+                        ""
+                    }
+                ),
+                format!(
+                    "allow {port} from {} in the firewall",
+                    address(nodes, path.from)
+                ),
+            ),
+            bytes => Finding::error(
+                "mtu",
+                format!("packets of {bytes} bytes from {from} do not arrive, but smaller ones do"),
+                "set the MTU of the interfaces on both nodes to what the network between them \
+                 supports",
+            ),
+        };
+        findings.push(((*to).to_owned(), finding));
+    }
+    findings
+}
+
+/// Address of a node for the configuration of a firewall.
+fn address(nodes: &[(Node, bool)], id: NodeId) -> String {
+    let node = nodes.iter().find(|(node, _)| node.id == id);
+    let description = node.and_then(|(node, _)| node.description.as_ref());
+    let address = description.and_then(|description| description.network.data_path.first());
+    address.map_or_else(|| id.to_string(), ToString::to_string)
+}
+
+#[cfg(test)]
+mod tests {
+    use types::host_check::HostCheck;
+    use types::network_check::NetworkCheck;
+    use types::node::NodeDescription;
+
+    use super::*;
+
+    fn check(number: u128, host: HostCheck) -> NodeCheck {
+        NodeCheck {
+            node: NodeId::from_number(number),
+            hostname: format!("n{number}"),
+            problem: String::new(),
+            stale: vec![],
+            records: 0,
+            fingerprint: 0,
+            check: NetworkCheck::default(),
+            host,
+        }
+    }
+
+    fn path(from: u128, to: u128, port: &str, packet_bytes: u32) -> BlockedPath {
+        BlockedPath {
+            from: NodeId::from_number(from),
+            to: NodeId::from_number(to),
+            port: port.to_owned(),
+            packet_bytes,
+        }
+    }
+
+    #[test]
+    fn blocked_ports_name_their_direction() {
+        let host = |blocked| HostCheck {
+            blocked,
+            ..HostCheck::default()
+        };
+        let mut down = check(3, HostCheck::default());
+        down.problem = "the node is down".to_owned();
+        let checks = [
+            check(
+                1,
+                host(vec![path(2, 1, "7946/udp", 0), path(1, 3, "7946/tcp", 0)]),
+            ),
+            check(
+                2,
+                host(vec![
+                    path(1, 2, "7946/udp", 0),
+                    path(1, 2, "4789/udp", 0),
+                    path(1, 2, "4789/udp", 1500),
+                ]),
+            ),
+            down,
+        ];
+        let found = findings(&checks, &[]);
+        let found: Vec<_> = found
+            .iter()
+            .map(|(node, finding)| format!("{node}: {}", finding.problem))
+            .collect();
+        let expected = [
+            "n3: the node is down",
+            "n1: packets from n2 to 7946/udp do not arrive",
+            "n2: packets from n1 to 7946/udp do not arrive",
+            "n2: packets from n1 to 4789/udp do not arrive, only those in the other direction",
+            "n2: packets of 1500 bytes from n1 do not arrive, but smaller ones do",
+        ];
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn remedy_depends_on_the_state_of_the_node() {
+        let mut check = check(1, HostCheck::default());
+        check.problem = "no response".to_owned();
+        for (state, expected) in [
+            (NodeState::Down, "check that the machine is on"),
+            (NodeState::Disconnected, "check that swarmd runs there"),
+            (NodeState::Unknown, "try again in a few seconds"),
+        ] {
+            let mut node = Node::new(check.node);
+            node.status.state = state;
+            let found = findings(std::slice::from_ref(&check), &[(node, true)]);
+            let remedy = &found[0].1.remedy;
+            assert!(remedy.starts_with(expected), "{state}: {remedy}");
+        }
+    }
+
+    #[test]
+    fn equal_hostnames_are_reported() {
+        let node = |number, name: &str| {
+            let mut node = Node::new(NodeId::from_number(number));
+            node.description = Some(NodeDescription {
+                hostname: name.to_owned(),
+                ..NodeDescription::default()
+            });
+            (node, true)
+        };
+        let nodes = [node(1, "debian"), node(2, "n2"), node(3, "debian")];
+        let found = findings(&[], &nodes);
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert_eq!(found[0].0, "debian");
+        assert!(found[0].1.problem.starts_with("2 nodes"), "{found:?}");
+    }
+
+    #[test]
+    fn large_clock_differences_are_reported() {
+        assert_eq!(clock(-4_000), None);
+        let problem = clock(-3_600_000).unwrap().problem;
+        assert!(problem.contains("3600 s behind"), "{problem}");
+        assert!(clock(6_000).unwrap().problem.contains("6 s ahead of"));
+    }
+}

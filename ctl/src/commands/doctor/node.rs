@@ -1,0 +1,88 @@
+//! Problems that the status of a node shows.
+
+use std::time::Duration;
+
+use proto::daemon::GetStatusResponse;
+use proto::daemon::get_status_response::State;
+use tokio::net::TcpStream;
+use types::host_check::Finding;
+
+use crate::commands::version::RELEASE;
+
+/// Time limit for connecting to a manager.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) fn check(status: &GetStatusResponse) -> Vec<Finding> {
+    // A machine can be checked before it joins a swarm, and its disk is checked with the machine.
+    let is_shown = |it: &Finding| status.state() != State::Inactive && it.check != "disk";
+    let problems = status.problems.iter().cloned().map(Finding::from);
+    let mut findings: Vec<Finding> = problems.filter(is_shown).collect();
+    if status.version != RELEASE {
+        findings.push(Finding::warning(
+            "version",
+            format!(
+                "the daemon has version {}, swarmctl {RELEASE}",
+                status.version
+            ),
+            "restart the daemon with `systemctl restart swarmd`; containers keep running",
+        ));
+    }
+    findings
+}
+
+/// Managers to which this machine cannot connect.
+pub(super) async fn unreachable_managers(status: &GetStatusResponse) -> Vec<Finding> {
+    let mut findings = vec![];
+    for address in &status.managers {
+        let connecting = TcpStream::connect(address);
+        let problem = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
+            Ok(Ok(_)) => continue,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "no response".to_owned(),
+        };
+        let remedy = format!(
+            "check that swarmd runs there, and that its firewall accepts connections to {address}"
+        );
+        let problem = format!("cannot connect to the manager at {address}: {problem}");
+        findings.push(Finding::error("managers", problem, remedy));
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn problems_of_the_daemon_and_its_version_are_reported() {
+        let problem = |check| (&Finding::error(check, "", "")).into();
+        let mut status = GetStatusResponse {
+            state: State::Active.into(),
+            version: RELEASE.to_owned(),
+            problems: vec![problem("managers"), problem("disk")],
+            ..GetStatusResponse::default()
+        };
+        let found = |status: &GetStatusResponse| -> Vec<String> {
+            let findings = check(status).into_iter();
+            findings.map(|finding| finding.check).collect()
+        };
+        assert_eq!(found(&status), ["managers"]);
+        status.version = "0.0.1".to_owned();
+        status.state = State::Inactive.into();
+        assert_eq!(found(&status), ["version"]);
+    }
+
+    #[tokio::test]
+    async fn closed_manager_port_is_reported() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let status = GetStatusResponse {
+            managers: vec![address.clone()],
+            ..GetStatusResponse::default()
+        };
+        assert!(unreachable_managers(&status).await.is_empty());
+        drop(listener);
+        let found = unreachable_managers(&status).await;
+        assert!(found[0].problem.contains(&address), "{found:?}");
+    }
+}

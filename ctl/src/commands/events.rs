@@ -1,0 +1,161 @@
+//! `swarmctl events`
+
+use clap::Args;
+use proto::convert::decode_event;
+use proto::events::WatchRequest;
+use serde_json::Value;
+use types::filter::Filter;
+use types::{Event, EventFilter, EventIndex, EventKind, Timestamp, timestamp};
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::format::{Format, json, objects};
+use crate::output;
+use crate::commands::service::logs::fixed_width;
+
+/// Show events of the swarm and its nodes as they happen
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl events
+  swarmctl events --since 1h --until 0s --filter service=web
+  swarmctl events --filter type=container --filter event=die --filter node=n3
+  swarmctl events --filter type=audit --since 24h --format json
+
+On a manager, the list contains the events of all nodes, and is the same on every manager. Other
+machines show their own containers, images, volumes and networks.")]
+pub(crate) struct Events {
+    /// Filter output, such as type=service, event=update, node=NAME or label=NAME=VALUE
+    #[arg(short, long = "filter", value_name = "KEY=VALUE")]
+    filters: Vec<Filter>,
+    /// Format output as json or a Go template such as {{.Action}}
+    #[arg(long)]
+    format: Option<Format>,
+    /// Show all events created since a timestamp (2026-01-02T13:23:37Z) or relative time (42m)
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Stream events until a timestamp or relative time
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// Continue after the event with this index, which --format '{{.Index}}' shows
+    #[arg(long, value_name = "INDEX", conflicts_with = "since")]
+    after: Option<EventIndex>,
+}
+
+impl Events {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let filter = EventFilter::new(self.filters.clone())?;
+        let filters = self.filters.iter();
+        let now = Timestamp::now();
+        let request = WatchRequest {
+            filters: filters
+                .map(|it| format!("{}={}", it.key, it.value))
+                .collect(),
+            after: self
+                .after
+                .map_or_else(String::new, |after| after.to_string()),
+            since: point("since", self.since.as_deref(), now)?,
+            until: point("until", self.until.as_deref(), now)?,
+        };
+        let mut client = host.connect().await?.events();
+        let batches = match filter.requests(EventKind::Audit) {
+            true => client.watch_audit(request).await?,
+            false => client.watch(request).await?,
+        };
+        let mut batches = batches.into_inner();
+        let mut last = self.after;
+        while let Some(batch) = batches.message().await? {
+            if batch.missed > 0 {
+                let missed = batch.missed;
+                output::note(format!(
+                    "warning: missed {missed} events: the output is too slow"
+                ));
+            }
+            let mut text = String::new();
+            for event in batch.events {
+                let event = decode_event(&event)?;
+                last = Some(event.index);
+                text.push_str(&self.describe(&event)?);
+            }
+            output::write(&text)?;
+        }
+        if self.until.is_some() {
+            return Ok(());
+        }
+        let problem = "the manager has stopped".to_owned();
+        Err(Error::Failed(match last {
+            Some(last) => format!("{problem}: continue with --after {last}"),
+            None => problem,
+        }))
+    }
+
+    /// The line of an event.
+    fn describe(&self, event: &Event) -> Result<String, Error> {
+        let Some(format) = &self.format else {
+            return Ok(line(event) + "\n");
+        };
+        objects(&[document(event)], Some(format))
+    }
+}
+
+/// The event in the format of Docker's API, with its index and node.
+fn document(event: &Event) -> Value {
+    let mut document = json(event);
+    if let Value::Object(fields) = &mut document {
+        fields.insert("Index".to_owned(), event.index.to_string().into());
+        let node = event.node.map(|node| node.to_string());
+        fields.insert("Node".to_owned(), node.unwrap_or_default().into());
+        // Docker's templates have these names, too.
+        for (name, value) in [("ID", &event.id), ("Status", &event.action)] {
+            fields.insert(name.to_owned(), value.as_str().into());
+        }
+    }
+    document
+}
+
+/// `TIME TYPE ACTION ID (NAME=VALUE, …)`, as in Docker.
+fn line(event: &Event) -> String {
+    let time = fixed_width(event.time);
+    let (kind, action, id) = (event.kind, &event.action, &event.id);
+    let attributes = event.attributes.iter();
+    let attributes = attributes.map(|(name, value)| format!("{name}={value}"));
+    let attributes = attributes.collect::<Vec<_>>().join(", ");
+    let space = if id.is_empty() { "" } else { " " };
+    let line = format!("{time} {kind} {action}{space}{id} ({attributes})");
+    types::escape::value(&line).into_owned()
+}
+
+fn point(flag: &str, text: Option<&str>, now: Timestamp) -> Result<u64, Error> {
+    let Some(text) = text else {
+        return Ok(0);
+    };
+    let point = timestamp::point(text, now).map_err(|problem| {
+        Error::Usage(format!("invalid value {text:?} for --{flag}: {problem}"))
+    })?;
+    Ok(point.0.max(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_and_templates_follow_docker() {
+        let event = Event::local(
+            Timestamp(1_700_000_000_120_000_000),
+            EventKind::Container,
+            "exec_start: echo \x1b[2J",
+            "5a",
+        );
+        let event = event.with("name", "web\n").with("image", "nginx:1");
+        assert_eq!(
+            line(&event),
+            "2023-11-14T22:13:20.120000000Z container exec_start: echo \\u001b[2J 5a (image=nginx:1, \
+             name=web\\n)"
+        );
+        let format: Format = "{{.Type}} {{.Actor.Attributes.image}} {{.Index}} {{.ID}}"
+            .parse()
+            .unwrap();
+        let text = objects(&[document(&event)], Some(&format)).unwrap();
+        assert_eq!(text, "container nginx:1 0.0 5a\n");
+    }
+}

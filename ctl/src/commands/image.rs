@@ -1,0 +1,98 @@
+//! `swarmctl image`: images of the local node.
+
+mod filter;
+mod history;
+mod import;
+pub(crate) mod inspect;
+mod load;
+mod ls;
+mod prune;
+mod pull;
+mod push;
+mod rm;
+mod save;
+mod sign;
+mod tag;
+mod upload;
+mod verify;
+
+use clap::Subcommand;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+
+pub(crate) use pull::pull;
+
+/// The subcommands of `swarmctl image`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    #[command(flatten)]
+    Short(ShortCommand),
+    Inspect(inspect::Inspect),
+    #[command(alias = "list")]
+    Ls(ls::Ls),
+    Prune(prune::Prune),
+    #[command(alias = "remove")]
+    Rm(rm::Rm),
+    Sign(sign::Sign),
+    Verify(verify::Verify),
+}
+
+/// Subcommands that also exist at the top level.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ShortCommand {
+    History(history::History),
+    Import(import::Import),
+    Load(load::Load),
+    Pull(pull::Pull),
+    Push(push::Push),
+    Save(save::Save),
+    Tag(tag::Tag),
+}
+
+/// Commands of the top level.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TopCommand {
+    #[command(flatten)]
+    Short(ShortCommand),
+    Images(ls::Ls),
+    Rmi(rm::Rm),
+}
+
+impl Command {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Short(command) => command.run(host).await,
+            Self::Inspect(command) => command.run(host).await,
+            Self::Ls(command) => command.run(host).await,
+            Self::Prune(command) => command.run(host).await,
+            Self::Rm(command) => command.run(host).await,
+            Self::Sign(command) => command.run(host).await,
+            Self::Verify(command) => command.run(host).await,
+        }
+    }
+}
+
+impl ShortCommand {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::History(command) => command.run(host).await,
+            Self::Import(command) => command.run(host).await,
+            Self::Load(command) => command.run(host).await,
+            Self::Pull(command) => command.run(host).await,
+            Self::Push(command) => command.run(host).await,
+            Self::Save(command) => command.run(host).await,
+            Self::Tag(command) => command.run(host).await,
+        }
+    }
+}
+
+impl TopCommand {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Short(command) => command.run(host).await,
+            Self::Images(command) => command.run(host).await,
+            Self::Rmi(command) => command.run(host).await,
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! `swarmctl image import`
+
+use std::path::PathBuf;
+
+use clap::Args;
+use proto::daemon::ImportRequest;
+
+use super::upload::Upload;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::image_changes::ChangeFlags;
+use crate::output;
+
+/// Import a root filesystem archive as an image
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl image import rootfs.tar base:1
+  swarmctl image import --change 'CMD [\"/web\"]' --change 'ENV PORT=80' rootfs.tar.gz web:1
+  tar -c -C rootfs . | swarmctl image import - base:1")]
+pub(crate) struct Import {
+    /// Archive file, or - for standard input
+    #[arg(value_name = "ROOTFS.tar")]
+    file: PathBuf,
+    /// Image name
+    #[arg(value_name = "NAME[:TAG]")]
+    name: Option<String>,
+    #[command(flatten)]
+    changes: ChangeFlags,
+}
+
+impl Import {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let upload = Upload::open(&self.file).await?;
+        let mut images = host.connect().await?.images()?;
+        let name = self.name.unwrap_or_default();
+        let message = |chunk: Option<bytes::Bytes>| match chunk {
+            None => ImportRequest {
+                name: name.clone(),
+                changes: self.changes.change.clone(),
+                message: self.changes.message.clone(),
+                ..ImportRequest::default()
+            },
+            Some(chunk) => ImportRequest {
+                chunk: chunk.into(),
+                ..ImportRequest::default()
+            },
+        };
+        let imported = upload
+            .run(message, async |messages| images.import(messages).await)
+            .await?;
+        Ok(output::line(imported.id)?)
+    }
+}

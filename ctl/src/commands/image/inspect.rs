@@ -1,0 +1,38 @@
+//! `swarmctl image inspect`
+
+use clap::Args;
+use proto::daemon::InspectImageRequest;
+use serde_json::Value;
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output::format::Format;
+use crate::output::object::{parse, print_each};
+
+/// Display detailed information on one or more images
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl image inspect web:1
+  swarmctl image inspect --format '{{json .Config.Env}}' web:1")]
+pub(crate) struct Inspect {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "IMAGE")]
+    images: Vec<String>,
+    /// Format output as json or a Go template such as {{.Id}}
+    #[arg(short, long)]
+    format: Option<Format>,
+}
+
+impl Inspect {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let find = async |key| find(&connection, key).await;
+        print_each(self.images, self.format.as_ref(), find).await
+    }
+}
+
+pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, Error> {
+    let mut images = connection.images()?;
+    let response = images.inspect(InspectImageRequest { key }).await?;
+    parse(&response.into_inner().json)
+}

@@ -1,0 +1,185 @@
+//! `swarmctl image ls`
+
+use clap::Args;
+use proto::daemon::{ImageSummary, ListImagesRequest};
+use types::Timestamp;
+
+use super::filter::{self, matches};
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::filter::Filters;
+use crate::output::format::{Column, Row, hidden, row, shown};
+use crate::output::human;
+use crate::flags::list::{ListFlags, help};
+use crate::output::task_list::truncate;
+
+const COLUMNS: [Column; 7] = [
+    shown("Repository", "REPOSITORY"),
+    shown("Tag", "TAG"),
+    hidden("Digest", "DIGEST"),
+    shown("ID", "IMAGE ID"),
+    shown("CreatedSince", "CREATED"),
+    shown("Size", "SIZE"),
+    hidden("CreatedAt", "CREATED AT"),
+];
+
+/// Length of an ID in tables.
+const ID_LEN: usize = 12;
+/// Placeholder for a missing name.
+const NONE: &str = "<none>";
+
+/// List images
+#[derive(Args, Debug)]
+#[command(mut_args(help(
+    "before, dangling, label, label!, reference, since or until",
+    "{{.Repository}}:{{.Tag}}"
+)))]
+#[command(after_help = "Examples:
+  swarmctl image ls
+  swarmctl image ls --format '{{.Repository}}:{{.Tag}}'
+  swarmctl image ls --filter 'reference=*/team/web:1.*'
+  swarmctl image ls --filter label=team=shop --filter until=24h")]
+pub(crate) struct Ls {
+    /// Filter output by repository and tag
+    #[arg(value_name = "REPOSITORY[:TAG]")]
+    reference: Option<String>,
+    /// No effect; accepted for compatibility with Docker
+    #[arg(short, long)]
+    all: bool,
+    #[command(flatten)]
+    list: ListFlags,
+    /// Show digests
+    #[arg(long, conflicts_with = "format")]
+    digests: bool,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+}
+
+impl Ls {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let filters = Filters::new(&self.list.filters, &filter::KEYS)?;
+        let mut images = host.connect().await?.images()?;
+        let mut list = images.list(ListImagesRequest {}).await?.into_inner().images;
+        let now = Timestamp::now();
+        filter::select(&mut list, &filters, now)?;
+        let rows = self.rows(list, &filters, now);
+        let mut columns = COLUMNS;
+        if self.digests {
+            columns[2] = shown("Digest", "DIGEST");
+        }
+        self.list.print(&columns, rows)
+    }
+
+    fn rows(
+        &self,
+        mut images: Vec<ImageSummary>,
+        filters: &Filters<'_>,
+        now: Timestamp,
+    ) -> Vec<Row> {
+        images.sort_by(|a, b| {
+            b.created
+                .cmp(&a.created)
+                .then_with(|| a.names.cmp(&b.names))
+        });
+        let mut rows = vec![];
+        for image in images {
+            let mut names: Vec<(&str, &str)> = image.names.iter().map(|name| split(name)).collect();
+            if names.is_empty() {
+                names.push((NONE, NONE));
+            }
+            names.retain(|name| {
+                self.reference
+                    .as_deref()
+                    .is_none_or(|reference| matches(reference, *name))
+                    && filters.any("reference", |reference| matches(reference, *name))
+            });
+            if self.list.quiet {
+                // Images with several names are listed once.
+                names.truncate(1);
+            }
+            rows.extend(names.into_iter().map(|name| self.row(&image, name, now)));
+        }
+        rows
+    }
+
+    fn row(&self, image: &ImageSummary, (repository, tag): (&str, &str), now: Timestamp) -> Row {
+        let plain = image.id.strip_prefix("sha256:").unwrap_or(&image.id);
+        let id = if self.no_trunc {
+            image.id.clone()
+        } else {
+            truncate(plain, ID_LEN)
+        };
+        let created = Timestamp(image.created);
+        let since = if created.is_set() {
+            human::ago(now, created)
+        } else {
+            "N/A".to_owned()
+        };
+        row(
+            &COLUMNS,
+            [
+                repository.into(),
+                tag.into(),
+                image.digests.first().map_or(NONE, String::as_str).into(),
+                id.into(),
+                since.into(),
+                human::size(image.size_bytes).into(),
+                created.to_string().into(),
+            ],
+        )
+    }
+}
+
+/// Splits a name into repository and tag. A colon before the last slash belongs to a port.
+fn split(name: &str) -> (&str, &str) {
+    match name.rsplit_once(':') {
+        Some((repository, tag)) if !tag.contains('/') => (repository, tag),
+        Some(_) | None => (name, NONE),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::format::list;
+
+    #[test]
+    fn table_matches_docker() {
+        let image = |id: &str, names: &[&str], created| ImageSummary {
+            id: format!("sha256:{}", id.repeat(64)),
+            names: names.iter().map(ToString::to_string).collect(),
+            created: Timestamp::from_secs(created).0,
+            size_bytes: 12_345_678,
+            ..ImageSummary::default()
+        };
+        let images = vec![
+            image("a", &["web:1", "r:5000/web:2"], 100),
+            image("b", &[], 90),
+        ];
+        let show = |reference: Option<&str>, quiet| {
+            let ls = Ls {
+                reference: reference.map(str::to_owned),
+                all: false,
+                list: ListFlags {
+                    quiet,
+                    ..ListFlags::default()
+                },
+                digests: false,
+                no_trunc: false,
+            };
+            let filters = Filters::new(&[], &[]).unwrap();
+            let rows = ls.rows(images.clone(), &filters, Timestamp::from_secs(130));
+            list(&COLUMNS, rows, None, quiet).unwrap()
+        };
+        assert_eq!(
+            show(None, false),
+            "REPOSITORY   TAG       IMAGE ID       CREATED          SIZE\n\
+             web          1         aaaaaaaaaaaa   30 seconds ago   12.3MB\n\
+             r:5000/web   2         aaaaaaaaaaaa   30 seconds ago   12.3MB\n\
+             <none>       <none>    bbbbbbbbbbbb   40 seconds ago   12.3MB\n"
+        );
+        assert_eq!(show(Some("r:5000/web"), false).lines().count(), 2);
+        assert_eq!(show(None, true), "aaaaaaaaaaaa\nbbbbbbbbbbbb\n");
+    }
+}

@@ -1,0 +1,69 @@
+//! `swarmctl image prune`
+
+use clap::Args;
+use proto::daemon::{ListImagesRequest, PruneImagesRequest, PruneImagesResponse};
+use types::Timestamp;
+
+use super::filter;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::filter::{Filter, Filters};
+use crate::output;
+use crate::flags::prune::{PruneFlags, help, print_reclaimed, selects_all};
+
+/// Remove unused images
+#[derive(Args, Debug)]
+#[command(mut_args(help("dangling, label, label! or until")))]
+#[command(after_help = "Examples:
+  swarmctl image prune
+  swarmctl image prune --all --force --filter until=240h")]
+pub(crate) struct Prune {
+    /// Remove all images that no task uses, not just those without a name
+    #[arg(short, long)]
+    all: bool,
+    #[command(flatten)]
+    flags: PruneFlags,
+}
+
+impl Prune {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let keys = ["dangling", "label", "label!", "until"];
+        let filters = self.flags.filters(&keys)?;
+        // As in Docker, `dangling=false` selects all images.
+        let all = selects_all(self.all, &filters, "dangling", false)?;
+        let what = if all {
+            "all images that no task uses"
+        } else {
+            "all images without a name"
+        };
+        if !self.flags.confirm(&format!("This will remove {what}."))? {
+            return Ok(());
+        }
+        let mut images = host.connect().await?.images()?;
+        let mut request = PruneImagesRequest { all, ids: vec![] };
+        let others = self.flags.filters.iter();
+        let others = others.filter(|filter| !filter.is("dangling"));
+        let others: Vec<Filter> = others.cloned().collect();
+        if !others.is_empty() {
+            let mut list = images.list(ListImagesRequest {}).await?.into_inner().images;
+            filter::select(
+                &mut list,
+                &Filters::new(&others, &filter::KEYS)?,
+                Timestamp::now(),
+            )?;
+            request.ids = list.into_iter().map(|image| image.id).collect();
+        }
+        let pruned = match others.is_empty() || !request.ids.is_empty() {
+            true => images.prune(request).await?.into_inner(),
+            // Without IDs, the request would select all images.
+            false => PruneImagesResponse::default(),
+        };
+        for name in pruned.untagged {
+            output::line(format!("Untagged: {name}"))?;
+        }
+        for id in pruned.deleted {
+            output::line(format!("Deleted: {id}"))?;
+        }
+        print_reclaimed(pruned.reclaimed_bytes)
+    }
+}

@@ -1,0 +1,183 @@
+//! `swarmctl image pull`
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
+
+use clap::Args;
+use proto::daemon::images_client::ImagesClient;
+use proto::daemon::{ListTagsRequest, PullRequest, PulledImage, pull_response};
+use tonic::transport::Channel;
+use types::image::Reference;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::human;
+use crate::output;
+use crate::commands::registry as credentials;
+
+/// Length of a layer's digest in the progress.
+const LAYER_LEN: usize = 12;
+
+/// Download images from a registry
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl image pull nginx:1.29
+  swarmctl image pull --all-tags registry.example.com/team/web")]
+pub(crate) struct Pull {
+    /// Image, with a tag or a digest
+    #[arg(value_name = "NAME[:TAG|@DIGEST]")]
+    image: String,
+    /// Download all tags of the repository
+    #[arg(short, long)]
+    all_tags: bool,
+    /// Only display the name of the image
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl Pull {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let image = reference(&self.image)?;
+        let json = user_credentials(&image);
+        let mut images = host.connect().await?.images()?;
+        let mut names = vec![image.clone().with_default_tag()];
+        if self.all_tags {
+            if image.tag().is_some() || image.digest().is_some() {
+                let problem = "--all-tags requires a repository without tag and digest";
+                return Err(Error::Usage(problem.to_owned()));
+            }
+            let request = ListTagsRequest {
+                repository: image.canonical(),
+                credentials: json.clone(),
+            };
+            let tags = images.list_tags(request).await?.into_inner().tags;
+            // Some registries list digests too.
+            let names_of_tags = tags.iter().map(|tag| image.clone().with_tag(tag));
+            names = names_of_tags.filter_map(Result::ok).collect();
+        }
+        for name in names {
+            let pulled = download(&mut images, &name, &json, self.quiet).await?;
+            self.done(&name, &pulled)?;
+        }
+        Ok(())
+    }
+
+    fn done(&self, name: &Reference, image: &PulledImage) -> Result<(), Error> {
+        if !self.quiet {
+            output::line(format!("Digest: {}", image.digest))?;
+        }
+        output::line(name.canonical())?;
+        Ok(())
+    }
+}
+
+/// The user's credentials for the registry of an image, as the daemon reads them.
+pub(super) fn user_credentials(image: &Reference) -> Vec<u8> {
+    let credentials = credentials::credentials(image.domain());
+    let credentials = credentials.map(|it| credentials::json(&it));
+    credentials.unwrap_or_default()
+}
+
+/// Downloads the image of a new container, with progress on standard error.
+pub(crate) async fn pull(
+    images: &mut ImagesClient<Channel>,
+    name: &str,
+    is_quiet: bool,
+) -> Result<(), Error> {
+    let name = reference(name)?.with_default_tag();
+    let credentials = user_credentials(&name);
+    download(images, &name, &credentials, is_quiet).await?;
+    Ok(())
+}
+
+async fn download(
+    images: &mut ImagesClient<Channel>,
+    name: &Reference,
+    credentials: &[u8],
+    is_quiet: bool,
+) -> Result<PulledImage, Error> {
+    let request = PullRequest {
+        name: name.canonical(),
+        credentials: credentials.to_owned(),
+    };
+    let mut responses = images.pull(request).await?.into_inner();
+    let mut progress = Progress::new(is_quiet);
+    let mut pulled = None;
+    while let Some(response) = responses.message().await? {
+        match response.response {
+            Some(pull_response::Response::Layer(layer)) => {
+                progress.update(layer.layer, layer.bytes);
+            }
+            Some(pull_response::Response::Image(image)) => {
+                progress.finish();
+                pulled = Some(image);
+            }
+            None => {}
+        }
+    }
+    let interrupted = || Error::Failed(format!("the download of {name} was interrupted"));
+    pulled.ok_or_else(interrupted)
+}
+
+/// Parses an image name for a registry.
+pub(super) fn reference(text: &str) -> Result<Reference, Error> {
+    if text == "scratch" {
+        let problem = "'scratch' is a reserved name: it means an empty image";
+        return Err(Error::Usage(problem.to_owned()));
+    }
+    text.parse()
+        .map_err(|error| Error::Usage(format!("{text:?} is not an image name: {error}")))
+}
+
+/// Shows the layers of a pull: redrawn on a terminal, one line per layer elsewhere.
+struct Progress {
+    layers: BTreeMap<String, u64>,
+    is_quiet: bool,
+    width: Option<usize>,
+    drawn: usize,
+}
+
+impl Progress {
+    fn new(is_quiet: bool) -> Self {
+        let size = terminal_size::terminal_size_of(std::io::stderr());
+        let width = size.map(|(width, _)| usize::from(width.0));
+        Self {
+            layers: BTreeMap::new(),
+            is_quiet,
+            width: width.filter(|_| std::io::stderr().is_terminal()),
+            drawn: 0,
+        }
+    }
+
+    fn update(&mut self, layer: String, bytes: u64) {
+        let is_new = self.layers.insert(layer.clone(), bytes).is_none();
+        if self.width.is_some() {
+            self.draw("Downloading");
+        } else if is_new && !self.is_quiet {
+            output::note(format!("{}: Downloading", short(&layer)));
+        }
+    }
+
+    fn finish(&mut self) {
+        if self.width.is_some() {
+            self.draw("Pull complete");
+        }
+    }
+
+    fn draw(&mut self, state: &str) {
+        let Some(width) = self.width.filter(|_| !self.is_quiet) else {
+            return;
+        };
+        let line = |(layer, bytes): (&String, &u64)| {
+            format!("{}: {state} {}", short(layer), human::size(*bytes))
+        };
+        let lines: Vec<String> = self.layers.iter().map(line).collect();
+        output::redraw(output::Stream::Stderr, self.drawn, &lines, width);
+        self.drawn = lines.len();
+    }
+}
+
+fn short(digest: &str) -> &str {
+    let hex = digest.strip_prefix("sha256:").unwrap_or(digest);
+    hex.get(..LAYER_LEN).unwrap_or(hex)
+}

@@ -1,0 +1,110 @@
+//! `swarmctl image push`
+
+use std::path::PathBuf;
+
+use clap::Args;
+use proto::daemon::images_client::ImagesClient;
+use proto::daemon::{ListImagesRequest, PushRequest, push_response};
+use signature::PrivateKey;
+use tonic::transport::Channel;
+use types::image::Reference;
+
+use super::pull::{reference, user_credentials};
+use super::sign::sign;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::flags::signing_keys;
+
+/// Upload an image to a registry
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl image tag web:1 registry.example.com/team/web:1
+  swarmctl image push registry.example.com/team/web:1
+  swarmctl image push --sign-by cosign.key registry.example.com/team/web:1")]
+pub(crate) struct Push {
+    /// Image, whose name contains the registry
+    #[arg(value_name = "NAME[:TAG]")]
+    image: String,
+    /// Upload all tags of the repository
+    #[arg(short, long)]
+    all_tags: bool,
+    /// Only display the digest
+    #[arg(short, long)]
+    quiet: bool,
+    /// Sign the image with this private key; its password is read from the terminal or `COSIGN_PASSWORD`
+    #[arg(long, value_name = "FILE")]
+    sign_by: Option<PathBuf>,
+}
+
+impl Push {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let image = reference(&self.image)?;
+        let key = self
+            .sign_by
+            .as_deref()
+            .map(signing_keys::private)
+            .transpose()?;
+        let credentials = user_credentials(&image);
+        let mut images = host.connect().await?.images()?;
+        if !self.all_tags {
+            let image = image.with_default_tag();
+            return self
+                .push(&mut images, &image, &credentials, key.as_ref())
+                .await;
+        }
+        if image.tag().is_some() || image.digest().is_some() {
+            let message = "a name with a tag cannot be combined with --all-tags";
+            return Err(Error::Usage(message.to_owned()));
+        }
+        let list = images.list(ListImagesRequest {}).await?.into_inner().images;
+        let names = list.iter().flat_map(|image| &image.names);
+        let mut names: Vec<Reference> = names.filter_map(|name| name.parse().ok()).collect();
+        names.retain(|name| name.is_same_repository(&image));
+        if names.is_empty() {
+            return Err(Error::Usage(format!("No such image: {image}")));
+        }
+        for name in names {
+            self.push(&mut images, &name, &credentials, key.as_ref())
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn push(
+        &self,
+        images: &mut ImagesClient<Channel>,
+        image: &Reference,
+        credentials: &[u8],
+        key: Option<&PrivateKey>,
+    ) -> Result<(), Error> {
+        let request = PushRequest {
+            name: image.canonical(),
+            credentials: credentials.to_vec(),
+        };
+        let mut responses = images.push(request).await?.into_inner();
+        while let Some(response) = responses.message().await? {
+            match response.response {
+                Some(push_response::Response::Layer(layer)) if !self.quiet => {
+                    output::note(format!("{}: {}", layer.digest, layer.status));
+                }
+                Some(push_response::Response::Digest(digest)) => {
+                    output::line(if self.quiet {
+                        digest.clone()
+                    } else {
+                        format!("{}: digest: {digest}", image.tag().unwrap_or_default())
+                    })?;
+                    if let Some(key) = key {
+                        let line =
+                            sign(images, key, image, &digest, Some(credentials.to_vec())).await?;
+                        if !self.quiet {
+                            output::note(line);
+                        }
+                    }
+                }
+                Some(push_response::Response::Layer(_)) | None => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,50 @@
+//! `swarmctl image rm`
+
+use clap::Args;
+use proto::daemon::RemoveImageRequest;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+
+/// Remove one or more images
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl image rm web:1
+  swarmctl image rm --force 4f1c2a9b")]
+pub(crate) struct Rm {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "IMAGE")]
+    images: Vec<String>,
+    /// Remove an image that has several names
+    #[arg(short, long)]
+    force: bool,
+}
+
+impl Rm {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut images = host.connect().await?.images()?;
+        let mut errors = vec![];
+        for key in self.images {
+            match images
+                .remove(RemoveImageRequest {
+                    key,
+                    force: self.force,
+                })
+                .await
+            {
+                Ok(response) => {
+                    let response = response.into_inner();
+                    for name in response.untagged {
+                        output::line(format!("Untagged: {name}"))?;
+                    }
+                    for id in response.deleted {
+                        output::line(format!("Deleted: {id}"))?;
+                    }
+                }
+                Err(status) => errors.push(status.into()),
+            }
+        }
+        Error::join(errors)
+    }
+}

@@ -1,0 +1,36 @@
+//! `swarmctl image save`
+
+use std::path::PathBuf;
+
+use clap::Args;
+use proto::daemon::SaveRequest;
+
+use crate::output::archive::ArchiveOutput;
+use crate::connection::connect::Host;
+use crate::error::Error;
+
+/// Save images to an archive
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl image save --output web.tar web:1
+  swarmctl image save web:1 | gzip > web.tar.gz")]
+pub(crate) struct Save {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "IMAGE")]
+    images: Vec<String>,
+    /// Write to a file [default: standard output]
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+}
+
+impl Save {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let output = ArchiveOutput::new(self.output)?;
+        let mut images = host.connect().await?.images()?;
+        let request = SaveRequest { keys: self.images };
+        let mut chunks = images.save(request).await?.into_inner();
+        output
+            .write(async || Ok(chunks.message().await?.map(|it| it.chunk)))
+            .await
+    }
+}

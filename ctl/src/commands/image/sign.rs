@@ -1,0 +1,74 @@
+//! `swarmctl image sign`
+
+use std::path::PathBuf;
+
+use clap::Args;
+use proto::daemon::images_client::ImagesClient;
+use proto::daemon::{AddSignatureRequest, ListImagesRequest};
+use signature::PrivateKey;
+use tonic::transport::Channel;
+use types::image::Reference;
+
+use super::pull::reference;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::flags::signing_keys;
+
+/// Sign an image of this node, without a registry
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl image sign --key cosign.key shop:1
+
+Other nodes receive the signature when they run the image. `image push --sign-by` signs an image
+in a registry. The password of the key is read from the terminal or from COSIGN_PASSWORD.")]
+pub(crate) struct Sign {
+    /// Image on this node
+    #[arg(value_name = "NAME[:TAG|@DIGEST]")]
+    image: String,
+    /// File with the private key
+    #[arg(long, value_name = "FILE")]
+    key: PathBuf,
+}
+
+impl Sign {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let image = reference(&self.image)?.with_default_tag();
+        let key = signing_keys::private(&self.key)?;
+        let mut images = host.connect().await?.images()?;
+        let list = images.list(ListImagesRequest {}).await?.into_inner().images;
+        let named = list.iter().find(|it| it.names.contains(&image.to_string()));
+        // Services are pinned to the first digest.
+        let first = named.and_then(|it| it.digests.first()).map(String::as_str);
+        let Some(digest) = image.digest().or(first) else {
+            return Err(Error::Failed(format!("No such image: {image}")));
+        };
+        output::line(sign(&mut images, &key, &image, digest, None).await?)?;
+        Ok(())
+    }
+}
+
+/// Signs a digest of an image, and returns a line for the user. With `credentials`, which can be empty, the
+/// signature is uploaded too.
+pub(super) async fn sign(
+    images: &mut ImagesClient<Channel>,
+    key: &PrivateKey,
+    image: &Reference,
+    digest: &str,
+    credentials: Option<Vec<u8>>,
+) -> Result<String, Error> {
+    let (Ok(name), Ok(digest)) = (image.clone().pinned_to(digest), digest.parse()) else {
+        return Err(Error::Failed(format!(
+            "cannot sign {digest}: it is not a SHA-256 digest"
+        )));
+    };
+    let request = AddSignatureRequest {
+        name: name.canonical(),
+        signature: Some((&key.sign(image, digest)).into()),
+        public_key: key.public_key().pem(),
+        push: credentials.is_some(),
+        credentials: credentials.unwrap_or_default(),
+    };
+    images.add_signature(request).await?;
+    Ok(format!("Signed {name} with key {}", key.public_key().id()))
+}

@@ -1,0 +1,285 @@
+//! `swarmctl info`
+
+mod health;
+
+use clap::Args;
+use proto::control::{
+    GetClusterRequest, GetNodeRequest, ListNetworksRequest, ListNodesRequest, ListServicesRequest,
+};
+use proto::daemon::get_status_response::State;
+use proto::daemon::{GetStatusRequest, GetStatusResponse};
+use proto::objects::NodeRole;
+use serde_json::{Value, json};
+use types::host_check::Finding;
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output::format::{Format, print_objects};
+use crate::output;
+
+/// Display the swarm status of this node
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl info
+  swarmctl info --format '{{.Swarm.LocalNodeState}}'")]
+pub(crate) struct Info {
+    /// Format output as json or a Go template such as {{.Swarm.NodeID}}
+    #[arg(short, long)]
+    format: Option<Format>,
+}
+
+/// Cluster information that only managers provide.
+#[derive(Default)]
+struct ClusterSummary {
+    /// Problems of nodes and services.
+    problems: Vec<Finding>,
+    nodes: usize,
+    managers: usize,
+    history_limit: i64,
+    heartbeat: std::time::Duration,
+    replace_after: std::time::Duration,
+    disconnect_grace: std::time::Duration,
+    timeout_factor: u32,
+    trusted_keys: Vec<types::trust::TrustedKey>,
+}
+
+impl Info {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let status = if connection.is_remote() {
+            remote_status(&connection).await?
+        } else {
+            let mut daemon = connection.daemon()?;
+            daemon.get_status(GetStatusRequest {}).await?.into_inner()
+        };
+        let manages = status.state() == State::Active && status.role() == NodeRole::Manager;
+        let summary = if manages {
+            Some(summary(&connection).await)
+        } else {
+            None
+        };
+        let health = health::line(&status, summary.as_ref());
+        let summary = summary.and_then(Result::ok);
+        match &self.format {
+            None => Ok(output::write(&page(&status, summary.as_ref(), &health))?),
+            Some(format) => {
+                let object = object(&status, summary.as_ref(), &health);
+                print_objects(&[object], Some(format))
+            }
+        }
+    }
+}
+
+/// Status of a remote manager, read from the cluster state.
+pub(crate) async fn remote_status(connection: &Connection) -> Result<GetStatusResponse, Error> {
+    let mut control = connection.control();
+    let key = "self".to_owned();
+    let node = control.get_node(GetNodeRequest { key }).await?.into_inner();
+    let node = node.node.and_then(|view| view.node).unwrap_or_default();
+    let cluster = control.get_cluster(GetClusterRequest {}).await?;
+    let cluster = cluster.into_inner().cluster.unwrap_or_default();
+    Ok(GetStatusResponse {
+        state: State::Active.into(),
+        node_id: node.id,
+        cluster_id: cluster.id,
+        role: NodeRole::Manager.into(),
+        advertise_addr: node.manager_status.unwrap_or_default().addr,
+        version: node.description.unwrap_or_default().engine_version,
+        managers: cluster.managers,
+        ..GetStatusResponse::default()
+    })
+}
+
+/// Reads the cluster information. Fails if the swarm has no leader.
+async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
+    let mut control = connection.control();
+    let nodes = control
+        .list_nodes(ListNodesRequest::default())
+        .await?
+        .into_inner()
+        .nodes;
+    let services = control
+        .list_services(ListServicesRequest::default())
+        .await?;
+    let networks = control
+        .list_networks(ListNetworksRequest::default())
+        .await?
+        .into_inner()
+        .networks;
+    let cluster = control
+        .get_cluster(GetClusterRequest {})
+        .await?
+        .into_inner()
+        .cluster;
+    let cluster = cluster.unwrap_or_default();
+    let spec = cluster.spec.unwrap_or_default();
+    let grace = spec.disconnect_grace;
+    let is_manager = |view: &&proto::control::NodeView| {
+        view.node
+            .as_ref()
+            .is_some_and(|node| node.manager_status.is_some())
+    };
+    Ok(ClusterSummary {
+        problems: health::problems(&nodes, &services.into_inner().services, &networks),
+        nodes: nodes.len(),
+        managers: nodes.iter().filter(is_manager).count(),
+        history_limit: spec.task_history_limit,
+        heartbeat: std::time::Duration::from_nanos(spec.heartbeat_period),
+        replace_after: std::time::Duration::from_nanos(
+            spec.replace_after.unwrap_or(grace).min(grace),
+        ),
+        disconnect_grace: std::time::Duration::from_nanos(grace),
+        timeout_factor: cluster.timeout_factor.max(1),
+        trusted_keys: { spec.trusted_keys.into_iter() }
+            .map(TryInto::try_into)
+            .collect::<Result<_, _>>()?,
+    })
+}
+
+fn state(status: &GetStatusResponse) -> &'static str {
+    match status.state() {
+        State::Inactive => "inactive",
+        State::Pending => "pending",
+        State::Active => "active",
+        State::Error => "error",
+        State::Locked => "locked",
+    }
+}
+
+fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &str) -> String {
+    let mut lines = vec![
+        format!("Server Version: {}", status.version),
+        format!("Swarm: {}", state(status)),
+    ];
+    if status.pid != 0 {
+        lines.insert(1, format!("Server PID: {}", status.pid));
+    }
+    if !health.is_empty() {
+        lines.push(format!(" Health: {health}"));
+    }
+    if !status.error.is_empty() {
+        lines.push(format!(" Error: {}", status.error));
+    }
+    if !status.node_id.is_empty() {
+        lines.push(format!(" NodeID: {}", status.node_id));
+        lines.push(format!(
+            " Is Manager: {}",
+            status.role() == NodeRole::Manager
+        ));
+        lines.push(format!(" ClusterID: {}", status.cluster_id));
+    }
+    if let Some(summary) = summary {
+        lines.push(format!(" Managers: {}", summary.managers));
+        lines.push(format!(" Nodes: {}", summary.nodes));
+        lines.push(" Orchestration:".to_owned());
+        lines.push(format!(
+            "  Task History Retention Limit: {}",
+            summary.history_limit
+        ));
+        lines.push(" Raft:".to_owned());
+        lines.push(format!("  Timeout Factor: {}", summary.timeout_factor));
+        lines.push(" Dispatcher:".to_owned());
+        for (name, time) in [
+            ("Heartbeat Period", summary.heartbeat),
+            ("Replace After", summary.replace_after),
+            ("Disconnect Grace", summary.disconnect_grace),
+        ] {
+            lines.push(format!("  {name}: {}", crate::output::human::go_duration(time)));
+        }
+        if !summary.trusted_keys.is_empty() {
+            lines.push(" Trusted Keys:".to_owned());
+            let keys = summary
+                .trusted_keys
+                .iter()
+                .map(crate::flags::signing_keys::describe);
+            lines.extend(keys.map(|key| format!("  {key}")));
+        }
+    }
+    if !status.advertise_addr.is_empty() {
+        lines.push(format!(" Node Address: {}", status.advertise_addr));
+    }
+    if !status.managers.is_empty() {
+        lines.push(" Manager Addresses:".to_owned());
+        lines.extend(status.managers.iter().map(|addr| format!("  {addr}")));
+    }
+    if !status.wireguard.is_empty() {
+        lines.push(format!("WireGuard: {}", status.wireguard));
+    }
+    let mut page = String::new();
+    lines
+        .iter()
+        .for_each(|line| output::push_line(&mut page, line));
+    page
+}
+
+/// The status in the format of Docker's API.
+fn object(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &str) -> Value {
+    json!({
+        "ServerVersion": status.version,
+        "WireGuard": status.wireguard,
+        "Swarm": {
+            "NodeID": status.node_id,
+            "NodeAddr": status.advertise_addr,
+            "LocalNodeState": state(status),
+            "ControlAvailable": status.role() == NodeRole::Manager && state(status) == "active",
+            "Error": status.error,
+            "Health": health,
+            "RemoteManagers": status.managers.iter().map(|addr| json!({ "Addr": addr }))
+                .collect::<Vec<_>>(),
+            "Nodes": summary.map_or(0, |summary| summary.nodes),
+            "Managers": summary.map_or(0, |summary| summary.managers),
+            "RaftTimeoutFactor": summary.map_or(0, |summary| summary.timeout_factor),
+            "Cluster": { "ID": status.cluster_id },
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn managers_show_cluster_information() {
+        let none = GetStatusResponse {
+            version: "0.1.0".into(),
+            pid: 7,
+            ..Default::default()
+        };
+        assert_eq!(
+            page(&none, None, ""),
+            "Server Version: 0.1.0\nServer PID: 7\nSwarm: inactive\n"
+        );
+        let manager = GetStatusResponse {
+            state: State::Active.into(),
+            node_id: "n".into(),
+            cluster_id: "c".into(),
+            role: NodeRole::Manager.into(),
+            advertise_addr: "10.0.0.1:2377".into(),
+            managers: vec!["10.0.0.1:2377".into()],
+            wireguard: "kernel".into(),
+            ..none
+        };
+        let summary = ClusterSummary {
+            trusted_keys: vec![],
+            problems: vec![],
+            nodes: 5,
+            managers: 3,
+            history_limit: 5,
+            heartbeat: std::time::Duration::from_secs(1),
+            ..ClusterSummary::default()
+        };
+        let page = page(&manager, Some(&summary), "healthy");
+        for line in [
+            " Health: healthy",
+            " Is Manager: true",
+            " Nodes: 5",
+            "  Heartbeat Period: 1s",
+            "  10.0.0.1:2377",
+            "WireGuard: kernel",
+        ] {
+            assert!(page.lines().any(|it| it == line), "{line}: {page}");
+        }
+        let object = object(&manager, Some(&summary), "healthy");
+        assert_eq!(object["Swarm"]["ControlAvailable"], true);
+    }
+}

@@ -1,0 +1,192 @@
+//! `swarmctl inspect`: objects of any type.
+
+use clap::{Args, ValueEnum};
+use proto::control::GetTaskRequest;
+use serde_json::Value;
+use tonic::Code;
+use types::{ConfigId, SecretId, Task};
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output::format::{Format, json};
+use crate::output::object::{container, print_each};
+use crate::commands::{content, image, network, node, service, volume};
+
+/// Label of a container with the name of its service.
+const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
+
+/// Return low-level information on objects of any type
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl inspect web.1
+  swarmctl inspect --format '{{.State.Status}}' web.1
+  swarmctl inspect --type network web
+
+Several objects can have the same name: --type selects one of them.")]
+pub(crate) struct Inspect {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "OBJECT")]
+    keys: Vec<String>,
+    /// Format output as json or a Go template such as {{.State.Status}}
+    #[arg(short, long)]
+    format: Option<Format>,
+    /// Display total file sizes if the type is container
+    #[arg(short, long)]
+    size: bool,
+    /// Only inspect objects of the given type
+    #[arg(long = "type", value_enum, value_name = "TYPE")]
+    kind: Option<Kind>,
+}
+
+/// Types of objects, in the order of Docker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Kind {
+    Container,
+    Image,
+    Network,
+    Volume,
+    Service,
+    Task,
+    Node,
+    Secret,
+    Config,
+}
+
+impl Inspect {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let (kind, with_size) = (self.kind, self.size);
+        print_each(self.keys, self.format.as_ref(), async |key| match kind {
+            Some(kind) => kind.find(&connection, key, with_size).await,
+            None => find(&connection, key, with_size).await,
+        })
+        .await
+    }
+}
+
+/// Finds the only object with this key.
+async fn find(connection: &Connection, key: String, with_size: bool) -> Result<Value, Error> {
+    let (mut found, mut ambiguous) = (vec![], None);
+    for kind in Kind::value_variants() {
+        match kind.find(connection, key.clone(), with_size).await {
+            // The name of a service also selects its only container.
+            Ok(object) if *kind == Kind::Container && is_of_service(&object, &key) => {}
+            Ok(object) => found.push((*kind, object)),
+            // Workers do not know the objects of the swarm, and remote managers not those of a node.
+            Err(error) if error.is_missing() || error.needs_manager() => {}
+            Err(Error::Usage(_)) if connection.is_remote() => {}
+            Err(Error::Refused(status)) if status.code() == Code::FailedPrecondition => {
+                ambiguous.get_or_insert(Error::Refused(status));
+            }
+            // A type that is not available does not hide the object.
+            Err(_) if !found.is_empty() => {}
+            Err(error) => return Err(error),
+        }
+    }
+    match select(&key, found)? {
+        Some(object) => Ok(object),
+        None => Err(ambiguous.unwrap_or_else(|| Error::Failed(format!("No such object: {key}")))),
+    }
+}
+
+/// Selects the only object, or the only one with this complete name or ID.
+fn select(key: &str, mut found: Vec<(Kind, Value)>) -> Result<Option<Value>, Error> {
+    // A task and its container have the same names.
+    if found.iter().any(|(kind, _)| *kind == Kind::Container) {
+        found.retain(|(kind, _)| *kind != Kind::Task);
+    }
+    if found.iter().any(|(_, object)| !is_prefix(object, key)) {
+        found.retain(|(_, object)| !is_prefix(object, key));
+    }
+    if found.len() < 2 {
+        return Ok(found.pop().map(|(_, object)| object));
+    }
+    let kinds = found
+        .iter()
+        .filter_map(|(kind, _)| kind.to_possible_value());
+    let kinds: Vec<String> = kinds.map(|kind| kind.get_name().to_owned()).collect();
+    Err(Error::Failed(format!(
+        "{key} is ambiguous, because several objects have this name: use --type with one of {}",
+        kinds.join(", ")
+    )))
+}
+
+/// Whether the key is only the start of the object's ID.
+fn is_prefix(object: &Value, key: &str) -> bool {
+    let id = object["Id"].as_str().or_else(|| object["ID"].as_str());
+    let id = id.map(|id| id.trim_start_matches("sha256:"));
+    let key = key.trim_start_matches("sha256:");
+    id.is_some_and(|id| id != key && id.starts_with(key))
+}
+
+fn is_of_service(container: &Value, key: &str) -> bool {
+    container["Config"]["Labels"][SERVICE_LABEL] == key
+}
+
+impl Kind {
+    async fn find(
+        self,
+        connection: &Connection,
+        key: String,
+        with_size: bool,
+    ) -> Result<Value, Error> {
+        match self {
+            Self::Container => container(&mut connection.container(&key)?, with_size).await,
+            Self::Image => image::inspect::find(connection, key).await,
+            Self::Network => network::inspect::find(connection, key, false).await,
+            Self::Volume => volume::inspect::find(connection, key).await,
+            Self::Service => service::inspect::find(connection, key).await,
+            Self::Task => {
+                let task = connection
+                    .control()
+                    .get_task(GetTaskRequest { key })
+                    .await?;
+                let task = task.into_inner().task.unwrap_or_default();
+                Ok(json(Task::try_from(task)?))
+            }
+            Self::Node => node::inspect::find(connection, key).await,
+            Self::Secret => content::find::<SecretId>(connection, &key).await,
+            Self::Config => content::find::<ConfigId>(connection, &key).await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn names_of_several_objects_need_a_type() {
+        let object = |kind, id: &str| (kind, json!({ "Id": id }));
+        let container = object(Kind::Container, "ab12");
+        let network = object(Kind::Network, "cd34");
+        let task = object(Kind::Task, "ef56");
+        for (key, found, expected) in [
+            ("web", vec![], Ok(None)),
+            ("web", vec![network.clone()], Ok(Some("cd34"))),
+            ("web", vec![container.clone(), task], Ok(Some("ab12"))),
+            // It is the name of the network, and the start of the ID of the container.
+            (
+                "ab",
+                vec![container.clone(), network.clone()],
+                Ok(Some("cd34")),
+            ),
+            (
+                "web",
+                vec![container, network],
+                Err("one of container, network"),
+            ),
+        ] {
+            match (select(key, found), expected) {
+                (Ok(found), Ok(id)) => {
+                    let found = found.map(|it| it["Id"].as_str().unwrap().to_owned());
+                    assert_eq!(found.as_deref(), id, "{key}");
+                }
+                (Err(error), Err(words)) => assert!(error.to_string().contains(words), "{error}"),
+                (found, _) => panic!("{key}: {found:?}"),
+            }
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! `swarmctl job`: services that run to completion.
+
+mod ls;
+mod run;
+
+use clap::Subcommand;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::commands::service::{logs, ps};
+
+/// The subcommands of `swarmctl job`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Fetch the logs of a job
+    #[command(after_help = "Examples:
+  swarmctl job logs backup
+  swarmctl job logs --since 24h --timestamps backup")]
+    Logs(logs::Logs),
+    #[command(alias = "list")]
+    Ls(ls::Ls),
+    /// List the tasks of one or more jobs
+    #[command(after_help = "Examples:
+  swarmctl job ps backup
+  swarmctl job ps --no-trunc backup migrate")]
+    Ps(ps::Ps),
+    Run(run::Run),
+}
+
+impl Command {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Logs(command) => command.run(host).await,
+            Self::Ls(command) => command.run(host).await,
+            Self::Ps(command) => command.run(host).await,
+            Self::Run(command) => command.run(host).await,
+        }
+    }
+}

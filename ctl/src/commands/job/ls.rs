@@ -1,0 +1,184 @@
+//! `swarmctl job ls`
+
+use clap::Args;
+use proto::control::{JobView, ListServicesRequest, ServiceView};
+use types::service::ServiceMode;
+use types::{Service, Timestamp, filter};
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::filter::checked;
+use crate::output::format::{Column, Row, hidden, row, shown};
+use crate::flags::list::{ListFlags, help};
+use crate::output::{human, natural};
+
+const COLUMNS: [Column; 6] = [
+    hidden("ID", "ID"),
+    shown("Name", "NAME"),
+    shown("Schedule", "SCHEDULE"),
+    shown("LastRun", "LAST RUN"),
+    shown("NextRun", "NEXT RUN"),
+    shown("Status", "STATUS"),
+];
+
+const MINUTE_NANOS: u64 = 60_000_000_000;
+
+/// List jobs
+#[derive(Args, Debug)]
+#[command(mut_args(help("id, name, label or mode", "{{.Name}} {{.Status}}")))]
+#[command(after_help = "Examples:
+  swarmctl job ls
+  swarmctl job ls --format '{{.Name}} {{.NextRun}}'")]
+pub(crate) struct Ls {
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl Ls {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let filters = checked(&self.list.filters, filter::SERVICE)?;
+        let mut control = host.connect().await?.control();
+        let request = ListServicesRequest { filters };
+        let views = control.list_services(request).await?.into_inner().services;
+        let rows = rows(views, Timestamp::now())?;
+        self.list.print(&COLUMNS, rows)
+    }
+}
+
+fn rows(views: Vec<ServiceView>, now: Timestamp) -> Result<Vec<Row>, Error> {
+    let mut jobs = vec![];
+    for view in views {
+        if let (Some(service), Some(job)) = (view.service, view.job) {
+            jobs.push((Service::try_from(service)?, job, view.completed_tasks));
+        }
+    }
+    jobs.sort_by(|a, b| natural::order(&a.0.spec.name, &b.0.spec.name));
+    let rows = jobs.iter().map(|(service, job, completed)| {
+        let last = service.job_status.map(|status| status.last_execution);
+        let last = last.filter(|_| !service.awaits_first_run());
+        let next = job.next_run.map(|time| Timestamp(time).since(now));
+        row(
+            &COLUMNS,
+            [
+                service.id.to_string().into(),
+                service.spec.name.as_str().into(),
+                schedule(service).into(),
+                last.map_or_else(String::new, |time| human::ago(now, time))
+                    .into(),
+                next.map_or_else(String::new, |time| {
+                    format!("in {}", human::duration(time).to_lowercase())
+                })
+                .into(),
+                status(service, job, *completed).into(),
+            ],
+        )
+    });
+    Ok(rows.collect())
+}
+
+fn schedule(service: &Service) -> String {
+    let schedule = service.spec.schedule.as_ref();
+    let text = schedule.map(|it| format!("{} {}", it.expression.trim(), it.timezone));
+    text.unwrap_or_default().trim_end().to_owned()
+}
+
+fn status(service: &Service, job: &JobView, completed: u64) -> String {
+    let completed = match service.spec.mode {
+        ServiceMode::ReplicatedJob {
+            total_completions, ..
+        } => format!("{completed}/{total_completions} completed"),
+        _ => format!("{completed} completed"),
+    };
+    let state = match job.active_runs {
+        _ if service.awaits_first_run() => "waiting".to_owned(),
+        0 if job.has_failed => format!("failed ({completed})"),
+        0 => "completed".to_owned(),
+        1 => format!("running ({completed})"),
+        runs => format!("{runs} runs ({completed})"),
+    };
+    // The last time of the schedule came after the start of the last run. A change of the schedule sets this
+    // time too, but not to a full minute.
+    let status = service.job_status.unwrap_or_default();
+    let is_skipped = !service.awaits_first_run()
+        && status.scheduled_at > status.last_execution
+        && status.scheduled_at.0.is_multiple_of(MINUTE_NANOS);
+    match is_skipped {
+        true => format!("{state}, last time skipped"),
+        false => state,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::service::JobStatus;
+    use types::{Schedule, ServiceId, ServiceSpec};
+
+    use super::*;
+    use crate::output::format::list;
+
+    fn view(number: u128, name: &str, last: u64, job: JobView) -> ServiceView {
+        let spec = ServiceSpec {
+            name: name.into(),
+            mode: ServiceMode::ReplicatedJob {
+                max_concurrent: 1,
+                total_completions: 5,
+            },
+            schedule: job.next_run.map(|_| Schedule {
+                expression: "0 3 * * *".into(),
+                timezone: "Europe/Berlin".into(),
+                ..Schedule::default()
+            }),
+            ..ServiceSpec::default()
+        };
+        let mut service = Service::new(ServiceId::from_number(number), spec);
+        service.job_status = Some(JobStatus {
+            last_execution: Timestamp::from_secs(last),
+            scheduled_at: Timestamp::from_secs(1980),
+            ..JobStatus::default()
+        });
+        ServiceView {
+            service: Some((&service).into()),
+            completed_tasks: 2,
+            job: Some(job),
+            ..ServiceView::default()
+        }
+    }
+
+    #[test]
+    fn table_shows_runs() {
+        let next_run = Some(Timestamp::from_secs(3600 * 5).0);
+        let job = |active_runs, has_failed, next_run| JobView {
+            active_runs,
+            has_failed,
+            next_run,
+        };
+        let views = vec![
+            view(1, "backup", 1980, job(0, false, next_run)),
+            view(2, "new", 0, job(0, false, next_run)),
+            view(3, "report", 1000, job(1, false, next_run)),
+            view(4, "import", 3000, job(0, true, None)),
+            ServiceView::default(),
+        ];
+        let rows = rows(views, Timestamp::from_secs(3600)).unwrap();
+        let columns = |row: &Row| {
+            let names = ["Name", "Schedule", "NextRun", "Status"];
+            names
+                .map(|name| row[name].as_str().unwrap().to_owned())
+                .join("|")
+        };
+        assert_eq!(
+            rows.iter().map(columns).collect::<Vec<_>>(),
+            [
+                "backup|0 3 * * * Europe/Berlin|in 4 hours|completed",
+                "import|||failed (2/5 completed)",
+                "new|0 3 * * * Europe/Berlin|in 4 hours|waiting",
+                "report|0 3 * * * Europe/Berlin|in 4 hours|running (2/5 completed), last time skipped",
+            ]
+        );
+        assert!(
+            list(&COLUMNS, rows, None, false)
+                .unwrap()
+                .contains("NEXT RUN")
+        );
+    }
+}

@@ -1,0 +1,39 @@
+//! `swarmctl job run`
+
+use clap::Args;
+use proto::control::RunJobRequest;
+use types::Service;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::commands::service::{Operation, WaitFlags};
+
+/// Run a job now, and wait until it has completed
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl job run backup
+  swarmctl job run --detach backup
+
+Exits with 1 if a task of the job fails for good.")]
+pub(crate) struct Run {
+    /// Name, ID or unique ID prefix
+    #[arg(value_name = "JOB")]
+    job: String,
+    #[command(flatten)]
+    wait: WaitFlags,
+}
+
+impl Run {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let request = RunJobRequest {
+            key: self.job.clone(),
+        };
+        let response = connection.control().run_job(request).await?.into_inner();
+        let service = Service::try_from(response.service.unwrap_or_default())?;
+        output::line(&self.job)?;
+        let wait = self.wait.wait(&connection, &service, Operation::JobRun);
+        wait.await
+    }
+}

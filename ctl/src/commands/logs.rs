@@ -1,0 +1,95 @@
+//! `swarmctl logs`
+
+use clap::Args;
+use proto::containers::ReadLogsRequest;
+use proto::local::{Container, ListRequest};
+use proto::logs::LogOptions;
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::commands::service::logs::Logs as ServiceLogs;
+use crate::output::task_list::truncate;
+
+/// Length of an ID in messages.
+const ID_LEN: usize = 12;
+
+/// Fetch the logs of a container, a task or a service
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl logs web.1
+  swarmctl logs -f --tail 10 --timestamps web
+  swarmctl logs --since 10m --raw web.1
+
+Without a manager, only containers of this node have logs.")]
+pub(crate) struct Logs {
+    #[command(flatten)]
+    logs: ServiceLogs,
+}
+
+impl Logs {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let options = self.logs.options()?;
+        let connection = host.connect().await?;
+        match self.logs.open(&connection, options).await {
+            Ok(batches) => {
+                self.check_names(&connection).await?;
+                self.logs.print_all(&connection, batches).await
+            }
+            // Also without a leader, this node has the logs of its containers. It follows only one at a time.
+            Err(error @ Error::Refused(_)) if !options.follow || self.logs.keys().len() == 1 => {
+                let of_node = self.print_of_node(&connection, options).await;
+                of_node.map_err(|other| match other.is_missing() && !error.needs_manager() {
+                    true => error,
+                    false => other,
+                })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Rejects names of services or tasks that containers without a service also have.
+    async fn check_names(&self, connection: &Connection) -> Result<(), Error> {
+        if connection.is_remote() {
+            return Ok(());
+        }
+        let request = ListRequest {
+            all: true,
+            ..ListRequest::default()
+        };
+        // A daemon of an earlier version has no such containers.
+        let Ok(list) = connection.local_containers()?.list(request).await else {
+            return Ok(());
+        };
+        let containers = list.into_inner().containers;
+        let is_same = |it: &&Container| !it.is_task && self.logs.keys().contains(&it.name);
+        match containers.iter().find(is_same) {
+            None => Ok(()),
+            Some(Container { name, id, .. }) => Err(Error::Failed(format!(
+                "{name} is ambiguous: use `swarmctl service logs {name}` for the service or task, and \
+                 `swarmctl logs {}` for the container",
+                truncate(id, ID_LEN)
+            ))),
+        }
+    }
+
+    /// Prints the logs of containers that only their node knows.
+    async fn print_of_node(
+        &self,
+        connection: &Connection,
+        options: LogOptions,
+    ) -> Result<(), Error> {
+        for key in self.logs.keys() {
+            let request = ReadLogsRequest {
+                options: Some(options),
+            };
+            let mut containers = connection.container(key)?;
+            let mut batches = containers.read_logs(request).await?.into_inner();
+            while let Some(batch) = batches.message().await? {
+                for line in batch.lines {
+                    self.logs.print("", &line)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

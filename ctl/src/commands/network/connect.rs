@@ -1,0 +1,143 @@
+//! `swarmctl network connect` and `disconnect`
+
+use std::net::IpAddr;
+
+use clap::Args;
+use proto::control::{ConnectNetworkRequest, DisconnectNetworkRequest};
+use proto::local;
+use tonic::{Code, Status};
+
+use super::scopes::{Found, Scopes};
+use crate::connection::connect::Host;
+use crate::error::Error;
+
+/// Connect a container, or a running task, to a network
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl network create --attachable debug
+  swarmctl network connect debug web.1
+  swarmctl network connect --alias probe --ip 10.0.5.9 debug web.1
+  swarmctl network connect tools my-container")]
+pub(crate) struct Connect {
+    /// Network name, ID or unique ID prefix
+    network: String,
+    /// Name, ID or unique ID prefix of the container or task
+    #[arg(value_name = "CONTAINER|TASK")]
+    container: String,
+    /// Add a network-scoped alias for the container
+    #[arg(long, value_name = "NAME")]
+    alias: Vec<String>,
+    /// IPv4 address [default: a free address]
+    #[arg(long, value_name = "IPV4")]
+    ip: Option<std::net::Ipv4Addr>,
+    /// IPv6 address [default: a free address]
+    #[arg(long, value_name = "IPV6")]
+    ip6: Option<std::net::Ipv6Addr>,
+    /// Link-local address on a network of this node
+    #[arg(long, value_name = "IP")]
+    link_local_ip: Vec<IpAddr>,
+    /// MAC address on a network of this node [default: derived from the IP address]
+    #[arg(
+        long,
+        value_name = "MAC",
+        default_value = "",
+        hide_default_value = true
+    )]
+    mac_address: String,
+}
+
+/// Disconnect a container or task from a network
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl network disconnect debug web.1")]
+pub(crate) struct Disconnect {
+    /// Network name, ID or unique ID prefix
+    network: String,
+    /// Name, ID or unique ID prefix of the container or task
+    #[arg(value_name = "CONTAINER|TASK")]
+    container: String,
+    /// No effect; accepted for compatibility with Docker
+    #[arg(short, long)]
+    force: bool,
+}
+
+impl Connect {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let ipv4 = self.ip.map(IpAddr::from);
+        let addresses = ipv4.into_iter().chain(self.ip6.map(IpAddr::from));
+        let addresses = addresses.map(|address| address.to_string()).collect();
+        let request = ConnectNetworkRequest {
+            network: self.network,
+            task: self.container,
+            aliases: self.alias,
+            addresses,
+        };
+        let mut scopes = Scopes::connect(host).await?;
+        let may_be_task = may_be_task(&mut scopes, &request.network).await?;
+        if scopes.has_local() {
+            let endpoint = local::NetworkEndpoint {
+                network: scopes.key_for_container(&request.network).await?,
+                aliases: request.aliases.clone(),
+                ips: request.addresses.clone(),
+                mac_address: self.mac_address.clone(),
+                link_local_ips: self.link_local_ip.iter().map(ToString::to_string).collect(),
+            };
+            let local_request = local::ConnectNetworkRequest {
+                container: request.task.clone(),
+                endpoint: Some(endpoint),
+            };
+            match scopes.local()?.connect_network(local_request).await {
+                Err(status) if may_be_task && is_missing(&status) => {}
+                connected => return Ok(connected.map(drop)?),
+            }
+        }
+        if !(self.mac_address.is_empty() && self.link_local_ip.is_empty()) {
+            return Err(Error::Usage(
+                "--mac-address and --link-local-ip are only supported on networks of this node"
+                    .to_owned(),
+            ));
+        }
+        scopes.swarm.connect_network(request).await?;
+        Ok(())
+    }
+}
+
+/// Whether the container can be a task, which only managers connect to networks.
+async fn may_be_task(scopes: &mut Scopes, network: &str) -> Result<bool, Error> {
+    match scopes.find(network).await {
+        Ok(Found::Local(network)) => Ok(network.predefined && scopes.has_manager),
+        Ok(Found::Swarm(_)) => Ok(true),
+        // Containers of workers can use networks that only managers know.
+        Err(error) if error.is_missing() && scopes.has_swarm && !scopes.has_manager => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether there is no such container. Daemons of earlier versions have none.
+fn is_missing(status: &Status) -> bool {
+    [Code::NotFound, Code::PermissionDenied].contains(&status.code())
+}
+
+impl Disconnect {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut scopes = Scopes::connect(host).await?;
+        let may_be_task = may_be_task(&mut scopes, &self.network).await?;
+        if scopes.has_local() {
+            let request = local::DisconnectNetworkRequest {
+                container: self.container.clone(),
+                network: scopes.key_for_container(&self.network).await?,
+                force: self.force && !may_be_task,
+            };
+            match scopes.local()?.disconnect_network(request).await {
+                Err(status) if may_be_task && is_missing(&status) => {}
+                disconnected => return Ok(disconnected.map(drop)?),
+            }
+        }
+        let request = DisconnectNetworkRequest {
+            network: self.network,
+            task: self.container,
+        };
+        scopes.swarm.disconnect_network(request).await?;
+        Ok(())
+    }
+}

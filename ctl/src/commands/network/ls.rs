@@ -1,0 +1,244 @@
+//! `swarmctl network ls`
+
+use clap::Args;
+use proto::ConvertError;
+use proto::control::{ListNetworksRequest, NetworkView};
+use serde_json::Value;
+use types::{Network, filter};
+
+use super::scope;
+use super::scopes::{Scopes, network};
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::filter::{Filters, checked};
+use crate::output::format::{Column, Row, hidden, labels, row, shown};
+use crate::flags::list::{ListFlags, help};
+use crate::output::natural;
+use crate::output::task_list::truncate;
+
+const COLUMNS: [Column; 9] = [
+    shown("ID", "NETWORK ID"),
+    shown("Name", "NAME"),
+    shown("Driver", "DRIVER"),
+    shown("Scope", "SCOPE"),
+    hidden("IPv4", "IPV4"),
+    hidden("IPv6", "IPV6"),
+    hidden("Internal", "INTERNAL"),
+    hidden("Labels", "LABELS"),
+    hidden("CreatedAt", "CREATED AT"),
+];
+
+/// Length of an ID in tables.
+const ID_LEN: usize = 12;
+
+/// List networks
+#[derive(Args, Debug)]
+#[command(mut_args(help(
+    "id, name, driver, label, scope, type (builtin, custom) or dangling",
+    "{{.Name}} {{.Driver}}"
+)))]
+#[command(after_help = "Examples:
+  swarmctl network ls
+  swarmctl network ls --filter driver=overlay --filter dangling=true
+  swarmctl network ls --filter scope=local
+  swarmctl network ls --format '{{.Name}} {{.Driver}}'")]
+pub(crate) struct Ls {
+    #[command(flatten)]
+    list: ListFlags,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+}
+
+impl Ls {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let filters = checked(&self.list.filters, filter::NETWORK)?;
+        let mut scopes = Scopes::connect(host).await?;
+        let mut networks = vec![];
+        let known = Filters::new(&self.list.filters, filter::NETWORK)?;
+        for local in scopes.local_networks().await? {
+            let listed = Listed {
+                network: network(&local)?,
+                is_predefined: local.predefined,
+                is_local: true,
+            };
+            if listed.matches(&known, !local.endpoints.is_empty()) {
+                networks.push(listed);
+            }
+        }
+        if scopes.has_manager {
+            let request = ListNetworksRequest { filters };
+            let list = scopes.swarm.list_networks(request).await?;
+            for view in list.into_inner().networks {
+                let listed = Listed::try_from(view)?;
+                let is_known = networks.iter().any(|it| it.is_same_predefined(&listed));
+                networks.extend((!is_known).then_some(listed));
+            }
+        }
+        self.list.print(&COLUMNS, rows(networks, self.no_trunc))
+    }
+}
+
+/// A network in the list.
+struct Listed {
+    network: Network,
+    is_predefined: bool,
+    is_local: bool,
+}
+
+impl Listed {
+    /// Whether the filters select a network of the local node, as managers select others.
+    fn matches(&self, filters: &Filters<'_>, is_used: bool) -> bool {
+        let Network { id, spec, .. } = &self.network;
+        let kind = if self.is_predefined {
+            "builtin"
+        } else {
+            "custom"
+        };
+        filters.any("id", |value| id.as_str().starts_with(value))
+            && filters.any("name", |value| spec.name.contains(value))
+            && filters.any("driver", |value| spec.driver.to_string() == value)
+            && filters.any("scope", |value| value.eq_ignore_ascii_case("local"))
+            && filters.any("type", |value| value.eq_ignore_ascii_case(kind))
+            && filters.flag("dangling", !is_used && !self.is_predefined)
+            && filters.labels("label", &spec.labels)
+    }
+
+    /// Both the node and the managers know the predefined networks.
+    fn is_same_predefined(&self, other: &Self) -> bool {
+        let is_predefined = self.is_predefined && other.is_predefined;
+        is_predefined && self.network.spec.name == other.network.spec.name
+    }
+}
+
+impl TryFrom<NetworkView> for Listed {
+    type Error = ConvertError;
+
+    fn try_from(view: NetworkView) -> Result<Self, ConvertError> {
+        Ok(Self {
+            network: view.network.unwrap_or_default().try_into()?,
+            is_predefined: view.predefined,
+            is_local: view.predefined,
+        })
+    }
+}
+
+fn rows(mut networks: Vec<Listed>, no_trunc: bool) -> Vec<Row> {
+    networks.sort_by(|a, b| natural::order(&a.network.spec.name, &b.network.spec.name));
+    let rows = networks.into_iter().map(|listed| {
+        let Listed {
+            network,
+            is_predefined,
+            is_local,
+        } = listed;
+        let spec = &network.spec;
+        // Predefined networks have no ID. Their name is also valid for other commands.
+        let id = match is_predefined {
+            true => spec.name.clone(),
+            false => network.id.to_string(),
+        };
+        let created = network.meta.created_at;
+        row(
+            &COLUMNS,
+            [
+                if no_trunc { id } else { truncate(&id, ID_LEN) }.into(),
+                spec.name.as_str().into(),
+                spec.driver.to_string().into(),
+                scope(is_local).into(),
+                Value::from(spec.ipv4),
+                Value::from(spec.ipv6),
+                Value::from(spec.internal),
+                labels(&spec.labels),
+                if created.is_set() {
+                    created.to_string()
+                } else {
+                    String::new()
+                }
+                .into(),
+            ],
+        )
+    });
+    rows.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use types::network::NetworkDriver;
+    use types::{Meta, NetworkId, NetworkSpec};
+
+    use super::*;
+    use crate::output::format::{Format, list};
+
+    fn view(number: u128, name: &str, driver: NetworkDriver, in_use: bool) -> NetworkView {
+        let network = Network {
+            id: NetworkId::from_number(number),
+            meta: Meta::default(),
+            spec: NetworkSpec {
+                name: name.into(),
+                driver,
+                ..NetworkSpec::default()
+            },
+            subnets: vec![],
+        };
+        NetworkView {
+            network: Some((&network).into()),
+            in_use,
+            predefined: driver == NetworkDriver::Host,
+            ..NetworkView::default()
+        }
+    }
+
+    #[test]
+    fn local_networks_are_selected_like_others() {
+        let listed = |is_predefined| Listed {
+            network: Network::try_from(
+                view(10, "tools", NetworkDriver::Bridge, false)
+                    .network
+                    .unwrap(),
+            )
+            .unwrap(),
+            is_predefined,
+            is_local: true,
+        };
+        for (text, is_predefined, expected) in [
+            ("id=00000", false, true),
+            ("name=ool", false, true),
+            ("name=web", false, false),
+            ("driver=bridge", false, true),
+            ("scope=swarm", false, false),
+            ("scope=local", false, true),
+            ("type=custom", true, false),
+            ("dangling=true", false, true),
+            ("dangling=true", true, false),
+            ("label=a", false, false),
+        ] {
+            let filters = [text.parse().unwrap()];
+            let filters = Filters::new(&filters, filter::NETWORK).unwrap();
+            let found = listed(is_predefined).matches(&filters, false);
+            assert_eq!(found, expected, "{text} {is_predefined}");
+        }
+    }
+
+    fn show(format: &str) -> String {
+        let views = vec![
+            view(2, "web", NetworkDriver::Overlay, true),
+            view(1, "host", NetworkDriver::Host, true),
+            view(3, "db", NetworkDriver::Overlay, false),
+        ];
+        let format: Format = format.parse().unwrap();
+        let networks = views.into_iter().map(|view| view.try_into().unwrap());
+        let rows = rows(networks.collect(), false);
+        list(&COLUMNS, rows, Some(&format), false).unwrap()
+    }
+
+    #[test]
+    fn table_matches_docker() {
+        let expected = [
+            "NETWORK ID     NAME      DRIVER    SCOPE",
+            "000000000000   db        overlay   swarm",
+            "host           host      host      local",
+            "000000000000   web       overlay   swarm",
+        ];
+        assert_eq!(show("table").lines().collect::<Vec<_>>(), expected);
+    }
+}

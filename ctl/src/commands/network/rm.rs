@@ -1,0 +1,68 @@
+//! `swarmctl network rm`
+
+use std::io::{self, IsTerminal as _};
+
+use clap::Args;
+use proto::control::RemoveNetworkRequest;
+use proto::local;
+
+use super::scopes::{Found, Scopes};
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+
+/// Remove one or more networks
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl network rm web
+  swarmctl network rm web db")]
+pub(crate) struct Rm {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "NETWORK")]
+    networks: Vec<String>,
+    /// Do not error if the network does not exist
+    #[arg(short, long)]
+    force: bool,
+}
+
+impl Rm {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut scopes = Scopes::connect(host).await?;
+        let mut errors = vec![];
+        for key in self.networks {
+            match remove(&mut scopes, &key).await {
+                Ok(true) => output::line(key)?,
+                Ok(false) => {}
+                Err(Error::Refused(status))
+                    if self.force && status.code() == tonic::Code::NotFound => {}
+                Err(error) => errors.push(error),
+            }
+        }
+        Error::join(errors)
+    }
+}
+
+/// Returns false if the user has refused the removal.
+async fn remove(scopes: &mut Scopes, key: &str) -> Result<bool, Error> {
+    let found = scopes.find(key).await?;
+    let id = found.key().to_owned();
+    match found {
+        Found::Local(_) => {
+            let request = local::RemoveNetworkRequest { key: id };
+            scopes.local()?.remove(request).await?;
+        }
+        Found::Swarm(found) => {
+            let spec = found.network.and_then(|it| it.network?.spec);
+            let what = format!("This will remove {key}, which published ports need.");
+            if io::stdin().is_terminal()
+                && spec.is_some_and(|spec| spec.ingress)
+                && !output::confirm(&what)?
+            {
+                return Ok(false);
+            }
+            let request = RemoveNetworkRequest { key: id };
+            scopes.swarm.remove_network(request).await?;
+        }
+    }
+    Ok(true)
+}

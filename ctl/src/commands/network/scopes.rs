@@ -1,0 +1,311 @@
+//! The networks of the local node, and those of its swarm.
+
+use std::time::Duration;
+
+use proto::control::{GetNetworkRequest, GetNetworkResponse};
+use proto::daemon::GetStatusRequest;
+use proto::daemon::get_status_response::State;
+use proto::local::local_networks_client::LocalNetworksClient;
+use proto::local::{ListNetworksRequest, LocalNetwork};
+use proto::objects::{self, NodeRole};
+use tonic::Code;
+use tonic::transport::Channel;
+use types::Network;
+
+use crate::connection::connect::{Connection, Control, Host};
+use crate::error::Error;
+
+/// How long a command about this node waits to learn whether the swarm has a network of the same name.
+const SWARM_LOOKUP_MAX: Duration = Duration::from_secs(1);
+
+/// Clients for the networks that a command can use.
+pub(crate) struct Scopes {
+    /// `None` for a remote cluster.
+    local: Option<LocalNetworksClient<Channel>>,
+    pub(super) swarm: Control,
+    /// Whether the node is in a swarm.
+    pub(super) has_swarm: bool,
+    /// Whether the node can be a manager, also one that is still starting.
+    pub(super) has_manager: bool,
+}
+
+/// A network that a user has named.
+pub(super) enum Found {
+    Local(Box<LocalNetwork>),
+    Swarm(Box<GetNetworkResponse>),
+}
+
+impl Found {
+    fn object(&self) -> Option<&objects::Network> {
+        match self {
+            Self::Local(local) => local.network.as_ref(),
+            Self::Swarm(found) => found.network.as_ref()?.network.as_ref(),
+        }
+    }
+
+    /// Predefined networks of the node have none.
+    fn id(&self) -> &str {
+        let is_predefined = matches!(self, Self::Local(local) if local.predefined);
+        let object = self.object().filter(|_| !is_predefined);
+        object.map_or("", |object| &object.id)
+    }
+
+    fn name(&self) -> &str {
+        let spec = self.object().and_then(|object| object.spec.as_ref());
+        spec.map_or("", |spec| &spec.name)
+    }
+
+    /// A key that names no other network.
+    pub(super) fn key(&self) -> &str {
+        match self.id() {
+            "" => self.name(),
+            id => id,
+        }
+    }
+}
+
+impl Scopes {
+    pub(super) async fn connect(host: &Host) -> Result<Self, Error> {
+        Self::new(&host.connect().await?).await
+    }
+
+    pub(crate) async fn new(connection: &Connection) -> Result<Self, Error> {
+        let swarm = connection.control();
+        if connection.is_remote() {
+            return Ok(Self {
+                local: None,
+                swarm,
+                has_swarm: true,
+                has_manager: true,
+            });
+        }
+        let mut daemon = connection.daemon()?;
+        let status = daemon.get_status(GetStatusRequest {}).await?.into_inner();
+        let has_swarm = status.state() != State::Inactive;
+        let is_worker = status.state() == State::Active && status.role() == NodeRole::Worker;
+        Ok(Self {
+            local: Some(connection.local_networks()?),
+            swarm,
+            has_swarm,
+            has_manager: has_swarm && !is_worker,
+        })
+    }
+
+    /// Whether the local node has networks that the command can change.
+    pub(super) fn has_local(&self) -> bool {
+        self.local.is_some()
+    }
+
+    /// Client for the networks of the local node.
+    pub(super) fn local(&mut self) -> Result<&mut LocalNetworksClient<Channel>, Error> {
+        let remote = || {
+            Error::Usage(
+                "the context is a remote cluster, which has no local networks: run this command on \
+                 the node, or use --context default"
+                    .to_owned(),
+            )
+        };
+        self.local.as_mut().ok_or_else(remote)
+    }
+
+    /// The networks of the local node, including the predefined ones.
+    pub(super) async fn local_networks(&mut self) -> Result<Vec<LocalNetwork>, Error> {
+        let Some(local) = &mut self.local else {
+            return Ok(vec![]);
+        };
+        match local.list(ListNetworksRequest {}).await {
+            Ok(listed) => Ok(listed.into_inner().networks),
+            // A daemon of an earlier version has only networks of the swarm.
+            Err(status) if status.code() == Code::PermissionDenied && self.has_manager => {
+                Ok(vec![])
+            }
+            Err(status) => Err(status.into()),
+        }
+    }
+
+    /// Finds a network by its ID, name or unique ID prefix.
+    pub(super) async fn find(&mut self, key: &str) -> Result<Found, Error> {
+        let local = self.find_local(key).await?;
+        let swarm = if is_predefined(&local) {
+            None
+        } else {
+            self.find_in_swarm(key).await?
+        };
+        choose(local.into_iter().chain(swarm), key)?.ok_or_else(|| {
+            let hint = if self.has_swarm && !self.has_manager {
+                " on this node: only managers know the networks of the swarm"
+            } else {
+                ""
+            };
+            tonic::Status::not_found(format!("network {key} not found{hint}")).into()
+        })
+    }
+
+    /// The key with which a container of this node gets the network that the user means. The node itself
+    /// prefers its own networks, because it does not know all of the swarm.
+    pub(crate) async fn key_for_container(&mut self, key: &str) -> Result<String, Error> {
+        let local = self.find_local(key).await?;
+        if local.is_empty() || is_predefined(&local) {
+            return Ok(key.to_owned());
+        }
+        let swarm = self.find_in_swarm_if_available(key).await;
+        Ok(match choose(local.into_iter().chain(swarm), key)? {
+            Some(found @ Found::Swarm(_)) => found.key().to_owned(),
+            Some(Found::Local(_)) | None => key.to_owned(),
+        })
+    }
+
+    /// Rejects the name of a new network if the other scope has it, which checks only its own names.
+    pub(super) async fn check_name(&mut self, name: &str, is_local: bool) -> Result<(), Error> {
+        let (others, place) = if is_local {
+            let found = self.find_in_swarm_if_available(name).await;
+            (found.into_iter().collect(), "in the swarm")
+        } else {
+            // A daemon that runs no containers has no such list.
+            let found = self.find_local(name).await;
+            (found.unwrap_or_default(), "on this node")
+        };
+        if is_predefined(&others) || others.iter().all(|other| other.name() != name) {
+            return Ok(());
+        }
+        Err(Error::Failed(format!(
+            "network {name} already exists {place}: use another name, or run \"swarmctl network rm \
+             {name}\" first"
+        )))
+    }
+
+    async fn find_local(&mut self, key: &str) -> Result<Vec<Found>, Error> {
+        let all = self.local_networks().await?.into_iter();
+        let all = all.map(|network| Found::Local(Box::new(network)));
+        Ok(select(all, key))
+    }
+
+    async fn find_in_swarm(&mut self, key: &str) -> Result<Option<Found>, Error> {
+        if !self.has_manager {
+            return Ok(None);
+        }
+        let request = GetNetworkRequest {
+            key: key.to_owned(),
+        };
+        match self.swarm.get_network(request).await {
+            Ok(found) => Ok(Some(Found::Swarm(Box::new(found.into_inner())))),
+            Err(status) if status.code() == Code::NotFound => Ok(None),
+            Err(status) => Err(status.into()),
+        }
+    }
+
+    /// Networks of this node must also work while its manager is locked or has no quorum.
+    async fn find_in_swarm_if_available(&mut self, key: &str) -> Option<Found> {
+        let found = tokio::time::timeout(SWARM_LOOKUP_MAX, self.find_in_swarm(key)).await;
+        found.ok()?.ok()?
+    }
+}
+
+fn is_predefined(networks: &[Found]) -> bool {
+    matches!(networks, [Found::Local(local)] if local.predefined)
+}
+
+fn select(networks: impl IntoIterator<Item = Found>, key: &str) -> Vec<Found> {
+    // Only the swarm ignores the case of names.
+    let named = networks.into_iter().map(|found| {
+        let is_named = matches!(found, Found::Swarm(_)) && found.name().eq_ignore_ascii_case(key);
+        let name = if is_named { key } else { found.name() };
+        (name.to_owned(), found)
+    });
+    let selected = syntax::key::select(named, key, |(name, found)| (found.id(), name));
+    selected.into_iter().map(|(_, found)| found).collect()
+}
+
+/// The network that a key names, if there is only one.
+fn choose(networks: impl IntoIterator<Item = Found>, key: &str) -> Result<Option<Found>, Error> {
+    let mut selected = select(networks, key);
+    match &selected[..] {
+        [] | [_] => Ok(selected.pop()),
+        [local @ Found::Local(_), swarm @ Found::Swarm(_)] => Err(Error::Failed(format!(
+            "network {key} exists on this node and in the swarm: use ID {} or {}",
+            local.id(),
+            swarm.id(),
+        ))),
+        several => Err(Error::Failed(format!(
+            "{} networks have an ID that starts with {key}: use more characters or the name",
+            several.len()
+        ))),
+    }
+}
+
+/// The network in a message, with `predefined` ones without an ID.
+pub(super) fn network(local: &LocalNetwork) -> Result<Network, Error> {
+    Ok(Network::try_from(
+        local.network.clone().unwrap_or_default(),
+    )?)
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::control::NetworkView;
+
+    use super::*;
+
+    fn object(id: &str, name: &str) -> objects::Network {
+        objects::Network {
+            id: id.to_owned(),
+            spec: Some(objects::NetworkSpec {
+                name: name.to_owned(),
+                ..objects::NetworkSpec::default()
+            }),
+            ..objects::Network::default()
+        }
+    }
+
+    fn networks() -> Vec<Found> {
+        let local = |id, name, predefined| {
+            Found::Local(Box::new(LocalNetwork {
+                network: Some(object(id, name)),
+                predefined,
+                endpoints: vec![],
+            }))
+        };
+        let swarm = |id, name| {
+            Found::Swarm(Box::new(GetNetworkResponse {
+                network: Some(NetworkView {
+                    network: Some(object(id, name)),
+                    ..NetworkView::default()
+                }),
+                ..GetNetworkResponse::default()
+            }))
+        };
+        vec![
+            local("0000", "bridge", true),
+            local("ef78", "ab12", false),
+            local("ab12", "front", false),
+            local("ab34", "cd56", false),
+            swarm("cd56", "front"),
+            swarm("gh90", "Ef"),
+        ]
+    }
+
+    #[test]
+    fn networks_of_both_scopes_are_selected_by_id_and_name() {
+        for (key, expected) in [
+            ("bridge", "bridge"),
+            ("ab12", "ab12"),
+            ("cd56", "cd56"),
+            ("ef", "gh90"),
+            ("ab3", "ab34"),
+            ("0000", "none"),
+            ("fro", "none"),
+            ("", "none"),
+            ("ab", "2 networks have an ID that starts with ab"),
+            (
+                "front",
+                "on this node and in the swarm: use ID ab12 or cd56",
+            ),
+        ] {
+            let outcome = match choose(networks(), key) {
+                Ok(found) => found.as_ref().map_or("none", Found::key).to_owned(),
+                Err(error) => error.to_string(),
+            };
+            assert!(outcome.contains(expected), "{key}: {outcome}");
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! `swarmctl network verify`
+
+use clap::Args;
+use proto::control::VerifyNetworksRequest;
+use serde_json::{Value, json};
+use types::network_check::NodeCheck;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::format::{Column, Format, Row, hidden, json, print_list, row, shown};
+use crate::output;
+
+const COLUMNS: [Column; 14] = [
+    shown("Node", "NODE"),
+    shown("State", "STATE"),
+    shown("Differences", "DIFFERENCES"),
+    shown("Unrepaired", "UNREPAIRED"),
+    shown("Stale", "STALE"),
+    shown("Records", "RECORDS"),
+    shown("Repairs", "REPAIRS"),
+    hidden("NodeID", "NODE ID"),
+    hidden("Problem", "PROBLEM"),
+    hidden("Fingerprint", "FINGERPRINT"),
+    hidden("Passes", "PASSES"),
+    hidden("PassLastUs", "PASS LAST"),
+    hidden("FailedChanges", "FAILED CHANGES"),
+    hidden("Details", "DETAILS"),
+];
+
+/// Verify and repair the networks of all nodes
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl network verify
+  swarmctl network verify web
+  swarmctl network verify --format '{{.Node}}: {{.State}}'
+
+Each node compares its network state with the desired state and repairs it. The exit code is 1 if a
+node did not respond or had differences.")]
+pub(crate) struct Verify {
+    /// Network name, ID or unique ID prefix [default: all networks]
+    #[arg(value_name = "NETWORK")]
+    network: Option<String>,
+    /// Format output as table, json or a Go template such as {{.Node}} {{.State}}
+    #[arg(long)]
+    format: Option<Format>,
+}
+
+impl Verify {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut control = host.connect().await?.control();
+        let request = VerifyNetworksRequest {
+            key: self.network.unwrap_or_default(),
+            with_hosts: false,
+        };
+        let response = control.verify_networks(request).await?.into_inner();
+        let checks = response.nodes.into_iter().map(NodeCheck::try_from);
+        let checks = checks.collect::<Result<Vec<_>, _>>()?;
+        let rows = checks.iter().map(shown_row).collect();
+        print_list(&COLUMNS, rows, self.format.as_ref(), false)?;
+        if matches!(self.format, None | Some(Format::Table(_))) {
+            for line in checks.iter().flat_map(details) {
+                output::line(line)?;
+            }
+        }
+        exit_result(&checks)
+    }
+}
+
+fn shown_row(check: &NodeCheck) -> Row {
+    let result = &check.check;
+    let state = match (check.problem.is_empty(), check.is_good()) {
+        (false, _) => "no response",
+        (true, true) => "good",
+        (true, false) if result.unrepaired.is_empty() => "repaired",
+        (true, false) => "differs",
+    };
+    let repairs: u64 = result.repairs.values().sum();
+    row(
+        &COLUMNS,
+        [
+            check.hostname.as_str().into(),
+            state.into(),
+            result.differences.len().into(),
+            result.unrepaired.len().into(),
+            check.stale.len().into(),
+            check.records.into(),
+            repairs.into(),
+            check.node.to_string().into(),
+            check.problem.as_str().into(),
+            format!("{:016x}", check.fingerprint).into(),
+            result.passes.into(),
+            result.pass_last_us.into(),
+            result.failed_changes.into(),
+            as_json(check),
+        ],
+    )
+}
+
+fn as_json(check: &NodeCheck) -> Value {
+    json!({
+        "Differences": json(&check.check.differences),
+        "Unrepaired": check.check.unrepaired,
+        "Stale": check.stale,
+        "Repairs": check.check.repairs,
+    })
+}
+
+/// One line for each difference or error.
+fn details(check: &NodeCheck) -> Vec<String> {
+    let name = &check.hostname;
+    let problem = Some(&check.problem).filter(|problem| !problem.is_empty());
+    let problem = problem.map(|problem| format!("{name}: {problem}"));
+    let stale = check.stale.iter();
+    let stale = stale.map(|what| format!("{name}: missed update: {what}"));
+    let found = check.check.differences.iter();
+    let found = found.map(|one| format!("{name}: {}: {}", one.kind, one.description));
+    let left = check.check.unrepaired.iter();
+    let left = left.map(|what| format!("{name}: not repaired: {what}"));
+    let all = problem.into_iter().chain(stale).chain(found);
+    all.chain(left).collect()
+}
+
+fn exit_result(checks: &[NodeCheck]) -> Result<(), Error> {
+    let bad = checks.iter().filter(|check| !check.is_good());
+    let bad: Vec<&str> = bad.map(|check| check.hostname.as_str()).collect();
+    if bad.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Failed(format!(
+        "{} of {} nodes had differences: {}",
+        bad.len(),
+        checks.len(),
+        bad.join(", ")
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::NodeId;
+    use types::host_check::HostCheck;
+    use types::network_check::{NetworkCheck, NetworkDifference};
+
+    use super::*;
+    use crate::output::format::list;
+
+    fn check(hostname: &str) -> NodeCheck {
+        NodeCheck {
+            node: NodeId::from_number(1),
+            hostname: hostname.to_owned(),
+            problem: String::new(),
+            stale: vec![],
+            records: 12,
+            fingerprint: 1,
+            check: NetworkCheck::default(),
+            host: HostCheck::default(),
+        }
+    }
+
+    #[test]
+    fn differences_are_listed_and_fail() {
+        let good = check("n1");
+        let mut repaired = check("n2");
+        repaired.check.differences = vec![NetworkDifference {
+            kind: "link".to_owned(),
+            network: None,
+            description: "add link sw-x4096".to_owned(),
+        }];
+        repaired.check.repairs = [("link".to_owned(), 3)].into();
+        let mut stuck = check("n3");
+        stuck.check.unrepaired = vec!["add link sw-x1: EPERM".to_owned()];
+        stuck.stale = vec!["service abc".to_owned()];
+        let mut silent = check("n4");
+        silent.problem = "the node is down".to_owned();
+        assert!(exit_result(std::slice::from_ref(&good)).is_ok());
+        let checks = [good, repaired, stuck, silent];
+        let rows = checks.iter().map(shown_row).collect();
+        let table = list(&COLUMNS, rows, None, false).unwrap();
+        let expected = [
+            "NODE      STATE         DIFFERENCES   UNREPAIRED   STALE     RECORDS   REPAIRS",
+            "n1        good          0             0            0         12        0",
+            "n2        repaired      1             0            0         12        3",
+            "n3        differs       0             1            1         12        0",
+            "n4        no response   0             0            0         12        0",
+        ];
+        assert_eq!(table.lines().collect::<Vec<_>>(), expected);
+        let lines: Vec<String> = checks.iter().flat_map(details).collect();
+        let expected = [
+            "n2: link: add link sw-x4096",
+            "n3: missed update: service abc",
+            "n3: not repaired: add link sw-x1: EPERM",
+            "n4: the node is down",
+        ];
+        assert_eq!(lines, expected);
+        assert_eq!(
+            exit_result(&checks).unwrap_err().to_string(),
+            "3 of 4 nodes had differences: n2, n3, n4"
+        );
+    }
+}

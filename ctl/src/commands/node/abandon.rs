@@ -1,0 +1,35 @@
+//! `swarmctl node abandon`
+
+use clap::Args;
+use proto::control::AbandonVolumesRequest;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+
+/// Give up volumes of a removed node, so that their tasks start without the data
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl node abandon n4 db
+
+A task starts on a node that has a volume with this name, otherwise on an empty one.")]
+pub(crate) struct Abandon {
+    /// ID or hostname of the removed node
+    #[arg(value_name = "REMOVED_NODE")]
+    node: String,
+    /// Name of a volume
+    #[arg(required = true, value_name = "VOLUME")]
+    volumes: Vec<String>,
+}
+
+impl Abandon {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let request = AbandonVolumesRequest {
+            key: self.node,
+            volumes: self.volumes.clone(),
+        };
+        let mut control = host.connect().await?.control();
+        control.abandon_volumes(request).await?;
+        Ok(self.volumes.iter().try_for_each(output::line)?)
+    }
+}

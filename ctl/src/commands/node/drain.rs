@@ -1,0 +1,124 @@
+//! Waits until a drained node has no tasks, and shows the progress.
+
+use std::time::Duration;
+
+use proto::control::ListTasksRequest;
+use types::Task;
+use types::node::{Availability, NodeState};
+
+use super::update_spec::read;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output;
+
+/// Time between two requests.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of tasks that a progress line names.
+const NAMES_MAX: usize = 3;
+
+/// Returns when the node has no active tasks.
+pub(super) async fn wait(connection: &Connection, key: &str) -> Result<(), Error> {
+    tokio::select! {
+        result = watch(connection, key) => result,
+        _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(format!(
+            "\nThe node is still being drained.\nUse `swarmctl node ps {key}` to check progress."
+        ))),
+    }
+}
+
+async fn watch(connection: &Connection, key: &str) -> Result<(), Error> {
+    let mut control = connection.control();
+    let mut shown = String::new();
+    loop {
+        let node = read(connection, key).await?;
+        if node.spec.availability != Availability::Drain {
+            let problem = format!("node {key} is {} again", node.spec.availability);
+            return Err(Error::Failed(problem));
+        }
+        if node.status.state == NodeState::Down {
+            let problem = format!("node {key} is down: its containers may still run");
+            return Err(Error::Failed(problem));
+        }
+        let request = ListTasksRequest {
+            nodes: vec![node.id.to_string()],
+            ..ListTasksRequest::default()
+        };
+        let tasks = control.list_tasks(request).await?.into_inner().tasks;
+        let tasks = tasks.into_iter().map(Task::try_from);
+        let tasks = tasks.collect::<Result<Vec<_>, _>>()?;
+        let active: Vec<_> = tasks.iter().filter(|task| task.holds_resources()).collect();
+        let line = progress(key, &active);
+        if line != shown {
+            output::note(&line);
+            shown = line;
+        }
+        if active.is_empty() {
+            return Ok(());
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+fn progress(key: &str, active: &[&Task]) -> String {
+    let (waiting, stopping): (Vec<_>, Vec<_>) = active.iter().partition(|task| task.is_runnable());
+    if active.is_empty() {
+        return format!("node {key} is drained");
+    }
+    let names = |tasks: &[&&Task]| {
+        let mut names: Vec<_> = tasks.iter().take(NAMES_MAX).map(|it| it.name()).collect();
+        if tasks.len() > NAMES_MAX {
+            names.push("...".to_owned());
+        }
+        names.join(", ")
+    };
+    let mut parts = vec![];
+    if !waiting.is_empty() {
+        let names = names(&waiting);
+        parts.push(format!(
+            "{} until replacements run ({names})",
+            waiting.len()
+        ));
+    }
+    if !stopping.is_empty() {
+        parts.push(format!(
+            "{} stopping ({})",
+            stopping.len(),
+            names(&stopping)
+        ));
+    }
+    format!(
+        "node {key} has {} tasks: {}",
+        active.len(),
+        parts.join(", ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use types::TaskState;
+
+    use super::*;
+
+    #[test]
+    fn progress_tells_why_tasks_remain() {
+        let task = |slot: u64, desired_state| Task {
+            slot,
+            desired_state,
+            ..types::testing::task(slot.into())
+        };
+        let tasks = [
+            task(1, TaskState::Running),
+            task(2, TaskState::Shutdown),
+            task(3, TaskState::Shutdown),
+        ];
+        let name = |slot: usize| tasks[slot].name();
+        let (first, second, third) = (name(0), name(1), name(2));
+        assert_eq!(
+            progress("n1", &tasks.iter().collect::<Vec<_>>()),
+            format!(
+                "node n1 has 3 tasks: 1 until replacements run ({first}), 2 stopping ({second}, {third})"
+            )
+        );
+        assert_eq!(progress("n1", &[]), "node n1 is drained");
+    }
+}

@@ -1,0 +1,180 @@
+//! `swarmctl node ls`
+
+use clap::Args;
+use proto::control::{ListNodesRequest, NodeView};
+use serde_json::Value;
+use types::{Node, filter};
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::filter::checked;
+use crate::output::format::{Column, Row, hidden, row, shown, table_only};
+use crate::flags::list::{ListFlags, help};
+use crate::output::natural;
+use crate::output::task_list::capital;
+
+const COLUMNS: [Column; 8] = [
+    // An asterisk marks the current node.
+    table_only("MarkedID", "ID"),
+    shown("Hostname", "HOSTNAME"),
+    shown("Status", "STATUS"),
+    shown("Availability", "AVAILABILITY"),
+    shown("ManagerStatus", "MANAGER STATUS"),
+    shown("EngineVersion", "ENGINE VERSION"),
+    hidden("ID", "ID"),
+    hidden("Self", "SELF"),
+];
+
+/// List nodes
+#[derive(Args, Debug)]
+#[command(mut_args(help(
+    "id, name, role, node.label or label (engine labels)",
+    "{{.ID}} {{.Hostname}}"
+)))]
+#[command(after_help = "Examples:
+  swarmctl node ls
+  swarmctl node ls --filter role=manager
+  swarmctl node ls --format '{{.Hostname}} {{.Status}}'")]
+pub(crate) struct Ls {
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl Ls {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let filters = checked(&self.list.filters, filter::NODE)?;
+        let mut control = host.connect().await?.control();
+        let request = ListNodesRequest { filters };
+        let list = control.list_nodes(request).await?.into_inner();
+        let rows = rows(list.nodes, &list.self_id)?;
+        self.list.print(&COLUMNS, rows)
+    }
+}
+
+fn rows(views: Vec<NodeView>, self_id: &str) -> Result<Vec<Row>, Error> {
+    let mut nodes = vec![];
+    for NodeView {
+        node,
+        leader,
+        reachable,
+    } in views
+    {
+        let node = Node::try_from(node.unwrap_or_default())?;
+        nodes.push((node.hostname(), node, leader, reachable));
+    }
+    nodes.sort_by(|a, b| natural::order(&a.0, &b.0).then(a.1.id.cmp(&b.1.id)));
+    let rows = nodes
+        .into_iter()
+        .map(|(hostname, node, leader, reachable)| {
+            let is_self = node.id.as_str() == self_id;
+            let version = node
+                .description
+                .as_ref()
+                .map_or("", |description| &description.engine_version);
+            row(
+                &COLUMNS,
+                [
+                    format!("{} {}", node.id, if is_self { "*" } else { " " }).into(),
+                    hostname.into(),
+                    capital(&node.status.state.to_string()).into(),
+                    capital(&node.spec.availability.to_string()).into(),
+                    manager_status(&node, leader, reachable).into(),
+                    version.into(),
+                    node.id.to_string().into(),
+                    Value::from(is_self),
+                ],
+            )
+        });
+    Ok(rows.collect())
+}
+
+/// Manager status of a node. Empty for workers.
+pub(super) fn manager_status(node: &Node, leader: bool, reachable: bool) -> &'static str {
+    match (&node.manager_status, leader, reachable) {
+        (None, _, _) => "",
+        (Some(_), true, _) => "Leader",
+        (Some(_), false, true) => "Reachable",
+        (Some(_), false, false) => "Unreachable",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::node::{ManagerStatus, NodeDescription, NodeState, NodeStatus};
+    use types::{NodeId, NodeRole, NodeSpec};
+
+    use super::*;
+    use crate::output::format::{Format, list};
+
+    fn view(number: u128, name: &str, role: NodeRole, state: NodeState) -> NodeView {
+        let manager_status = (role == NodeRole::Manager).then(ManagerStatus::default);
+        let node = Node {
+            spec: NodeSpec {
+                role,
+                ..NodeSpec::default()
+            },
+            role,
+            description: Some(NodeDescription {
+                hostname: name.into(),
+                engine_version: "0.1.0".into(),
+                ..NodeDescription::default()
+            }),
+            status: NodeStatus {
+                state,
+                ..NodeStatus::default()
+            },
+            manager_status,
+            ..Node::new(NodeId::from_number(number))
+        };
+        NodeView {
+            node: Some((&node).into()),
+            leader: number == 1,
+            reachable: number < 3,
+        }
+    }
+
+    fn show(format: Option<&str>) -> String {
+        let views = vec![
+            view(4, "n10", NodeRole::Worker, NodeState::Down),
+            view(1, "n1", NodeRole::Manager, NodeState::Ready),
+            view(2, "n2", NodeRole::Manager, NodeState::Ready),
+            view(3, "n3", NodeRole::Manager, NodeState::Unknown),
+        ];
+        let is_self = NodeId::from_number(2).to_string();
+        let format: Option<Format> = format.map(|format| format.parse().unwrap());
+        list(
+            &COLUMNS,
+            rows(views, &is_self).unwrap(),
+            format.as_ref(),
+            false,
+        )
+        .unwrap()
+    }
+
+    #[test]
+    fn table_matches_docker() {
+        let expected = [
+            "ID                            HOSTNAME   STATUS    AVAILABILITY   MANAGER STATUS   \
+             ENGINE VERSION",
+            "0000000000000000000000001     n1         Ready     Active         Leader           \
+             0.1.0",
+            "0000000000000000000000002 *   n2         Ready     Active         Reachable        \
+             0.1.0",
+            "0000000000000000000000003     n3         Unknown   Active         Unreachable      \
+             0.1.0",
+            "0000000000000000000000004     n10        Down      Active                          \
+             0.1.0",
+        ];
+        assert_eq!(show(None).lines().collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn templates_have_all_fields() {
+        assert!(!show(Some("json")).contains("MarkedID"));
+        let format = Some("{{.Hostname}}:{{.ManagerStatus}}{{if .Self}}*{{end}}");
+        assert_eq!(
+            show(format),
+            "n1:Leader\nn2:Reachable*\nn3:Unreachable\nn10:\n"
+        );
+    }
+}

@@ -1,0 +1,43 @@
+//! `swarmctl node ps`
+
+use clap::Args;
+use proto::control::GetNodeRequest;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::task_list::TaskListOptions;
+
+/// List tasks on one or more nodes, defaults to the current node
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl node ps
+  swarmctl node ps --filter desired-state=running n1 n2")]
+pub(crate) struct Ps {
+    /// Node ID, hostname or unique ID prefix
+    #[arg(value_name = "NODE", default_value = "self")]
+    nodes: Vec<String>,
+    #[command(flatten)]
+    list: TaskListOptions,
+}
+
+impl Ps {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let mut control = connection.control();
+        // A missing node does not hide the tasks of the others.
+        let mut found = vec![];
+        let mut errors = vec![];
+        for key in self.nodes {
+            match control.get_node(GetNodeRequest { key: key.clone() }).await {
+                Ok(_) => found.push(key),
+                Err(status) => errors.push(status.into()),
+            }
+        }
+        if !found.is_empty()
+            && let Err(error) = self.list.print(&connection, vec![], found).await
+        {
+            errors.push(error);
+        }
+        Error::join(errors)
+    }
+}

@@ -1,0 +1,45 @@
+//! `swarmctl node rm`
+
+use clap::Args;
+use proto::control::RemoveNodeRequest;
+use types::cluster::{LostVolume, abandon_command};
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+
+/// Remove one or more nodes from the swarm
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl node rm n4
+  swarmctl node rm --force n4      Remove a node that is not down, or give up its volumes")]
+pub(crate) struct Rm {
+    /// Node ID, hostname or unique ID prefix
+    #[arg(required = true, value_name = "NODE")]
+    nodes: Vec<String>,
+    /// Remove nodes that are not down, and let their tasks start on empty volumes
+    #[arg(short, long)]
+    force: bool,
+}
+
+impl Rm {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut control = host.connect().await?.control();
+        output::each(self.nodes, async |key| {
+            let force = self.force;
+            let removed = control.remove_node(RemoveNodeRequest { key, force }).await?;
+            let lost = removed.into_inner().lost_volumes.into_iter();
+            for lost in lost.flat_map(LostVolume::try_from) {
+                output::note(format!(
+                    "warning: tasks keep waiting for volume {} of node {}: to start them without its \
+                     data, run `{}`",
+                    lost.name,
+                    lost.hostname,
+                    abandon_command(lost.node, &[&lost.name])
+                ));
+            }
+            Ok(())
+        })
+        .await
+    }
+}

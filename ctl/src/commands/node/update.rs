@@ -1,0 +1,163 @@
+//! `swarmctl node update`
+
+use clap::Args;
+use types::NodeSpec;
+
+use super::drain;
+use super::update_spec::{change, plan};
+use crate::output::change_plan::PlanFlags;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::flags::parse::key_value;
+use crate::commands::swarm::{AvailabilityFlag, RoleFlag};
+use crate::flags::wait_timeout::WaitTimeout;
+
+/// Update a node
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl node update --availability drain n2      Reschedule its tasks
+  swarmctl node update --availability drain --wait n2     Return when it has no tasks
+  swarmctl node update --availability drain --plan n2     Show which services would stay down
+  swarmctl node update --label-add zone=a --label-add ssd n2
+  swarmctl node update --role manager n2")]
+pub(crate) struct Update {
+    /// Node ID, hostname or unique ID prefix
+    node: String,
+    /// Availability of the node
+    #[arg(long, value_enum, ignore_case = true)]
+    availability: Option<AvailabilityFlag>,
+    /// Wait until a drained node has no tasks
+    #[arg(long, conflicts_with = "plan")]
+    wait: bool,
+    #[command(flatten)]
+    timeout: WaitTimeout,
+    /// Role of the node
+    #[arg(long, value_enum, ignore_case = true)]
+    role: Option<RoleFlag>,
+    /// Add or update a node label
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    label_add: Vec<(String, String)>,
+    /// Remove a node label
+    #[arg(long, value_name = "KEY")]
+    label_rm: Vec<String>,
+    #[command(flatten)]
+    plan: PlanFlags,
+}
+
+impl Update {
+    pub(crate) async fn run(mut self, host: &Host) -> Result<(), Error> {
+        self.wait |= self.timeout.is_set();
+        if self.availability.is_none()
+            && self.role.is_none()
+            && self.label_add.is_empty()
+            && self.label_rm.is_empty()
+        {
+            return Err(Error::Usage(
+                "nothing to change: see 'swarmctl node update --help'".to_owned(),
+            ));
+        }
+        let connection = host.connect().await?;
+        if self.wait && self.availability != Some(AvailabilityFlag::Drain) {
+            let problem = "--wait needs --availability drain";
+            return Err(Error::Usage(problem.to_owned()));
+        }
+        let apply = |spec: &mut NodeSpec| self.apply(spec);
+        if self.plan.plan {
+            return self.plan.print(plan(&connection, &self.node, apply).await?);
+        }
+        let mut warnings = vec![];
+        if self.availability == Some(AvailabilityFlag::Drain) {
+            // Managers of earlier versions cannot plan it, which must not prevent a drain.
+            warnings = match plan(&connection, &self.node, apply).await {
+                Ok(plan) => plan.unwrap_or_default().warnings,
+                Err(error) => vec![format!("failed to check which services stay down: {error}")],
+            };
+        }
+        change(&connection, &self.node, apply).await?;
+        output::line(&self.node)?;
+        for warning in warnings {
+            output::note(format!("warning: {warning}"));
+        }
+        if self.wait {
+            let wait = drain::wait(&connection, &self.node);
+            let check = format!("node ps {}", self.node);
+            self.timeout.limit(wait, &check).await?;
+        }
+        Ok(())
+    }
+
+    fn apply(&self, spec: &mut NodeSpec) -> Result<(), Error> {
+        if let Some(availability) = self.availability {
+            spec.availability = availability.into();
+        }
+        if let Some(role) = self.role {
+            spec.role = role.into();
+        }
+        for key in &self.label_rm {
+            if spec.labels.remove(key).is_none() {
+                return Err(Error::Failed(format!(
+                    "key {key:?} doesn't exist in node's labels"
+                )));
+            }
+        }
+        spec.labels.extend(self.label_add.iter().cloned());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+    use types::node::Availability;
+    use types::{Labels, NodeRole};
+
+    use super::*;
+
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(flatten)]
+        update: Update,
+    }
+
+    fn apply(flags: &[&str]) -> Result<NodeSpec, String> {
+        let line = Line::try_parse_from(["update"].iter().chain(flags).chain(&["n1"]))
+            .map_err(|error| error.to_string())?;
+        let mut spec = NodeSpec {
+            labels: Labels::from([("zone".to_owned(), "a".to_owned())]),
+            ..NodeSpec::default()
+        };
+        line.update
+            .apply(&mut spec)
+            .map(|()| spec)
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn flags_update_the_spec() {
+        let spec = apply(&["--availability", "DRAIN", "--role", "manager"]).unwrap();
+        assert_eq!(
+            (spec.availability, spec.role),
+            (Availability::Drain, NodeRole::Manager)
+        );
+        let spec = apply(&[
+            "--label-rm",
+            "zone",
+            "--label-add",
+            "zone=b",
+            "--label-add",
+            "ssd",
+        ]);
+        let labels = spec.unwrap().labels;
+        assert_eq!((labels["zone"].as_str(), labels["ssd"].as_str()), ("b", ""));
+        assert_eq!(
+            apply(&["--label-rm", "nope"]).unwrap_err(),
+            "key \"nope\" doesn't exist in node's labels"
+        );
+        assert!(
+            apply(&["--availability", "gone"])
+                .unwrap_err()
+                .contains("possible values")
+        );
+    }
+}

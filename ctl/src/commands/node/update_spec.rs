@@ -1,0 +1,115 @@
+//! Updates node specs. Retries if the node changes concurrently.
+
+use proto::control::{ChangePlan, GetNodeRequest, PlanNodeRequest, UpdateNodeRequest};
+use types::{Node, NodeRole, NodeSpec};
+
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output;
+
+/// Maximum number of retries after concurrent changes to the node.
+const STALE_RETRIES_MAX: usize = 10;
+
+/// Result of an update.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UpdateOutcome {
+    Updated,
+    Unchanged,
+}
+
+/// Applies `change` to the spec of a node.
+pub(crate) async fn change(
+    connection: &Connection,
+    key: &str,
+    change: impl Fn(&mut NodeSpec) -> Result<(), Error>,
+) -> Result<UpdateOutcome, Error> {
+    let mut control = connection.control();
+    let mut tries = 0;
+    loop {
+        let node = read(connection, key).await?;
+        let mut spec = node.spec.clone();
+        change(&mut spec)?;
+        if spec == node.spec {
+            return Ok(UpdateOutcome::Unchanged);
+        }
+        let request = UpdateNodeRequest {
+            id: node.id.to_string(),
+            version: node.meta.version.index,
+            spec: Some((&spec).into()),
+        };
+        match control.update_node(request).await.map_err(Error::from) {
+            Ok(_) => return Ok(UpdateOutcome::Updated),
+            Err(error) if error.is_stale() && tries < STALE_RETRIES_MAX => tries += 1,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Returns what [`change`] would do.
+pub(super) async fn plan(
+    connection: &Connection,
+    key: &str,
+    change: impl Fn(&mut NodeSpec) -> Result<(), Error>,
+) -> Result<Option<ChangePlan>, Error> {
+    let mut node = read(connection, key).await?;
+    change(&mut node.spec)?;
+    let request = PlanNodeRequest {
+        key: node.id.to_string(),
+        spec: Some((&node.spec).into()),
+    };
+    Ok(connection
+        .control()
+        .plan_node(request)
+        .await?
+        .into_inner()
+        .plan)
+}
+
+pub(super) async fn read(connection: &Connection, key: &str) -> Result<Node, Error> {
+    let request = GetNodeRequest {
+        key: key.to_owned(),
+    };
+    let view = connection
+        .control()
+        .get_node(request)
+        .await?
+        .into_inner()
+        .node;
+    Ok(Node::try_from(
+        view.and_then(|view| view.node).unwrap_or_default(),
+    )?)
+}
+
+/// Sets the role of nodes and prints the result for each.
+pub(crate) async fn set_role(
+    connection: &Connection,
+    keys: &[String],
+    role: NodeRole,
+) -> Result<(), Error> {
+    let done = match role {
+        NodeRole::Manager => "promoted to a manager in the swarm.",
+        NodeRole::Worker => "demoted in the swarm.",
+    };
+    let mut errors = vec![];
+    for key in keys {
+        let set = |spec: &mut NodeSpec| {
+            spec.role = role;
+            Ok(())
+        };
+        match change(connection, key, set).await {
+            Ok(UpdateOutcome::Updated) => {
+                let kind = if role == NodeRole::Worker {
+                    "Manager"
+                } else {
+                    "Node"
+                };
+                output::line(format!("{kind} {key} {done}"))?;
+            }
+            Ok(UpdateOutcome::Unchanged) => {
+                output::line(format!("Node {key} is already a {role}."))?
+            }
+            Err(error) => errors.push(error),
+        }
+    }
+    Error::join(errors)
+}

@@ -1,0 +1,200 @@
+//! Credentials for registries: those of the user, and those that the nodes of the swarm use.
+
+pub(crate) mod login;
+pub(crate) mod logout;
+
+use clap::{Args, Subcommand};
+use proto::control as wire;
+use registry::{Client, Credentials, DockerConfig, Options};
+use types::image::ImageName;
+use types::{ServiceSpec, Timestamp};
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output::format::{Column, Format, print_list, row, shown};
+use crate::output::human;
+use crate::output;
+use crate::commands::secret::seal;
+
+/// Registry of images without a registry in their name.
+pub(crate) const DOCKER_HUB: &str = "docker.io";
+/// The text to which credentials in requests are bound.
+const SEAL_CONTEXT: &str = "registry credentials";
+
+const COLUMNS: [Column; 3] = [
+    shown("Registry", "REGISTRY"),
+    shown("Username", "USERNAME"),
+    shown("UpdatedSince", "UPDATED"),
+];
+
+/// Flags for the image of a service.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct ImageFlags {
+    /// Do not query the registry to resolve image digest and supported platforms
+    #[arg(long)]
+    no_resolve_image: bool,
+    /// Send registry authentication details to the nodes that run the service
+    #[arg(long)]
+    with_registry_auth: bool,
+}
+
+impl ImageFlags {
+    /// The options for a request. Includes the user's credentials for the registry of the image.
+    pub(crate) async fn options(
+        self,
+        connection: &Connection,
+        spec: &ServiceSpec,
+    ) -> Result<wire::ImageOptions, Error> {
+        let image = &spec.task.container.image;
+        let credentials = match image.value() {
+            Ok(ImageName::Reference(image)) if self.with_registry_auth => {
+                required_credentials(image.domain())?
+            }
+            Ok(ImageName::Reference(image)) if image.digest().is_none() => {
+                credentials(image.domain())
+            }
+            Ok(_) | Err(_) => None,
+        };
+        let credentials = credentials.map(|credentials| json(&credentials));
+        Ok(wire::ImageOptions {
+            no_resolve: self.no_resolve_image,
+            credentials: seal(connection, SEAL_CONTEXT, credentials).await?,
+            store_credentials: self.with_registry_auth,
+        })
+    }
+}
+
+/// A client for a command that has the flag `--insecure`, because it reaches a registry without the daemon.
+pub(crate) fn direct_client(registry: &str, is_insecure: bool) -> Client {
+    Client::new(Options {
+        insecure_registries: Vec::from_iter(is_insecure.then(|| registry.to_owned())),
+        insecure_advice: |_| "use --insecure".to_owned(),
+        ..Options::default()
+    })
+}
+
+/// The user's credentials for a registry. Most images need none, so that unusable ones only cause a
+/// warning: a configuration from another machine often names a missing credential helper.
+pub(crate) fn credentials(registry: &str) -> Option<Credentials> {
+    required_credentials(registry).unwrap_or_else(|error| {
+        output::note(format!("warning: no credentials are used: {error}"));
+        None
+    })
+}
+
+pub(crate) fn required_credentials(registry: &str) -> Result<Option<Credentials>, Error> {
+    let config = match DockerConfig::load() {
+        Ok(config) => config,
+        // System services have no home directory and no credentials.
+        Err(registry::ConfigError::NoHome) => return Ok(None),
+        Err(error) => return Err(failed(&error)),
+    };
+    config.credentials(registry).map_err(|error| failed(&error))
+}
+
+/// The credentials as the daemon reads them.
+pub(crate) fn json(credentials: &Credentials) -> Vec<u8> {
+    serde_json::to_vec(credentials).expect("texts become JSON")
+}
+
+fn failed(error: &registry::ConfigError) -> Error {
+    Error::Failed(error.to_string())
+}
+
+/// The subcommands of `swarmctl registry`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Login(SwarmLogin),
+    Logout(SwarmLogout),
+    #[command(alias = "list")]
+    Ls(Ls),
+}
+
+impl Command {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Login(command) => command.run(host).await,
+            Self::Logout(command) => command.run(host).await,
+            Self::Ls(command) => command.run(host).await,
+        }
+    }
+}
+
+/// Log in all nodes of the swarm to a registry
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl registry login --username ci registry.example.com
+  swarmctl registry login -u ci --password-stdin registry.example.com < password")]
+pub(crate) struct SwarmLogin {
+    #[command(flatten)]
+    user: login::UserFlags,
+}
+
+impl SwarmLogin {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let (registry, credentials) = self.user.read()?;
+        let connection = host.connect().await?;
+        let credentials = seal(&connection, SEAL_CONTEXT, Some(json(&credentials))).await?;
+        let request = wire::LoginRegistryRequest {
+            registry,
+            credentials: credentials.unwrap_or_default(),
+        };
+        connection.control().login_registry(request).await?;
+        output::line("Login Succeeded")?;
+        Ok(())
+    }
+}
+
+/// Log out all nodes of the swarm from a registry
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl registry logout registry.example.com")]
+pub(crate) struct SwarmLogout {
+    /// Host and port of the registry
+    #[arg(value_name = "SERVER", default_value = DOCKER_HUB)]
+    server: String,
+}
+
+impl SwarmLogout {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let registry = login::registry(&self.server);
+        let request = wire::LogoutRegistryRequest { registry };
+        connection.control().logout_registry(request).await?;
+        output::line(format!("Removed the credentials for {}", self.server))?;
+        Ok(())
+    }
+}
+
+/// List registries to which the nodes of the swarm are logged in
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl registry ls
+  swarmctl registry ls --format '{{.Registry}} {{.Username}}'")]
+pub(crate) struct Ls {
+    /// Format output as table, json or a Go template such as {{.Registry}}
+    #[arg(long)]
+    format: Option<Format>,
+    /// Only display registries
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl Ls {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let request = wire::ListRegistriesRequest {};
+        let list = connection.control().list_registries(request).await?;
+        let now = Timestamp::now();
+        let rows = list.into_inner().registries.into_iter().map(|registry| {
+            let updated = human::ago(now, Timestamp(registry.updated_at));
+            let cells = [
+                registry.registry.into(),
+                registry.username.into(),
+                updated.into(),
+            ];
+            row(&COLUMNS, cells)
+        });
+        print_list(&COLUMNS, rows.collect(), self.format.as_ref(), self.quiet)
+    }
+}

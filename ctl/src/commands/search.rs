@@ -1,0 +1,155 @@
+//! `swarmctl search`: repositories of a registry.
+
+use clap::Args;
+use registry::FoundRepository;
+
+use crate::error::Error;
+use crate::flags::filter::{Filter, Filters};
+use crate::output::format::{Column, Format, Row, print_list, row, shown};
+use crate::commands::registry::{DOCKER_HUB, credentials, direct_client};
+use crate::output::task_list::truncate;
+
+const COLUMNS: [Column; 4] = [
+    shown("Name", "NAME"),
+    shown("Description", "DESCRIPTION"),
+    shown("StarCount", "STARS"),
+    shown("IsOfficial", "OFFICIAL"),
+];
+
+/// Length of a description in the table.
+const DESCRIPTION_LEN: usize = 45;
+
+/// Search Docker Hub or another registry for images
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl search redis
+  swarmctl search --filter is-official=true --limit 5 postgres
+  swarmctl search registry.example.com/web")]
+pub(crate) struct Search {
+    /// Text to search for, after the registry if it is not Docker Hub
+    #[arg(value_name = "[REGISTRY/]TERM")]
+    term: String,
+    /// Filter output by is-official or stars (the minimum number)
+    #[arg(short, long = "filter", value_name = "KEY=VALUE")]
+    filters: Vec<Filter>,
+    /// Format output as table, json or a Go template such as {{.Name}}
+    #[arg(long)]
+    format: Option<Format>,
+    /// Allow plain HTTP and invalid certificates
+    #[arg(long)]
+    insecure: bool,
+    /// Maximum number of search results
+    #[arg(long, default_value = "25", value_parser = clap::value_parser!(u32).range(1..=100))]
+    limit: u32,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+}
+
+impl Search {
+    pub(crate) async fn run(self) -> Result<(), Error> {
+        let filters = Filters::new(&self.filters, &["is-official", "stars"])?;
+        let stars = filters.values("stars").map(str::parse::<u64>);
+        let stars = stars.collect::<Result<Vec<_>, _>>();
+        let stars = stars.map_err(|_| Error::Usage("stars must be a whole number".to_owned()))?;
+        let (registry, text) = parts(&self.term);
+        let user = credentials(registry).filter(|_| registry != DOCKER_HUB);
+        let client = direct_client(registry, self.insecure);
+        let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
+        let found = client.search(registry, text, limit, user.as_ref()).await;
+        let mut found = found.map_err(|error| Error::Failed(error.to_string()))?;
+        found.retain(|repository| {
+            filters.flag("is-official", repository.is_official)
+                && stars.iter().all(|min| repository.star_count >= *min)
+        });
+        let rows = found.into_iter().map(|it| self.row(registry, it));
+        print_list(&COLUMNS, rows.collect(), self.format.as_ref(), false)
+    }
+
+    fn row(&self, registry: &str, repository: FoundRepository) -> Row {
+        let description = repository.description.replace(['\n', '\r'], " ");
+        let is_long = description.chars().count() > DESCRIPTION_LEN && !self.no_trunc;
+        let is_table = matches!(self.format, None | Some(Format::Table(_)));
+        let cells = [
+            match registry {
+                DOCKER_HUB => repository.name,
+                registry => format!("{registry}/{}", repository.name),
+            }
+            .into(),
+            match is_long {
+                true => format!("{}…", truncate(&description, DESCRIPTION_LEN - 1)),
+                false => description,
+            }
+            .into(),
+            repository.star_count.into(),
+            match (is_table, repository.is_official) {
+                (true, true) => "[OK]".into(),
+                (true, false) => "".into(),
+                (false, is_official) => is_official.into(),
+            },
+        ];
+        row(&COLUMNS, cells)
+    }
+}
+
+/// Splits a term into the registry and the text. As in image names, a registry has a dot or a port.
+fn parts(term: &str) -> (&str, &str) {
+    match term.split_once('/') {
+        Some((registry, text)) if registry.contains(['.', ':']) || registry == "localhost" => {
+            (registry, text)
+        }
+        _ => (DOCKER_HUB, term),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::format::list;
+
+    #[test]
+    fn terms_can_start_with_a_registry() {
+        for (term, expected) in [
+            ("redis", ("docker.io", "redis")),
+            ("team/redis", ("docker.io", "team/redis")),
+            ("localhost:5000/redis", ("localhost:5000", "redis")),
+            ("reg.example/team/web", ("reg.example", "team/web")),
+            ("reg.example/", ("reg.example", "")),
+        ] {
+            assert_eq!(parts(term), expected);
+        }
+    }
+
+    #[test]
+    fn table_matches_docker() {
+        let search = |format: Option<&str>| Search {
+            term: String::new(),
+            filters: vec![],
+            format: format.map(|format| format.parse().unwrap()),
+            insecure: false,
+            limit: 25,
+            no_trunc: false,
+        };
+        let redis = FoundRepository {
+            name: "redis".to_owned(),
+            description: "d".repeat(50),
+            star_count: 12_000,
+            is_official: true,
+        };
+        let show = |registry, format| {
+            let search = search(format);
+            let rows = vec![search.row(registry, redis.clone())];
+            list(&COLUMNS, rows, search.format.as_ref(), false).unwrap()
+        };
+        let cut = format!("{}…", "d".repeat(44));
+        assert_eq!(
+            show(DOCKER_HUB, None),
+            format!(
+                "NAME      {:48}STARS     OFFICIAL\nredis     {cut}   12000     [OK]\n",
+                "DESCRIPTION"
+            )
+        );
+        let template = Some("{{.Name}} {{.IsOfficial}}");
+        assert_eq!(show("r:5000", template), "r:5000/redis true\n");
+    }
+}

@@ -1,0 +1,200 @@
+//! `swarmctl secret`: data that only the tasks of selected services can read.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use proto::control as wire;
+use seal::{Plain, SealKey};
+use types::secret::Driver;
+use types::{Secret, SecretId, SecretSpec};
+
+use crate::connection::connect::{Connection, Host};
+use crate::commands::content::commands::{ContentKind, Inspect, Ls, Rm, Update};
+use crate::commands::content::{self, template_driver};
+use crate::error::Error;
+use crate::output;
+use crate::flags::parse::key_value;
+
+/// The subcommands of `swarmctl secret`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Create(Create),
+    /// Display detailed information on one or more secrets
+    #[command(mut_arg("keys", |it| it.value_name("SECRET")), after_help = "Examples:
+  swarmctl secret inspect db-password
+  swarmctl secret inspect --pretty db-password
+  swarmctl secret inspect --format '{{.Spec.Labels}}' db-password")]
+    Inspect(Inspect),
+    /// List secrets
+    #[command(
+        alias = "list",
+        after_help = "Examples:
+  swarmctl secret ls
+  swarmctl secret ls --filter label=owner=ops
+  swarmctl secret ls --format '{{.Name}} {{.Version}}'"
+    )]
+    Ls(Ls),
+    /// Remove one or more secrets
+    #[command(alias = "remove", mut_arg("keys", |it| it.value_name("SECRET")), after_help = "Examples:
+  swarmctl secret rm db-password
+  swarmctl secret rm one two")]
+    Rm(Rm),
+    /// Update a secret's labels, or its content and the services that use it
+    #[command(mut_arg("key", |it| it.value_name("SECRET")), after_help = "Examples:
+  swarmctl secret update db-password new.txt         Create a version and restart the services
+  swarmctl secret update --detach db-password -      Read standard input and do not wait
+  swarmctl secret update --no-restart db-password new.txt
+  swarmctl secret update --service web db-password   Restart one service with the newest version
+  swarmctl secret update --label-add owner=ops db-password")]
+    Update(Update),
+}
+
+impl Command {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Create(command) => command.run(host).await,
+            Self::Inspect(command) => command.run::<SecretId>(host).await,
+            Self::Ls(command) => command.run::<SecretId>(host).await,
+            Self::Rm(command) => command.run::<SecretId>(host).await,
+            Self::Update(command) => command.run::<SecretId>(host).await,
+        }
+    }
+}
+
+/// Create a secret from a file or standard input
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl secret create db-password password.txt
+  pwgen 32 1 | swarmctl secret create db-password -
+  swarmctl secret create --template-driver golang app.conf app.conf.tmpl
+  swarmctl secret create --driver vault --driver-opt path=kv/db db-password")]
+pub(crate) struct Create {
+    /// Secret name
+    name: String,
+    /// Secret file, or - for standard input; omit it with --driver
+    file: Option<PathBuf>,
+    /// Secret driver
+    #[arg(short, long, value_name = "NAME")]
+    driver: Option<String>,
+    /// Secret driver option
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value, requires = "driver")]
+    driver_opt: Vec<(String, String)>,
+    /// Secret label
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
+    label: Vec<(String, String)>,
+    /// Template driver: golang
+    #[arg(long, value_name = "DRIVER", value_parser = template_driver)]
+    template_driver: Option<bool>,
+}
+
+impl Create {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let content = match (&self.file, &self.driver) {
+            (Some(file), None) => Some(content::read(file)?),
+            (None, Some(_)) => None,
+            (Some(_), Some(_)) => {
+                return Err(Error::Usage(
+                    "FILE cannot be used with --driver: the driver provides the content".to_owned(),
+                ));
+            }
+            (None, None) => {
+                return Err(Error::Usage(
+                    "FILE is required: use - for standard input".to_owned(),
+                ));
+            }
+        };
+        let spec = SecretSpec {
+            name: self.name,
+            labels: self.label.into_iter().collect(),
+            driver: self.driver.map(|name| Driver {
+                name,
+                options: self.driver_opt.into_iter().collect(),
+            }),
+            templated: self.template_driver.unwrap_or_default(),
+        };
+        let connection = host.connect().await?;
+        let request = wire::CreateSecretRequest {
+            spec: Some((&spec).into()),
+            sealed: seal(&connection, &spec.name, content).await?,
+        };
+        let response = connection
+            .control()
+            .create_secret(request)
+            .await?
+            .into_inner();
+        Ok(output::line(response.secret.unwrap_or_default().id)?)
+    }
+}
+
+impl ContentKind for SecretId {
+    const COMMAND: &'static str = "secret";
+
+    async fn list(
+        connection: &Connection,
+        filters: Vec<wire::Filter>,
+    ) -> Result<Vec<Secret>, Error> {
+        let request = wire::ListSecretsRequest { filters };
+        let list = connection.control().list_secrets(request).await?;
+        let found = list.into_inner().secrets.into_iter();
+        Ok(found.map(Secret::try_from).collect::<Result<_, _>>()?)
+    }
+
+    async fn get(connection: &Connection, key: &str) -> Result<Secret, Error> {
+        let key = key.to_owned();
+        let request = wire::GetSecretRequest { key };
+        let found = connection.control().get_secret(request).await?.into_inner();
+        Ok(Secret::try_from(found.secret.unwrap_or_default())?)
+    }
+
+    async fn update(
+        connection: &Connection,
+        changed: &Secret,
+        data: Option<Vec<u8>>,
+        services: Option<wire::ServiceSelection>,
+    ) -> Result<Vec<proto::objects::Service>, Error> {
+        let sealed = seal(connection, &changed.spec.name, data).await?;
+        let request = wire::UpdateSecretRequest {
+            id: changed.id.to_string(),
+            version: changed.meta.version.index,
+            spec: Some((&changed.spec).into()),
+            sealed,
+            services,
+        };
+        let updated = connection.control().update_secret(request).await?;
+        Ok(updated.into_inner().services)
+    }
+
+    async fn remove(connection: &Connection, key: String) -> Result<(), tonic::Status> {
+        let request = wire::RemoveSecretRequest { key };
+        connection.control().remove_secret(request).await.map(drop)
+    }
+}
+
+/// Seals the content for the manager that handles the request. Proxies between them cannot read it.
+pub(crate) async fn seal(
+    connection: &Connection,
+    name: &str,
+    content: Option<Vec<u8>>,
+) -> Result<Option<Vec<u8>>, Error> {
+    match content {
+        Some(content) => seal_with(seal_key(connection).await?, name, content).map(Some),
+        None => Ok(None),
+    }
+}
+
+/// The key for requests to this manager.
+pub(crate) async fn seal_key(connection: &Connection) -> Result<SealKey, Error> {
+    let request = wire::GetSealKeyRequest {};
+    let key = connection.control().get_seal_key(request).await?;
+    SealKey::try_from(&key.into_inner().seal_key[..]).map_err(failed)
+}
+
+/// Seals the content of a secret with this name.
+pub(crate) fn seal_with(key: SealKey, name: &str, content: Vec<u8>) -> Result<Vec<u8>, Error> {
+    key.seal(name.as_bytes(), Plain::new(content))
+        .map_err(failed)
+}
+
+fn failed(error: seal::Error) -> Error {
+    Error::Failed(format!("failed to seal the secret: {error}"))
+}

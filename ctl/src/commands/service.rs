@@ -1,0 +1,64 @@
+//! `swarmctl service`: services of the swarm.
+
+mod create;
+mod devices;
+mod dns;
+mod exec;
+mod flags;
+pub(crate) mod inspect;
+mod local_ports;
+pub(crate) mod logs;
+pub(crate) mod ls;
+mod pretty;
+pub(crate) mod progress;
+pub(crate) mod ps;
+mod resources;
+mod rm;
+mod rollback;
+mod scale;
+mod schedule;
+mod update;
+mod update_spec;
+pub(crate) mod wait;
+
+use clap::Subcommand;
+
+pub(crate) use wait::{Operation, WaitFlags};
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+
+/// The subcommands of `swarmctl service`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Create(Box<create::Create>),
+    Exec(exec::Exec),
+    Inspect(inspect::Inspect),
+    Logs(logs::Logs),
+    #[command(alias = "list")]
+    Ls(ls::Ls),
+    Ps(ps::Ps),
+    #[command(alias = "remove")]
+    Rm(rm::Rm),
+    Rollback(rollback::Rollback),
+    Scale(scale::Scale),
+    Update(Box<update::Update>),
+}
+
+impl Command {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        // The commands with all flags of a service are large.
+        match self {
+            Self::Create(command) => Box::pin(command.run(host)).await,
+            Self::Exec(command) => Box::pin(command.run(host)).await,
+            Self::Inspect(command) => command.run(host).await,
+            Self::Logs(command) => command.run(host).await,
+            Self::Ls(command) => command.run(host).await,
+            Self::Ps(command) => command.run(host).await,
+            Self::Rm(command) => command.run(host).await,
+            Self::Rollback(command) => command.run(host).await,
+            Self::Scale(command) => command.run(host).await,
+            Self::Update(command) => Box::pin(command.run(host)).await,
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! `swarmctl service create`
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use clap::{Args, ValueEnum};
+use proto::control::plan_service_request::Change;
+use proto::control::{CreateServiceRequest, PlanServiceRequest};
+use types::constraint::Constraint;
+use types::network::{NetworkAttachmentSpec, PublishedPort};
+use types::preference::Preference;
+use types::service::ServiceMode;
+use types::{Service, ServiceSpec};
+
+use super::flags::SpecFlags;
+use super::local_ports;
+use super::wait::{Operation, WaitFlags};
+use crate::output::change_plan::PlanFlags;
+use crate::connection::connect::Host;
+use crate::flags::container::dns::DnsFlags;
+use crate::flags::container::lists::ContainerLists;
+use crate::commands::content::reference::{Changes, Reference, reference};
+use crate::error::Error;
+use crate::output;
+use crate::flags::parse::device::generic_resource;
+use crate::flags::parse::network::attachment;
+use crate::flags::parse::port::ports;
+use crate::flags::parse::{env, key_value, placement_preference};
+use crate::commands::registry::ImageFlags;
+
+/// Create a service
+#[derive(Args, Debug)]
+#[command(
+    override_usage = "swarmctl service create [OPTIONS] IMAGE [COMMAND] [ARG]...",
+    after_help = "Examples:
+  swarmctl service create --name web --replicas 3 web:1
+  swarmctl service create --name web --network host --replicas-max-per-node 1 --replicas 5 web:1
+  swarmctl service create --name web --network front --publish 8080:80 --replicas 3 web:1
+  swarmctl service create --mode global --constraint node.role==worker agent:2 --verbose
+  swarmctl service create --volume db:/var/lib/postgresql/data postgres:18
+  swarmctl service create --limit-memory 64m --mount type=tmpfs,target=/tmp,tmpfs-size=16m web:1
+  swarmctl service create --detach --restart-condition none job:1 sh -c 'echo done'"
+)]
+pub(crate) struct Create {
+    /// Image, and a command that replaces the image's command
+    #[arg(
+        required = true,
+        trailing_var_arg = true,
+        value_name = "IMAGE [COMMAND] [ARG]"
+    )]
+    words: Vec<String>,
+    /// Service name [default: a random name]
+    #[arg(long)]
+    name: Option<String>,
+    /// Service mode
+    #[arg(long, value_enum, default_value = "replicated")]
+    mode: ModeFlag,
+    /// Service label
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
+    label: Vec<(String, String)>,
+    /// Container label
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    container_label: Vec<(String, String)>,
+    /// Placement constraint, such as node.labels.zone==a
+    #[arg(long, value_name = "CONSTRAINT")]
+    constraint: Vec<Constraint>,
+    /// Placement preference, such as spread=node.labels.zone
+    #[arg(long, value_name = "PREFERENCE", value_parser = placement_preference)]
+    placement_pref: Vec<Preference>,
+    /// Network attachment, by name or as name=web,alias=www
+    #[arg(long, value_name = "NETWORK", value_parser = attachment)]
+    network: Vec<NetworkAttachmentSpec>,
+    /// Publish a port, such as 8080:80, 127.0.0.1:8080:80 or published=53,target=53,protocol=udp,mode=host
+    #[arg(short, long, value_name = "PORT", value_parser = ports)]
+    publish: Vec<Vec<PublishedPort>>,
+    /// Secret to expose, such as db-password or source=db-password,target=pw,uid=33,mode=0400
+    #[arg(long, value_name = "SECRET", value_parser = reference)]
+    secret: Vec<Reference>,
+    /// Config to expose, such as app.conf or source=app.conf,target=/etc/app.conf
+    #[arg(long, value_name = "CONFIG", value_parser = reference)]
+    config: Vec<Reference>,
+    /// Supplementary group of the container user
+    #[arg(long, value_name = "GROUP")]
+    group: Vec<String>,
+    /// Reserve a generic resource of the node, such as gpu=2
+    #[arg(long, value_name = "KIND=NUMBER", value_parser = generic_resource)]
+    generic_resource: Vec<(String, u64)>,
+    #[command(flatten)]
+    lists: ContainerLists,
+    #[command(flatten)]
+    image: ImageFlags,
+    #[command(flatten)]
+    dns: DnsFlags,
+    #[command(flatten, next_help_heading = None::<&str>)]
+    spec: SpecFlags,
+    #[command(flatten, next_help_heading = None::<&str>)]
+    plan: PlanFlags,
+    #[command(flatten, next_help_heading = None::<&str>)]
+    wait: WaitFlags,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum ModeFlag {
+    // `--replicas` tasks
+    Replicated,
+    // One task on each eligible node
+    Global,
+    // `--replicas` tasks that run once to completion
+    ReplicatedJob,
+    // One task on each eligible node that runs once to completion
+    GlobalJob,
+}
+
+impl Create {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let (wait, plan) = (self.wait, self.plan.clone());
+        let (secrets, configs) = (self.secret.clone(), self.config.clone());
+        let image = self.image;
+        env::warn_unset(&self.lists.env);
+        let mut spec = self.into_spec(|name| std::env::var(name).ok())?;
+        let connection = host.connect().await?;
+        Changes::find(&connection, &secrets, &configs)
+            .await?
+            .apply(&mut spec);
+        let request = CreateServiceRequest {
+            spec: Some((&spec).into()),
+            image: Some(image.options(&connection, &spec).await?),
+        };
+        let mut control = connection.control();
+        if plan.plan {
+            let change = Some(Change::Create(request));
+            let planned = control.plan_service(PlanServiceRequest { change }).await?;
+            return plan.print(planned.into_inner().plan);
+        }
+        let created = control.create_service(request).await?.into_inner();
+        created
+            .warnings
+            .iter()
+            .for_each(|warning| output::note(format!("warning: {warning}")));
+        let service = Service::try_from(created.service.unwrap_or_default())?;
+        local_ports::warn(&connection, &service).await;
+        output::line(service.id)?;
+        wait.wait(&connection, &service, Operation::Update).await
+    }
+
+    fn into_spec(self, local: impl Fn(&str) -> Option<String>) -> Result<ServiceSpec, Error> {
+        let mut words = self.words.into_iter();
+        let image = words.next().unwrap_or_default();
+        let mut spec = ServiceSpec {
+            name: self.name.unwrap_or_default(),
+            labels: self.label.into_iter().collect::<BTreeMap<_, _>>(),
+            mode: match self.mode {
+                ModeFlag::Replicated => ServiceMode::default(),
+                ModeFlag::Global => ServiceMode::Global {},
+                ModeFlag::ReplicatedJob => ServiceMode::ReplicatedJob {
+                    max_concurrent: 1,
+                    total_completions: self.spec.max_concurrent.unwrap_or(1),
+                },
+                ModeFlag::GlobalJob => ServiceMode::GlobalJob {},
+            },
+            ..ServiceSpec::default()
+        };
+        spec.endpoint.ports = self.publish.into_iter().flatten().collect();
+        let task = Arc::make_mut(&mut spec.task);
+        task.placement.constraints = self.constraint;
+        task.placement.preferences = self.placement_pref;
+        task.networks = self.network;
+        let container = &mut task.container;
+        container.image = image.into();
+        container.args = words.collect();
+        container.labels = self.container_label.into_iter().collect();
+        container.groups = self.group;
+        self.lists.apply(container, local)?;
+        self.dns.apply(container);
+        let generic = &mut task.resources.reservations.generic;
+        generic.0 = self.generic_resource.into_iter().collect();
+        self.spec.apply(&mut spec)?;
+        Ok(spec)
+    }
+}
+
+#[cfg(test)]
+mod tests;

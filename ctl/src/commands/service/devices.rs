@@ -1,0 +1,57 @@
+//! Flags of `service update` for lists of devices, generic resources and kernel parameters.
+
+use clap::Args;
+use types::container_spec::{Device, DeviceRule, Sysctl};
+use types::{TaskSpec, Text};
+
+use crate::flags::container::lists::sysctls;
+use crate::flags::edit::{change, replace};
+use crate::flags::parse::device::{device, generic_resource};
+use crate::flags::parse::key_value;
+
+#[derive(Args, Clone, Debug, Default)]
+pub(super) struct DeviceUpdateFlags {
+    /// Add or update a device of the node
+    #[arg(long, value_name = "DEVICE", value_parser = device)]
+    device_add: Vec<Device>,
+    /// Remove a device by its path on the node or its CDI name
+    #[arg(long, value_name = "DEVICE")]
+    device_rm: Vec<String>,
+    /// Permit access to further devices
+    #[arg(long, value_name = "RULE")]
+    device_cgroup_rule_add: Vec<Text<DeviceRule>>,
+    /// Remove the permission to access devices
+    #[arg(long, value_name = "RULE")]
+    device_cgroup_rule_rm: Vec<Text<DeviceRule>>,
+    /// Add or update a reservation of a generic resource
+    #[arg(long, value_name = "KIND=NUMBER", value_parser = generic_resource)]
+    generic_resource_add: Vec<(String, u64)>,
+    /// Remove the reservation of a generic resource
+    #[arg(long, value_name = "KIND")]
+    generic_resource_rm: Vec<String>,
+    /// Add or update a kernel parameter of the container
+    #[arg(long, value_name = "NAME=VALUE", value_parser = key_value)]
+    sysctl_add: Vec<(String, String)>,
+    /// Remove a kernel parameter of the container
+    #[arg(long, value_name = "NAME")]
+    sysctl_rm: Vec<Text<Sysctl>>,
+}
+
+impl DeviceUpdateFlags {
+    pub(super) fn apply(&self, task: &mut TaskSpec) {
+        let container = &mut task.container;
+        let (removed, new) = (&self.device_rm, &self.device_add);
+        replace(&mut container.devices, removed, new, |device| {
+            &device.path_on_host
+        });
+        let (removed, new) = (&self.device_cgroup_rule_rm, &self.device_cgroup_rule_add);
+        change(&mut container.device_cgroup_rules, removed, new);
+        container
+            .sysctls
+            .retain(|name, _| !self.sysctl_rm.contains(name));
+        container.sysctls.extend(sysctls(&self.sysctl_add));
+        let generic = &mut task.resources.reservations.generic.0;
+        generic.retain(|kind, _| !self.generic_resource_rm.contains(kind));
+        generic.extend(self.generic_resource_add.iter().cloned());
+    }
+}

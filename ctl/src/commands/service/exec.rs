@@ -1,0 +1,159 @@
+//! `swarmctl service exec`
+
+use std::io;
+
+use clap::Args;
+use futures::StreamExt as _;
+use proto::containers::exec_request::Request;
+use proto::containers::exec_response::Response;
+use proto::control::{GetServiceRequest, ListTasksRequest};
+use types::{Task, task_key};
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::commands::exec::ExecOptions;
+use crate::output::{self, Stream};
+use crate::connection::session::{SessionEnd, message};
+
+/// Maximum number of tasks in which the command runs at the same time.
+const TASKS_MAX: usize = 32;
+/// Maximum length of a line before it is divided.
+const LINE_BYTES_MAX: usize = 64 << 10;
+
+/// Execute a command in a running task of a service
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl service exec -it web -- sh
+  swarmctl service exec --all web -- nginx -s reload
+
+The exit code is that of the command, with --all the highest one.")]
+pub(crate) struct Exec {
+    /// Name, ID or unique ID prefix
+    #[arg(value_name = "SERVICE")]
+    service: String,
+    /// Execute the command in all running tasks
+    #[arg(long, conflicts_with_all = ["interactive", "tty"])]
+    all: bool,
+    #[command(flatten)]
+    options: ExecOptions,
+}
+
+impl Exec {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let tasks = running(&connection, &self.service).await?;
+        if !self.all {
+            return self.options.run(host, tasks[0].id.as_str()).await;
+        }
+        let width = tasks.iter().map(|task| task.name().len()).max();
+        let (command, connection) = (&self, &connection);
+        let results = tasks.iter().map(|task| async move {
+            let name = task.name();
+            let prefix = format!("{name:<width$} | ", width = width.unwrap_or_default());
+            let result = command.run_in(connection, task, &prefix).await;
+            result.map_err(|error| match error {
+                Error::Program { code, reason } if reason.is_empty() => {
+                    Error::Program { code, reason }
+                }
+                Error::Program { code, reason } => Error::Program {
+                    code,
+                    reason: format!("{name}: {reason}"),
+                },
+                error => Error::Failed(format!("{name}: {error}")),
+            })
+        });
+        let results = futures::stream::iter(results).buffered(TASKS_MAX);
+        let results: Vec<Result<(), Error>> = results.collect().await;
+        Error::join(results.into_iter().filter_map(Result::err).collect())
+    }
+
+    async fn run_in(
+        &self,
+        connection: &Connection,
+        task: &Task,
+        prefix: &str,
+    ) -> Result<(), Error> {
+        let mut containers = connection.container(task.id.as_str())?;
+        let start = message(Request::Start(self.options.start()?));
+        let responses = containers.exec(futures::stream::iter([start])).await?;
+        let mut responses = responses.into_inner();
+        let mut output = Lines::new(Stream::Stdout, prefix);
+        let mut errors = Lines::new(Stream::Stderr, prefix);
+        while let Some(response) = responses.message().await? {
+            match response.response {
+                Some(Response::Output(bytes)) => output.write(&bytes)?,
+                Some(Response::Errors(bytes)) => errors.write(&bytes)?,
+                Some(Response::Result(result)) => {
+                    output.flush()?;
+                    errors.flush()?;
+                    return SessionEnd::Exited(result).into_exit();
+                }
+                Some(Response::InputWritten(_)) | None => {}
+            }
+        }
+        let problem = "the daemon has closed the connection to the command";
+        Err(Error::Connect(problem.to_owned()))
+    }
+}
+
+/// The running tasks of a service, at least one.
+async fn running(connection: &Connection, service: &str) -> Result<Vec<Task>, Error> {
+    let mut control = connection.control();
+    let key = service.to_owned();
+    control.get_service(GetServiceRequest { key }).await?;
+    let request = ListTasksRequest {
+        services: vec![service.to_owned()],
+        ..ListTasksRequest::default()
+    };
+    let tasks = control.list_tasks(request).await?.into_inner().tasks;
+    let tasks = tasks.into_iter().map(Task::try_from);
+    let mut tasks = tasks.collect::<Result<Vec<Task>, _>>()?;
+    tasks.retain(|task| task.is_runnable() && task_key::has_container(task));
+    tasks.sort_by_key(|task| (task.slot, task.node_id));
+    if tasks.is_empty() {
+        let problem = format!("service {service} has no running task");
+        return Err(Error::Failed(problem));
+    }
+    Ok(tasks)
+}
+
+/// Output that is written line by line, because it alternates with that of other tasks.
+struct Lines<'a> {
+    stream: Stream,
+    prefix: &'a str,
+    line: Vec<u8>,
+}
+
+impl<'a> Lines<'a> {
+    fn new(stream: Stream, prefix: &'a str) -> Self {
+        Self {
+            stream,
+            prefix,
+            line: vec![],
+        }
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let text = part.strip_suffix(b"\n");
+            self.line.extend_from_slice(text.unwrap_or(part));
+            if text.is_some() || self.line.len() >= LINE_BYTES_MAX {
+                self.end_line()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a line without a line break.
+    fn flush(&mut self) -> io::Result<()> {
+        match self.line.is_empty() {
+            true => Ok(()),
+            false => self.end_line(),
+        }
+    }
+
+    fn end_line(&mut self) -> io::Result<()> {
+        let line = std::mem::take(&mut self.line);
+        output::container_line(self.stream, self.prefix, &line, false)
+    }
+}

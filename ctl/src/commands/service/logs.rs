@@ -1,0 +1,356 @@
+//! `swarmctl service logs`
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use proto::control::{
+    GetServiceRequest, ListNodesRequest, ListTasksRequest, ServiceLogsRequest, ServiceLogsResponse,
+};
+use proto::logs::{LogLine, LogOptions, LogStream};
+use tonic::Streaming;
+use types::{Node, Task, Timestamp};
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output;
+use crate::output::task_list::truncate;
+
+/// Length of a task ID in a prefix.
+const ID_LEN: usize = 12;
+
+/// Fetch the logs of a service or task
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl service logs web
+  swarmctl service logs -f --tail 10 --timestamps web
+  swarmctl service logs --since 10m --raw web.1")]
+pub(crate) struct Logs {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "SERVICE|TASK")]
+    keys: Vec<String>,
+    /// Follow log output
+    #[arg(short, long)]
+    follow: bool,
+    /// Number of lines to show from the end of the logs
+    #[arg(short = 'n', long, default_value = "all", value_parser = tail, allow_hyphen_values = true, value_name = "NUMBER|all")]
+    tail: Tail,
+    /// Show logs since a timestamp (2026-01-02T13:23:37Z) or relative time (42m)
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Show logs before a timestamp or relative time
+    #[arg(long, value_name = "TIME", conflicts_with = "follow")]
+    until: Option<String>,
+    /// Show extra details provided to logs: labels, environment variables and tag
+    #[arg(long)]
+    details: bool,
+    /// Show timestamps
+    #[arg(short, long)]
+    timestamps: bool,
+    /// Do not neatly format logs
+    #[arg(long)]
+    raw: bool,
+    /// Do not map IDs to names
+    #[arg(long)]
+    no_resolve: bool,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+    /// Do not include task IDs in output
+    #[arg(long)]
+    no_task_ids: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tail {
+    All,
+    Last(u64),
+}
+
+fn tail(text: &str) -> Result<Tail, String> {
+    match text {
+        // Docker accepts -1 for all lines.
+        "all" | "-1" => Ok(Tail::All),
+        text => text
+            .parse()
+            .map(Tail::Last)
+            .map_err(|_| "it must be a number of lines or \"all\"".to_owned()),
+    }
+}
+
+impl Logs {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let options = self.options()?;
+        let connection = host.connect().await?;
+        let batches = self.open(&connection, options).await?;
+        self.print_all(&connection, batches).await
+    }
+
+    /// The same flags for other services or tasks.
+    pub(crate) fn with_keys(self, keys: Vec<String>) -> Self {
+        Self { keys, ..self }
+    }
+
+    pub(crate) fn keys(&self) -> &[String] {
+        &self.keys
+    }
+
+    pub(crate) fn options(&self) -> Result<LogOptions, Error> {
+        let time = |flag: &str, text: &Option<String>| match text {
+            None => Ok(Timestamp::default()),
+            Some(text) => types::timestamp::point(text, Timestamp::now()).map_err(|problem| {
+                Error::Usage(format!("invalid value {text:?} for --{flag}: {problem}"))
+            }),
+        };
+        let (since, until) = (time("since", &self.since)?, time("until", &self.until)?);
+        Ok(LogOptions {
+            follow: self.follow,
+            tail: match self.tail {
+                Tail::All => None,
+                Tail::Last(lines) => Some(lines),
+            },
+            since: since.0,
+            no_stdout: false,
+            no_stderr: false,
+            until: until.0,
+            details: self.details,
+        })
+    }
+
+    /// Requests the logs of all services and tasks, which the managers collect.
+    pub(crate) async fn open(
+        &self,
+        connection: &Connection,
+        options: LogOptions,
+    ) -> Result<Streaming<ServiceLogsResponse>, Error> {
+        let request = ServiceLogsRequest {
+            keys: self.keys.clone(),
+            options: Some(options),
+        };
+        let batches = connection.control().service_logs(request).await?;
+        Ok(batches.into_inner())
+    }
+
+    pub(crate) async fn print_all(
+        &self,
+        connection: &Connection,
+        mut batches: Streaming<ServiceLogsResponse>,
+    ) -> Result<(), Error> {
+        let mut names = Names::default();
+        let mut incomplete = vec![];
+        while let Some(batch) = batches.message().await? {
+            for line in batch.lines {
+                let origin = match self.raw {
+                    true => String::new(),
+                    false => self.origin(connection, &mut names, &line).await?,
+                };
+                self.print(&origin, &line)?;
+            }
+            incomplete.extend(batch.incomplete);
+        }
+        if incomplete.is_empty() {
+            return Ok(());
+        }
+        output::note("warning: incomplete log stream:");
+        for reason in incomplete {
+            output::note(format!("  {reason}"));
+        }
+        Ok(())
+    }
+
+    /// Prints a line behind its origin.
+    pub(crate) fn print(&self, origin: &str, line: &LogLine) -> Result<(), Error> {
+        let mut prefix = String::new();
+        if self.timestamps {
+            prefix = format!("{} ", fixed_width(Timestamp(line.timestamp)));
+        }
+        prefix.push_str(origin);
+        prefix.push_str(&details(&line.details));
+        let stream = if line.stream == i32::from(LogStream::Stderr) {
+            output::Stream::Stderr
+        } else {
+            output::Stream::Stdout
+        };
+        Ok(output::container_line(
+            stream, &prefix, &line.line, self.raw,
+        )?)
+    }
+
+    async fn origin(
+        &self,
+        connection: &Connection,
+        names: &mut Names,
+        line: &LogLine,
+    ) -> Result<String, Error> {
+        if !self.no_resolve {
+            names.look_up(connection, line).await?;
+        }
+        Ok(self.prefix(names, line) + " | ")
+    }
+
+    /// `service.slot.task@node`, padded to align the lines.
+    fn prefix(&self, names: &mut Names, line: &LogLine) -> String {
+        let short = |id: &str| {
+            if self.no_trunc {
+                id.to_owned()
+            } else {
+                truncate(id, ID_LEN)
+            }
+        };
+        let task = names.tasks.get(&line.task_id).filter(|_| !self.no_resolve);
+        let mut name = match task {
+            Some(name) => name.clone(),
+            None => short(&line.service_id),
+        };
+        if !self.no_task_ids || task.is_none() {
+            name = format!("{name}.{}", short(&line.task_id));
+        }
+        let node = names.nodes.get(&line.node_id).filter(|_| !self.no_resolve);
+        let node = node.cloned().unwrap_or_else(|| short(&line.node_id));
+        let prefix = format!("{name}@{node}");
+        names.width = names.width.max(prefix.chars().count());
+        format!("{prefix:<width$}", width = names.width)
+    }
+}
+
+/// `name=value,name=value` and a space, as in Docker.
+fn details(details: &types::Labels) -> String {
+    let details = details
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"));
+    let mut text = details.collect::<Vec<_>>().join(",");
+    if !text.is_empty() {
+        text.push(' ');
+    }
+    text
+}
+
+/// RFC 3339 with nine decimals, which aligns the lines.
+pub(crate) fn fixed_width(at: Timestamp) -> String {
+    let text = at.to_string();
+    let text = text.trim_end_matches('Z');
+    let (secs, fraction) = text.split_once('.').unwrap_or((text, ""));
+    format!("{secs}.{fraction:0<9}Z")
+}
+
+/// Names by ID. Unknown IDs are looked up on demand.
+#[derive(Debug, Default)]
+struct Names {
+    tasks: BTreeMap<String, String>,
+    nodes: BTreeMap<String, String>,
+    /// Length of the longest prefix so far.
+    width: usize,
+}
+
+impl Names {
+    async fn look_up(&mut self, connection: &Connection, line: &LogLine) -> Result<(), Error> {
+        let mut control = connection.control();
+        if !self.nodes.contains_key(&line.node_id) {
+            for view in control
+                .list_nodes(ListNodesRequest::default())
+                .await?
+                .into_inner()
+                .nodes
+            {
+                let node = Node::try_from(view.node.unwrap_or_default())?;
+                self.nodes.insert(node.id.to_string(), node.hostname());
+            }
+            self.nodes
+                .entry(line.node_id.clone())
+                .or_insert_with(|| line.node_id.clone());
+        }
+        if !self.tasks.contains_key(&line.task_id) {
+            let service = GetServiceRequest {
+                key: line.service_id.clone(),
+            };
+            // A removed service no longer has names.
+            if control.get_service(service).await.is_ok() {
+                let request = ListTasksRequest {
+                    services: vec![line.service_id.clone()],
+                    nodes: vec![],
+                    filters: vec![],
+                };
+                for task in control.list_tasks(request).await?.into_inner().tasks {
+                    let task = Task::try_from(task)?;
+                    self.tasks.insert(task.id.to_string(), task.name());
+                }
+            }
+            let unknown = || truncate(&line.service_id, ID_LEN);
+            self.tasks
+                .entry(line.task_id.clone())
+                .or_insert_with(unknown);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(flatten)]
+        logs: Logs,
+    }
+
+    fn parse(flags: &[&str]) -> Logs {
+        Line::try_parse_from(["logs"].iter().chain(flags).chain(&["web"]))
+            .unwrap()
+            .logs
+    }
+
+    #[test]
+    fn prefixes() {
+        let line = LogLine {
+            service_id: "s".repeat(25),
+            task_id: "t".repeat(25),
+            node_id: "n".repeat(25),
+            ..LogLine::default()
+        };
+        let mut names = Names::default();
+        names.tasks.insert(line.task_id.clone(), "web.1".into());
+        names.nodes.insert(line.node_id.clone(), "alpha".into());
+        for (flags, expected) in [
+            (vec![], "web.1.tttttttttttt@alpha".to_owned()),
+            (vec!["--no-task-ids"], "web.1@alpha".to_owned()),
+            (
+                vec!["--no-trunc"],
+                format!("web.1.{}@alpha", "t".repeat(25)),
+            ),
+            (
+                vec!["--no-resolve"],
+                "ssssssssssss.tttttttttttt@nnnnnnnnnnnn".to_owned(),
+            ),
+        ] {
+            names.width = 0;
+            assert_eq!(
+                parse(&flags).prefix(&mut names, &line),
+                expected,
+                "{flags:?}"
+            );
+        }
+        names.width = 15;
+        assert_eq!(
+            parse(&["--no-task-ids"]).prefix(&mut names, &line),
+            "web.1@alpha    "
+        );
+    }
+
+    #[test]
+    fn tails_and_times() {
+        assert_eq!(parse(&[]).tail, Tail::All);
+        assert_eq!(parse(&["--tail", "5"]).tail, Tail::Last(5));
+        assert_eq!(parse(&["-n", "-1"]).tail, Tail::All);
+        assert!(tail("x").is_err());
+        let labels = [("a", "1"), ("b", "2")];
+        let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        assert_eq!(details(&labels.into()), "a=1,b=2 ");
+        assert_eq!(details(&types::Labels::new()), "");
+        assert_eq!(
+            fixed_width(Timestamp(1_700_000_000_500_000_000)),
+            "2023-11-14T22:13:20.500000000Z"
+        );
+    }
+}

@@ -1,0 +1,176 @@
+//! `swarmctl service ls`
+
+use clap::Args;
+use proto::control::{ListServicesRequest, ServiceView};
+use types::network::PublishMode;
+use types::service::ServiceMode;
+use types::{Service, filter};
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::filter::checked;
+use crate::output::format::{Column, Row, row, shown};
+use crate::flags::list::{ListFlags, help};
+use crate::output::natural;
+use crate::flags::parse::port;
+use crate::output::task_list::{truncate, without_digest};
+
+const COLUMNS: [Column; 6] = [
+    shown("ID", "ID"),
+    shown("Name", "NAME"),
+    shown("Mode", "MODE"),
+    shown("Replicas", "REPLICAS"),
+    shown("Image", "IMAGE"),
+    shown("Ports", "PORTS"),
+];
+
+/// Length of an ID in tables.
+const ID_LEN: usize = 12;
+
+/// List services
+#[derive(Args, Debug)]
+#[command(mut_args(help("id, name, label or mode", "{{.Name}} {{.Replicas}}")))]
+#[command(after_help = "Examples:
+  swarmctl service ls
+  swarmctl service ls --filter label=owner=ops
+  swarmctl service ls --format '{{.Name}} {{.Replicas}}'")]
+pub(crate) struct Ls {
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl Ls {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let filters = checked(&self.list.filters, filter::SERVICE)?;
+        let mut control = host.connect().await?.control();
+        let views = control
+            .list_services(ListServicesRequest { filters })
+            .await?
+            .into_inner()
+            .services;
+        print(&self.list, views)
+    }
+}
+
+pub(crate) fn print(list: &ListFlags, views: Vec<ServiceView>) -> Result<(), Error> {
+    list.print(&COLUMNS, rows(views, list.quiet)?)
+}
+
+fn rows(views: Vec<ServiceView>, no_trunc: bool) -> Result<Vec<Row>, Error> {
+    let mut services = vec![];
+    for ServiceView {
+        service,
+        running_tasks,
+        desired_tasks,
+        completed_tasks,
+        job: _,
+    } in views
+    {
+        let service = Service::try_from(service.unwrap_or_default())?;
+        let replicas = replicas(&service, running_tasks, desired_tasks, completed_tasks);
+        services.push((service, replicas));
+    }
+    services.sort_by(|a, b| natural::order(&a.0.spec.name, &b.0.spec.name));
+    let rows = services.into_iter().map(|(service, replicas)| {
+        let spec = &service.spec;
+        let id = service.id.to_string();
+        row(
+            &COLUMNS,
+            [
+                if no_trunc { id } else { truncate(&id, ID_LEN) }.into(),
+                spec.name.as_str().into(),
+                spec.mode.as_str().into(),
+                replicas.into(),
+                without_digest(&spec.task.container.image).into(),
+                ports(&service).into(),
+            ],
+        )
+    });
+    Ok(rows.collect())
+}
+
+/// Published ports, including allocated ones.
+fn ports(service: &Service) -> String {
+    let endpoint = &service.endpoint;
+    // The spec changed, and ports for it are not allocated yet.
+    let ports = if endpoint.spec == service.spec.endpoint {
+        &endpoint.ports
+    } else {
+        &service.spec.endpoint.ports
+    };
+    ports
+        .iter()
+        .filter(|port| port.mode == PublishMode::Ingress)
+        .map(port::shown)
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+/// The numbers of running and desired tasks, and of those that a job has completed.
+fn replicas(service: &Service, running: u64, desired: u64, completed: u64) -> String {
+    let total = match service.spec.mode {
+        ServiceMode::ReplicatedJob {
+            total_completions, ..
+        } => Some(total_completions),
+        ServiceMode::GlobalJob {} => Some(desired + completed),
+        ServiceMode::Replicated { .. } | ServiceMode::Global {} => None,
+    };
+    let most = service.spec.task.placement.max_replicas;
+    match total {
+        Some(total) => format!("{running}/{desired} ({completed}/{total} completed)"),
+        None if most > 0 => format!("{running}/{desired} (max {most} per node)"),
+        None => format!("{running}/{desired}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::{ServiceId, ServiceSpec};
+
+    use super::*;
+    use crate::output::format::list;
+
+    fn view(number: u128, name: &str, mode: ServiceMode, max_replicas: u64) -> ServiceView {
+        let mut spec = ServiceSpec {
+            name: name.into(),
+            mode,
+            ..ServiceSpec::default()
+        };
+        let task = Arc::make_mut(&mut spec.task);
+        task.container.image = "registry:5000/web:1@sha256:00".into();
+        task.placement.max_replicas = max_replicas;
+        let service = Service::new(ServiceId::from_number(number << 64), spec);
+        ServiceView {
+            service: Some((&service).into()),
+            running_tasks: 1,
+            desired_tasks: 3,
+            completed_tasks: 2,
+            job: None,
+        }
+    }
+
+    #[test]
+    fn table_matches_docker() {
+        let replicated = ServiceMode::Replicated { replicas: 3 };
+        let job = ServiceMode::ReplicatedJob {
+            max_concurrent: 3,
+            total_completions: 10,
+        };
+        let views = vec![
+            view(1, "web10", replicated, 2),
+            view(2, "web2", replicated, 0),
+            view(3, "agent", ServiceMode::Global {}, 0),
+            view(4, "migrate", job, 0),
+        ];
+        assert_eq!(
+            list(&COLUMNS, rows(views, false).unwrap(), None, false).unwrap(),
+            "ID             NAME      MODE             REPLICAS               IMAGE                 PORTS\n\
+             000000000000   agent     global           1/3                    registry:5000/web:1\n\
+             000000000000   migrate   replicated-job   1/3 (2/10 completed)   registry:5000/web:1\n\
+             000000000000   web2      replicated       1/3                    registry:5000/web:1\n\
+             000000000000   web10     replicated       1/3 (max 2 per node)   registry:5000/web:1\n"
+        );
+    }
+}

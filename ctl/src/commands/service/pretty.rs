@@ -1,0 +1,427 @@
+//! Human-friendly format of a service for `service inspect --pretty`.
+
+use std::collections::BTreeMap;
+
+use types::container_spec::{Mount, Privileges, SeccompMode, SelinuxContext};
+use types::network::{Affinity, EndpointMode, PublishMode};
+use types::resources::Resources;
+use types::service::ServiceMode;
+use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
+use types::{ContainerSpec, Service, TaskSpec, Timestamp};
+
+use crate::output::human::{self, go_duration};
+use crate::output;
+
+/// Names of networks by ID.
+pub(super) type NetworkNames = BTreeMap<String, String>;
+
+pub(super) fn pretty(service: &Service, networks: &NetworkNames, now: Timestamp) -> String {
+    let name = |id: String| networks.get(&id).cloned().unwrap_or(id);
+    let mut page = Page(String::new());
+    let spec = &service.spec;
+    page.line(format_args!("ID:\t\t{}", service.id));
+    page.line(format_args!("Name:\t\t{}", spec.name));
+    if !spec.labels.is_empty() {
+        page.line("Labels:");
+        for (key, value) in &spec.labels {
+            page.line(format_args!(" {key}={value}"));
+        }
+    }
+    match spec.mode {
+        ServiceMode::Replicated { replicas } => {
+            page.line("Service Mode:\tReplicated");
+            page.line(format_args!(" Replicas:\t{replicas}"));
+        }
+        ServiceMode::Global {} => page.line("Service Mode:\tGlobal"),
+        ServiceMode::ReplicatedJob {
+            max_concurrent,
+            total_completions,
+        } => {
+            page.line("Service Mode:\tReplicatedJob");
+            page.line(format_args!(" Concurrent:\t{max_concurrent}"));
+            page.line(format_args!(" Completions:\t{total_completions}"));
+        }
+        ServiceMode::GlobalJob {} => page.line("Service Mode:\tGlobalJob"),
+    }
+    if let Some(schedule) = &spec.schedule {
+        let zone = match schedule.timezone.as_str() {
+            "" => "UTC",
+            zone => zone,
+        };
+        page.line(format_args!("Schedule:\t{} ({zone})", schedule.expression));
+        let overlap = format!("{:?}", schedule.overlap).to_lowercase();
+        page.line(format_args!(" Overlap:\t{overlap}"));
+        page.line(format_args!(" Window:\t{}", go_duration(schedule.window)));
+    }
+    if let Some(status) = &service.update_status {
+        page.update_status(status, now);
+    }
+    page.placement(&spec.task);
+    page.update_config("UpdateConfig", &spec.update_config);
+    page.update_config("RollbackConfig", &spec.rollback_config);
+    page.container(&spec.task.container);
+    page.resources(&spec.task);
+    if let Some(driver) = &spec.task.log_driver {
+        page.line("Log Driver:");
+        page.line(format_args!(" Name:\t\t{}", driver.name));
+        for (key, value) in &driver.options {
+            page.line(format_args!(" {key}:\t{value}"));
+        }
+    }
+    if !spec.task.networks.is_empty() {
+        let attached = spec.task.networks.iter();
+        let names = joined(attached.map(|network| name(network.target.to_string())));
+        page.line(format_args!("Networks:\t{names}"));
+    }
+    page.endpoint(service, name);
+    page.0
+}
+
+struct Page(String);
+
+impl Page {
+    fn line(&mut self, line: impl std::fmt::Display) {
+        output::push_line(&mut self.0, line);
+    }
+
+    fn update_status(&mut self, status: &UpdateStatus, now: Timestamp) {
+        self.line("UpdateStatus:");
+        self.line(format_args!(" State:\t\t{}", update_state(status.state)));
+        if status.started_at.is_set() {
+            self.line(format_args!(
+                " Started:\t{}",
+                human::ago(now, status.started_at)
+            ));
+        }
+        if status.completed_at.is_set() {
+            self.line(format_args!(
+                " Completed:\t{}",
+                human::ago(now, status.completed_at)
+            ));
+        }
+        self.line(format_args!(" Message:\t{}", status.message));
+    }
+
+    fn endpoint(&mut self, service: &Service, name: impl Fn(String) -> String) {
+        self.line(match service.spec.endpoint.mode {
+            EndpointMode::Vip => "Endpoint Mode:\tvip",
+            EndpointMode::Dnsrr => "Endpoint Mode:\tdnsrr",
+        });
+        if service.spec.endpoint.affinity == Affinity::SourceIp {
+            self.line("Affinity:\tsource-ip");
+        }
+        for vip in &service.endpoint.virtual_ips {
+            self.line(format_args!(
+                " Virtual IP:\t{} on {}",
+                vip.address,
+                name(vip.network.to_string())
+            ));
+        }
+        if !service.endpoint.ports.is_empty() {
+            self.line("Ports:");
+        }
+        for port in &service.endpoint.ports {
+            self.line(format_args!(" PublishedPort = {}", port.published_port));
+            self.line(format_args!("  Protocol = {}", port.protocol));
+            self.line(format_args!("  TargetPort = {}", port.target_port));
+            let mode = match port.mode {
+                PublishMode::Ingress => "ingress",
+                PublishMode::Host => "host",
+            };
+            self.line(format_args!("  PublishMode = {mode}"));
+        }
+    }
+
+    fn placement(&mut self, task: &TaskSpec) {
+        let placement = &task.placement;
+        self.line("Placement:");
+        if !placement.constraints.is_empty() {
+            self.line(format_args!(
+                " Constraints:\t[{}]",
+                joined(&placement.constraints)
+            ));
+        }
+        if !placement.preferences.is_empty() {
+            let preferences = placement.preferences.iter();
+            let preferences = joined(preferences.map(|over| format!("spread={over}")));
+            self.line(format_args!(" Preferences:\t[{preferences}]"));
+        }
+        if placement.max_replicas != 0 {
+            self.line(format_args!(
+                " Max Replicas Per Node:\t{}",
+                placement.max_replicas
+            ));
+        }
+    }
+
+    fn update_config(&mut self, title: &str, config: &UpdateConfig) {
+        let action = match config.failure_action {
+            FailureAction::Pause => "pause",
+            FailureAction::Continue => "continue",
+            FailureAction::Rollback => "rollback",
+        };
+        let order = match config.order {
+            UpdateOrder::StopFirst => "stop-first",
+            UpdateOrder::StartFirst => "start-first",
+        };
+        self.line(format_args!("{title}:"));
+        self.line(format_args!(" Parallelism:\t{}", config.parallelism));
+        if !config.delay.is_zero() {
+            self.line(format_args!(" Delay:\t\t{}", go_duration(config.delay)));
+        }
+        self.line(format_args!(" On failure:\t{action}"));
+        self.line(format_args!(
+            " Monitoring Period: {}",
+            go_duration(config.monitor)
+        ));
+        self.line(format_args!(
+            " Max failure ratio: {}",
+            config.max_failure_ratio
+        ));
+        self.line(format_args!(" Update order:      {order}"));
+    }
+
+    fn privileges(&mut self, privileges: &Privileges) {
+        match privileges.seccomp.mode {
+            SeccompMode::Default => {}
+            SeccompMode::Unconfined => self.line(" Seccomp:\tunconfined"),
+            SeccompMode::Custom => self.line(" Seccomp:\tcustom"),
+        }
+        if privileges.selinux != SelinuxContext::default() {
+            let label = &privileges.selinux;
+            let parts = [&label.user, &label.role, &label.kind, &label.level];
+            let parts = parts.map(|part| if part.is_empty() { "*" } else { part });
+            let text = match label.disable {
+                true => "disabled".to_owned(),
+                false => parts.join(":"),
+            };
+            self.line(format_args!(" SELinux:\t{text}"));
+        }
+    }
+
+    fn container(&mut self, container: &ContainerSpec) {
+        self.line("ContainerSpec:");
+        self.line(format_args!(" Image:\t\t{}", container.image));
+        let texts = [
+            ("Command", joined(&container.command)),
+            ("Args", joined(&container.args)),
+            ("Env", joined(&container.env)),
+            ("Groups", joined(&container.groups)),
+            ("CapAdd", joined(&container.capability_add)),
+            ("CapDrop", joined(&container.capability_drop)),
+            ("DNSSearch", joined(&container.dns.search)),
+            ("DNSOptions", joined(&container.dns.options)),
+            ("Hostname", container.hostname.clone()),
+            ("Dir", container.dir.to_string()),
+            ("User", container.user.clone()),
+            ("StopSignal", container.stop_signal.to_string()),
+        ];
+        for (title, text) in texts {
+            if !text.is_empty() {
+                self.line(format_args!(" {title}:\t\t{text}"));
+            }
+        }
+        let facts = [
+            ("ReadOnly", container.read_only),
+            ("Init", container.init),
+            ("TTY", container.tty),
+            ("NoNewPrivileges", container.privileges.no_new_privileges),
+        ];
+        for (title, _) in facts.iter().filter(|(_, is_set)| *is_set) {
+            self.line(format_args!(" {title}:\ttrue"));
+        }
+        self.privileges(&container.privileges);
+        for device in &container.devices {
+            self.line(format_args!(" Device:\t{}", device.path_on_host));
+        }
+        for (name, value) in &container.sysctls {
+            self.line(format_args!(" Sysctl:\t{name}={value}"));
+        }
+        for server in &container.dns.nameservers {
+            self.line(format_args!(" DNS:\t\t{server}"));
+        }
+        for host in &container.hosts {
+            self.line(format_args!(" Host:\t\t{host}"));
+        }
+        for ulimit in &container.ulimits {
+            self.line(format_args!(
+                " Ulimit:\t{}={}:{}",
+                ulimit.name, ulimit.soft, ulimit.hard
+            ));
+        }
+        if !container.mounts.is_empty() {
+            self.line("Mounts:");
+            container.mounts.iter().for_each(|mount| self.mount(mount));
+        }
+    }
+
+    fn mount(&mut self, mount: &Mount) {
+        self.line(format_args!(" Target:\t{}", mount.target));
+        if !mount.source.is_empty() {
+            self.line(format_args!("  Source:\t{}", mount.source));
+        }
+        self.line(format_args!("  ReadOnly:\t{}", mount.read_only));
+        self.line(format_args!("  Type:\t\t{}", mount.kind));
+    }
+
+    fn resources(&mut self, task: &TaskSpec) {
+        let limits = &task.resources.limits;
+        let most = Resources {
+            nano_cpus: limits.nano_cpus,
+            memory_bytes: limits.memory_bytes,
+            ..Resources::default()
+        };
+        self.line("Resources:");
+        self.amounts("Reservations", &task.resources.reservations, 0);
+        self.amounts("Limits", &most, limits.pids);
+    }
+
+    fn amounts(&mut self, title: &str, amounts: &Resources, pids: u64) {
+        if *amounts == Resources::default() && pids == 0 {
+            return;
+        }
+        self.line(format_args!(" {title}:"));
+        if amounts.nano_cpus != 0 {
+            let text = format!(
+                "{}.{:09}",
+                amounts.nano_cpus / 1_000_000_000,
+                amounts.nano_cpus % 1_000_000_000
+            );
+            self.line(format_args!(
+                "  CPU:\t\t{}",
+                text.trim_end_matches('0').trim_end_matches('.')
+            ));
+        }
+        if amounts.memory_bytes != 0 {
+            self.line(format_args!(
+                "  Memory:\t{}",
+                human::memory(amounts.memory_bytes)
+            ));
+        }
+        for (kind, amount) in &amounts.generic.0 {
+            self.line(format_args!("  {kind}:\t\t{amount}"));
+        }
+        if pids != 0 {
+            self.line(format_args!("  PIDs:\t\t{pids}"));
+        }
+    }
+}
+
+/// The texts of the items, separated by spaces.
+fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let texts: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    texts.join(" ")
+}
+
+fn update_state(state: UpdateState) -> &'static str {
+    match state {
+        UpdateState::Updating => "updating",
+        UpdateState::Paused => "paused",
+        UpdateState::Completed => "completed",
+        UpdateState::RollbackStarted => "rollback_started",
+        UpdateState::RollbackPaused => "rollback_paused",
+        UpdateState::RollbackCompleted => "rollback_completed",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::network::{NetworkAttachmentSpec, NetworkTarget};
+    use types::{LogDriver, NetworkId, ServiceId, ServiceSpec};
+
+    use super::*;
+
+    const POLICY: &str = " Parallelism:\t1
+ On failure:\tpause
+ Monitoring Period: 5s
+ Max failure ratio: 0
+ Update order:      stop-first
+";
+
+    #[test]
+    fn page_matches_docker() {
+        let mut spec = ServiceSpec {
+            name: "web".into(),
+            ..ServiceSpec::default()
+        };
+        spec.labels.insert("owner".into(), "ops".into());
+        let task = Arc::make_mut(&mut spec.task);
+        task.container.image = "web:1".into();
+        task.container.env = vec!["A=1".into(), "B=2".into()];
+        task.placement.constraints = vec!["node.role==worker".into()];
+        task.resources.limits.memory_bytes = 64 << 20;
+        task.resources.reservations.nano_cpus = 250_000_000;
+        task.log_driver = Some(LogDriver {
+            name: "local".into(),
+            options: [("max-size".into(), "1m".into())].into(),
+        });
+        task.container.mounts = vec![Mount {
+            source: "/a".into(),
+            target: "/b".into(),
+            ..Mount::default()
+        }];
+        let service = Service {
+            update_status: Some(UpdateStatus {
+                state: UpdateState::Completed,
+                started_at: Timestamp::from_secs(100),
+                completed_at: Timestamp::from_secs(120),
+                message: "update completed".into(),
+            }),
+            ..Service::new(ServiceId::from_number(1), spec)
+        };
+        let expected = format!(
+            "\
+ID:\t\t0000000000000000000000001
+Name:\t\tweb
+Labels:
+ owner=ops
+Service Mode:\tReplicated
+ Replicas:\t1
+UpdateStatus:
+ State:\t\tcompleted
+ Started:\tAbout a minute ago
+ Completed:\t45 seconds ago
+ Message:\tupdate completed
+Placement:
+ Constraints:\t[node.role==worker]
+UpdateConfig:
+{POLICY}RollbackConfig:
+{POLICY}ContainerSpec:
+ Image:\t\tweb:1
+ Env:\t\tA=1 B=2
+Mounts:
+ Target:\t/b
+  Source:\t/a
+  ReadOnly:\tfalse
+  Type:\t\tbind
+Resources:
+ Reservations:
+  CPU:\t\t0.25
+ Limits:
+  Memory:\t64MiB
+Log Driver:
+ Name:\t\tlocal
+ max-size:\t1m
+Endpoint Mode:\tvip
+"
+        );
+        let page = pretty(&service, &NetworkNames::new(), Timestamp::from_secs(165));
+        assert_eq!(page, expected);
+    }
+
+    #[test]
+    fn networks_are_shown_by_name() {
+        let id = NetworkId::from_number(7);
+        let mut spec = ServiceSpec::default();
+        Arc::make_mut(&mut spec.task).networks = vec![NetworkAttachmentSpec {
+            target: NetworkTarget::Id(id),
+            ..NetworkAttachmentSpec::default()
+        }];
+        let service = Service::new(ServiceId::from_number(1), spec);
+        let names = [(id.to_string(), "back".to_owned())].into();
+        let page = pretty(&service, &names, Timestamp::from_secs(1));
+        assert!(page.contains("Networks:\tback\n"), "{page}");
+    }
+}

@@ -1,0 +1,29 @@
+//! `swarmctl service rm`
+
+use clap::Args;
+use proto::control::RemoveServiceRequest;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+
+/// Remove one or more services
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl service rm web
+  swarmctl service rm web api")]
+pub(crate) struct Rm {
+    /// Name, ID or unique ID prefix
+    #[arg(required = true, value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+impl Rm {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut control = host.connect().await?.control();
+        output::each(self.services, async |key| {
+            control.remove_service(RemoveServiceRequest { key }).await
+        })
+        .await
+    }
+}

@@ -1,0 +1,116 @@
+//! `swarmctl service scale`
+
+use clap::Args;
+use types::ServiceSpec;
+use types::service::ServiceMode;
+
+use super::update_spec::{SpecUpdate, write};
+use super::wait::{Operation, WaitFlags};
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::flags::parse::count;
+use crate::commands::registry::ImageFlags;
+
+/// Scale one or more replicated services
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl service scale web=10
+  swarmctl service scale --detach web=10 api=3")]
+pub(crate) struct Scale {
+    /// Services and their number of replicas
+    #[arg(required = true, value_name = "SERVICE=REPLICAS", value_parser = target)]
+    targets: Vec<(String, u64)>,
+    #[command(flatten)]
+    wait: WaitFlags,
+}
+
+fn target(text: &str) -> Result<(String, u64), String> {
+    match text.split_once('=') {
+        Some((service, replicas)) if !service.is_empty() => {
+            Ok((service.to_owned(), count(replicas)?))
+        }
+        Some(_) | None => Err("it must be SERVICE=REPLICAS".to_owned()),
+    }
+}
+
+impl Scale {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let mut errors = vec![];
+        let mut scaled = vec![];
+        for (key, replicas) in self.targets {
+            let change = |spec: &mut ServiceSpec| set_replicas(spec, replicas);
+            match write(
+                &connection,
+                &key,
+                &SpecUpdate::Change(&change),
+                ImageFlags::default(),
+            )
+            .await
+            {
+                Ok(service) => {
+                    output::line(format!("{key} scaled to {replicas}"))?;
+                    scaled.push(service);
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        for service in scaled {
+            if let Err(error) = self
+                .wait
+                .wait(&connection, &service, Operation::Update)
+                .await
+            {
+                errors.push(error);
+            }
+        }
+        Error::join(errors)
+    }
+}
+
+fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
+    match &mut spec.mode {
+        ServiceMode::Replicated { replicas } => {
+            *replicas = count;
+            Ok(())
+        }
+        // As with the flag `--replicas`, equal numbers stay equal.
+        ServiceMode::ReplicatedJob {
+            max_concurrent,
+            total_completions,
+        } => {
+            if max_concurrent == total_completions {
+                *max_concurrent = count;
+            }
+            *total_completions = count;
+            Ok(())
+        }
+        ServiceMode::Global {} | ServiceMode::GlobalJob {} => Err(Error::Failed(format!(
+            "{}: scale can only be used with replicated or replicated-job mode",
+            spec.name
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn targets_have_service_and_replicas() {
+        assert_eq!(target("web=3"), Ok(("web".into(), 3)));
+        for text in ["web", "=3", "web=", "web=-1", "web=x"] {
+            assert!(target(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_replicated_services_scale() {
+        let mut spec = ServiceSpec::default();
+        set_replicas(&mut spec, 7).unwrap();
+        assert_eq!(spec.mode, ServiceMode::Replicated { replicas: 7 });
+        spec.mode = ServiceMode::Global {};
+        assert!(set_replicas(&mut spec, 7).is_err());
+    }
+}

@@ -1,0 +1,71 @@
+//! Flags for the schedule of a job.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use types::schedule::Overlap;
+use types::{Schedule, ServiceSpec, duration};
+
+use crate::flags::edit::set;
+use crate::error::Error;
+
+#[derive(Args, Clone, Debug, Default)]
+#[command(next_help_heading = "Schedule")]
+pub(crate) struct ScheduleFlags {
+    /// Run the job at these times instead of now: a cron expression such as "0 3 * * *"; empty removes the
+    /// schedule
+    #[arg(long, value_name = "CRON")]
+    schedule: Option<String>,
+    /// Time zone of the schedule, such as Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE")]
+    schedule_timezone: Option<String>,
+    /// Policy if the previous run is still active [default: forbid]
+    #[arg(long, value_name = "POLICY", value_enum)]
+    schedule_overlap: Option<OverlapFlag>,
+    /// How late a run may start after an outage of the managers [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, allow_hyphen_values = true)]
+    schedule_window: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum OverlapFlag {
+    // Skip the new run
+    Forbid,
+    // Run both at the same time
+    Allow,
+    // Stop the previous run
+    Replace,
+}
+
+impl ScheduleFlags {
+    pub(crate) fn apply(self, spec: &mut ServiceSpec) -> Result<(), Error> {
+        if let Some(expression) = self.schedule {
+            if expression.trim().is_empty() {
+                spec.schedule = None;
+                return Ok(());
+            }
+            spec.schedule.get_or_insert_default().expression = expression;
+        }
+        let has_settings = self.schedule_timezone.is_some()
+            || self.schedule_overlap.is_some()
+            || self.schedule_window.is_some();
+        let schedule: &mut Schedule = match &mut spec.schedule {
+            Some(schedule) => schedule,
+            None if has_settings => {
+                let problem =
+                    "the job has no schedule: use --schedule, such as --schedule \"0 3 * * *\"";
+                return Err(Error::Usage(problem.to_owned()));
+            }
+            None => return Ok(()),
+        };
+        set(&mut schedule.timezone, self.schedule_timezone);
+        set(&mut schedule.window, self.schedule_window);
+        let overlap = self.schedule_overlap.map(|policy| match policy {
+            OverlapFlag::Forbid => Overlap::Forbid,
+            OverlapFlag::Allow => Overlap::Allow,
+            OverlapFlag::Replace => Overlap::Replace,
+        });
+        set(&mut schedule.overlap, overlap);
+        Ok(())
+    }
+}

@@ -1,0 +1,348 @@
+//! `swarmctl service update`
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use clap::Args;
+use proto::control::plan_service_request::Change;
+use proto::control::{GetNetworkRequest, PlanServiceRequest};
+use types::constraint::Constraint;
+use types::container_spec::{Capability, Mount, MountTarget, Ulimit, UlimitName};
+use types::image::ImageName;
+use types::network::{NetworkAttachmentSpec, NetworkTarget, PublishedPort};
+use types::preference::Preference;
+use types::{Labels, ServiceSpec, TaskSpec, Text};
+
+use super::devices::DeviceUpdateFlags;
+use super::dns::DnsUpdateFlags;
+use super::flags::{SpecFlags, command};
+use super::update_spec::{SpecUpdate, request, write};
+use super::wait::{Operation, WaitFlags};
+use crate::output::change_plan::PlanFlags;
+use crate::connection::connect::{Connection, Host};
+use crate::commands::content::reference::{Changes, Reference, reference};
+use crate::flags::edit::{change, replace};
+use crate::error::Error;
+use crate::output;
+use crate::flags::parse::mount::mount;
+use crate::flags::parse::network::attachment;
+use crate::flags::parse::port::ports;
+use crate::flags::parse::ulimit::ulimit;
+use crate::flags::parse::volume::volume;
+use crate::flags::parse::{env, key_value, placement_preference};
+use crate::commands::registry::ImageFlags;
+
+/// Update a service
+#[derive(Args, Clone, Debug)]
+#[command(
+    mut_args(without_rollback),
+    after_help = "Examples:
+  swarmctl service update --image web:2 web
+  swarmctl service update --replicas 5 --env-add LEVEL=debug web
+  swarmctl service update --mount-rm /cache --mount-add type=tmpfs,target=/cache web
+  swarmctl service update --force web           Restart all tasks
+  swarmctl service update --image web:2 --plan web    Show what would change
+  swarmctl service update --rollback web        Same as 'service rollback'
+
+Flags that are not given do not change the service. Removals are applied before additions."
+)]
+pub(crate) struct Update {
+    /// Name, ID or unique ID prefix
+    service: String,
+    #[command(flatten)]
+    image_flags: ImageFlags,
+    /// Service image
+    #[arg(long)]
+    image: Option<Text<ImageName>>,
+    /// Service command arguments
+    #[arg(long, value_name = "COMMAND", allow_hyphen_values = true)]
+    args: Option<String>,
+    /// Force an update even if no changes require it
+    #[arg(long)]
+    force: bool,
+    /// Roll back to the previous specification
+    #[arg(long)]
+    rollback: bool,
+    /// Add or update an environment variable
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    env_add: Vec<String>,
+    /// Remove an environment variable
+    #[arg(long, value_name = "NAME")]
+    env_rm: Vec<String>,
+    /// Add or update a service label
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    label_add: Vec<(String, String)>,
+    /// Remove a service label
+    #[arg(long, value_name = "KEY")]
+    label_rm: Vec<String>,
+    /// Add or update a container label
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    container_label_add: Vec<(String, String)>,
+    /// Remove a container label
+    #[arg(long, value_name = "KEY")]
+    container_label_rm: Vec<String>,
+    /// Add or update a placement constraint
+    #[arg(long, value_name = "CONSTRAINT")]
+    constraint_add: Vec<Constraint>,
+    /// Remove a placement constraint
+    #[arg(long, value_name = "CONSTRAINT")]
+    constraint_rm: Vec<Constraint>,
+    /// Add or update a placement preference
+    #[arg(long, value_name = "PREFERENCE", value_parser = placement_preference)]
+    placement_pref_add: Vec<Preference>,
+    /// Remove a placement preference
+    #[arg(long, value_name = "PREFERENCE", value_parser = placement_preference)]
+    placement_pref_rm: Vec<Preference>,
+    /// Add or update a mount
+    #[arg(long, value_name = "MOUNT", value_parser = mount)]
+    mount_add: Vec<Mount>,
+    /// Remove a mount by its target path
+    #[arg(long, value_name = "TARGET")]
+    mount_rm: Vec<Text<MountTarget>>,
+    /// Add or update a mount of a volume or a path of the node, such as db:/data
+    #[arg(short, long, value_name = "[SOURCE:]TARGET[:OPTIONS]", value_parser = volume)]
+    volume: Vec<Mount>,
+    /// Add or update a network
+    #[arg(long, value_name = "NETWORK", value_parser = attachment)]
+    network_add: Vec<NetworkAttachmentSpec>,
+    /// Remove a network
+    #[arg(long, value_name = "NETWORK")]
+    network_rm: Vec<NetworkTarget>,
+    /// Add a secret, or its newest version after --secret-rm
+    #[arg(long, value_name = "SECRET", value_parser = reference)]
+    secret_add: Vec<Reference>,
+    /// Remove a secret
+    #[arg(long, value_name = "SECRET")]
+    secret_rm: Vec<String>,
+    /// Add a config, or its newest version after --config-rm
+    #[arg(long, value_name = "CONFIG", value_parser = reference)]
+    config_add: Vec<Reference>,
+    /// Remove a config
+    #[arg(long, value_name = "CONFIG")]
+    config_rm: Vec<String>,
+    /// Add or update a published port
+    #[arg(long, value_name = "PORT", value_parser = ports)]
+    publish_add: Vec<Vec<PublishedPort>>,
+    /// Remove a published port by its target port, such as 80 or 53/udp
+    #[arg(long, value_name = "TARGET", value_parser = ports)]
+    publish_rm: Vec<Vec<PublishedPort>>,
+    /// Add or update a supplementary group of the container user
+    #[arg(long, value_name = "GROUP")]
+    group_add: Vec<String>,
+    /// Remove a supplementary group of the container user
+    #[arg(long, value_name = "GROUP")]
+    group_rm: Vec<String>,
+    /// Add or update a ulimit
+    #[arg(long, value_name = "NAME=SOFT[:HARD]", value_parser = ulimit)]
+    ulimit_add: Vec<Ulimit>,
+    /// Remove a ulimit
+    #[arg(long, value_name = "NAME")]
+    ulimit_rm: Vec<Text<UlimitName>>,
+    /// Add a Linux capability
+    #[arg(long, value_name = "CAPABILITY")]
+    cap_add: Vec<Text<Capability>>,
+    /// Drop a Linux capability
+    #[arg(long, value_name = "CAPABILITY")]
+    cap_drop: Vec<Text<Capability>>,
+    #[command(flatten)]
+    devices: DeviceUpdateFlags,
+    #[command(flatten)]
+    dns: DnsUpdateFlags,
+    #[command(flatten, next_help_heading = None::<&str>)]
+    spec: SpecFlags,
+    #[command(flatten, next_help_heading = None::<&str>)]
+    plan: PlanFlags,
+    #[command(flatten, next_help_heading = None::<&str>)]
+    wait: WaitFlags,
+}
+
+/// Rejects changes together with `--rollback`, because they would have no effect.
+fn without_rollback(flag: clap::Arg) -> clap::Arg {
+    match flag.get_id().as_str() {
+        "service" | "rollback" | "plan" | "format" | "detach" | "quiet" => flag,
+        _ => flag.conflicts_with("rollback"),
+    }
+}
+
+impl Update {
+    pub(crate) async fn run(mut self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        self.resolve_networks(&connection).await?;
+        env::warn_unset(&self.env_add);
+        let contents = Changes::find(&connection, &self.secret_add, &self.config_add)
+            .await?
+            .without(&self.secret_rm, &self.config_rm);
+        let change = |spec: &mut ServiceSpec| {
+            contents.apply(spec);
+            self.apply(spec)
+        };
+        let (what, waiting) = if self.rollback {
+            (SpecUpdate::Previous, Operation::Rollback)
+        } else {
+            (SpecUpdate::Change(&change), Operation::Update)
+        };
+        if self.plan.plan {
+            let request = request(&connection, &self.service, &what, self.image_flags).await?;
+            let change = Some(Change::Update(request));
+            let mut control = connection.control();
+            let planned = control.plan_service(PlanServiceRequest { change }).await?;
+            return self.plan.print(planned.into_inner().plan);
+        }
+        let service = write(&connection, &self.service, &what, self.image_flags).await?;
+        output::line(&self.service)?;
+        self.wait.wait(&connection, &service, waiting).await
+    }
+
+    /// Replaces network names by IDs, because specs contain only IDs.
+    async fn resolve_networks(&mut self, connection: &Connection) -> Result<(), Error> {
+        let added = self
+            .network_add
+            .iter_mut()
+            .map(|network| &mut network.target);
+        for key in self.network_rm.iter_mut().chain(added) {
+            let request = GetNetworkRequest {
+                key: key.to_string(),
+            };
+            let response = connection.control().get_network(request).await?;
+            let view = response.into_inner().network.unwrap_or_default();
+            if !view.predefined {
+                *key = view.network.unwrap_or_default().id.into();
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&self, spec: &mut ServiceSpec) -> Result<(), Error> {
+        // Removes before it adds, so that -rm and -add of the same object replace it.
+        change_labels(&mut spec.labels, &self.label_rm, &self.label_add);
+        let (removed, new) = (self.publish_rm.iter(), self.publish_add.iter());
+        change_ports(&mut spec.endpoint.ports, removed.flatten(), new.flatten());
+        let task = Arc::make_mut(&mut spec.task);
+        self.apply_to_task(task)?;
+        self.spec.clone().apply(spec)
+    }
+
+    fn apply_to_task(&self, task: &mut TaskSpec) -> Result<(), Error> {
+        let placement = &mut task.placement;
+        change(
+            &mut placement.constraints,
+            &self.constraint_rm,
+            &self.constraint_add,
+        );
+        let (removed, new) = (&self.placement_pref_rm, &self.placement_pref_add);
+        change(&mut placement.preferences, removed, new);
+        let networks = &mut task.networks;
+        replace(networks, &self.network_rm, &self.network_add, |network| {
+            &network.target
+        });
+        task.force_update += u64::from(self.force);
+        let container = &mut task.container;
+        if let Some(image) = &self.image {
+            container.image.clone_from(image);
+        }
+        if let Some(args) = &self.args {
+            container.args = command("args", args)?;
+        }
+        let (removed, new) = (&self.container_label_rm, &self.container_label_add);
+        change_labels(&mut container.labels, removed, new);
+        container.env.retain(|known| {
+            !self
+                .env_rm
+                .iter()
+                .any(|removed| env::name(known) == removed)
+        });
+        let local = |name: &str| std::env::var(name).ok();
+        let mut variables = std::mem::take(&mut container.env);
+        for flag in &self.env_add {
+            variables.push(env::variable(flag, local).map_err(Error::Usage)?);
+        }
+        container.env = env::merge(variables);
+        replace(
+            &mut container.mounts,
+            &self.mount_rm,
+            &[&self.mount_add[..], &self.volume[..]].concat(),
+            |mount| &mount.target,
+        );
+        replace(
+            &mut container.ulimits,
+            &self.ulimit_rm,
+            &self.ulimit_add,
+            |ulimit| &ulimit.name,
+        );
+        change(&mut container.groups, &self.group_rm, &self.group_add);
+        self.dns.apply(container);
+        change_capabilities(
+            &mut container.capability_add,
+            &mut container.capability_drop,
+            &self.cap_add,
+            &self.cap_drop,
+        );
+        self.devices.apply(task);
+        Ok(())
+    }
+}
+
+fn change_labels(labels: &mut Labels, removed: &[String], new: &[(String, String)]) {
+    labels.retain(|key, _| !removed.contains(key));
+    labels.extend(new.iter().cloned());
+}
+
+/// Removes and adds published ports. A port to remove matches by target port and protocol, by
+/// published port if it has one, and by mode, unless only ports with another mode match. A new port
+/// replaces one with the same published port.
+fn change_ports<'a>(
+    ports: &mut Vec<PublishedPort>,
+    removed: impl Iterator<Item = &'a PublishedPort>,
+    new: impl Iterator<Item = &'a PublishedPort>,
+) {
+    for removed in removed {
+        let matches = |port: &PublishedPort| {
+            let same_number =
+                removed.published_port == 0 || removed.published_port == port.published_port;
+            same_number
+                && removed.target_port == port.target_port
+                && removed.protocol == port.protocol
+        };
+        let same_mode = |port: &PublishedPort| port.mode == removed.mode;
+        let has_mode = ports.iter().any(|port| matches(port) && same_mode(port));
+        ports.retain(|port| !matches(port) || has_mode && !same_mode(port));
+    }
+    for new in new {
+        let same = |port: &&mut PublishedPort| {
+            let published = new.published_port != 0 && port.published_port == new.published_port;
+            port.protocol == new.protocol && (published || **port == *new)
+        };
+        match ports.iter_mut().find(same) {
+            Some(known) => *known = new.clone(),
+            None => ports.push(new.clone()),
+        }
+    }
+}
+
+/// Adds and drops capabilities as in Docker: adding a dropped capability only cancels the drop, and
+/// vice versa. `RESET` clears both lists.
+fn change_capabilities(
+    added: &mut BTreeSet<Text<Capability>>,
+    dropped: &mut BTreeSet<Text<Capability>>,
+    add: &[Text<Capability>],
+    drop: &[Text<Capability>],
+) {
+    let is_reset = |name: &&Text<Capability>| name.eq_ignore_ascii_case("RESET");
+    if add.iter().chain(drop).any(|name| is_reset(&name)) {
+        added.clear();
+        dropped.clear();
+    }
+    for name in add.iter().filter(|name| !is_reset(name)) {
+        if !dropped.remove(name) {
+            added.insert(name.clone());
+        }
+    }
+    for name in drop.iter().filter(|name| !is_reset(name)) {
+        if !added.remove(name) {
+            dropped.insert(name.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,91 @@
+//! Updates service specs. Retries if the service changes concurrently.
+
+use proto::control::{GetServiceRequest, UpdateServiceRequest};
+use types::{Service, ServiceSpec};
+
+use super::local_ports;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output;
+use crate::commands::registry::ImageFlags;
+
+/// Maximum number of retries after concurrent changes to the service.
+const STALE_RETRIES_MAX: usize = 10;
+
+/// The new spec of a service.
+pub(crate) enum SpecUpdate<'a> {
+    /// The current spec with a change.
+    Change(&'a dyn Fn(&mut ServiceSpec) -> Result<(), Error>),
+    Previous,
+}
+
+/// Updates a service and returns the stored object.
+pub(crate) async fn write(
+    connection: &Connection,
+    key: &str,
+    what: &SpecUpdate<'_>,
+    image: ImageFlags,
+) -> Result<Service, Error> {
+    let mut control = connection.control();
+    let mut tries = 0;
+    loop {
+        let request = request(connection, key, what, image).await?;
+        match control.update_service(request).await.map_err(Error::from) {
+            Ok(response) => {
+                let response = response.into_inner();
+                for warning in response.warnings {
+                    output::note(format!("warning: {warning}"));
+                }
+                let service = Service::try_from(response.service.unwrap_or_default())?;
+                let before = service.previous_spec.as_ref();
+                if before.is_none_or(|before| before.endpoint.ports != service.spec.endpoint.ports)
+                {
+                    local_ports::warn(connection, &service).await;
+                }
+                return Ok(service);
+            }
+            Err(error) if error.is_stale() && tries < STALE_RETRIES_MAX => tries += 1,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// The request for an update of the current spec.
+pub(crate) async fn request(
+    connection: &Connection,
+    key: &str,
+    what: &SpecUpdate<'_>,
+    image: ImageFlags,
+) -> Result<UpdateServiceRequest, Error> {
+    let service = read(connection, key).await?;
+    let mut spec = service.spec;
+    let rollback = match what {
+        SpecUpdate::Change(change) => {
+            change(&mut spec)?;
+            false
+        }
+        SpecUpdate::Previous => true,
+    };
+    Ok(UpdateServiceRequest {
+        id: service.id.to_string(),
+        version: service.meta.version.index,
+        spec: Some((&spec).into()),
+        rollback,
+        image: Some(image.options(connection, &spec).await?),
+    })
+}
+
+pub(crate) async fn read(connection: &Connection, key: &str) -> Result<Service, Error> {
+    let request = GetServiceRequest {
+        key: key.to_owned(),
+    };
+    let view = connection
+        .control()
+        .get_service(request)
+        .await?
+        .into_inner()
+        .service;
+    Ok(Service::try_from(
+        view.and_then(|view| view.service).unwrap_or_default(),
+    )?)
+}

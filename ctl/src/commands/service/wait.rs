@@ -1,0 +1,377 @@
+//! Waits for a service to converge and shows its progress.
+//!
+//! The progress goes to standard error, so that scripts can use standard output.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use clap::Args;
+use proto::control::WatchServiceRequest;
+use tokio::time::Instant;
+use types::Service;
+
+use super::progress::{Convergence, Progress, Slot, SlotState};
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output::human::go_duration;
+use crate::output;
+use crate::flags::wait_timeout::WaitTimeout;
+
+/// Maximum number of slots that are shown individually.
+const SLOTS_SHOWN_MAX: usize = 20;
+/// Terminal width if it is unknown.
+const WIDTH_DEFAULT: usize = 80;
+/// Timeout while no deadline applies.
+const NO_DEADLINE: Duration = Duration::from_secs(3600);
+
+/// Flags for waiting.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct WaitFlags {
+    /// Exit immediately instead of waiting for the service to converge
+    #[arg(short, long)]
+    detach: bool,
+    /// Suppress progress output
+    #[arg(short, long)]
+    quiet: bool,
+    #[command(flatten)]
+    timeout: WaitTimeout,
+}
+
+/// The operation to wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operation {
+    /// An update. A rollback counts as failure.
+    Update,
+    /// A rollback to the previous spec.
+    Rollback,
+    /// A run of a job.
+    JobRun,
+    /// No change, but an earlier one may still be in progress.
+    Unchanged,
+}
+
+impl WaitFlags {
+    /// Waits until all tasks run the current spec and stay stable for the monitor period. Returns
+    /// immediately if `--detach` is set.
+    pub(crate) async fn wait(
+        self,
+        connection: &Connection,
+        service: &Service,
+        operation: Operation,
+    ) -> Result<(), Error> {
+        // A job with a schedule runs later.
+        let is_later = service.spec.schedule.is_some() && operation != Operation::JobRun;
+        if self.detach || is_later {
+            return Ok(());
+        }
+        let mut display = ProgressOutput::new(self.quiet);
+        let watch = watch(connection, service, operation, &mut display);
+        let check = format!("service ps {}", service.spec.name);
+        tokio::select! {
+            result = self.timeout.limit(watch, &check) => result,
+            _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(format!(
+                "\nOperation continuing in background.\nUse `swarmctl service ps {}` to check \
+                 progress.",
+                service.spec.name
+            ))),
+        }
+    }
+}
+
+/// Shows the progress of a service. An error ends the watch.
+pub(crate) trait Display {
+    fn show(&mut self, progress: &Progress) -> Result<(), Error>;
+    /// All tasks run, and must stay stable for this period.
+    fn verify(&mut self, monitor: Duration);
+    /// Prints the result.
+    fn print(&mut self, line: &str);
+}
+
+/// Watches a service until all of its tasks run the current spec, or until this cannot be expected.
+pub(crate) async fn watch(
+    connection: &Connection,
+    service: &Service,
+    operation: Operation,
+    display: &mut impl Display,
+) -> Result<(), Error> {
+    let name = &service.spec.name;
+    let request = WatchServiceRequest {
+        key: service.id.to_string(),
+    };
+    let mut views = connection
+        .control()
+        .watch_service(request)
+        .await?
+        .into_inner();
+    let monitor = match operation {
+        Operation::Update | Operation::JobRun | Operation::Unchanged => {
+            service.spec.update_config.monitor
+        }
+        Operation::Rollback => service.spec.rollback_config.monitor,
+    };
+    // The time since when the service is stable, with its state and progress.
+    let mut steady: Option<(Instant, Convergence, Progress)> = None;
+    // A service that has been running all along needs no monitoring.
+    let mut is_settled = operation == Operation::Unchanged;
+    loop {
+        let until = steady.as_ref().map_or(NO_DEADLINE, |(since, _, progress)| {
+            progress
+                .stable_period(monitor)
+                .saturating_sub(since.elapsed())
+        });
+        let view = tokio::select! {
+            view = views.message() => view,
+            () = tokio::time::sleep(until) => match steady.take() {
+                Some((_, convergence, progress)) => return finish(convergence, &progress, operation, display),
+                None => continue,
+            },
+        };
+        let view = view.map_err(|status| connection_lost(name, &Error::from(status)))?;
+        let view = view.ok_or_else(|| connection_lost(name, &"the daemon ended the stream"))?;
+        let Some(progress) = Progress::read(view)? else {
+            return Err(Error::Failed(format!("service {name} was removed")));
+        };
+        if progress.service.meta.version < service.meta.version {
+            continue;
+        }
+        display.show(&progress)?;
+        let convergence = progress.convergence();
+        is_settled &= convergence == Convergence::Stable && progress.failed.is_empty();
+        if is_settled && progress.desired > 0 {
+            return finish(convergence, &progress, operation, display);
+        }
+        match convergence {
+            Convergence::Progressing => steady = None,
+            Convergence::Stable | Convergence::Ended => match &mut steady {
+                Some((_, previous, shown)) if *previous == convergence => *shown = progress,
+                Some(_) | None => {
+                    if convergence == Convergence::Stable {
+                        display.verify(monitor);
+                    }
+                    steady = Some((Instant::now(), convergence, progress));
+                }
+            },
+            Convergence::Converged | Convergence::Paused | Convergence::RolledBack => {
+                return finish(convergence, &progress, operation, display);
+            }
+        }
+    }
+}
+
+fn connection_lost(name: &str, reason: &dyn std::fmt::Display) -> Error {
+    Error::Failed(format!(
+        "lost connection while waiting for service {name}: {reason}; the update continues; use \
+         `swarmctl service ps {name}` to check progress"
+    ))
+}
+
+/// Converts the final state to the result of the command.
+fn finish(
+    convergence: Convergence,
+    progress: &Progress,
+    operation: Operation,
+    display: &mut impl Display,
+) -> Result<(), Error> {
+    let name = &progress.service.spec.name;
+    match convergence {
+        Convergence::Progressing | Convergence::Stable | Convergence::Converged => {
+            display.print(&format!("verify: Service {name} converged"));
+            Ok(())
+        }
+        Convergence::Ended if progress.completed_successfully() => {
+            let (ended, desired) = (progress.ended(), progress.desired);
+            display.print(&format!(
+                "{ended} of {desired} tasks of service {name} have completed"
+            ));
+            Ok(())
+        }
+        Convergence::Ended => {
+            let reason = progress
+                .reasons()
+                .first()
+                .map_or("", |(_, reason)| reason)
+                .to_owned();
+            Err(Error::Failed(format!(
+                "{} of {} tasks of service {name} ended and will not be restarted: {reason}",
+                progress.ended(),
+                progress.desired
+            )))
+        }
+        Convergence::Paused => {
+            let what = match operation {
+                Operation::Update | Operation::JobRun | Operation::Unchanged => "update",
+                Operation::Rollback => "rollback",
+            };
+            Err(Error::Failed(format!(
+                "service {what} paused: {}",
+                progress.update_message()
+            )))
+        }
+        Convergence::RolledBack => match operation {
+            Operation::Rollback | Operation::Unchanged => {
+                display.print(&format!(
+                    "rollback: Service {name} rolled back to its previous spec"
+                ));
+                Ok(())
+            }
+            Operation::Update | Operation::JobRun => Err(Error::Failed(format!(
+                "service rolled back: {}",
+                progress.update_message()
+            ))),
+        },
+    }
+}
+
+/// Progress output: redrawn on a terminal, line by line otherwise.
+pub(crate) struct ProgressOutput {
+    kind: DisplayKind,
+    /// Number of lines to overwrite.
+    drawn: usize,
+    /// Lines that were printed already. Only changes are printed.
+    printed: Vec<String>,
+}
+
+#[derive(PartialEq, Eq)]
+enum DisplayKind {
+    Silent,
+    Plain,
+    Terminal,
+}
+
+impl ProgressOutput {
+    pub(crate) fn new(quiet: bool) -> Self {
+        let kind = if quiet {
+            DisplayKind::Silent
+        } else if std::io::stderr().is_terminal() {
+            DisplayKind::Terminal
+        } else {
+            DisplayKind::Plain
+        };
+        Self {
+            kind,
+            drawn: 0,
+            printed: vec![],
+        }
+    }
+
+    /// Replaces the lines on a terminal, and prints only new ones otherwise.
+    pub(crate) fn show_lines(&mut self, lines: Vec<String>) {
+        match self.kind {
+            DisplayKind::Silent => {}
+            DisplayKind::Plain => self.print_changes(lines),
+            DisplayKind::Terminal => self.draw(&lines),
+        }
+    }
+
+    /// Prints the summary if it changed, and each reason once.
+    fn print_changes(&mut self, lines: Vec<String>) {
+        let mut lines = lines.into_iter();
+        if let Some(sum) = lines.next() {
+            if self.printed.first() != Some(&sum) {
+                output::note(&sum);
+            }
+            self.printed.splice(..self.printed.len().min(1), [sum]);
+        }
+        for reason in lines {
+            if !self.printed.contains(&reason) {
+                output::note(&reason);
+                self.printed.push(reason);
+            }
+        }
+    }
+
+    /// Overwrites the previous lines.
+    fn draw(&mut self, lines: &[String]) {
+        if self.printed == lines {
+            return;
+        }
+        let width = terminal_size::terminal_size_of(std::io::stderr())
+            .map_or(WIDTH_DEFAULT, |(width, _)| usize::from(width.0));
+        output::redraw(output::Stream::Stderr, self.drawn, lines, width);
+        self.drawn = lines.len();
+        self.printed = lines.to_vec();
+    }
+}
+
+impl Display for ProgressOutput {
+    fn show(&mut self, progress: &Progress) -> Result<(), Error> {
+        let mut lines = summary(progress);
+        let is_short =
+            progress.slots.len() <= SLOTS_SHOWN_MAX && progress.desired <= SLOTS_SHOWN_MAX;
+        if self.kind == DisplayKind::Terminal && is_short {
+            lines.truncate(1);
+            lines.extend(slots(progress));
+        }
+        self.show_lines(lines);
+        Ok(())
+    }
+
+    fn verify(&mut self, monitor: Duration) {
+        if !monitor.is_zero() {
+            let monitor = go_duration(monitor);
+            self.print(&format!(
+                "verify: Waiting {monitor} to verify that tasks are stable..."
+            ));
+        }
+    }
+
+    fn print(&mut self, line: &str) {
+        if self.kind != DisplayKind::Silent {
+            output::note(line);
+            self.drawn = 0;
+        }
+    }
+}
+
+/// The number of running tasks, and reasons why others are not running.
+fn summary(progress: &Progress) -> Vec<String> {
+    let desired = progress.desired;
+    let sum = if progress.service.spec.mode.is_job() {
+        let ended = progress.ended();
+        format!("job progress: {ended} out of {desired} tasks have ended")
+    } else if progress.is_rolling_back() {
+        format!(
+            "rolling back: {} out of {desired} tasks",
+            progress.running()
+        )
+    } else {
+        format!(
+            "overall progress: {} out of {desired} tasks",
+            progress.running()
+        )
+    };
+    let mut lines = vec![sum];
+    let reasons = progress.reasons().into_iter().take(3);
+    lines.extend(reasons.map(|(stage, reason)| format!("  {}", labeled(stage, reason))));
+    lines
+}
+
+fn labeled(stage: SlotState, reason: &str) -> String {
+    match stage {
+        SlotState::Running => format!("restarted after: {reason}"),
+        SlotState::Progressing => format!("waiting: {reason}"),
+        SlotState::Ended => format!("ended: {reason}"),
+    }
+}
+
+/// One line per slot.
+fn slots(progress: &Progress) -> Vec<String> {
+    let count = progress.desired.max(progress.slots.len());
+    let line = |index: usize| {
+        let (state, reason) = match progress.slots.get(index) {
+            Some(Slot { state, reason, .. }) if reason.is_empty() => {
+                (state.as_str(), String::new())
+            }
+            Some(Slot {
+                state,
+                reason,
+                stage: SlotState::Running,
+            }) => (state.as_str(), labeled(SlotState::Running, reason)),
+            Some(Slot { state, reason, .. }) => (state.as_str(), reason.clone()),
+            None => ("new", String::new()),
+        };
+        let line = format!("{}/{count}: {state:<10} {reason}", index + 1);
+        line.trim_end().to_owned()
+    };
+    (0..count).map(line).collect()
+}

@@ -1,0 +1,81 @@
+//! `swarmctl stack`: applications that compose files describe.
+
+mod config;
+mod deploy;
+mod files;
+mod logs;
+mod ls;
+mod plan;
+mod progress;
+mod ps;
+mod report;
+mod request;
+mod rm;
+mod rollback;
+mod services;
+
+use clap::Subcommand;
+use proto::control::{Filter, ListServicesRequest, ServiceView};
+use types::stack::STACK_LABEL;
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+
+/// The subcommands of `swarmctl stack`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Config(config::Config),
+    #[command(alias = "up")]
+    Deploy(deploy::Deploy),
+    Logs(logs::Logs),
+    #[command(alias = "list")]
+    Ls(ls::Ls),
+    Plan(plan::Plan),
+    Ps(ps::Ps),
+    #[command(alias = "remove", alias = "down")]
+    Rm(rm::Rm),
+    Rollback(rollback::Rollback),
+    Services(services::Services),
+}
+
+impl Command {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Config(command) => command.run(),
+            Self::Deploy(command) => Box::pin(command.run(host)).await,
+            Self::Logs(command) => Box::pin(command.run(host)).await,
+            Self::Ls(command) => command.run(host).await,
+            Self::Plan(command) => Box::pin(command.run(host)).await,
+            Self::Ps(command) => command.run(host).await,
+            Self::Rm(command) => command.run(host).await,
+            Self::Rollback(command) => Box::pin(command.run(host)).await,
+            Self::Services(command) => command.run(host).await,
+        }
+    }
+}
+
+/// The services of a stack that match further filters.
+async fn services(
+    connection: &Connection,
+    stack: &str,
+    mut filters: Vec<Filter>,
+) -> Result<Vec<ServiceView>, Error> {
+    filters.push(Filter {
+        key: "label".to_owned(),
+        value: format!("{STACK_LABEL}={stack}"),
+    });
+    let request = ListServicesRequest { filters };
+    let list = connection.control().list_services(request).await?;
+    Ok(list.into_inner().services)
+}
+
+/// The IDs of all services of a stack.
+async fn service_ids(connection: &Connection, stack: &str) -> Result<Vec<String>, Error> {
+    let views = services(connection, stack, vec![]).await?;
+    let ids = views.into_iter().filter_map(|view| Some(view.service?.id));
+    let ids: Vec<String> = ids.collect();
+    match ids.is_empty() {
+        true => Err(Error::Failed(format!("nothing found in stack: {stack}"))),
+        false => Ok(ids),
+    }
+}

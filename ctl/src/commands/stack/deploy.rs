@@ -1,0 +1,49 @@
+//! `swarmctl stack deploy`
+
+use clap::Args;
+
+use super::progress::WaitFlags;
+use super::report;
+use super::request::{DeployFlags, outcome};
+use crate::commands::build::project::build;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::commands::service::Operation;
+
+/// Deploy a new stack or update an existing stack
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl stack deploy --wait
+  swarmctl stack deploy -c shop.yml shop
+  swarmctl stack deploy -c shop.yml -c production.yml --prune --with-registry-auth shop")]
+pub(crate) struct Deploy {
+    #[command(flatten)]
+    deploy: DeployFlags,
+    #[command(flatten)]
+    wait: WaitFlags,
+    /// Use existing images instead of building those of services with a section "build"
+    #[arg(long)]
+    no_build: bool,
+}
+
+impl Deploy {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let project = self.deploy.load()?;
+        let connection = host.connect().await?;
+        let mut spec = project.stack();
+        for (service, spec) in project.services.iter().zip(&mut spec.services) {
+            if !self.no_build
+                && let Some(digest) = build(&connection, &project, service, &[]).await?
+            {
+                self.deploy.pin(spec, &digest);
+            }
+        }
+        let request = self.deploy.request(&connection, spec).await?;
+        let response = connection.control().deploy_stack(request).await?;
+        let plan = outcome(&project, response.into_inner())?;
+        let name = &project.name;
+        report::changes(&connection, name, &plan).await?;
+        let wait = self.wait.wait(&connection, name, &plan, Operation::Update);
+        wait.await
+    }
+}

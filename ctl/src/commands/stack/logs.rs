@@ -1,0 +1,32 @@
+//! `swarmctl stack logs`
+
+use clap::Args;
+
+use super::service_ids;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::commands::service::logs;
+
+/// Fetch the logs of all services in the stack
+#[derive(Args, Debug)]
+#[command(
+    mut_arg("keys", |arg| arg.value_name("STACK").help("Stack name")),
+    after_help = "Examples:
+  swarmctl stack logs shop
+  swarmctl stack logs -f --tail 10 shop"
+)]
+pub(crate) struct Logs {
+    #[command(flatten)]
+    logs: logs::Logs,
+}
+
+impl Logs {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let mut services = vec![];
+        for stack in self.logs.keys() {
+            services.extend(service_ids(&connection, stack).await?);
+        }
+        self.logs.with_keys(services).run(host).await
+    }
+}

@@ -1,0 +1,86 @@
+//! `swarmctl stack ls`
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use proto::control::{ListServicesRequest, ServiceView};
+use types::stack::STACK_LABEL;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::format::{Column, Format, Row, print_list, row, shown};
+use crate::output::natural;
+
+const COLUMNS: [Column; 2] = [shown("Name", "NAME"), shown("Services", "SERVICES")];
+
+/// List stacks
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl stack ls
+  swarmctl stack ls --format '{{.Name}}'")]
+pub(crate) struct Ls {
+    /// Format output as table, json or a Go template such as {{.Name}}
+    #[arg(long)]
+    format: Option<Format>,
+}
+
+impl Ls {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut control = host.connect().await?.control();
+        let list = control
+            .list_services(ListServicesRequest::default())
+            .await?;
+        let rows = rows(list.into_inner().services);
+        print_list(&COLUMNS, rows, self.format.as_ref(), false)
+    }
+}
+
+/// The stacks to which services belong, as in Docker.
+fn rows(views: Vec<ServiceView>) -> Vec<Row> {
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for view in views {
+        let spec = view.service.and_then(|service| service.spec);
+        let stack = spec.and_then(|mut spec| spec.labels.remove(STACK_LABEL));
+        if let Some(stack) = stack {
+            *counts.entry(stack).or_default() += 1;
+        }
+    }
+    let mut stacks: Vec<_> = counts.into_iter().collect();
+    stacks.sort_by(|a, b| natural::order(&a.0, &b.0));
+    let rows = stacks.into_iter();
+    rows.map(|(name, count)| row(&COLUMNS, [name.into(), count.to_string().into()]))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{Service, ServiceId, ServiceSpec};
+
+    use super::*;
+    use crate::output::format::list;
+
+    #[test]
+    fn stacks_are_counted_by_label() {
+        let view = |stack: Option<&str>| {
+            let label = stack.map(|stack| (STACK_LABEL.to_owned(), stack.to_owned()));
+            let spec = ServiceSpec {
+                labels: label.into_iter().collect(),
+                ..ServiceSpec::default()
+            };
+            ServiceView {
+                service: Some((&Service::new(ServiceId::MIN, spec)).into()),
+                ..ServiceView::default()
+            }
+        };
+        let views = vec![
+            view(Some("shop10")),
+            view(None),
+            view(Some("shop2")),
+            view(Some("shop2")),
+        ];
+        assert_eq!(
+            list(&COLUMNS, rows(views), None, false).unwrap(),
+            "NAME      SERVICES\nshop2     2\nshop10    1\n"
+        );
+    }
+}

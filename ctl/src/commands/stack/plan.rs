@@ -1,0 +1,104 @@
+//! `swarmctl stack plan`
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use clap::Args;
+use proto::control::{ObjectProblem, ResolveImages};
+use types::ChangePlan;
+use types::change_plan::{FieldChange, ObjectEffect};
+
+use super::request::{DeployFlags, outcome};
+use crate::output::change_plan;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::format::Format;
+
+/// A label that stands for the digest of an image that is not built yet, so that managers plan new tasks.
+const BUILD_LABEL: &str = "swarm-pending-build";
+const IMAGE_FIELD: &str = "TaskTemplate.ContainerSpec.Image";
+
+/// Show what `stack deploy` would change, which tasks would stop and start, and what could not run
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl stack plan
+  swarmctl stack plan -c shop.yml --prune shop")]
+pub(crate) struct Plan {
+    #[command(flatten)]
+    deploy: DeployFlags,
+    /// Format output as json or a Go template such as '{{len .Tasks}}'
+    #[arg(long)]
+    format: Option<Format>,
+    /// Plan a deployment that uses existing images instead of building them
+    #[arg(long)]
+    no_build: bool,
+}
+
+impl Plan {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let project = self.deploy.load()?;
+        let connection = host.connect().await?;
+        let mut spec = project.stack();
+        let mut built = BTreeMap::new();
+        for (service, spec) in project.services.iter().zip(&mut spec.services) {
+            if service.build.is_some() && !self.no_build {
+                let labels = &mut Arc::make_mut(&mut spec.task).container.labels;
+                labels.insert(BUILD_LABEL.to_owned(), String::new());
+                built.insert(spec.name.clone(), service.image());
+            }
+        }
+        let mut request = self.deploy.request(&connection, spec).await?;
+        request.dry_run = true;
+        let mut control = connection.control();
+        let mut response = control.deploy_stack(request.clone()).await?.into_inner();
+        let is_unbuilt = |problem: &ObjectProblem| {
+            built.contains_key(&problem.name) && problem.field.ends_with("ContainerSpec.Image")
+        };
+        let lacks_images =
+            !response.problems.is_empty() && response.problems.iter().all(is_unbuilt);
+        if lacks_images {
+            request.set_resolve_images(ResolveImages::Never);
+            response = control.deploy_stack(request).await?.into_inner();
+        }
+        let mut plan = outcome(&project, response)?;
+        if lacks_images {
+            let warning = "tags are not resolved to digests, because some images are not built yet";
+            plan.warnings.push(warning.to_owned());
+        }
+        show_builds(&mut plan, &built);
+        change_plan::print(&plan, self.format.as_ref())
+    }
+}
+
+/// Replaces the label by a change of the image. `built` has the images by service.
+fn show_builds(plan: &mut ChangePlan, built: &BTreeMap<String, &str>) {
+    for object in plan
+        .objects
+        .iter_mut()
+        .filter(|object| object.kind == "service")
+    {
+        let Some(image) = built.get(&object.name) else {
+            continue;
+        };
+        let mut fields = object.fields.iter();
+        let old = match fields.find(|change| change.field == IMAGE_FIELD) {
+            Some(change) => change.old.clone(),
+            None => Some((*image).to_owned()),
+        };
+        let is_replaced = |change: &FieldChange| {
+            change.field == IMAGE_FIELD || change.field.contains(BUILD_LABEL)
+        };
+        object.fields.retain(|change| !is_replaced(change));
+        object.fields.push(FieldChange {
+            field: IMAGE_FIELD.to_owned(),
+            old,
+            new: Some(format!("{image} (new build)")),
+        });
+        if object.effect == ObjectEffect::Update {
+            plan.warnings.push(format!(
+                "the plan assumes that the build changes the image of service {}",
+                object.name
+            ));
+        }
+    }
+}

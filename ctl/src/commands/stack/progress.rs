@@ -1,0 +1,193 @@
+//! Waits until all services of a stack run, and shows their progress.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use clap::Args;
+use futures::TryStreamExt as _;
+use futures::stream::FuturesUnordered;
+use types::change_plan::ObjectEffect;
+use types::{ChangePlan, Service};
+
+use super::rm::DetachFlags;
+use super::services;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::commands::service::Operation;
+use crate::commands::service::progress::Progress;
+use crate::commands::service::wait::{Display, ProgressOutput, watch};
+
+/// Maximum number of services that are shown individually.
+const SERVICES_SHOWN_MAX: usize = 20;
+/// Number of tasks that may fail one after the other in a slot. Programs often end until their database
+/// responds.
+const FAILURES_MAX: usize = 5;
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(super) struct WaitFlags {
+    #[command(flatten)]
+    detach: DetachFlags,
+    /// Suppress progress output
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl WaitFlags {
+    /// Waits until all tasks run, unless the user wants to return immediately.
+    pub(super) async fn wait(
+        self,
+        connection: &Connection,
+        stack: &str,
+        plan: &ChangePlan,
+        operation: Operation,
+    ) -> Result<(), Error> {
+        if !self.detach.waits() {
+            return Ok(());
+        }
+        let watch = self.watch_all(connection, stack, plan, operation);
+        let check = format!("stack ps {stack}");
+        tokio::select! {
+            result = self.detach.timeout.limit(watch, &check) => result,
+            _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(format!(
+                "\nOperation continuing in background.\nUse `swarmctl stack ps {stack}` to check progress."
+            ))),
+        }
+    }
+
+    async fn watch_all(
+        self,
+        connection: &Connection,
+        stack: &str,
+        plan: &ChangePlan,
+        operation: Operation,
+    ) -> Result<(), Error> {
+        let services_of_plan = plan.objects.iter().filter(|it| it.kind == "service");
+        let effects: BTreeMap<&str, ObjectEffect> = services_of_plan
+            .map(|it| (it.name.as_str(), it.effect))
+            .collect();
+        let mut pending = vec![];
+        for view in services(connection, stack, vec![]).await? {
+            let service = Service::try_from(view.service.unwrap_or_default())?;
+            match effects.get(service.spec.name.as_str()) {
+                // It runs later.
+                _ if service.spec.schedule.is_some() => {}
+                Some(ObjectEffect::Keep) => pending.push((service, Operation::Unchanged)),
+                Some(ObjectEffect::Update) => pending.push((service, operation)),
+                Some(_) => pending.push((service, Operation::Update)),
+                // It belongs to an earlier deployment.
+                None => {}
+            }
+        }
+        let board = RefCell::new(Board::new(self.quiet, &pending));
+        let watches = pending
+            .iter()
+            .enumerate()
+            .map(|(index, (service, operation))| {
+                let mut line = Line {
+                    board: &board,
+                    index,
+                    failures: BTreeMap::new(),
+                };
+                async move {
+                    let result = watch(connection, service, *operation, &mut line).await;
+                    let name = &service.spec.name;
+                    result.map_err(|error| Error::Failed(format!("service {name}: {error}")))?;
+                    line.board.borrow_mut().finish(index);
+                    Ok(())
+                }
+            });
+        // The first failure ends it, because services that depend on that one would wait forever.
+        let watches: FuturesUnordered<_> = watches.collect();
+        let Err(error) = watches.try_collect::<()>().await else {
+            return Ok(());
+        };
+        let mut objects = plan.objects.iter();
+        let way_back = match objects.all(|it| it.effect == ObjectEffect::Create) {
+            true => format!("remove them with `swarmctl stack rm {stack}`"),
+            false => {
+                format!("return to the previous deployment with `swarmctl stack rollback {stack}`")
+            }
+        };
+        let way_back = Error::Failed(format!("the deployment is incomplete: {way_back}"));
+        Err(Error::Several(vec![error, way_back]))
+    }
+}
+
+/// The progress of all services.
+struct Board {
+    output: ProgressOutput,
+    /// The services that do not run yet.
+    lines: BTreeMap<usize, String>,
+    count: usize,
+}
+
+impl Board {
+    fn new(quiet: bool, services: &[(Service, Operation)]) -> Self {
+        let names = services
+            .iter()
+            .map(|(service, _)| service.spec.name.clone());
+        Self {
+            output: ProgressOutput::new(quiet),
+            lines: names.enumerate().collect(),
+            count: services.len(),
+        }
+    }
+
+    fn set(&mut self, index: usize, line: String) {
+        self.lines.insert(index, line);
+        self.show();
+    }
+
+    fn finish(&mut self, index: usize) {
+        self.lines.remove(&index);
+        self.show();
+    }
+
+    fn show(&mut self) {
+        let running = self.count - self.lines.len();
+        let sum = format!("{running} of {} services run", self.count);
+        let lines = self.lines.values().take(SERVICES_SHOWN_MAX);
+        let lines = lines.map(|line| format!("  {line}"));
+        self.output
+            .show_lines(std::iter::once(sum).chain(lines).collect());
+    }
+}
+
+/// The progress of one service.
+struct Line<'b> {
+    board: &'b RefCell<Board>,
+    index: usize,
+    /// Failed tasks by slot.
+    failures: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Display for Line<'_> {
+    fn show(&mut self, progress: &Progress) -> Result<(), Error> {
+        let reasons = progress.reasons();
+        let reason = reasons.first().map_or("", |(_, reason)| reason);
+        for (slot, task) in &progress.failed {
+            let failed = self.failures.entry(slot.clone()).or_default();
+            failed.insert(task.clone());
+            if failed.len() >= FAILURES_MAX {
+                let problem = format!("its tasks fail again and again: {reason}");
+                return Err(Error::Failed(problem));
+            }
+        }
+        let name = &progress.service.spec.name;
+        let mut line = format!(
+            "{name}: {} of {} tasks",
+            progress.running(),
+            progress.desired
+        );
+        if !reason.is_empty() {
+            line += &format!(", {reason}");
+        }
+        self.board.borrow_mut().set(self.index, line);
+        Ok(())
+    }
+
+    fn verify(&mut self, _: Duration) {}
+
+    fn print(&mut self, _: &str) {}
+}

@@ -1,0 +1,29 @@
+//! `swarmctl stack ps`
+
+use clap::Args;
+
+use super::service_ids;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::task_list::TaskListOptions;
+
+/// List the tasks in the stack
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl stack ps shop
+  swarmctl stack ps --filter desired-state=running --no-trunc shop")]
+pub(crate) struct Ps {
+    /// Stack name
+    #[arg(value_name = "STACK")]
+    name: String,
+    #[command(flatten)]
+    list: TaskListOptions,
+}
+
+impl Ps {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let services = service_ids(&connection, &self.name).await?;
+        self.list.print(&connection, services, vec![]).await
+    }
+}

@@ -1,0 +1,53 @@
+//! Reports what a command has changed.
+
+use std::collections::BTreeMap;
+
+use types::ChangePlan;
+use types::change_plan::ObjectEffect;
+
+use super::services;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output;
+
+/// Prints one line for each object that has changed, as Docker does.
+pub(super) async fn changes(
+    connection: &Connection,
+    stack: &str,
+    plan: &ChangePlan,
+) -> Result<(), Error> {
+    for warning in &plan.warnings {
+        output::note(format!("warning: {warning}"));
+    }
+    let is_updated = |kind: &str| {
+        let mut objects = plan.objects.iter();
+        objects.any(|it| it.effect == ObjectEffect::Update && it.kind == kind)
+    };
+    let mut ids = BTreeMap::new();
+    if is_updated("service") {
+        for view in services(connection, stack, vec![]).await? {
+            let service = view.service.unwrap_or_default();
+            ids.insert(service.spec.unwrap_or_default().name, service.id);
+        }
+    }
+    for object in &plan.objects {
+        let name = format!("{} {}", object.kind, object.name);
+        match (object.effect, ids.get(&object.name)) {
+            (ObjectEffect::Create, _) => output::line(format!("Creating {name}"))?,
+            (ObjectEffect::Update, Some(id)) if object.kind == "service" => {
+                output::line(format!("Updating {name} (id: {id})"))?;
+            }
+            (ObjectEffect::Update, _) => output::line(format!("Updating {name}"))?,
+            (ObjectEffect::Remove, _) => output::line(format!("Removing {name}"))?,
+            (ObjectEffect::Keep, _) => {}
+        }
+    }
+    if plan
+        .objects
+        .iter()
+        .all(|it| it.effect == ObjectEffect::Keep)
+    {
+        output::line(format!("Stack {stack} is up to date: nothing changed"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,167 @@
+//! The request of `stack deploy` and `stack plan`, and its errors.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use clap::{Args, ValueEnum};
+use compose::{Object, Project};
+use prost::Message as _;
+use proto::control::{DeployStackRequest, DeployStackResponse, ObjectProblem, ResolveImages};
+use types::image::ImageName;
+use types::stack::STACK_IMAGE_LABEL;
+use types::{ChangePlan, ServiceSpec, StackSpec};
+
+use super::files::FileFlags;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::commands::registry::{credentials, json, required_credentials};
+use crate::commands::secret::{seal_key, seal_with};
+
+/// Maximum size of a request that managers accept, in bytes.
+const REQUEST_BYTES_MAX: usize = 3 << 20;
+/// The text to which credentials in requests are bound.
+const SEAL_CONTEXT: &str = "registry credentials";
+
+#[derive(Args, Debug)]
+pub(super) struct DeployFlags {
+    /// Stack name [default: that in the files or of this directory]
+    #[arg(value_name = "STACK")]
+    name: Option<String>,
+    #[command(flatten)]
+    files: FileFlags,
+    /// Remove objects of the stack that the files no longer contain
+    #[arg(long)]
+    prune: bool,
+    /// Query the registry to resolve image digest and supported platforms
+    #[arg(long, value_enum, default_value = "always")]
+    resolve_image: ResolveImage,
+    /// Send registry authentication details to the nodes that run the services
+    #[arg(long)]
+    with_registry_auth: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum ResolveImage {
+    Always,
+    // Only if the image in the files differs from that of the service
+    Changed,
+    Never,
+}
+
+impl DeployFlags {
+    pub(super) fn load(&self) -> Result<Project, Error> {
+        self.files.load(self.name.clone(), false)
+    }
+
+    /// The request for the objects of a stack, with sealed secrets.
+    pub(super) async fn request(
+        &self,
+        connection: &Connection,
+        mut spec: StackSpec,
+    ) -> Result<DeployStackRequest, Error> {
+        let credentials = self.credentials(&spec)?;
+        let mut sealed = BTreeMap::new();
+        if !spec.secrets.is_empty() || !credentials.is_empty() {
+            let key = seal_key(connection).await?;
+            for secret in &mut spec.secrets {
+                let data = secret.data.take().map(|data| data.bytes().to_vec());
+                let data = data.map(|data| seal_with(key, &secret.spec.name, data));
+                secret.data = data.transpose()?.map(types::SecretBytes::new);
+            }
+            for (registry, json) in credentials {
+                sealed.insert(registry, seal_with(key, SEAL_CONTEXT, json)?);
+            }
+        }
+        let resolve_images = match self.resolve_image {
+            ResolveImage::Always => ResolveImages::Always,
+            ResolveImage::Changed => ResolveImages::Changed,
+            ResolveImage::Never => ResolveImages::Never,
+        };
+        let request = DeployStackRequest {
+            spec: Some((&spec).into()),
+            prune: self.prune,
+            dry_run: false,
+            resolve_images: resolve_images.into(),
+            credentials: sealed,
+            store_credentials: self.with_registry_auth,
+        };
+        let size = request.encoded_len();
+        if size > REQUEST_BYTES_MAX {
+            return Err(Error::Failed(format!(
+                "the stack has {} KiB, but at most {} KiB are allowed: create large configs with \
+                 `swarmctl config create`, and declare them as external",
+                size / 1024,
+                REQUEST_BYTES_MAX / 1024
+            )));
+        }
+        Ok(request)
+    }
+
+    /// Selects an image that was just built, which a registry with the same name must not replace.
+    pub(super) fn pin(&self, service: &mut ServiceSpec, digest: &str) {
+        let image = &mut Arc::make_mut(&mut service.task).container.image;
+        let Ok(ImageName::Reference(name)) = image.value() else {
+            return;
+        };
+        let pinned = format!("{}@{digest}", name.clone().with_default_tag());
+        *image = pinned.as_str().into();
+        if matches!(self.resolve_image, ResolveImage::Changed) {
+            // The label shows whether the image has changed.
+            service.labels.insert(STACK_IMAGE_LABEL.to_owned(), pinned);
+        }
+    }
+
+    /// The user's credentials for the registries of the images.
+    fn credentials(&self, spec: &StackSpec) -> Result<BTreeMap<String, Vec<u8>>, Error> {
+        let mut registries = BTreeSet::new();
+        for service in &spec.services {
+            if let Ok(ImageName::Reference(image)) = service.task.container.image.value() {
+                registries.insert(image.domain().to_owned());
+            }
+        }
+        let mut found = BTreeMap::new();
+        for registry in registries {
+            let credentials = match self.with_registry_auth {
+                true => required_credentials(&registry)?,
+                false => credentials(&registry),
+            };
+            found.extend(credentials.map(|it| (registry, json(&it))));
+        }
+        Ok(found)
+    }
+}
+
+/// The plan of a response, or its problems with their positions in the files.
+pub(super) fn outcome(
+    project: &Project,
+    response: DeployStackResponse,
+) -> Result<ChangePlan, Error> {
+    if !response.problems.is_empty() {
+        let problems = response.problems.iter();
+        let errors = problems.map(|problem| Error::Failed(located(project, problem)));
+        return Err(Error::Several(errors.collect()));
+    }
+    Ok(response.plan.unwrap_or_default().try_into()?)
+}
+
+/// A problem with its position in the files.
+fn located(project: &Project, problem: &ObjectProblem) -> String {
+    let ObjectProblem {
+        kind,
+        name,
+        field,
+        value,
+        problem,
+    } = problem;
+    let object = match kind.as_str() {
+        "network" => Some(Object::Network),
+        "secret" => Some(Object::Secret),
+        "config" => Some(Object::Config),
+        "service" => Some(Object::Service),
+        _ => None,
+    };
+    match object.and_then(|object| project.origin(object, name, field, value)) {
+        Some(origin) => format!("{origin}: {problem}"),
+        None => format!("{kind} {name}: {problem}"),
+    }
+}

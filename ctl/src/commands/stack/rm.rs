@@ -1,0 +1,82 @@
+//! `swarmctl stack rm`
+
+use clap::{ArgAction, Args};
+use proto::control::RemoveStackRequest;
+use types::ChangePlan;
+
+use super::report;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::flags::wait_timeout::WaitTimeout;
+
+/// Remove one or more stacks
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl stack rm shop
+  swarmctl stack rm --wait shop monitoring")]
+pub(crate) struct Rm {
+    /// Stack name
+    #[arg(required = true, value_name = "STACK")]
+    names: Vec<String>,
+    #[command(flatten)]
+    detach: DetachFlags,
+}
+
+/// Whether a command returns before its effect is complete.
+#[derive(Args, Clone, Copy, Debug)]
+pub(super) struct DetachFlags {
+    /// Do not wait until the operation is complete
+    #[arg(
+        short, long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, value_name = "BOOL",
+        default_value = "true", default_missing_value = "true", overrides_with = "wait"
+    )]
+    detach: bool,
+    /// Wait until the operation is complete, the same as --detach=false
+    #[arg(long, overrides_with = "detach")]
+    wait: bool,
+    #[command(flatten)]
+    pub(super) timeout: WaitTimeout,
+}
+
+impl DetachFlags {
+    pub(super) fn waits(self) -> bool {
+        self.wait || !self.detach || self.timeout.is_set()
+    }
+}
+
+impl Rm {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let mut errors = vec![];
+        for name in self.names {
+            let request = RemoveStackRequest {
+                name: name.clone(),
+                wait: self.detach.waits(),
+            };
+            let mut control = connection.control();
+            let removal = async { Ok(control.remove_stack(request).await?) };
+            let check = format!("stack ps {name}");
+            let removed = tokio::select! {
+                removed = self.detach.timeout.limit(removal, &check) => removed,
+                _ = tokio::signal::ctrl_c() => {
+                    let text = "\nOperation continuing in background.".to_owned();
+                    return Err(Error::Interrupted(text));
+                }
+            };
+            let plan: ChangePlan = match removed {
+                Ok(removed) => removed.into_inner().plan.unwrap_or_default().try_into()?,
+                Err(error) => {
+                    errors.push(error);
+                    continue;
+                }
+            };
+            if plan.objects.is_empty() {
+                output::note(format!("Nothing found in stack: {name}"));
+            } else {
+                report::changes(&connection, &name, &plan).await?;
+            }
+        }
+        Error::join(errors)
+    }
+}

@@ -1,0 +1,39 @@
+//! `swarmctl stack services`
+
+use clap::Args;
+use types::filter;
+
+use super::services;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::filter::checked;
+use crate::flags::list::{ListFlags, help};
+use crate::output;
+use crate::commands::service::ls;
+
+/// List the services in the stack
+#[derive(Args, Debug)]
+#[command(mut_args(help("id, name, label or mode", "{{.Name}} {{.Replicas}}")))]
+#[command(after_help = "Examples:
+  swarmctl stack services shop
+  swarmctl stack services --format '{{.Name}} {{.Replicas}}' shop")]
+pub(crate) struct Services {
+    /// Stack name
+    #[arg(value_name = "STACK")]
+    name: String,
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl Services {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let filters = checked(&self.list.filters, filter::SERVICE)?;
+        let connection = host.connect().await?;
+        let views = services(&connection, &self.name, filters).await?;
+        if views.is_empty() {
+            output::note(format!("Nothing found in stack: {}", self.name));
+            return Ok(());
+        }
+        ls::print(&self.list, views)
+    }
+}

@@ -1,0 +1,123 @@
+//! `swarmctl stats`: resource usage of containers on all nodes.
+
+mod sources;
+mod table;
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use clap::Args;
+use terminal_size::terminal_size_of;
+use tokio::time::interval;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::format::{Format, list};
+use crate::output::{self, Stream};
+use sources::{Event, Sources};
+use table::Table;
+
+/// Time between two updates of the output, as in Docker.
+const PERIOD: Duration = Duration::from_secs(1);
+/// Time between two searches for new nodes and tasks.
+const SEARCH_PERIOD: Duration = Duration::from_secs(5);
+
+/// Display a live stream of the resource usage of containers
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl stats                                On a manager, all containers of the swarm
+  swarmctl stats web db.1
+  swarmctl stats --no-stream --format '{{.Name}} {{.CPUPerc}}'
+
+The containers that use most of the processors come first.")]
+pub(crate) struct Stats {
+    /// Names, IDs or unique ID prefixes [default: all containers]
+    #[arg(value_name = "TASK|SERVICE")]
+    keys: Vec<String>,
+    /// Show all containers of this node, not just running ones
+    #[arg(short, long)]
+    all: bool,
+    /// Format output as table, json or a Go template such as {{.Name}}
+    #[arg(long)]
+    format: Option<Format>,
+    /// Disable streaming stats and only pull the first result
+    #[arg(long)]
+    no_stream: bool,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+}
+
+impl Stats {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut sources = Sources::open(host, self.keys.clone(), self.no_stream).await?;
+        let mut table = Table::new(self.no_trunc);
+        if self.all && self.keys.is_empty() {
+            table.add_stopped(sources.stopped().await?);
+        }
+        sources.search().await?;
+        // By node. Others continue.
+        let mut problems = BTreeMap::new();
+        let mut screen = Screen::default();
+        let (mut updates, mut searches) = (interval(PERIOD), interval(SEARCH_PERIOD));
+        loop {
+            tokio::select! {
+                event = sources.next() => match event {
+                    Event::Measured(node, containers) => {
+                        problems.remove(&node);
+                        table.update(node, containers);
+                    }
+                    Event::Ended(node, result) => {
+                        table.remove(&node, self.no_stream);
+                        problems.extend(result.err().map(|error| (node, error)));
+                        let is_over = sources.is_over();
+                        if is_over && (self.no_stream || table.is_empty()) {
+                            if !table.is_empty() || problems.is_empty() {
+                                output::write(&self.text(&table)?)?;
+                            }
+                            return Error::join(problems.into_values().collect());
+                        }
+                    }
+                },
+                _ = updates.tick(), if !self.no_stream && !table.is_empty() => {
+                    screen.show(&self.text(&table)?, problems.values())?;
+                }
+                _ = searches.tick(), if !self.no_stream => sources.search().await?,
+            }
+        }
+    }
+
+    fn text(&self, table: &Table) -> Result<String, Error> {
+        list(&table.columns(), table.rows(), self.format.as_ref(), false)
+    }
+}
+
+/// Standard output. A terminal shows the latest values only.
+#[derive(Default)]
+struct Screen {
+    /// Number of lines on the terminal.
+    drawn: usize,
+}
+
+impl Screen {
+    fn show<'a>(
+        &mut self,
+        text: &str,
+        problems: impl Iterator<Item = &'a Error>,
+    ) -> Result<(), Error> {
+        let stdout = std::io::stdout();
+        let size = terminal_size_of(&stdout).filter(|_| stdout.is_terminal());
+        let Some((width, height)) = size else {
+            return Ok(output::write(text)?);
+        };
+        let problems = problems.map(|problem| format!("warning: {problem}"));
+        let lines: Vec<String> = text.lines().map(str::to_owned).chain(problems).collect();
+        // The cursor cannot return to lines that have left the screen.
+        let visible = lines.len().min(usize::from(height.0).saturating_sub(1));
+        let lines = &lines[..visible];
+        output::redraw(Stream::Stdout, self.drawn, lines, width.0.into());
+        self.drawn = visible;
+        Ok(())
+    }
+}

@@ -1,0 +1,270 @@
+//! Measurements of the nodes that run the selected containers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::containers::{ContainerStatistics, WatchStatisticsRequest};
+use proto::control::{GetTaskRequest, ListNodesRequest, ListTasksRequest};
+use proto::daemon::{GetStatusRequest, get_status_response::State};
+use proto::local::{self, ListRequest};
+use proto::objects::NodeRole;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tonic::Code;
+use types::node::NodeState;
+use types::{Node, Task, TaskState};
+
+use super::PERIOD;
+use crate::connection::connect::{Connection, Containers, Host};
+use crate::error::Error;
+
+/// Number of nodes that send measurements at the same time.
+const NODES_MAX: usize = 100;
+/// Time limit for the next measurement of a node.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// Time between the two measurements of a single result.
+const SINGLE_PERIOD: Duration = Duration::from_millis(500);
+
+/// The measurements of all nodes, each with a stream of its own.
+pub(super) struct Sources {
+    connection: Connection,
+    /// Whether the daemon knows the other nodes.
+    is_manager: bool,
+    keys: Vec<String>,
+    /// Whether each node only sends the two measurements of a single result.
+    is_single: bool,
+    slots: Arc<Semaphore>,
+    streams: JoinSet<(Source, Result<(), Error>)>,
+    /// IDs of the nodes with a stream.
+    open: BTreeSet<String>,
+    sender: mpsc::Sender<Event>,
+    events: mpsc::Receiver<Event>,
+}
+
+pub(super) enum Event {
+    /// All selected containers of a node.
+    Measured(String, Vec<ContainerStatistics>),
+    /// The stream of a node has ended.
+    Ended(String, Result<(), Error>),
+}
+
+/// A node with selected containers.
+#[derive(Clone, Default)]
+struct Source {
+    /// Empty for the node that receives the requests.
+    id: String,
+    hostname: String,
+    /// The keys that select its containers; empty for all.
+    keys: Vec<String>,
+}
+
+impl Sources {
+    pub(super) async fn open(
+        host: &Host,
+        keys: Vec<String>,
+        is_single: bool,
+    ) -> Result<Self, Error> {
+        let connection = host.connect().await?;
+        let is_manager = connection.is_remote() || {
+            let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
+            let status = status.into_inner();
+            status.role() == NodeRole::Manager && status.state() == State::Active
+        };
+        let (sender, events) = mpsc::channel(NODES_MAX);
+        Ok(Self {
+            connection,
+            is_manager,
+            keys,
+            is_single,
+            slots: Arc::new(Semaphore::new(NODES_MAX)),
+            streams: JoinSet::new(),
+            open: BTreeSet::new(),
+            sender,
+            events,
+        })
+    }
+
+    /// Containers of this node that do not run.
+    pub(super) async fn stopped(&self) -> Result<Vec<ContainerStatistics>, Error> {
+        if self.connection.is_remote() {
+            return Ok(vec![]);
+        }
+        let request = ListRequest {
+            all: true,
+            ..ListRequest::default()
+        };
+        let mut client = self.connection.local_containers()?;
+        let containers = client.list(request).await?.into_inner().containers;
+        use local::State::{Created, Dead, Exited};
+        let is_stopped = |it: &local::Container| matches!(it.state(), Created | Exited | Dead);
+        let stopped = containers.into_iter().filter(is_stopped);
+        let stopped = stopped.map(|container| ContainerStatistics {
+            id: container.id,
+            name: container.name,
+            ..ContainerStatistics::default()
+        });
+        Ok(stopped.collect())
+    }
+
+    /// Opens streams to nodes that have none.
+    pub(super) async fn search(&mut self) -> Result<(), Error> {
+        let found = self.find().await?;
+        if found.is_empty() {
+            let keys = self.keys.join(", ");
+            return Err(Error::Failed(format!("no task of {keys} is running")));
+        }
+        if found.len() > NODES_MAX && !self.is_single {
+            return Err(Error::Failed(format!(
+                "the containers run on {} nodes, and {NODES_MAX} can be shown: select services or \
+                 tasks, or use --no-stream",
+                found.len()
+            )));
+        }
+        for source in found {
+            if !self.open.insert(source.id.clone()) {
+                continue;
+            }
+            let client = match source.id.as_str() {
+                "" => self.connection.containers_here(),
+                id => self.connection.containers_of(id)?,
+            };
+            let (slots, sender) = (self.slots.clone(), self.sender.clone());
+            let is_single = self.is_single;
+            self.streams.spawn(async move {
+                let _slot = slots.acquire().await;
+                let result = source.watch(client, &sender, is_single).await;
+                (source, result)
+            });
+        }
+        Ok(())
+    }
+
+    /// The next event. Measurements precede the end of their stream. Cancel safe.
+    pub(super) async fn next(&mut self) -> Event {
+        tokio::select! {
+            biased;
+            Some(event) = self.events.recv() => event,
+            Some(ended) = self.streams.join_next() => {
+                let (source, result) = match ended.map_err(tokio::task::JoinError::into_panic) {
+                    Ok(ended) => ended,
+                    Err(panic) => std::panic::resume_unwind(panic),
+                };
+                self.open.remove(&source.id);
+                Event::Ended(source.hostname, result)
+            }
+            else => std::future::pending().await,
+        }
+    }
+
+    /// Whether all streams have ended.
+    pub(super) fn is_over(&self) -> bool {
+        self.streams.is_empty()
+    }
+
+    /// The nodes of the selected containers.
+    async fn find(&self) -> Result<Vec<Source>, Error> {
+        if !self.is_manager {
+            return Ok(vec![Source {
+                keys: self.keys.clone(),
+                ..Source::default()
+            }]);
+        }
+        let mut control = self.connection.control();
+        let nodes = control.list_nodes(ListNodesRequest::default());
+        let nodes = nodes.await?.into_inner();
+        let mut sources = BTreeMap::new();
+        for view in nodes.nodes {
+            let node = Node::try_from(view.node.unwrap_or_default())?;
+            let source = Source {
+                id: node.id.to_string(),
+                hostname: node.hostname(),
+                keys: vec![],
+            };
+            if node.status.state == NodeState::Ready {
+                sources.insert(source.id.clone(), source);
+            }
+        }
+        if self.keys.is_empty() {
+            return Ok(sources.into_values().collect());
+        }
+        for key in &self.keys {
+            let tasks = self.tasks(key).await?;
+            let is_running = |task: &&Task| {
+                (TaskState::Starting..=TaskState::Running).contains(&task.status.state)
+            };
+            let on = tasks.iter().flatten().filter(is_running);
+            let mut on: BTreeSet<String> =
+                on.filter_map(|it| Some(it.node_id?.to_string())).collect();
+            if tasks.is_none() {
+                // This node can have a container without a task.
+                on.insert(nodes.self_id.clone());
+            }
+            for id in on {
+                if let Some(source) = sources.get_mut(&id) {
+                    source.keys.push(key.clone());
+                }
+            }
+        }
+        let sources = sources.into_values();
+        Ok(sources.filter(|source| !source.keys.is_empty()).collect())
+    }
+
+    /// The tasks of a service, or a single one. `None` if there is neither.
+    async fn tasks(&self, key: &str) -> Result<Option<Vec<Task>>, Error> {
+        let mut control = self.connection.control();
+        let request = ListTasksRequest {
+            services: vec![key.to_owned()],
+            ..ListTasksRequest::default()
+        };
+        let tasks = match control.list_tasks(request).await {
+            Err(status) if status.code() == Code::NotFound => {
+                let key = key.to_owned();
+                match control.get_task(GetTaskRequest { key }).await {
+                    Err(status) if status.code() == Code::NotFound => return Ok(None),
+                    task => task?.into_inner().task.into_iter().collect(),
+                }
+            }
+            tasks => tasks?.into_inner().tasks,
+        };
+        let tasks = tasks.into_iter().map(Task::try_from);
+        Ok(Some(tasks.collect::<Result<_, _>>()?))
+    }
+}
+
+impl Source {
+    /// Sends the measurements of the node.
+    async fn watch(
+        &self,
+        mut client: Containers,
+        events: &mpsc::Sender<Event>,
+        is_single: bool,
+    ) -> Result<(), Error> {
+        let period = if is_single { SINGLE_PERIOD } else { PERIOD };
+        let request = WatchStatisticsRequest {
+            containers: self.keys.clone(),
+            interval: u64::try_from(period.as_nanos()).unwrap_or(u64::MAX),
+        };
+        let node = match self.hostname.as_str() {
+            "" => "the daemon".to_owned(),
+            hostname => format!("node {hostname}"),
+        };
+        let silent = |_| Error::Failed(format!("{node} does not respond"));
+        let responses = timeout(SILENCE_MAX, client.watch_statistics(request));
+        let mut responses = responses.await.map_err(silent)??.into_inner();
+        let mut count = 0;
+        while let Some(response) = timeout(SILENCE_MAX, responses.message())
+            .await
+            .map_err(silent)??
+        {
+            let measured = Event::Measured(self.hostname.clone(), response.containers);
+            drop(events.send(measured).await);
+            count += 1;
+            if is_single && count == 2 {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

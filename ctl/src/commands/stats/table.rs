@@ -1,0 +1,227 @@
+//! The usage of containers between two measurements, as a table.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use proto::containers::ContainerStatistics;
+use types::TaskId;
+
+use crate::output::format::{Column, Row, hidden, row, shown};
+use crate::output::human::{memory, size};
+use crate::output::natural;
+use crate::output::task_list::truncate;
+
+/// Length of an ID in tables.
+const ID_LEN: usize = 12;
+
+const COLUMNS: [Column; 10] = [
+    shown("ID", "CONTAINER ID"),
+    shown("Name", "NAME"),
+    shown("CPUPerc", "CPU %"),
+    shown("MemUsage", "MEM USAGE / LIMIT"),
+    shown("MemPerc", "MEM %"),
+    shown("NetIO", "NET I/O"),
+    shown("BlockIO", "BLOCK I/O"),
+    shown("PIDs", "PIDS"),
+    hidden("Node", "NODE"),
+    hidden("Container", "CONTAINER"),
+];
+
+/// The latest usage of containers by node.
+pub(super) struct Table {
+    nodes: BTreeMap<String, Vec<Usage>>,
+    /// Containers of this node that do not run.
+    stopped: Vec<Usage>,
+    is_truncated: bool,
+}
+
+struct Usage {
+    latest: ContainerStatistics,
+    /// Hundredths of a percent of one CPU. `None` before the second measurement.
+    cpu: Option<u64>,
+}
+
+impl Table {
+    pub(super) fn new(no_trunc: bool) -> Self {
+        Self {
+            nodes: BTreeMap::new(),
+            stopped: vec![],
+            is_truncated: !no_trunc,
+        }
+    }
+
+    /// Adds containers of this node that do not run.
+    pub(super) fn add_stopped(&mut self, containers: Vec<ContainerStatistics>) {
+        let usage = |latest| Usage {
+            latest,
+            cpu: Some(0),
+        };
+        self.stopped.extend(containers.into_iter().map(usage));
+    }
+
+    /// Adds a measurement of all containers of a node.
+    pub(super) fn update(&mut self, node: String, containers: Vec<ContainerStatistics>) {
+        let previous = self.nodes.remove(&node).unwrap_or_default();
+        let previous: BTreeMap<&str, &ContainerStatistics> = previous
+            .iter()
+            .map(|usage| (usage.latest.id.as_str(), &usage.latest))
+            .collect();
+        let usage = |latest: ContainerStatistics| {
+            let before = previous.get(latest.id.as_str());
+            let cpu = before.map(|before| {
+                let used = latest.cpu_nanos.saturating_sub(before.cpu_nanos);
+                share(used, latest.time.saturating_sub(before.time))
+            });
+            Usage { latest, cpu }
+        };
+        let usages = containers.into_iter().map(usage).collect();
+        self.nodes.insert(node, usages);
+    }
+
+    /// Removes a node that no longer sends measurements, unless its last one is a result.
+    pub(super) fn remove(&mut self, node: &str, is_result: bool) {
+        if !is_result {
+            self.nodes.remove(node);
+        }
+    }
+
+    /// Usage with hostnames, which are empty for this node.
+    fn usages(&self) -> impl Iterator<Item = (&str, &Usage)> {
+        let nodes = self.nodes.iter();
+        let running = nodes.flat_map(|(node, usages)| usages.iter().map(|it| (node.as_str(), it)));
+        let running = running.filter(|(_, usage)| usage.cpu.is_some());
+        running.chain(self.stopped.iter().map(|usage| ("", usage)))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.usages().next().is_none()
+    }
+
+    /// Shows the nodes if there are several.
+    pub(super) fn columns(&self) -> [Column; 10] {
+        let mut columns = COLUMNS;
+        let mut nodes = self
+            .usages()
+            .map(|(node, _)| node)
+            .filter(|node| !node.is_empty());
+        let first = nodes.next();
+        if nodes.any(|node| Some(node) != first) {
+            columns[8] = shown("Node", "NODE");
+        }
+        columns
+    }
+
+    /// The rows, beginning with the highest use.
+    pub(super) fn rows(&self) -> Vec<Row> {
+        let mut usages: Vec<_> = self.usages().collect();
+        let use_of = |usage: &Usage| Reverse((usage.cpu, usage.latest.memory_bytes));
+        usages.sort_by(|(_, a), (_, b)| {
+            let by_name = || natural::order(&a.latest.name, &b.latest.name);
+            use_of(a).cmp(&use_of(b)).then_with(by_name)
+        });
+        let rows = usages.into_iter();
+        rows.map(|(node, usage)| self.row(node, usage)).collect()
+    }
+
+    fn row(&self, node: &str, usage: &Usage) -> Row {
+        let latest = &usage.latest;
+        let (id, name) = match self.is_truncated {
+            true => (truncate(&latest.id, ID_LEN), short_name(&latest.name)),
+            false => (latest.id.clone(), &*latest.name),
+        };
+        let used = share(latest.memory_bytes, latest.memory_limit_bytes);
+        let pair = |a: String, b: String| format!("{a} / {b}");
+        let values = [
+            id.into(),
+            name.into(),
+            percent(usage.cpu.unwrap_or(0)).into(),
+            pair(
+                memory(latest.memory_bytes),
+                memory(latest.memory_limit_bytes),
+            )
+            .into(),
+            percent(used).into(),
+            pair(size(latest.received_bytes), size(latest.sent_bytes)).into(),
+            pair(size(latest.read_bytes), size(latest.written_bytes)).into(),
+            latest.processes.to_string().into(),
+            node.into(),
+            name.into(),
+        ];
+        row(&COLUMNS, values)
+    }
+}
+
+/// The name of a container without the ID of its task.
+fn short_name(name: &str) -> &str {
+    match name.rsplit_once('.') {
+        Some((task, id)) if id.parse::<TaskId>().is_ok() => task,
+        Some(_) | None => name,
+    }
+}
+
+/// A part in hundredths of a percent.
+fn share(part: u64, whole: u64) -> u64 {
+    let share = (u128::from(part) * 10_000).checked_div(whole.into());
+    u64::try_from(share.unwrap_or(0)).unwrap_or(u64::MAX)
+}
+
+fn percent(hundredths: u64) -> String {
+    format!("{}.{:02}%", hundredths / 100, hundredths % 100)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::format::list;
+
+    fn statistics(name: &str, secs: u64, cpu_millis: u64) -> ContainerStatistics {
+        ContainerStatistics {
+            id: format!("{name}-0123456789"),
+            name: format!("{name}.{}", TaskId::from_number(7)),
+            time: secs * 1_000_000_000,
+            cpu_nanos: cpu_millis * 1_000_000,
+            nano_cpus: 2_000_000_000,
+            memory_bytes: 3 << 20,
+            memory_limit_bytes: 64 << 20,
+            received_bytes: 1234,
+            processes: 2,
+            ..ContainerStatistics::default()
+        }
+    }
+
+    #[test]
+    fn usage_is_that_between_two_measurements() {
+        let mut table = Table::new(false);
+        let first = vec![statistics("web.1", 10, 500), statistics("web.2", 10, 0)];
+        table.update("n1".to_owned(), first);
+        assert!(table.is_empty());
+        let second = vec![
+            statistics("web.1", 12, 530),
+            statistics("web.2", 12, 3000),
+            // It has just started.
+            statistics("web.3", 12, 0),
+        ];
+        table.update("n1".to_owned(), second);
+        let show = |table: &Table| list(&table.columns(), table.rows(), None, false).unwrap();
+        let expected = "\
+CONTAINER ID   NAME      CPU %     MEM USAGE / LIMIT   MEM %     NET I/O       BLOCK I/O   PIDS
+web.2-012345   web.2     150.00%   3MiB / 64MiB        4.68%     1.23kB / 0B   0B / 0B     2
+web.1-012345   web.1     1.50%     3MiB / 64MiB        4.68%     1.23kB / 0B   0B / 0B     2
+";
+        assert_eq!(show(&table), expected);
+
+        let stopped = ContainerStatistics {
+            name: "old".to_owned(),
+            ..ContainerStatistics::default()
+        };
+        table.add_stopped(vec![stopped]);
+        table.remove("n1", true);
+        let shown = show(&table);
+        assert_eq!(shown.lines().count(), 4);
+        let last = shown.lines().last().unwrap();
+        let words: Vec<&str> = last.split_ascii_whitespace().collect();
+        assert_eq!(words.join(" "), "old 0.00% 0B / 0B 0.00% 0B / 0B 0B / 0B 0");
+        table.remove("n1", false);
+        assert_eq!(table.rows().len(), 1);
+    }
+}

@@ -1,0 +1,109 @@
+//! `swarmctl swarm`: initialize, join, leave and update the swarm.
+
+pub(crate) mod ca;
+mod force_new_cluster;
+pub(crate) mod init;
+pub(crate) mod join;
+pub(crate) mod join_token;
+pub(crate) mod leave;
+mod trusted_keys;
+pub(crate) mod unlock;
+pub(crate) mod unlock_key;
+pub(crate) mod update;
+
+use clap::{Subcommand, ValueEnum};
+use types::node::Availability;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+
+/// The subcommands of `swarmctl swarm`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Ca(ca::Ca),
+    Init(init::Init),
+    Join(join::Join),
+    Leave(leave::Leave),
+    JoinToken(join_token::JoinToken),
+    Update(update::Update),
+    Unlock(unlock::Unlock),
+    UnlockKey(unlock_key::UnlockKey),
+}
+
+impl Command {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Ca(command) => command.run(host).await,
+            Self::Init(command) => command.run(host).await,
+            Self::Join(command) => command.run(host).await,
+            Self::Leave(command) => command.run(host).await,
+            Self::JoinToken(command) => command.run(host).await,
+            Self::Update(command) => command.run(host).await,
+            Self::Unlock(command) => command.run(host).await,
+            Self::UnlockKey(command) => command.run(host).await,
+        }
+    }
+}
+
+/// Node availability, as a flag value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum AvailabilityFlag {
+    // Accepts tasks
+    Active,
+    // Keeps its tasks and accepts no new ones
+    Pause,
+    // Its tasks are rescheduled
+    Drain,
+}
+
+impl From<AvailabilityFlag> for Availability {
+    fn from(flag: AvailabilityFlag) -> Self {
+        match flag {
+            AvailabilityFlag::Active => Self::Active,
+            AvailabilityFlag::Pause => Self::Pause,
+            AvailabilityFlag::Drain => Self::Drain,
+        }
+    }
+}
+
+impl AvailabilityFlag {
+    /// The protobuf value.
+    pub(crate) fn number(self) -> i32 {
+        proto::objects::Availability::from(Availability::from(self)).into()
+    }
+}
+
+/// Node role, as a flag or argument value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum RoleFlag {
+    // Runs tasks
+    Worker,
+    // Runs tasks and is a member of the Raft group
+    Manager,
+}
+
+impl From<RoleFlag> for types::NodeRole {
+    fn from(flag: RoleFlag) -> Self {
+        match flag {
+            RoleFlag::Worker => Self::Worker,
+            RoleFlag::Manager => Self::Manager,
+        }
+    }
+}
+
+/// Instructions for unlocking a manager.
+pub(crate) fn unlock_instructions(key: &str) -> String {
+    format!(
+        "To unlock a swarm manager after it restarts, run the `swarmctl swarm unlock`\ncommand and \
+         provide the following key:\n\n    {key}\n\nRemember to store this key in a password manager, \
+         since without it you\nwill not be able to restart the manager.\n"
+    )
+}
+
+/// Instructions for joining the swarm.
+pub(crate) fn join_instructions(role: &str, token: &str, addr: &str) -> String {
+    format!(
+        "To add a {role} to this swarm, run the following command:\n\n    swarmctl join --token \
+         {token} {addr}\n"
+    )
+}

@@ -1,0 +1,342 @@
+//! `swarmctl swarm ca`
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use proto::control::{ClusterView, GetClusterRequest, ListNodesRequest, RotateRootRequest};
+use proto::objects::{ExternalCa, Node, NodeState, TlsInfo};
+use types::duration;
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output;
+use crate::flags::parse::csv;
+use crate::flags::wait_timeout::WaitTimeout;
+
+/// Time between status requests.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Width of a progress bar.
+const BAR_LEN: usize = 50;
+
+/// Display or rotate the root CA
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl swarm ca > root.pem
+  swarmctl swarm ca --rotate                              Generate a new root CA
+  swarmctl swarm ca --rotate --ca-cert c.pem --ca-key k.pem
+  swarmctl swarm ca --skip-unreachable                    Do not wait for nodes that are down")]
+pub(crate) struct Ca {
+    /// Rotate the root CA; generates a new one unless --ca-cert is given
+    #[arg(long)]
+    rotate: bool,
+    /// PEM file with the new root CA certificate
+    #[arg(long, value_name = "FILE", requires = "rotate")]
+    ca_cert: Option<PathBuf>,
+    /// PEM file with the new root CA key
+    #[arg(long, value_name = "FILE", requires = "ca_cert")]
+    ca_key: Option<PathBuf>,
+    /// External CA, as protocol=cfssl,url=https://...[,cacert=FILE][,profile=NAME]
+    #[arg(long, value_name = "SPEC", requires = "rotate", value_parser = external_ca)]
+    external_ca: Vec<ExternalCa>,
+    /// Validity period for node certificates
+    #[arg(long, value_name = "DURATION", requires = "rotate", value_parser = duration::parse)]
+    cert_expiry: Option<Duration>,
+    /// Do not wait for nodes that are down; they renew when they reconnect
+    #[arg(long)]
+    skip_unreachable: bool,
+    /// Exit immediately instead of waiting for the root rotation to converge
+    #[arg(short, long)]
+    detach: bool,
+    /// Suppress progress output
+    #[arg(short, long)]
+    quiet: bool,
+    #[command(flatten)]
+    timeout: WaitTimeout,
+}
+
+impl Ca {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        if !self.rotate && !self.skip_unreachable {
+            let cluster = cluster(&connection).await?;
+            return Ok(output::write(&cluster.root_cert_pem)?);
+        }
+        let expiry = self
+            .cert_expiry
+            .map_or(0, |it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX));
+        let request = RotateRootRequest {
+            ca_cert_pem: read(self.ca_cert.as_deref())?,
+            ca_key_pem: read(self.ca_key.as_deref())?,
+            external_cas: self.external_ca.clone(),
+            node_cert_expiry: expiry,
+            skip_unreachable: self.skip_unreachable,
+            only_skip: !self.rotate,
+        };
+        let response = connection.control().rotate_root(request).await?;
+        let cluster = response.into_inner().cluster.unwrap_or_default();
+        if self.detach {
+            return Ok(());
+        }
+        let target = TargetRoot::of(&cluster);
+        let follow = self.follow(&connection, &target);
+        tokio::select! {
+            root = self.timeout.limit(follow, "swarm ca") => Ok(output::write(&root?)?),
+            _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(
+                "root rotation continues in the background; to cancel it, run `swarmctl swarm ca \
+                 --rotate` with the current root CA"
+                    .to_owned(),
+            )),
+        }
+    }
+
+    /// Shows the progress until all nodes trust only the new root CA. Returns its certificate.
+    async fn follow(&self, connection: &Connection, target: &TargetRoot) -> Result<String, Error> {
+        let mut display = ProgressOutput::new(self.quiet);
+        display.line(&format!("desired root digest: {}", target.digest));
+        let mut is_reported = false;
+        loop {
+            let cluster = cluster(connection).await?;
+            let list = connection
+                .control()
+                .list_nodes(ListNodesRequest::default())
+                .await?;
+            let nodes: Vec<Node> = list
+                .into_inner()
+                .nodes
+                .into_iter()
+                .filter_map(|it| it.node)
+                .collect();
+            let rotation = cluster.root_rotation.as_ref();
+            if rotation.is_some_and(|it| it.trust_root_digest != target.digest)
+                || (rotation.is_none() && cluster.trust_root_digest != target.digest)
+            {
+                return Err(Error::Failed(
+                    "another user replaced or canceled this root rotation".to_owned(),
+                ));
+            }
+            let count = target.count(&nodes);
+            display.bars(&count, nodes.len());
+            if rotation.is_none() && count.is_done() {
+                return Ok(cluster.root_cert_pem);
+            }
+            if !count.down.is_empty() && count.pending == 0 && rotation.is_some() && !is_reported {
+                is_reported = true;
+                output::note(format!(
+                    "the old root CA is kept for nodes that are down: {}",
+                    count.down.join(", ")
+                ));
+                output::note(
+                    "To complete the rotation without them, run `swarmctl swarm ca \
+                     --skip-unreachable`; they renew when they reconnect.",
+                );
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// The root CA that all nodes must trust after the rotation.
+struct TargetRoot {
+    digest: String,
+    issuer: (String, String),
+}
+
+/// Progress of the nodes.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Count {
+    /// Nodes with a certificate of the new root CA.
+    certified: usize,
+    /// Nodes that trust only the new root CA.
+    trusting: usize,
+    /// Connected nodes that lack one of the two.
+    pending: usize,
+    /// Nodes that are down and have no certificate of the new root CA.
+    down: Vec<String>,
+}
+
+impl Count {
+    fn is_done(&self) -> bool {
+        self.pending == 0
+    }
+}
+
+impl TargetRoot {
+    fn of(cluster: &ClusterView) -> Self {
+        match &cluster.root_rotation {
+            Some(next) => Self {
+                digest: next.trust_root_digest.clone(),
+                issuer: (next.issuer_subject.clone(), next.issuer_public_key.clone()),
+            },
+            None => Self {
+                digest: cluster.trust_root_digest.clone(),
+                issuer: (
+                    cluster.issuer_subject.clone(),
+                    cluster.issuer_public_key.clone(),
+                ),
+            },
+        }
+    }
+
+    fn count(&self, nodes: &[Node]) -> Count {
+        let mut count = Count::default();
+        for node in nodes {
+            let description = node.description.clone().unwrap_or_default();
+            let tls: TlsInfo = description.tls.unwrap_or_default();
+            let is_certified = tls.cert_issuer_subject == self.issuer.0
+                && tls.cert_issuer_public_key == self.issuer.1;
+            let is_trusting = tls.trust_root_digest == self.digest;
+            count.certified += usize::from(is_certified);
+            count.trusting += usize::from(is_trusting);
+            let state = node.status.clone().unwrap_or_default().state();
+            let is_down = matches!(state, NodeState::Down | NodeState::Disconnected);
+            if is_down && !is_certified {
+                count
+                    .down
+                    .push(format!("{} ({})", description.hostname, node.id));
+            } else if !(is_down || is_certified && is_trusting) {
+                count.pending += 1;
+            }
+        }
+        count
+    }
+}
+
+/// Progress output: redrawn on a terminal, line by line otherwise.
+struct ProgressOutput {
+    is_quiet: bool,
+    is_terminal: bool,
+    shown: Vec<String>,
+}
+
+impl ProgressOutput {
+    fn new(is_quiet: bool) -> Self {
+        Self {
+            is_quiet,
+            is_terminal: std::io::stderr().is_terminal(),
+            shown: vec![],
+        }
+    }
+
+    fn line(&self, text: &str) {
+        if !self.is_quiet {
+            output::note(text);
+        }
+    }
+
+    fn bars(&mut self, count: &Count, nodes: usize) {
+        let lines = vec![
+            format!(
+                "  rotated TLS certificates:  {}",
+                bar(count.certified, nodes)
+            ),
+            format!(
+                "  rotated CA certificates:   {}",
+                bar(count.trusting, nodes)
+            ),
+        ];
+        if self.is_quiet || lines == self.shown {
+            return;
+        }
+        if self.is_terminal {
+            output::redraw(output::Stream::Stderr, self.shown.len(), &lines, usize::MAX);
+        } else {
+            lines.iter().for_each(output::note);
+        }
+        self.shown = lines;
+    }
+}
+
+fn bar(done: usize, all: usize) -> String {
+    let filled = done.min(all) * BAR_LEN / all.max(1);
+    let rest = BAR_LEN - filled;
+    let head = if rest > 0 { ">" } else { "" };
+    let gap = rest.saturating_sub(1);
+    format!(
+        "[{}{head}{}] {done}/{all} nodes",
+        "=".repeat(filled),
+        " ".repeat(gap)
+    )
+}
+
+async fn cluster(connection: &Connection) -> Result<ClusterView, Error> {
+    let response = connection
+        .control()
+        .get_cluster(GetClusterRequest {})
+        .await?;
+    Ok(response.into_inner().cluster.unwrap_or_default())
+}
+
+fn read(path: Option<&Path>) -> Result<String, Error> {
+    path.map_or(Ok(String::new()), |path| {
+        std::fs::read_to_string(path).map_err(|source| Error::File {
+            path: path.to_owned(),
+            source,
+        })
+    })
+}
+
+/// Parses `protocol=cfssl,url=URL[,cacert=FILE][,KEY=VALUE]`.
+fn external_ca(text: &str) -> Result<ExternalCa, String> {
+    let mut options = BTreeMap::new();
+    for field in csv::fields(text)? {
+        match field.split_once('=') {
+            Some((key, value)) => options.insert(key.to_lowercase(), value.to_owned()),
+            None => return Err(format!("invalid field {field:?}: it must be KEY=VALUE")),
+        };
+    }
+    let protocol = options
+        .remove("protocol")
+        .ok_or("the external-ca option needs a protocol= parameter")?;
+    let url = options
+        .remove("url")
+        .ok_or("the external-ca option needs a url= parameter")?;
+    let ca_cert_pem = match options.remove("cacert") {
+        Some(path) => {
+            std::fs::read_to_string(&path).map_err(|error| format!("cacert {path}: {error}"))?
+        }
+        None => String::new(),
+    };
+    Ok(ExternalCa {
+        protocol,
+        url,
+        options: options.into_iter().collect(),
+        ca_cert_pem,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bars_fill_from_none_to_all() {
+        assert_eq!(bar(0, 2), format!("[>{}] 0/2 nodes", " ".repeat(49)));
+        assert_eq!(
+            bar(1, 2),
+            format!("[{}>{}] 1/2 nodes", "=".repeat(25), " ".repeat(24))
+        );
+        assert_eq!(bar(2, 2), format!("[{}] 2/2 nodes", "=".repeat(50)));
+    }
+
+    #[test]
+    fn external_cas_are_parsed() {
+        let read = external_ca("protocol=cfssl,url=https://ca:8888/sign,profile=node").unwrap();
+        assert_eq!(
+            (read.protocol.as_str(), read.url.as_str()),
+            ("cfssl", "https://ca:8888/sign")
+        );
+        assert_eq!(read.options["profile"], "node");
+        for bad in [
+            "",
+            "cfssl",
+            "url=https://ca",
+            "protocol=cfssl",
+            "protocol=cfssl,url=u,cacert=/nowhere",
+        ] {
+            external_ca(bad).unwrap_err();
+        }
+    }
+}

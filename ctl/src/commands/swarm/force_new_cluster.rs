@@ -1,0 +1,104 @@
+//! `swarmctl init --force-new-cluster`: continues with a single manager after the others were lost.
+
+use proto::daemon::{ForceNewClusterRequest, ForceNewClusterResponse};
+use types::Timestamp;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::human;
+use crate::output;
+
+/// Describes the consequences, asks for confirmation and replaces the lost managers.
+pub(super) async fn run(
+    host: &Host,
+    request: ForceNewClusterRequest,
+    is_confirmed: bool,
+) -> Result<(), Error> {
+    let mut daemon = host.connect().await?.daemon()?;
+    let examination = ForceNewClusterRequest {
+        dry_run: true,
+        ..request.clone()
+    };
+    let consequences = daemon.force_new_cluster(examination).await?.into_inner();
+    output::note_text(describe(&consequences, Timestamp::now()));
+    if !is_confirmed && !output::confirm_or("Replace the lost managers.", "--yes")? {
+        return Ok(output::line("canceled")?);
+    }
+    let recovered = daemon.force_new_cluster(request).await?.into_inner();
+    output::text(format!(
+        "Swarm recovered: current node ({}) is now its only manager.\n",
+        recovered.node_id
+    ))?;
+    Ok(output::line(
+        "To add managers, run 'swarmctl node promote NODE', or 'swarmctl join-token manager' and \
+         follow the instructions.",
+    )?)
+}
+
+fn describe(consequences: &ForceNewClusterResponse, now: Timestamp) -> String {
+    let mut text = "This node will be the only manager of the swarm.\n\n".to_owned();
+    if consequences.nodes > 0 {
+        text.push_str(&format!(
+            "Kept: {} services, {} nodes, all networks, secrets, configs, join tokens and the root \
+             CA.\nLast change that this manager has received: {}.\n",
+            consequences.services,
+            consequences.nodes,
+            human::ago(now, Timestamp(consequences.last_change_at)),
+        ));
+    }
+    text.push_str(
+        "Lost: changes that the other managers have made without this one, and their containers.\nOther \
+         containers keep running, and workers reconnect on their own.\n",
+    );
+    if consequences.lost_managers.is_empty() {
+        return text;
+    }
+    text.push_str(
+        "\nThese managers become workers when they reach this node. Stop them first if they may still \
+         run:\n",
+    );
+    for manager in &consequences.lost_managers {
+        let state = match manager.is_reachable {
+            true => "responds",
+            false => "does not respond",
+        };
+        text.push_str(&format!(
+            "  {} {} {state}\n",
+            manager.hostname, manager.addr
+        ));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::daemon::LostManager;
+
+    use super::*;
+
+    #[test]
+    fn consequences_name_the_lost_managers() {
+        let now = Timestamp::from_secs(1_000);
+        let mut consequences = ForceNewClusterResponse {
+            lost_managers: vec![LostManager {
+                hostname: "n2".into(),
+                addr: "10.0.0.2:2377".into(),
+                is_reachable: false,
+            }],
+            nodes: 5,
+            services: 7,
+            last_change_at: Timestamp::from_secs(940).0,
+            ..ForceNewClusterResponse::default()
+        };
+        let text = describe(&consequences, now);
+        for words in [
+            "7 services, 5 nodes",
+            "About a minute ago",
+            "n2 10.0.0.2:2377 does not respond",
+        ] {
+            assert!(text.contains(words), "{words}: {text}");
+        }
+        consequences.lost_managers.clear();
+        assert!(!describe(&consequences, now).contains("These managers"));
+    }
+}

@@ -1,0 +1,180 @@
+//! `swarmctl init`
+
+use std::time::Duration;
+
+use clap::Args;
+use ipnet::{IpNet, Ipv4Net};
+use proto::daemon::{ForceNewClusterRequest, InitRequest};
+use types::ClusterSpec;
+use types::cluster::SubnetPool;
+use types::duration;
+
+use super::{AvailabilityFlag, force_new_cluster, join_instructions, unlock_instructions};
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::flags::parse::network::subnet;
+
+/// Default listen address.
+const LISTEN_ADDR: &str = "0.0.0.0:2377";
+
+/// Initialize a swarm
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl init
+  swarmctl init --advertise-addr 10.0.0.1
+  swarmctl init --advertise-addr 10.0.0.1 --availability drain
+  swarmctl init --advertise-addr 10.0.0.1 --data-path-addr eth1
+  swarmctl init --force-new-cluster              Continue after the other managers were lost")]
+pub(crate) struct Init {
+    /// Advertised address [default: the only address of this host]
+    #[arg(long, value_name = "IP|INTERFACE[:PORT]")]
+    advertise_addr: Option<String>,
+    /// Address or interface for container traffic [default: the advertised address]
+    #[arg(long, value_name = "IP|INTERFACE")]
+    data_path_addr: Option<String>,
+    /// Listen address for cluster traffic
+    #[arg(long, value_name = "IP|INTERFACE[:PORT]", default_value = LISTEN_ADDR)]
+    listen_addr: String,
+    /// Availability of the node
+    #[arg(long, value_enum, ignore_case = true, default_value = "active")]
+    availability: AvailabilityFlag,
+    /// Enable manager autolocking (a restarted manager requires the unlock key)
+    #[arg(long)]
+    autolock: bool,
+    /// Validity period for node certificates [default: 2160h]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    cert_expiry: Option<Duration>,
+    /// Dispatcher heartbeat period [default: 1s]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    dispatcher_heartbeat: Option<Duration>,
+    /// Time before replacements start for the tasks of an unreachable node [default: 2s]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    replace_after: Option<Duration>,
+    /// Time before an unreachable node is down and loses its tasks [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    disconnect_grace: Option<Duration>,
+    /// Number of log entries between Raft snapshots [default: 10000]
+    #[arg(long, value_name = "NUMBER")]
+    snapshot_interval: Option<u64>,
+    /// Default address pool in CIDR format [default: private subnets that no node uses]
+    #[arg(long, value_name = "CIDR", value_parser = subnet)]
+    default_addr_pool: Vec<IpNet>,
+    /// Default address pool subnet mask length [default: 24, 64 for IPv6]
+    #[arg(long, value_name = "LENGTH")]
+    default_addr_pool_mask_length: Option<u8>,
+    /// UDP port for data path traffic [default: 4789]
+    #[arg(long, value_name = "PORT")]
+    data_path_port: Option<u16>,
+    /// Encrypt traffic between nodes on all overlay networks
+    #[arg(long)]
+    encrypt_all: bool,
+    /// Task history limit per slot, including the running task; negative keeps all [default: 5]
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    task_history_limit: Option<i64>,
+    /// Make this manager the only one, with the state of the swarm, after the others were lost
+    #[arg(long, conflicts_with_all = SETTINGS)]
+    force_new_cluster: bool,
+    /// Also replace managers that still have a quorum
+    #[arg(long, requires = "force_new_cluster")]
+    force: bool,
+    /// Do not prompt for confirmation
+    #[arg(short, long, requires = "force_new_cluster")]
+    yes: bool,
+}
+
+/// Settings of a new swarm. A recovered one keeps its own.
+const SETTINGS: [&str; 11] = [
+    "autolock",
+    "cert_expiry",
+    "dispatcher_heartbeat",
+    "replace_after",
+    "disconnect_grace",
+    "snapshot_interval",
+    "default_addr_pool",
+    "default_addr_pool_mask_length",
+    "data_path_port",
+    "encrypt_all",
+    "task_history_limit",
+];
+
+impl Init {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        if self.force_new_cluster {
+            let (force, is_confirmed) = (self.force, self.yes);
+            let request = ForceNewClusterRequest {
+                dry_run: false,
+                force,
+                // The default would replace the address of the node.
+                listen_addr: Some(self.listen_addr)
+                    .filter(|addr| addr != LISTEN_ADDR)
+                    .unwrap_or_default(),
+                advertise_addr: self.advertise_addr.unwrap_or_default(),
+                data_path_addr: self.data_path_addr.unwrap_or_default(),
+            };
+            return force_new_cluster::run(host, request, is_confirmed).await;
+        }
+        let connection = host.connect().await?;
+        let request = self.request();
+        let spec = ClusterSpec::try_from(request.spec.clone().unwrap_or_default())?;
+        let response = connection.daemon()?.init(request).await?.into_inner();
+        if let Some(warning) = super::update::replace_after_warning(&spec) {
+            output::note(warning);
+        }
+        output::text(format!(
+            "Swarm initialized: current node ({}) is now a manager.\n",
+            response.node_id
+        ))?;
+        output::text(join_instructions(
+            "worker",
+            &response.worker_token,
+            &response.advertise_addr,
+        ))?;
+        output::line(
+            "To add a manager to this swarm, run 'swarmctl join-token manager' and follow the \
+             instructions.",
+        )?;
+        if !response.unlock_key.is_empty() {
+            output::text(format!("\n{}", unlock_instructions(&response.unlock_key)))?;
+        }
+        Ok(())
+    }
+
+    fn request(self) -> InitRequest {
+        let mut spec = ClusterSpec::default();
+        let set = |field: &mut Duration, value: Option<Duration>| *field = value.unwrap_or(*field);
+        set(&mut spec.node_cert_expiry, self.cert_expiry);
+        set(&mut spec.heartbeat_period, self.dispatcher_heartbeat);
+        set(&mut spec.disconnect_grace, self.disconnect_grace);
+        spec.replace_after = self.replace_after;
+        spec.snapshot_interval = self.snapshot_interval.unwrap_or(spec.snapshot_interval);
+        spec.task_history_limit = self.task_history_limit.unwrap_or(spec.task_history_limit);
+        spec.autolock_managers = self.autolock;
+        let size = self.default_addr_pool_mask_length;
+        let pools = self.default_addr_pool.iter();
+        spec.network.pools = pools
+            .map(|base| SubnetPool {
+                base: *base,
+                size: size.unwrap_or(if base.addr().is_ipv4() { 24 } else { 64 }),
+            })
+            .collect();
+        // Without an explicit pool, the mask length applies to the default pool.
+        if let (Some(size), true) = (size, spec.network.pools.is_empty()) {
+            let base = Ipv4Net::new_assert([10, 0, 0, 0].into(), 8).into();
+            spec.network.pools.push(SubnetPool { base, size });
+        }
+        let port = &mut spec.network.data_path_port;
+        *port = self
+            .data_path_port
+            .filter(|port| *port != 0)
+            .unwrap_or(*port);
+        spec.network.encrypt_all = self.encrypt_all;
+        InitRequest {
+            listen_addr: self.listen_addr,
+            advertise_addr: self.advertise_addr.unwrap_or_default(),
+            data_path_addr: self.data_path_addr.unwrap_or_default(),
+            availability: self.availability.number(),
+            spec: Some((&spec).into()),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! `swarmctl join`
+
+use std::path::PathBuf;
+
+use clap::Args;
+use proto::daemon::JoinRequest;
+use proto::objects::NodeRole;
+
+use super::AvailabilityFlag;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::flags::secret_input;
+
+/// Default port of managers.
+const PORT: &str = "2377";
+
+/// Join a swarm as a worker or manager
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl join --token SWMTKN-1-... 10.0.0.1:2377
+  swarmctl join --token-file /root/token 10.0.0.1
+  ssh manager swarmctl join-token -q worker | swarmctl join --token - 10.0.0.1
+
+Other processes can read command-line arguments. Use --token-file or --token - instead.")]
+pub(crate) struct Join {
+    /// Manager address
+    #[arg(value_name = "HOST[:PORT]")]
+    remote: String,
+    /// Join token, or - for standard input
+    #[arg(long, conflicts_with = "token_file")]
+    token: Option<String>,
+    /// File with the join token, or - for standard input
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// Advertised address [default: the address that the manager sees]
+    #[arg(long, value_name = "IP|INTERFACE[:PORT]")]
+    advertise_addr: Option<String>,
+    /// Address or interface for container traffic [default: the advertised address]
+    #[arg(long, value_name = "IP|INTERFACE")]
+    data_path_addr: Option<String>,
+    /// Listen address for cluster traffic
+    #[arg(
+        long,
+        value_name = "IP|INTERFACE[:PORT]",
+        default_value = "0.0.0.0:2377"
+    )]
+    listen_addr: String,
+    /// Availability of the node
+    #[arg(long, value_enum, ignore_case = true, default_value = "active")]
+    availability: AvailabilityFlag,
+}
+
+impl Join {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let token = secret_input::secret("token", self.token, self.token_file.as_deref())?;
+        let request = JoinRequest {
+            remote_addr: with_port(&self.remote),
+            token,
+            listen_addr: self.listen_addr,
+            advertise_addr: self.advertise_addr.unwrap_or_default(),
+            data_path_addr: self.data_path_addr.unwrap_or_default(),
+            availability: self.availability.number(),
+        };
+        let connection = host.connect().await?;
+        let response = connection.daemon()?.join(request).await?.into_inner();
+        let role = match response.role() {
+            NodeRole::Worker => "worker",
+            NodeRole::Manager => "manager",
+        };
+        Ok(output::line(format!(
+            "This node joined a swarm as a {role}."
+        ))?)
+    }
+}
+
+/// Adds the default port if the address has none.
+fn with_port(addr: &str) -> String {
+    let bare_v6 = addr.parse::<std::net::Ipv6Addr>().is_ok();
+    if bare_v6 {
+        return format!("[{addr}]:{PORT}");
+    }
+    let after_brackets = addr.rsplit_once(']').map_or(addr, |(_, rest)| rest);
+    if after_brackets.contains(':') {
+        addr.to_owned()
+    } else {
+        format!("{addr}:{PORT}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn missing_port_is_added() {
+        for (addr, expected) in [
+            ("10.0.0.1", "10.0.0.1:2377"),
+            ("10.0.0.1:77", "10.0.0.1:77"),
+            ("manager", "manager:2377"),
+            ("fd00::1", "[fd00::1]:2377"),
+            ("[fd00::1]", "[fd00::1]:2377"),
+            ("[fd00::1]:77", "[fd00::1]:77"),
+        ] {
+            assert_eq!(super::with_port(addr), expected);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! `swarmctl join-token`
+
+use clap::Args;
+use proto::control::{GetClusterRequest, RotateJoinTokenRequest};
+use proto::daemon::GetStatusRequest;
+use types::NodeRole;
+
+use super::{RoleFlag, join_instructions};
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+
+/// Display or rotate join tokens
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl join-token worker
+  swarmctl join-token -q manager > /root/token
+  swarmctl join-token --rotate worker      Existing nodes stay in the swarm")]
+pub(crate) struct JoinToken {
+    /// Role granted by the token
+    #[arg(value_enum)]
+    role: RoleFlag,
+    /// Only display the token
+    #[arg(short, long)]
+    quiet: bool,
+    /// Rotate the join token; the old token becomes invalid
+    #[arg(long)]
+    rotate: bool,
+}
+
+impl JoinToken {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let role = NodeRole::from(self.role);
+        let mut control = connection.control();
+        if self.rotate {
+            let number = proto::objects::NodeRole::from(role).into();
+            control
+                .rotate_join_token(RotateJoinTokenRequest { role: number })
+                .await?;
+            if !self.quiet {
+                output::text(format!("Successfully rotated {role} join token.\n"))?;
+            }
+        }
+        let cluster = control
+            .get_cluster(GetClusterRequest {})
+            .await?
+            .into_inner()
+            .cluster;
+        let cluster = cluster.unwrap_or_default();
+        let token = match role {
+            NodeRole::Worker => cluster.worker_token,
+            NodeRole::Manager => cluster.manager_token,
+        };
+        if token.is_empty() {
+            let text = "permission denied: join tokens require the operator role";
+            return Err(Error::Failed(text.to_owned()));
+        }
+        if self.quiet {
+            return Ok(output::line(token)?);
+        }
+        let own = match connection.is_remote() {
+            true => None,
+            false => {
+                let mut daemon = connection.daemon()?;
+                let status = daemon.get_status(GetStatusRequest {}).await?;
+                Some(status.into_inner().advertise_addr)
+            }
+        };
+        let own = own.filter(|addr| !addr.is_empty());
+        let addr = own
+            .or_else(|| cluster.managers.into_iter().next())
+            .unwrap_or_default();
+        Ok(output::text(join_instructions(
+            &role.to_string(),
+            &token,
+            &addr,
+        ))?)
+    }
+}

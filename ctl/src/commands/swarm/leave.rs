@@ -1,0 +1,38 @@
+//! `swarmctl leave`
+
+use clap::Args;
+use proto::daemon::LeaveRequest;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+
+/// Leave the swarm
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl leave
+  swarmctl leave --force      Force a manager to leave")]
+pub(crate) struct Leave {
+    /// Leave even if this node is a manager; the swarm can lose quorum
+    #[arg(short, long)]
+    force: bool,
+}
+
+impl Leave {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let left = connection
+            .daemon()?
+            .leave(LeaveRequest { force: self.force })
+            .await?
+            .into_inner();
+        output::line("Node left the swarm.")?;
+        if !left.disconnected_containers.is_empty() {
+            output::note(format_args!(
+                "disconnected from its networks: {}",
+                left.disconnected_containers.join(", ")
+            ));
+        }
+        Ok(())
+    }
+}

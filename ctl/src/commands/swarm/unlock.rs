@@ -1,0 +1,38 @@
+//! `swarmctl unlock`
+
+use clap::Args;
+use proto::daemon::get_status_response::State;
+use proto::daemon::{GetStatusRequest, UnlockRequest};
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::flags::secret_input;
+
+/// Unlock a locked manager
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl unlock                             Prompt for the key
+  swarmctl unlock < /root/unlock-key
+  swarmctl unlock-key -q | ssh other swarmctl unlock")]
+pub(crate) struct Unlock {}
+
+impl Unlock {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let mut daemon = connection.daemon()?;
+        let status = daemon.get_status(GetStatusRequest {}).await?.into_inner();
+        match status.state() {
+            State::Locked => {}
+            State::Inactive => {
+                return Err(Error::Failed("this node is not part of a swarm".to_owned()));
+            }
+            State::Pending | State::Active | State::Error => {
+                return Err(Error::Failed("swarm is not locked".to_owned()));
+            }
+        }
+        let key = secret_input::hidden("unlock key")?;
+        daemon.unlock(UnlockRequest { key }).await?;
+        Ok(output::line("Swarm unlocked.")?)
+    }
+}

@@ -1,0 +1,54 @@
+//! `swarmctl unlock-key`
+
+use clap::Args;
+use proto::control::{GetUnlockKeyRequest, UpdateClusterRequest};
+
+use super::unlock_instructions;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+
+/// Display or rotate the unlock key
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl unlock-key
+  swarmctl unlock-key -q > /root/unlock-key
+  swarmctl unlock-key --rotate      Offline managers need the old key once more")]
+pub(crate) struct UnlockKey {
+    /// Only display the key
+    #[arg(short, long)]
+    quiet: bool,
+    /// Rotate the unlock key
+    #[arg(long)]
+    rotate: bool,
+}
+
+impl UnlockKey {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let mut control = connection.control();
+        if self.rotate {
+            let request = UpdateClusterRequest {
+                rotate_unlock_key: true,
+                ..UpdateClusterRequest::default()
+            };
+            control.update_cluster(request).await?;
+            if !self.quiet {
+                output::text("Successfully rotated manager unlock key.\n")?;
+            }
+        }
+        let response = control.get_unlock_key(GetUnlockKeyRequest {}).await?;
+        let key = response.into_inner().unlock_key;
+        if key.is_empty() {
+            return Err(Error::Failed(
+                "no unlock key is set: enable autolock with `swarmctl update --autolock=true`"
+                    .to_owned(),
+            ));
+        }
+        Ok(output::text(if self.quiet {
+            key
+        } else {
+            unlock_instructions(&key)
+        })?)
+    }
+}

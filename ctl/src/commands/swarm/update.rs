@@ -1,0 +1,161 @@
+//! `swarmctl swarm update`
+
+use std::time::Duration;
+
+use clap::Args;
+use proto::control::{GetClusterRequest, GetUnlockKeyRequest, UpdateClusterRequest};
+use types::ClusterSpec;
+use types::duration;
+
+use super::trusted_keys::TrustedKeyFlags;
+use super::unlock_instructions;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::human::go_duration;
+use crate::output;
+use crate::flags::signing_keys;
+
+/// Update the swarm
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl update --cert-expiry 720h         Applies at the next renewal
+  swarmctl update --autolock=true            Print the new unlock key
+  swarmctl update --rotate-data-keys         Re-encrypt the Raft logs
+  swarmctl update --trusted-key cosign.pub   Run only signed images
+  swarmctl update --trusted-key registry.example.com/team=team.pub
+  swarmctl update --task-history-limit 2")]
+pub(crate) struct Update {
+    /// Validity period for node certificates
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    cert_expiry: Option<Duration>,
+    /// Dispatcher heartbeat period
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    dispatcher_heartbeat: Option<Duration>,
+    /// Time before replacements start for the tasks of an unreachable node, at most --disconnect-grace.
+    /// Jobs, global services and tasks with lasting data or a fixed node wait for the grace
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    replace_after: Option<Duration>,
+    /// Time before an unreachable node is down and loses its tasks
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    disconnect_grace: Option<Duration>,
+    /// Number of log entries between Raft snapshots
+    #[arg(long, value_name = "NUMBER")]
+    snapshot_interval: Option<u64>,
+    /// Task history limit per slot, including the running task; negative keeps all
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    task_history_limit: Option<i64>,
+    /// Change the manager autolocking setting
+    #[arg(
+        long,
+        value_name = "true|false",
+        hide_possible_values = true,
+        num_args = 0..=1,
+        default_missing_value = "true",
+        require_equals = true
+    )]
+    autolock: Option<bool>,
+    /// Rotate the keys that encrypt Raft logs and snapshots
+    #[arg(long)]
+    rotate_data_keys: bool,
+    #[command(flatten)]
+    trusted_keys: TrustedKeyFlags,
+}
+
+impl Update {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let mut control = connection.control();
+        let cluster = control
+            .get_cluster(GetClusterRequest {})
+            .await?
+            .into_inner();
+        let cluster = cluster.cluster.unwrap_or_default();
+        let stored = ClusterSpec::try_from(cluster.spec.unwrap_or_default())
+            .map_err(|error| Error::Failed(format!("invalid swarm settings: {error}")))?;
+        let mut spec = self.applied_to(stored.clone());
+        self.trusted_keys.apply(&mut spec.trusted_keys)?;
+        if spec != stored || self.rotate_data_keys {
+            let request = UpdateClusterRequest {
+                version: cluster.meta.unwrap_or_default().version,
+                spec: Some((&spec).into()),
+                rotate_data_keys: self.rotate_data_keys,
+                replace_trusted_keys: true,
+                ..UpdateClusterRequest::default()
+            };
+            let updated = control.update_cluster(request).await?.into_inner().cluster;
+            let updated = updated.and_then(|it| it.spec).unwrap_or_default();
+            if self.replace_after.is_some() && updated.replace_after.is_none() {
+                let problem =
+                    "this manager does not support --replace-after: upgrade all managers first";
+                return Err(Error::Failed(problem.to_owned()));
+            }
+            if self.trusted_keys.is_used() && updated.trusted_keys.len() != spec.trusted_keys.len()
+            {
+                let problem =
+                    "this manager does not support trusted keys: upgrade all managers first";
+                return Err(Error::Failed(problem.to_owned()));
+            }
+        }
+        if self.replace_after.or(self.disconnect_grace).is_some() {
+            replace_after_warning(&spec)
+                .into_iter()
+                .for_each(output::note);
+        }
+        output::line("Swarm updated.")?;
+        if self.trusted_keys.is_used() {
+            for key in &spec.trusted_keys {
+                output::line(format!("Trusted key {}", signing_keys::describe(key)))?;
+            }
+        }
+        if spec.autolock_managers && !stored.autolock_managers {
+            let key = control.get_unlock_key(GetUnlockKeyRequest {}).await?;
+            output::text(unlock_instructions(&key.into_inner().unlock_key))?;
+        }
+        Ok(())
+    }
+
+    fn applied_to(&self, mut spec: ClusterSpec) -> ClusterSpec {
+        let set = |field: &mut Duration, value: Option<Duration>| *field = value.unwrap_or(*field);
+        set(&mut spec.node_cert_expiry, self.cert_expiry);
+        set(&mut spec.heartbeat_period, self.dispatcher_heartbeat);
+        set(&mut spec.disconnect_grace, self.disconnect_grace);
+        spec.replace_after = self.replace_after.or(spec.replace_after);
+        spec.snapshot_interval = self.snapshot_interval.unwrap_or(spec.snapshot_interval);
+        spec.task_history_limit = self.task_history_limit.unwrap_or(spec.task_history_limit);
+        spec.autolock_managers = self.autolock.unwrap_or(spec.autolock_managers);
+        spec
+    }
+}
+
+/// A warning if the grace ends before the time for replacements, which then has no effect.
+pub(super) fn replace_after_warning(spec: &ClusterSpec) -> Option<String> {
+    let grace = spec.disconnect_grace;
+    let time = spec.replace_after.filter(|time| *time > grace)?;
+    Some(format!(
+        "warning: --replace-after {} is longer than --disconnect-grace {1}, so replacements start after {1}",
+        go_duration(time),
+        go_duration(grace)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replace_after_above_the_grace_is_reported() {
+        let warning = |seconds| {
+            replace_after_warning(&ClusterSpec {
+                replace_after: Some(Duration::from_secs(seconds)),
+                disconnect_grace: Duration::from_secs(10),
+                ..ClusterSpec::default()
+            })
+        };
+        assert_eq!(warning(10), None);
+        assert!(
+            warning(30)
+                .unwrap()
+                .ends_with("replacements start after 10s")
+        );
+    }
+}

@@ -1,0 +1,372 @@
+//! `swarmctl system prune`
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use proto::builds;
+use proto::daemon::{
+    ImageSummary, ListImagesRequest, ListVolumesRequest, PruneImagesRequest, PruneImagesResponse,
+    PruneVolumesRequest, Volume,
+};
+use proto::local::{
+    Container, ListNetworksRequest, ListRequest, LocalNetwork, PruneNetworksRequest, PruneRequest,
+    State,
+};
+use types::{Labels, Timestamp};
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::flags::filter::Filters;
+use crate::flags::prune::{PruneFlags, help, print_deleted, print_reclaimed};
+use crate::output::task_list::truncate;
+use crate::output::human;
+use crate::output;
+use crate::commands::volume;
+
+/// Maximum number of names of each kind before the confirmation.
+const NAMES_MAX: usize = 20;
+/// Length of the ID of an image without a name.
+const ID_LEN: usize = 12;
+
+/// Remove unused data
+#[derive(Args, Debug, Default)]
+#[command(mut_args(help("label, label! or until")))]
+#[command(after_help = "Examples:
+  swarmctl system prune
+  swarmctl system prune --all --force --filter until=240h
+  swarmctl system prune --volumes")]
+pub(crate) struct Prune {
+    /// Remove all images that no task uses, not just those without a name
+    #[arg(short, long)]
+    all: bool,
+    /// Also remove local volumes that no task uses; with --all including those with a name
+    #[arg(long, conflicts_with = "filters")]
+    volumes: bool,
+    #[command(flatten)]
+    flags: PruneFlags,
+}
+
+impl Prune {
+    pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
+        let selection = Selection::new(&self.flags, Timestamp::now())?;
+        let connection = host.connect().await?;
+        if !self.flags.force {
+            let unused = Unused::find(&connection, &self, &selection).await?;
+            let Some(unused) = unused.describe() else {
+                return print_reclaimed(0);
+            };
+            output::note_text(unused);
+            if !output::confirm("This cannot be undone.")? {
+                return Ok(());
+            }
+        }
+        // First, because they use images and volumes.
+        let mut containers = connection.local_containers()?;
+        let filters = self.flags.texts();
+        let pruned = containers.prune(PruneRequest { filters }).await?;
+        let pruned = pruned.into_inner();
+        print_deleted("Containers", &pruned.ids)?;
+        let mut reclaimed_bytes = pruned.reclaimed_bytes;
+        let filters = self.flags.texts();
+        let request = PruneNetworksRequest { filters };
+        let pruned = connection.local_networks()?.prune(request).await?;
+        print_deleted("Networks", &pruned.into_inner().names)?;
+        if self.volumes {
+            let names = volume::unused(&connection, self.all, &selection.filters).await?;
+            let request = PruneVolumesRequest { names };
+            let pruned = connection.volumes()?.prune(request).await?.into_inner();
+            print_deleted("Volumes", &pruned.removed)?;
+            reclaimed_bytes += pruned.reclaimed_bytes;
+        }
+        // Before the images, whose layers it keeps. It has no labels that a filter could select.
+        if self.flags.filters.is_empty() {
+            let pruned = connection
+                .build_cache()?
+                .prune(builds::PruneRequest {})
+                .await?;
+            reclaimed_bytes += pruned.into_inner().reclaimed_bytes;
+        }
+        let pruned = self.prune_images(&connection, &selection).await?;
+        print_deleted("Images", &[pruned.untagged, pruned.deleted].concat())?;
+        print_reclaimed(reclaimed_bytes + pruned.reclaimed_bytes)
+    }
+
+    async fn prune_images(
+        &self,
+        connection: &Connection,
+        selection: &Selection<'_>,
+    ) -> Result<PruneImagesResponse, Error> {
+        let mut images = connection.images()?;
+        let mut ids = vec![];
+        if !self.flags.filters.is_empty() {
+            let list = images.list(ListImagesRequest {}).await?.into_inner();
+            let found = list.images.into_iter();
+            let found = found.filter(|it| selection.matches(&it.labels, it.created));
+            ids = found.map(|image| image.id).collect();
+            if ids.is_empty() {
+                // Without IDs, the request would select all images.
+                return Ok(PruneImagesResponse::default());
+            }
+        }
+        let request = PruneImagesRequest { all: self.all, ids };
+        Ok(images.prune(request).await?.into_inner())
+    }
+}
+
+/// The filters of the command.
+struct Selection<'a> {
+    filters: Filters<'a>,
+    until: Vec<Timestamp>,
+}
+
+impl<'a> Selection<'a> {
+    fn new(flags: &'a PruneFlags, now: Timestamp) -> Result<Self, Error> {
+        let filters = flags.filters(&["label", "label!", "until"])?;
+        let until = filters.values("until").map(|text| {
+            let at = types::timestamp::point(text, now);
+            at.map_err(|problem| Error::Usage(format!("invalid filter until={text}: {problem}")))
+        });
+        Ok(Self {
+            until: until.collect::<Result<_, _>>()?,
+            filters,
+        })
+    }
+
+    fn matches(&self, labels: &Labels, created: u64) -> bool {
+        self.filters.labels("label", labels)
+            && self.filters.no_labels("label!", labels)
+            && self.until.iter().all(|until| created < until.0)
+    }
+}
+
+/// The names of everything that will be removed.
+#[derive(Debug, PartialEq, Eq)]
+struct Unused {
+    containers: Vec<String>,
+    networks: Vec<String>,
+    images: Vec<String>,
+    volumes: Vec<String>,
+    /// The size of the build cache, unless it stays.
+    cache: Vec<String>,
+}
+
+/// All objects of the node.
+#[derive(Default)]
+struct Objects {
+    containers: Vec<Container>,
+    networks: Vec<LocalNetwork>,
+    images: Vec<ImageSummary>,
+    volumes: Vec<Volume>,
+    cache: builds::GetUsageResponse,
+}
+
+impl Unused {
+    async fn find(
+        connection: &Connection,
+        prune: &Prune,
+        selection: &Selection<'_>,
+    ) -> Result<Self, Error> {
+        let request = ListRequest {
+            all: true,
+            with_size: false,
+        };
+        let containers = connection.local_containers()?.list(request).await?;
+        let networks = connection
+            .local_networks()?
+            .list(ListNetworksRequest {})
+            .await?;
+        let images = connection.images()?.list(ListImagesRequest {}).await?;
+        let mut volumes = connection.volumes()?;
+        let volumes = volumes.list(ListVolumesRequest::default()).await?;
+        let cache = connection
+            .build_cache()?
+            .get_usage(builds::GetUsageRequest {})
+            .await?;
+        let objects = Objects {
+            cache: cache.into_inner(),
+            containers: containers.into_inner().containers,
+            networks: networks.into_inner().networks,
+            images: images.into_inner().images,
+            volumes: volumes.into_inner().volumes,
+        };
+        Ok(Self::new(prune, selection, &objects))
+    }
+
+    fn new(prune: &Prune, selection: &Selection<'_>, objects: &Objects) -> Self {
+        let is_stopped = |it: &&Container| {
+            !it.is_task
+                && matches!(it.state(), State::Created | State::Exited | State::Dead)
+                && selection.matches(&it.labels, it.created)
+        };
+        let containers = objects.containers.iter();
+        let (stopped, others): (Vec<_>, Vec<_>) = containers.partition(is_stopped);
+        let stopped_names: BTreeSet<&str> = stopped.iter().map(|it| it.name.as_str()).collect();
+        // What only stopped containers use is unused without them.
+        let is_unused_image = |image: &&ImageSummary| {
+            let uses = |it: &&Container| it.image_id == image.id;
+            let is_free = !image.in_use || (stopped.iter().any(uses) && !others.iter().any(uses));
+            is_free
+                && (prune.all || image.names.is_empty())
+                && selection.matches(&image.labels, image.created)
+        };
+        let is_unused_volume = |volume: &&Volume| {
+            let mut users = volume.tasks.iter();
+            let is_free = users.all(|user| stopped_names.contains(user.as_str()));
+            prune.volumes && is_free && volume::is_prunable(volume, prune.all)
+        };
+        let network = |it: &LocalNetwork| {
+            let network = it.network.as_ref()?;
+            let spec = network.spec.as_ref()?;
+            let is_unused = !it.predefined && it.endpoints.is_empty();
+            let created = network.meta.as_ref().map_or(0, |meta| meta.created_at);
+            let is_selected = is_unused && selection.matches(&spec.labels, created);
+            is_selected.then(|| spec.name.clone())
+        };
+        let images = objects.images.iter().filter(is_unused_image);
+        let volumes = objects.volumes.iter().filter(is_unused_volume);
+        let has_cache = objects.cache.entries > 0 && prune.flags.filters.is_empty();
+        Self {
+            cache: Vec::from_iter(has_cache.then(|| human::size(objects.cache.bytes))),
+            networks: objects.networks.iter().filter_map(network).collect(),
+            images: images.map(image_name).collect(),
+            volumes: volumes.map(|volume| volume.name.clone()).collect(),
+            containers: stopped.iter().map(|it| it.name.clone()).collect(),
+        }
+    }
+
+    /// The list for the user; `None` if it is empty.
+    fn describe(&self) -> Option<String> {
+        let lines = [
+            ("stopped containers", &self.containers),
+            ("unused networks", &self.networks),
+            ("unused images", &self.images),
+            ("unused volumes, with their data", &self.volumes),
+            ("build cache", &self.cache),
+        ];
+        let lines = lines.into_iter().filter(|(_, names)| !names.is_empty());
+        let lines = lines.map(|(what, names)| {
+            let shown = names[..names.len().min(NAMES_MAX)].join(", ");
+            let more = match names.len().saturating_sub(NAMES_MAX) {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            format!("\n  {what}: {shown}{more}")
+        });
+        let lines: String = lines.collect();
+        (!lines.is_empty()).then(|| format!("This will remove from this node:{lines}"))
+    }
+}
+
+fn image_name(image: &ImageSummary) -> String {
+    match &image.names[..] {
+        [] => truncate(image.id.trim_start_matches("sha256:"), ID_LEN),
+        names => names.join(", "),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::local::LocalEndpoint;
+    use proto::objects;
+    use types::volume::{ANONYMOUS_LABEL, LOCAL_DRIVER};
+
+    use super::*;
+
+    fn container(name: &str, state: State, image_id: &str) -> Container {
+        Container {
+            name: name.to_owned(),
+            state: state.into(),
+            image_id: image_id.to_owned(),
+            ..Container::default()
+        }
+    }
+
+    fn network(name: &str, endpoints: usize) -> LocalNetwork {
+        let spec = objects::NetworkSpec {
+            name: name.to_owned(),
+            ..objects::NetworkSpec::default()
+        };
+        LocalNetwork {
+            network: Some(objects::Network {
+                spec: Some(spec),
+                ..objects::Network::default()
+            }),
+            predefined: name == "bridge",
+            endpoints: vec![LocalEndpoint::default(); endpoints],
+        }
+    }
+
+    #[test]
+    fn everything_that_will_be_removed_is_listed() {
+        let containers = vec![
+            container("job", State::Exited, "old"),
+            container("web", State::Running, "web"),
+        ];
+        let networks = vec![
+            network("bridge", 0),
+            network("shop", 0),
+            network("front", 1),
+        ];
+        let image = |id: &str, name: &str, in_use| ImageSummary {
+            id: id.to_owned(),
+            names: name.split_whitespace().map(str::to_owned).collect(),
+            in_use,
+            ..ImageSummary::default()
+        };
+        let images = vec![
+            image("old", "", true),
+            image("web", "", true),
+            image("spare", "spare:1", false),
+        ];
+        let volume = |name: &str, user: &str, is_anonymous: bool| Volume {
+            name: name.to_owned(),
+            driver: LOCAL_DRIVER.to_owned(),
+            tasks: user.split_whitespace().map(str::to_owned).collect(),
+            labels: is_anonymous
+                .then(|| (ANONYMOUS_LABEL.to_owned(), String::new()))
+                .into_iter()
+                .collect(),
+            ..Volume::default()
+        };
+        let volumes = vec![
+            volume("data", "", false),
+            volume("1a", "job", true),
+            volume("2b", "job web", true),
+            Volume {
+                driver: "plugin".to_owned(),
+                ..volume("shared", "", true)
+            },
+        ];
+        let objects = Objects {
+            containers,
+            networks,
+            images,
+            volumes,
+            ..Objects::default()
+        };
+        for (all, with_volumes, expected) in [
+            (
+                false,
+                false,
+                "job\n  unused networks: shop\n  unused images: old",
+            ),
+            (
+                true,
+                true,
+                "job\n  unused networks: shop\n  unused images: old, spare:1\n  unused volumes, with \
+                 their data: data, 1a",
+            ),
+        ] {
+            let prune = Prune {
+                all,
+                volumes: with_volumes,
+                ..Prune::default()
+            };
+            let selection = Selection::new(&prune.flags, Timestamp::default()).unwrap();
+            let found = Unused::new(&prune, &selection, &objects);
+            let expected =
+                format!("This will remove from this node:\n  stopped containers: {expected}");
+            assert_eq!(found.describe(), Some(expected));
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! `swarmctl token`: join tokens in addition to the two permanent ones of `swarmctl join-token`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use proto::control::{
+    CreateJoinTokenRequest, GetClusterRequest, JoinTokenView, ListJoinTokensRequest,
+    RemoveJoinTokenRequest,
+};
+use proto::objects::NodeRole;
+use serde_json::Value;
+use types::Timestamp;
+use types::duration;
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output::format::{Column, Format, print_list, row, shown};
+use crate::commands::swarm::{RoleFlag, join_instructions};
+use crate::output::human;
+use crate::output;
+
+/// The subcommands of `swarmctl token`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Create(Create),
+    Ls(Ls),
+    Show(Show),
+    Rm(Rm),
+}
+
+impl Command {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Create(command) => command.run(host).await,
+            Self::Ls(command) => command.run(host).await,
+            Self::Show(command) => command.run(host).await,
+            Self::Rm(command) => command.run(host).await,
+        }
+    }
+}
+
+/// Create a join token with an optional expiry and usage limit
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl token create --role worker --expires 24h --uses 10
+  swarmctl token create -q autoscaler --role worker --expires 720h > token
+  swarmctl token create rack7 --role manager --uses 1
+  swarmctl token create --node n3                Replace a node whose disk was lost")]
+pub(crate) struct Create {
+    /// Token name [default: a generated name]
+    name: Option<String>,
+    /// Role granted by the token
+    #[arg(long, value_enum, default_value = "worker")]
+    role: RoleFlag,
+    /// Validity period [default: unlimited]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    expires: Option<Duration>,
+    /// Maximum number of nodes that can join [default: unlimited]
+    #[arg(long, value_name = "NUMBER")]
+    uses: Option<u64>,
+    /// Node that the joining machine replaces, with its labels, availability and role; valid once and
+    /// for 24 hours unless --expires is given
+    #[arg(long, conflicts_with_all = ["role", "uses"])]
+    node: Option<String>,
+    /// Only display the token
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl Create {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        let request = CreateJoinTokenRequest {
+            name: self.name.unwrap_or_default(),
+            role: NodeRole::from(types::NodeRole::from(self.role)).into(),
+            expires_in: self.expires.map(nanos),
+            uses_max: self.uses,
+            node: self.node.unwrap_or_default(),
+        };
+        let response = connection.control().create_join_token(request).await?;
+        let view = response.into_inner().token.unwrap_or_default();
+        if !self.quiet {
+            output::text(format!("Join token {} created.\n", view.name))?;
+        }
+        print(&connection, &view, self.quiet).await
+    }
+}
+
+async fn print(connection: &Connection, view: &JoinTokenView, quiet: bool) -> Result<(), Error> {
+    if quiet {
+        return Ok(output::line(&view.token)?);
+    }
+    let response = connection
+        .control()
+        .get_cluster(GetClusterRequest {})
+        .await?;
+    let managers = response.into_inner().cluster.unwrap_or_default().managers;
+    let addr = managers.into_iter().next().unwrap_or_default();
+    if !view.node_id.is_empty() {
+        return Ok(output::text(format!(
+            "To replace node {}, run the following command on the new machine:\n\n    swarmctl join \
+             --token {} {addr}\n",
+            view.node_id, view.token
+        ))?);
+    }
+    let role = types::NodeRole::from(view.role()).to_string();
+    Ok(output::text(join_instructions(&role, &view.token, &addr))?)
+}
+
+const COLUMNS: [Column; 5] = [
+    shown("Name", "NAME"),
+    shown("Role", "ROLE"),
+    shown("Created", "CREATED"),
+    shown("Expires", "EXPIRES"),
+    shown("Uses", "USES"),
+];
+
+/// List additional join tokens
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl token ls
+  swarmctl token ls --format '{{.Name}} {{.Uses}}'")]
+pub(crate) struct Ls {
+    /// Format output as table, json or a Go template such as {{.Name}} {{.Uses}}
+    #[arg(long)]
+    format: Option<Format>,
+    /// Only display names
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl Ls {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let tokens = list(&host.connect().await?).await?;
+        let now = Timestamp::now();
+        let rows = tokens.iter().map(|view| listed(view, now)).collect();
+        print_list(&COLUMNS, rows, self.format.as_ref(), self.quiet)
+    }
+}
+
+fn listed(view: &JoinTokenView, now: Timestamp) -> crate::output::format::Row {
+    let expires = match (view.invalid_reason.as_str(), view.expires_at.map(Timestamp)) {
+        ("", Some(at)) => format!("in {}", human::duration(at.since(now))),
+        ("", None) => "never".to_owned(),
+        (ended, _) => ended.to_owned(),
+    };
+    let uses = view.uses_max.map_or("unlimited".to_owned(), |max| {
+        format!("{} of {max}", view.uses)
+    });
+    let values = [
+        view.name.clone(),
+        types::NodeRole::from(view.role()).to_string(),
+        human::ago(now, Timestamp(view.created_at)),
+        expires,
+        uses,
+    ];
+    row(&COLUMNS, values.map(Value::from))
+}
+
+async fn list(connection: &Connection) -> Result<Vec<JoinTokenView>, Error> {
+    let mut control = connection.control();
+    let response = control.list_join_tokens(ListJoinTokensRequest {});
+    Ok(response.await?.into_inner().tokens)
+}
+
+/// Display a join token
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl token show rack7
+  swarmctl token show -q rack7 > token")]
+pub(crate) struct Show {
+    /// Token name
+    name: String,
+    /// Only display the token
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl Show {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let tokens = list(&connection).await?;
+        let view = tokens
+            .into_iter()
+            .find(|view| view.name == self.name)
+            .ok_or_else(|| Error::Failed(format!("join token {} not found", self.name)))?;
+        if view.token.is_empty() {
+            let text = "permission denied: join tokens require the operator role";
+            return Err(Error::Failed(text.to_owned()));
+        }
+        print(&connection, &view, self.quiet).await
+    }
+}
+
+/// Revoke join tokens; nodes that joined with them stay in the swarm
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl token rm rack7")]
+pub(crate) struct Rm {
+    /// Token name
+    #[arg(required = true, value_name = "TOKEN")]
+    names: Vec<String>,
+}
+
+impl Rm {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut control = host.connect().await?.control();
+        output::each(self.names, async |key| {
+            control
+                .remove_join_token(RemoveJoinTokenRequest { name: key })
+                .await
+        })
+        .await
+    }
+}

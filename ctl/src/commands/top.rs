@@ -1,0 +1,49 @@
+//! `swarmctl top`: the processes of a container.
+
+use clap::Args;
+use proto::containers::ListProcessesRequest;
+use types::escape;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::output::table::table_with;
+
+/// Minimum width of a column, as in Docker.
+const WIDTH_MIN: usize = 20;
+
+/// Display the running processes of a container
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl top web.3
+  swarmctl top web.3 aux
+  swarmctl top web.3 -o pid,rss,etime,args")]
+pub(crate) struct Top {
+    /// Name, ID or unique ID prefix of a task, or a service with one running task
+    #[arg(value_name = "TASK")]
+    task: String,
+    /// Options of ps: -ef, aux, or -o with columns
+    #[arg(
+        trailing_var_arg = true,
+        allow_hyphen_values = true,
+        value_name = "ps OPTIONS"
+    )]
+    ps_args: Vec<String>,
+}
+
+impl Top {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut container = host.connect().await?.container(&self.task)?;
+        let request = ListProcessesRequest {
+            ps_args: self.ps_args,
+        };
+        let list = container.list_processes(request).await?.into_inner();
+        let processes = list.processes.into_iter().map(|process| process.values);
+        let cell = |text: String| escape::value(&text).into_owned();
+        let rows: Vec<Vec<String>> = std::iter::once(list.titles)
+            .chain(processes)
+            .map(|row| row.into_iter().map(cell).collect())
+            .collect();
+        Ok(output::write(&table_with(&rows, WIDTH_MIN))?)
+    }
+}

@@ -1,0 +1,54 @@
+//! `swarmctl volume inspect`
+
+use clap::Args;
+use proto::daemon::{InspectVolumeRequest, Volume};
+use serde_json::{Value, json};
+use types::Timestamp;
+
+use super::scope;
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output::format::Format;
+use crate::output::object::print_each;
+
+/// Display detailed information on one or more volumes
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl volume inspect db
+  swarmctl volume inspect --format '{{.Mountpoint}}' db")]
+pub(crate) struct Inspect {
+    /// Volume name
+    #[arg(required = true, value_name = "VOLUME")]
+    volumes: Vec<String>,
+    /// Format output as json or a Go template such as {{.Mountpoint}}
+    #[arg(short, long)]
+    format: Option<Format>,
+}
+
+impl Inspect {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let find = async |name| find(&connection, name).await;
+        print_each(self.volumes, self.format.as_ref(), find).await
+    }
+}
+
+pub(crate) async fn find(connection: &Connection, name: String) -> Result<Value, Error> {
+    let mut volumes = connection.volumes()?;
+    let found = volumes.inspect(InspectVolumeRequest { name }).await?;
+    Ok(object(&found.into_inner().volume.unwrap_or_default()))
+}
+
+/// The fields of Docker, and the tasks.
+fn object(volume: &Volume) -> Value {
+    json!({
+        "CreatedAt": Timestamp(volume.created_at).to_string(),
+        "Driver": volume.driver,
+        "Labels": volume.labels,
+        "Mountpoint": volume.mountpoint,
+        "Name": volume.name,
+        "Options": volume.options,
+        "Scope": scope(volume),
+        "Tasks": volume.tasks,
+    })
+}

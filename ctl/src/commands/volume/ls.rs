@@ -1,0 +1,130 @@
+//! `swarmctl volume ls`
+
+use clap::Args;
+use proto::daemon::{ListVolumesRequest, Volume};
+
+use super::{matches, scope};
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::filter::Filters;
+use crate::output::format::{Column, Format, Row, hidden, labels, row, shown};
+use crate::flags::list::{ListFlags, help};
+use crate::output::{human, natural};
+
+const COLUMNS: [Column; 7] = [
+    shown("Driver", "DRIVER"),
+    shown("Name", "VOLUME NAME"),
+    hidden("Scope", "SCOPE"),
+    hidden("Mountpoint", "MOUNTPOINT"),
+    hidden("Labels", "LABELS"),
+    hidden("Links", "LINKS"),
+    hidden("Size", "SIZE"),
+];
+
+/// List volumes
+#[derive(Args, Debug)]
+#[command(mut_args(help("dangling, driver, label or name", "{{.Name}} {{.Size}}")))]
+#[command(mut_arg("quiet", |it| it.help("Only display volume names")))]
+#[command(after_help = "Examples:
+  swarmctl volume ls
+  swarmctl volume ls --filter dangling=true --filter label=team=shop
+  swarmctl volume ls --format '{{.Name}} {{.Mountpoint}}'")]
+pub(crate) struct Ls {
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl Ls {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let filters = Filters::new(&self.list.filters, &["dangling", "driver", "label", "name"])?;
+        let mut volumes = host.connect().await?.volumes()?;
+        let is_default = matches!(self.list.format, None | Some(Format::Table(None)));
+        // The default table has no sizes.
+        let with_sizes = !self.list.quiet && !is_default;
+        let list = volumes.list(ListVolumesRequest { with_sizes }).await?;
+        let selected = select(list.into_inner().volumes, &filters);
+        let rows = selected.iter().map(columns).collect();
+        self.list.print(&COLUMNS, rows)
+    }
+}
+
+fn select(mut volumes: Vec<Volume>, filters: &Filters<'_>) -> Vec<Volume> {
+    volumes.retain(|volume| matches(volume, filters));
+    volumes.sort_by(|a, b| natural::order(&a.name, &b.name));
+    volumes
+}
+
+fn columns(volume: &Volume) -> Row {
+    let size = volume.size_bytes.map(human::size);
+    row(
+        &COLUMNS,
+        [
+            volume.driver.as_str().into(),
+            volume.name.as_str().into(),
+            scope(volume).into(),
+            volume.mountpoint.as_str().into(),
+            labels(&volume.labels),
+            volume.tasks.len().to_string().into(),
+            size.unwrap_or_else(|| "N/A".to_owned()).into(),
+        ],
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flags::filter::Filter;
+    use crate::output::format::list;
+
+    fn volume(name: &str, driver: &str, label: &str, task: Option<&str>) -> Volume {
+        Volume {
+            name: name.to_owned(),
+            driver: driver.to_owned(),
+            labels: [("team".to_owned(), label.to_owned())].into(),
+            tasks: task.map(str::to_owned).into_iter().collect(),
+            is_shared: driver != "local",
+            ..Volume::default()
+        }
+    }
+
+    fn show(filters: &[&str], format: &str) -> String {
+        let volumes = vec![
+            volume("db10", "local", "shop", Some("shop.1")),
+            volume("db2", "local", "blog", None),
+            volume("media", "nfs", "shop", None),
+        ];
+        let given: Vec<Filter> = filters.iter().map(|text| text.parse().unwrap()).collect();
+        let known = ["dangling", "driver", "label", "label!", "name"];
+        let filters = Filters::new(&given, &known).unwrap();
+        let rows = select(volumes, &filters).iter().map(columns).collect();
+        list(&COLUMNS, rows, Some(&format.parse().unwrap()), false).unwrap()
+    }
+
+    #[test]
+    fn table_matches_docker() {
+        let expected = "DRIVER    VOLUME NAME\n\
+                        local     db2\n\
+                        local     db10\n\
+                        nfs       media\n";
+        assert_eq!(show(&[], "table"), expected);
+    }
+
+    #[test]
+    fn filters_select_volumes() {
+        for (filters, expected) in [
+            (&["dangling=true"][..], "db2\nmedia\n"),
+            (&["dangling=false"], "db10\n"),
+            (&["driver=nfs"], "media\n"),
+            (&["name=db"], "db2\ndb10\n"),
+            (&["label=team=shop"], "db10\nmedia\n"),
+            (&["label!=team=shop"], "db2\n"),
+        ] {
+            assert_eq!(show(filters, "{{.Name}}"), expected, "{filters:?}");
+        }
+        let details = show(
+            &["driver=nfs"],
+            "{{.Scope}} {{.Links}} {{.Size}} {{.Labels}}",
+        );
+        assert_eq!(details, "global 0 N/A team=shop\n");
+    }
+}

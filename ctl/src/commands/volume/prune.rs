@@ -1,0 +1,50 @@
+//! `swarmctl volume prune`
+
+use clap::Args;
+use proto::daemon::PruneVolumesRequest;
+
+use super::unused;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::flags::prune::{PruneFlags, help, print_reclaimed, selects_all};
+
+/// Remove unused local volumes
+#[derive(Args, Debug)]
+#[command(mut_args(help("label or label!")))]
+#[command(after_help = "Examples:
+  swarmctl volume prune
+  swarmctl volume prune --all --filter label=team=shop
+
+Volumes of plugins and those with options, such as NFS, are kept: use `swarmctl volume rm`.")]
+pub(crate) struct Prune {
+    /// Remove all volumes that no task uses, not just those that were created without a name
+    #[arg(short, long)]
+    all: bool,
+    #[command(flatten)]
+    flags: PruneFlags,
+}
+
+impl Prune {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let filters = self.flags.filters(&["all", "label", "label!"])?;
+        // Docker also has a filter for this.
+        let all = selects_all(self.all, &filters, "all", true)?;
+        let what = if all {
+            "This will remove all local volumes that no task on this node uses, with their data."
+        } else {
+            "This will remove all local volumes without a name that no task on this node uses."
+        };
+        if !self.flags.confirm(what)? {
+            return Ok(());
+        }
+        let connection = host.connect().await?;
+        let names = unused(&connection, all, &filters).await?;
+        let request = PruneVolumesRequest { names };
+        let pruned = connection.volumes()?.prune(request).await?.into_inner();
+        for name in pruned.removed {
+            output::line(format!("Deleted: {name}"))?;
+        }
+        print_reclaimed(pruned.reclaimed_bytes)
+    }
+}

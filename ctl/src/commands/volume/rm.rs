@@ -1,0 +1,38 @@
+//! `swarmctl volume rm`
+
+use clap::Args;
+use proto::daemon::RemoveVolumeRequest;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+
+/// Remove one or more volumes, with their data
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl volume rm db
+  swarmctl volume rm --force db cache")]
+pub(crate) struct Rm {
+    /// Volume name
+    #[arg(required = true, value_name = "VOLUME")]
+    volumes: Vec<String>,
+    /// Do not error if the volume does not exist
+    #[arg(short, long)]
+    force: bool,
+}
+
+impl Rm {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut volumes = host.connect().await?.volumes()?;
+        let mut errors = vec![];
+        for name in self.volumes {
+            let request = RemoveVolumeRequest { name: name.clone() };
+            match volumes.remove(request).await {
+                Ok(_) => output::line(name)?,
+                Err(status) if self.force && status.code() == tonic::Code::NotFound => {}
+                Err(status) => errors.push(status.into()),
+            }
+        }
+        Error::join(errors)
+    }
+}

@@ -1,0 +1,42 @@
+//! `swarmctl volume update`
+
+use clap::Args;
+use proto::daemon::UpdateVolumeRequest;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::flags::parse::key_value;
+
+/// Update the labels of a volume
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl volume update --label-add team=shop --label-rm owner db")]
+pub(crate) struct Update {
+    /// Volume name
+    name: String,
+    /// Add or update a label
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    label_add: Vec<(String, String)>,
+    /// Remove a label
+    #[arg(long, value_name = "KEY")]
+    label_rm: Vec<String>,
+}
+
+impl Update {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        if self.label_add.is_empty() && self.label_rm.is_empty() {
+            let problem = "nothing to update: use --label-add or --label-rm";
+            return Err(Error::Usage(problem.to_owned()));
+        }
+        let request = UpdateVolumeRequest {
+            name: self.name.clone(),
+            removed_labels: self.label_rm,
+            added_labels: self.label_add.into_iter().collect(),
+        };
+        let mut volumes = host.connect().await?.volumes()?;
+        volumes.update(request).await?;
+        output::line(self.name)?;
+        Ok(())
+    }
+}

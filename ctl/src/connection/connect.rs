@@ -1,0 +1,371 @@
+//! Connections to a daemon through its Unix socket, also over SSH, or to remote managers.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use hyper_util::rt::TokioIo;
+use proto::builds::builds_client::BuildsClient;
+use proto::containers::containers_client::ContainersClient;
+use proto::control::control_client::ControlClient;
+use proto::daemon::daemon_client::DaemonClient;
+use proto::daemon::images_client::ImagesClient;
+use proto::daemon::volumes_client::VolumesClient;
+use proto::events::events_client::EventsClient;
+use proto::local::local_containers_client::LocalContainersClient;
+use proto::local::local_networks_client::LocalNetworksClient;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixStream;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
+
+use crate::connection::context::{self, Document};
+use crate::connection::daemon_address::DaemonAddress;
+use crate::error::Error;
+use crate::connection::stale::ControlChannel;
+
+/// Maximum size of a response, in bytes. A list of 100 000 tasks fits.
+const RESPONSE_BYTES_MAX: usize = 512 << 20;
+
+/// Maximum size of the responses that were not read yet, in bytes. Each stream has its own smaller
+/// limit, so that a slow one does not delay the others.
+const UNREAD_BYTES_MAX: u32 = 1 << 30;
+
+/// The server for the requests of a command. Connects only when needed, so that usage errors are
+/// reported first.
+#[derive(Clone, Debug)]
+pub(crate) struct Host {
+    transport: Transport,
+    permits_stale: bool,
+}
+
+#[derive(Clone)]
+enum Transport {
+    /// Socket of a daemon.
+    Socket(String),
+    /// Endpoint of a context.
+    Context(Box<Document>),
+}
+
+impl std::fmt::Debug for Transport {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Socket(host) => f.write_str(host),
+            Self::Context(document) => document.fmt(f),
+        }
+    }
+}
+
+impl Host {
+    /// Uses the daemon at this socket.
+    pub(crate) fn socket(host: String) -> Self {
+        Self::new(Transport::Socket(host))
+    }
+
+    /// Uses the cluster of a context.
+    pub(crate) fn context(document: Document) -> Self {
+        Self::new(Transport::Context(Box::new(document)))
+    }
+
+    fn new(transport: Transport) -> Self {
+        Self {
+            transport,
+            permits_stale: false,
+        }
+    }
+
+    /// Sets whether managers answer without asking the others.
+    pub(crate) fn with_stale(self, permits_stale: bool) -> Self {
+        Self {
+            permits_stale,
+            ..self
+        }
+    }
+
+    /// The address of the daemon. `None` for remote managers.
+    pub(crate) fn daemon(&self) -> Result<Option<DaemonAddress>, Error> {
+        let host = match &self.transport {
+            Transport::Socket(host) => host,
+            Transport::Context(document) => match &document.endpoint {
+                context::Endpoint::Socket { host } => host,
+                context::Endpoint::Remote { .. } => return Ok(None),
+            },
+        };
+        DaemonAddress::parse(host).map(Some)
+    }
+
+    pub(crate) async fn connect(&self) -> Result<Connection, Error> {
+        let connection = match &self.transport {
+            Transport::Socket(host) => Connection::open(host).await,
+            Transport::Context(document) => match &document.endpoint {
+                context::Endpoint::Socket { host } => Connection::open(host).await,
+                context::Endpoint::Remote { managers, .. } => {
+                    Connection::dial(document, managers).await
+                }
+            },
+        };
+        Ok(Connection {
+            permits_stale: self.permits_stale,
+            ..connection?
+        })
+    }
+}
+
+/// Makes requests a part of the command's trace, if there is one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Traced;
+
+impl Interceptor for Traced {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(header) = trace::header()
+            && let Ok(header) = MetadataValue::try_from(header)
+        {
+            request.metadata_mut().insert(trace::HEADER, header);
+        }
+        Ok(request)
+    }
+}
+
+/// A client for the cluster.
+pub(crate) type Control = ControlClient<InterceptedService<ControlChannel, Traced>>;
+
+/// A client for one container or node.
+pub(crate) type Containers = ContainersClient<InterceptedService<Channel, Target>>;
+
+/// A client for the builds of one node.
+pub(crate) type Builds = BuildsClient<InterceptedService<Channel, Target>>;
+
+/// Selects the container or the node of a request. Without a header, it is the node that receives it.
+#[derive(Clone, Debug)]
+pub(crate) struct Target(Option<(&'static str, MetadataValue<Ascii>)>);
+
+impl Target {
+    fn new(header: &'static str, key: &str) -> Result<Self, Error> {
+        let invalid = || Error::Usage(format!("{key:?} is not a name or an ID"));
+        let value = MetadataValue::try_from(key).ok().filter(|_| key.is_ascii());
+        Ok(Self(Some((header, value.ok_or_else(invalid)?))))
+    }
+}
+
+impl Interceptor for Target {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some((header, key)) = &self.0 {
+            request.metadata_mut().insert(*header, key.clone());
+        }
+        Traced.call(request)
+    }
+}
+
+/// Clients of the daemon's services over one connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Connection {
+    channel: Channel,
+    /// Name of the context if the server is a remote manager.
+    remote: Option<String>,
+    permits_stale: bool,
+}
+
+impl Connection {
+    /// Connects to the first manager that responds.
+    async fn dial(document: &Document, managers: &[String]) -> Result<Self, Error> {
+        let Some(credential) = document.endpoint.credential()? else {
+            return Err(Error::Failed("the context has no certificate".to_owned()));
+        };
+        let mut problems = vec![];
+        for addr in managers {
+            match transport::tls::client_channel(addr, &credential).await {
+                Ok(channel) => {
+                    return Ok(Self {
+                        channel,
+                        remote: Some(document.name.clone()),
+                        permits_stale: false,
+                    });
+                }
+                Err(error) => problems.push(failure::chain(&error)),
+            }
+        }
+        Err(Error::Connect(format!(
+            "cannot connect to any manager of context {}: {}",
+            document.name,
+            problems.join("; ")
+        )))
+    }
+
+    /// Connects to a daemon.
+    async fn open(host: &str) -> Result<Self, Error> {
+        let connected = match DaemonAddress::parse(host)? {
+            DaemonAddress::Socket(path) => {
+                let first = open_socket(&path).await?;
+                connect_with(first, move || UnixStream::connect(path.clone())).await
+            }
+            DaemonAddress::Ssh(host) => {
+                let closed = || std::future::ready(Err(ErrorKind::ConnectionAborted.into()));
+                connect_with(host.connect().await?, closed).await
+            }
+        };
+        let channel = connected.map_err(|error| {
+            Error::Connect(format!(
+                "the daemon at {host} closed the connection: {error}"
+            ))
+        })?;
+        Ok(Self {
+            channel,
+            remote: None,
+            permits_stale: false,
+        })
+    }
+
+    pub(crate) fn control(&self) -> Control {
+        let channel = ControlChannel {
+            channel: self.channel.clone(),
+            permits_stale: self.permits_stale,
+        };
+        ControlClient::with_interceptor(channel, Traced)
+            .max_decoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
+    /// True if the server is a remote manager.
+    pub(crate) fn is_remote(&self) -> bool {
+        self.remote.is_some()
+    }
+
+    /// Client for the local node.
+    pub(crate) fn daemon(&self) -> Result<DaemonClient<Channel>, Error> {
+        self.local()?;
+        Ok(DaemonClient::new(self.channel.clone()))
+    }
+
+    /// Client for the images of the local node.
+    pub(crate) fn images(&self) -> Result<ImagesClient<Channel>, Error> {
+        self.local()?;
+        Ok(ImagesClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    /// Client for image builds on a node; `None` for the one that receives the requests.
+    pub(crate) fn builds(&self, node: Option<&str>) -> Result<Builds, Error> {
+        let target = node.map(|node| Target::new(proto::NODE_KEY, node));
+        let target = target.unwrap_or(Ok(Target(None)))?;
+        let client = BuildsClient::with_interceptor(self.channel.clone(), target);
+        Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    /// Client for the build cache of the local node.
+    pub(crate) fn build_cache(&self) -> Result<Builds, Error> {
+        self.local()?;
+        self.builds(None)
+    }
+
+    /// Client for the volumes of the local node.
+    pub(crate) fn volumes(&self) -> Result<VolumesClient<Channel>, Error> {
+        self.local()?;
+        Ok(VolumesClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    /// Client for the networks of the local node.
+    pub(crate) fn local_networks(&self) -> Result<LocalNetworksClient<Channel>, Error> {
+        self.local()?;
+        Ok(LocalNetworksClient::new(self.channel.clone()))
+    }
+
+    /// Client for the containers of the local node that belong to no task.
+    pub(crate) fn local_containers(&self) -> Result<LocalContainersClient<Channel>, Error> {
+        self.local()?;
+        let client = LocalContainersClient::new(self.channel.clone());
+        Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    /// Client for events.
+    pub(crate) fn events(&self) -> EventsClient<Channel> {
+        EventsClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
+    /// Client for a container, wherever it runs.
+    pub(crate) fn container(&self, key: &str) -> Result<Containers, Error> {
+        self.containers(proto::CONTAINER_KEY, key)
+    }
+
+    /// Client for the containers of a node.
+    pub(crate) fn containers_of(&self, node: &str) -> Result<Containers, Error> {
+        self.containers(proto::NODE_KEY, node)
+    }
+
+    fn containers(&self, header: &'static str, key: &str) -> Result<Containers, Error> {
+        Ok(self.containers_at(Target::new(header, key)?))
+    }
+
+    /// Client for the containers of the node that receives the requests.
+    pub(crate) fn containers_here(&self) -> Containers {
+        self.containers_at(Target(None))
+    }
+
+    fn containers_at(&self, target: Target) -> Containers {
+        let client = ContainersClient::with_interceptor(self.channel.clone(), target);
+        client.max_decoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
+    /// Requests about a single node must be sent to that node.
+    fn local(&self) -> Result<(), Error> {
+        match &self.remote {
+            None => Ok(()),
+            Some(context) => Err(Error::Usage(format!(
+                "this command manages the local node, but context {context} is a remote cluster: \
+                 run it on that node, or use --context default"
+            ))),
+        }
+    }
+}
+
+/// Uses an open connection to a daemon. `again` replaces it after an interruption.
+async fn connect_with<S, F>(
+    first: S,
+    again: impl Fn() -> F + Send + 'static,
+) -> Result<Channel, tonic::transport::Error>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    F: Future<Output = std::io::Result<S>> + Send + 'static,
+{
+    let first = Arc::new(Mutex::new(Some(first)));
+    let connect = move |_: tonic::transport::Uri| {
+        let taken = first.lock().ok().and_then(|mut first| first.take());
+        let new = taken.is_none().then(&again);
+        async move {
+            match (taken, new) {
+                (Some(stream), _) => Ok(TokioIo::new(stream)),
+                (None, Some(new)) => new.await.map(TokioIo::new),
+                (None, None) => Err(ErrorKind::NotConnected.into()),
+            }
+        }
+    };
+    let endpoint = Endpoint::from_static("http://swarmd");
+    let endpoint = endpoint.initial_connection_window_size(UNREAD_BYTES_MAX);
+    let connector = tower::service_fn(connect);
+    endpoint.connect_with_connector(connector).await
+}
+
+/// Connects to the socket of the daemon on this machine.
+pub(crate) async fn open_socket(path: &Path) -> Result<UnixStream, Error> {
+    let connected = UnixStream::connect(path).await;
+    connected.map_err(|error| explain(path, &error))
+}
+
+fn explain(path: &Path, error: &std::io::Error) -> Error {
+    let path = path.display();
+    Error::Connect(match error.kind() {
+        ErrorKind::NotFound => format!(
+            "socket {path} does not exist: start swarmd, or set its socket with -H unix:///PATH \
+             or SWARM_HOST"
+        ),
+        ErrorKind::ConnectionRefused => format!(
+            "connection to {path} refused: swarmd is not running; start it, or set another socket \
+             with -H unix:///PATH or SWARM_HOST"
+        ),
+        ErrorKind::PermissionDenied => format!(
+            "permission denied for socket {path}: run swarmctl as root or as the owner of the \
+             socket"
+        ),
+        _ => format!("cannot connect to socket {path}: {error}"),
+    })
+}

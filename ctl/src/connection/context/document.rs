@@ -1,0 +1,180 @@
+//! Context document: the endpoint and credentials of a cluster. Stored contexts, exported contexts
+//! and new clients use the same format.
+
+use serde::{Deserialize, Serialize};
+use types::FormatVersion;
+
+use crate::connection::daemon_address::DaemonAddress;
+use crate::error::Error;
+
+/// Maximum size of a document, in bytes.
+pub(super) const LEN_MAX: u64 = 256 * 1024;
+
+/// Version of the format.
+const VERSION: u32 = 1;
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Document {
+    /// Version of the file.
+    #[serde(default)]
+    pub(crate) version: FormatVersion<VERSION>,
+    /// Name of the context. For stored contexts, the file name takes precedence.
+    pub(crate) name: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) description: String,
+    #[serde(flatten)]
+    pub(crate) endpoint: Endpoint,
+}
+
+/// The daemon or managers of a context.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Endpoint {
+    /// A daemon on this host, or on another one over SSH.
+    #[serde(rename_all = "PascalCase")]
+    Socket {
+        /// `unix:///path` or `ssh://user@host`.
+        host: String,
+    },
+    #[serde(rename_all = "PascalCase")]
+    Remote {
+        /// `host:port` of each manager.
+        managers: Vec<String>,
+        /// PEM bundle of the root CA certificates.
+        root: String,
+        /// Client certificate in PEM format.
+        certificate: String,
+        /// Private key in PEM format. Anyone with this key has the permissions of the client.
+        key: String,
+    },
+}
+
+impl Document {
+    /// Parses and validates a document.
+    pub(crate) fn parse(text: &str) -> Result<Self, Error> {
+        let document: Self = serde_json::from_str(types::text_file::without_mark(text))
+            .map_err(|error| Error::Failed(format!("invalid context: {error}")))?;
+        document.check()?;
+        Ok(document)
+    }
+
+    /// The document as JSON text.
+    pub(crate) fn text(&self) -> String {
+        let mut text = serde_json::to_string_pretty(self).expect("all map keys are strings");
+        text.push('\n');
+        text
+    }
+
+    /// Validates the endpoint and credentials without a connection.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        match &self.endpoint {
+            Endpoint::Socket { host } => DaemonAddress::parse(host).map(drop),
+            Endpoint::Remote { managers, .. } if managers.is_empty() => Err(Error::Failed(
+                format!("context {} has no managers", self.name),
+            )),
+            Endpoint::Remote { .. } => self.endpoint.credential().map(drop),
+        }
+    }
+
+    /// The socket or manager addresses, for lists.
+    pub(crate) fn address(&self) -> String {
+        match &self.endpoint {
+            Endpoint::Socket { host } => host.clone(),
+            Endpoint::Remote { managers, .. } => managers.join(","),
+        }
+    }
+
+    /// Identity in the client certificate. `None` if it has no valid certificate.
+    pub(crate) fn identity(&self) -> Option<identity::ClientIdentity> {
+        let credential = self.endpoint.credential().ok()??;
+        Some(credential.identity())
+    }
+}
+
+impl Endpoint {
+    /// Credentials for remote managers. `None` for a socket.
+    pub(crate) fn credential(&self) -> Result<Option<identity::ClientCredential>, Error> {
+        let Self::Remote {
+            root,
+            certificate,
+            key,
+            ..
+        } = self
+        else {
+            return Ok(None);
+        };
+        let broken =
+            |error: identity::Error| Error::Failed(format!("invalid context credentials: {error}"));
+        let key = identity::PrivateKey::from_pem(key).map_err(broken)?;
+        let roots = identity::RootBundle::from_pem(root.as_str()).map_err(broken)?;
+        let credential =
+            identity::ClientCredential::new(key, certificate, roots).map_err(broken)?;
+        Ok(Some(credential))
+    }
+}
+
+impl std::fmt::Debug for Document {
+    /// Omits the private key.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Document")
+            .field("name", &self.name)
+            .field("address", &self.address())
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn socket_context_is_parsed() {
+        let text = r#"{"Name":"here","Host":"unix:///run/x.sock"}"#;
+        let document = Document::parse(&format!("\u{feff}{text}")).unwrap();
+        assert_eq!(document.address(), "unix:///run/x.sock");
+        let again = Document::parse(&document.text()).unwrap();
+        assert_eq!(again.name, "here");
+    }
+
+    #[test]
+    fn contexts_of_earlier_versions_are_read() {
+        for (version, dir) in stored::copies(&["config/.swarm/contexts"]) {
+            for entry in std::fs::read_dir(dir.path().join("contexts")).unwrap() {
+                let text = std::fs::read_to_string(entry.unwrap().path()).unwrap();
+                let document = Document::parse(&text).unwrap();
+                let lost = stored::lost_fields(
+                    &serde_json::from_str(&text).unwrap(),
+                    &serde_json::to_value(document).unwrap(),
+                    &[],
+                );
+                assert!(lost.is_empty(), "{version}: {lost:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn invalid_contexts_are_rejected() {
+        for (text, words) in [
+            ("", "invalid context"),
+            ("{}", "invalid context"),
+            (r#"{"Name":"a"}"#, "invalid context"),
+            (
+                r#"{"Version":2,"Name":"a","Host":"unix:///a"}"#,
+                "install a newer version",
+            ),
+            (r#"{"Name":"a","Host":"tcp://1.2.3.4"}"#, "tcp://1.2.3.4"),
+            (
+                r#"{"Name":"a","Managers":[],"Root":"","Certificate":"","Key":""}"#,
+                "has no managers",
+            ),
+            (
+                r#"{"Name":"a","Managers":["m:1"],"Root":"","Certificate":"","Key":""}"#,
+                "invalid context credentials",
+            ),
+        ] {
+            let error = Document::parse(text).unwrap_err().to_string();
+            assert!(error.contains(words), "{text}: {error}");
+        }
+    }
+}

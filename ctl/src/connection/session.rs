@@ -1,0 +1,303 @@
+//! Connects the user's terminal and standard streams to a program in a container.
+
+mod terminal;
+
+use std::collections::VecDeque;
+use std::io::IsTerminal as _;
+
+use proto::EXEC_INPUT_BYTES_MAX;
+use proto::containers::exec_request::Request;
+use proto::containers::exec_response::Response;
+use proto::containers::{
+    CloseInput, DetachExec, ExecRequest, ExecResponse, ExecResult, StartAttach, StartExec,
+};
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+
+use crate::connection::connect::{Builds, Containers};
+use crate::error::Error;
+use crate::output::{self, Stream};
+pub(crate) use syntax::detach_keys::DetachKeys;
+pub(crate) use terminal::size;
+use terminal::{Notice, Notices, RawTerminal};
+
+/// Bytes per read of standard input.
+const INPUT_BYTES: usize = 32 << 10;
+
+/// Number of signals after which the user no longer waits for the program.
+const SIGNALS_MAX: u32 = 2;
+
+/// The user's side of a [`Session`].
+#[derive(Clone, Debug)]
+pub(crate) struct SessionOptions {
+    /// Whether the program receives standard input.
+    pub(crate) has_input: bool,
+    /// Whether the program has a terminal.
+    pub(crate) has_terminal: bool,
+    /// Keys that end the session, but not the program.
+    pub(crate) detach_keys: DetachKeys,
+    /// Whether the program receives the signals of this process.
+    pub(crate) forwards_signals: bool,
+}
+
+impl SessionOptions {
+    /// Whether all keys reach the program.
+    fn is_raw(&self) -> bool {
+        self.has_input && self.has_terminal
+    }
+
+    /// Checks that the program's terminal can be that of the user. `advice` is how to do without it.
+    pub(crate) fn check(&self, advice: &str) -> Result<(), Error> {
+        if self.is_raw() && !std::io::stdin().is_terminal() {
+            let problem = format!("standard input is not a terminal: {advice}");
+            return Err(Error::Usage(problem));
+        }
+        Ok(())
+    }
+}
+
+/// A connection between the user and a program.
+pub(crate) struct Session {
+    options: SessionOptions,
+    requests: mpsc::Sender<ExecRequest>,
+    /// Requests that the daemon does not accept yet. Waiting for it would also delay the output.
+    pending: VecDeque<Request>,
+    responses: Streaming<ExecResponse>,
+    /// Output that the user does not see.
+    hidden: Vec<Stream>,
+    /// Whether standard input is read.
+    has_input: bool,
+    /// Size of the input that the program has not received yet.
+    input_bytes: usize,
+    /// Whether the user has pressed the detach keys.
+    is_detached: bool,
+    signals: u32,
+}
+
+/// The end of a [`Session`].
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum SessionEnd {
+    /// The program has exited, or was not executed.
+    Exited(ExecResult),
+    /// The program continues without the user.
+    Detached,
+}
+
+impl Session {
+    /// Executes a program in a container.
+    pub(crate) async fn exec(
+        containers: &mut Containers,
+        start: StartExec,
+        options: SessionOptions,
+    ) -> Result<Self, Error> {
+        let (requests, queue) = begin(Request::Start(start));
+        let responses = containers.exec(queue).await?;
+        Ok(Self::new(options, requests, responses.into_inner()))
+    }
+
+    /// Connects to the program of a container. The session receives all output from now on, so a new
+    /// container can be started afterward.
+    pub(crate) async fn attach(
+        containers: &mut Containers,
+        options: SessionOptions,
+    ) -> Result<Self, Error> {
+        let (requests, queue) = begin(Request::Attach(StartAttach {
+            has_input: options.has_input,
+            terminal: options.has_terminal.then(size),
+            with_logs: false,
+        }));
+        let responses = containers.attach(queue).await?;
+        Ok(Self::new(options, requests, responses.into_inner()))
+    }
+
+    /// Connects to the shell of a failed build.
+    pub(crate) async fn shell(
+        builds: &mut Builds,
+        key: &str,
+        options: SessionOptions,
+    ) -> Result<Self, Error> {
+        let (requests, queue) = begin(match options.has_terminal {
+            true => Request::Resize(size()),
+            false => Request::Input(Vec::new()),
+        });
+        let mut request = tonic::Request::new(queue);
+        let key = key
+            .parse()
+            .map_err(|_| Error::Failed("the node has sent an invalid key".to_owned()))?;
+        request.metadata_mut().insert(proto::SHELL_KEY, key);
+        let responses = builds.shell(request).await?;
+        Ok(Self::new(options, requests, responses.into_inner()))
+    }
+
+    fn new(
+        options: SessionOptions,
+        requests: mpsc::Sender<ExecRequest>,
+        responses: Streaming<ExecResponse>,
+    ) -> Self {
+        Self {
+            has_input: options.has_input,
+            options,
+            requests,
+            pending: VecDeque::new(),
+            responses,
+            hidden: vec![],
+            input_bytes: 0,
+            is_detached: false,
+            signals: 0,
+        }
+    }
+
+    /// Discards output.
+    pub(crate) fn hide(&mut self, streams: Vec<Stream>) {
+        self.hidden = streams;
+    }
+
+    /// Has a program that draws the whole terminal do so again. Programs only notice changes of its size.
+    pub(crate) fn redraw(&mut self) {
+        if self.options.has_terminal {
+            let size = size();
+            let other = proto::containers::TerminalSize {
+                rows: size.rows + 1,
+                ..size
+            };
+            self.pending.extend([other, size].map(Request::Resize));
+        }
+    }
+
+    /// Transfers input and output until the program has exited or the user detaches from it.
+    pub(crate) async fn run(mut self) -> Result<SessionEnd, Error> {
+        let failed = |error| Error::Failed(format!("failed to use the terminal: {error}"));
+        // A terminal that is closed must end the session.
+        let with_others = self.options.forwards_signals && !self.options.is_raw();
+        let mut notices = Notices::new(with_others).map_err(failed)?;
+        let terminal = self.options.is_raw().then(RawTerminal::enter).transpose();
+        let _terminal = terminal.map_err(failed)?;
+        let mut stdin = tokio::io::stdin();
+        let mut input = vec![0; INPUT_BYTES];
+        let requests = self.requests.clone();
+        loop {
+            let reads_input = self.has_input
+                && self.pending.is_empty()
+                && self.input_bytes < EXEC_INPUT_BYTES_MAX;
+            tokio::select! {
+                response = self.responses.message() => {
+                    if let Some(result) = self.receive(response?)? {
+                        return Ok(match self.is_detached {
+                            true => SessionEnd::Detached,
+                            false => SessionEnd::Exited(result),
+                        });
+                    }
+                }
+                Ok(permit) = requests.reserve(), if !self.pending.is_empty() => {
+                    if let Some(request) = self.pending.pop_front() {
+                        permit.send(message(request));
+                    }
+                }
+                read = stdin.read(&mut input), if reads_input => {
+                    match read {
+                        Ok(count @ 1..) => self.forward(&input[..count]),
+                        Ok(0) | Err(_) => {
+                            self.has_input = false;
+                            self.pending.push_back(Request::CloseInput(CloseInput {}));
+                        }
+                    }
+                }
+                notice = notices.next() => self.handle(notice)?,
+            }
+        }
+    }
+
+    /// Handles a response. Returns the result of the program at its end.
+    fn receive(&mut self, response: Option<ExecResponse>) -> Result<Option<ExecResult>, Error> {
+        let Some(response) = response else {
+            let problem = "the daemon has closed the connection to the program";
+            return Err(Error::Connect(problem.to_owned()));
+        };
+        match response.response {
+            Some(Response::Output(bytes)) => self.print(Stream::Stdout, &bytes)?,
+            Some(Response::Errors(bytes)) => self.print(Stream::Stderr, &bytes)?,
+            Some(Response::InputWritten(bytes)) => {
+                let written = usize::try_from(bytes).unwrap_or(usize::MAX);
+                self.input_bytes = self.input_bytes.saturating_sub(written);
+            }
+            Some(Response::Result(result)) => return Ok(Some(result)),
+            // A response of a newer daemon.
+            None => {}
+        }
+        Ok(None)
+    }
+
+    fn print(&self, stream: Stream, bytes: &[u8]) -> Result<(), Error> {
+        match self.hidden.contains(&stream) {
+            true => Ok(()),
+            false => Ok(output::program(stream, bytes)?),
+        }
+    }
+
+    /// Sends input, without the keys that detach from the program.
+    fn forward(&mut self, input: &[u8]) {
+        let (input, is_detached) = match self.options.is_raw() {
+            true => self.options.detach_keys.filter(input),
+            false => (input.to_owned(), false),
+        };
+        if !input.is_empty() {
+            self.input_bytes += input.len();
+            self.pending.push_back(Request::Input(input));
+        }
+        if is_detached {
+            self.is_detached = true;
+            self.has_input = false;
+            self.pending.push_back(Request::Detach(DetachExec {}));
+        }
+    }
+
+    /// Before pending input, which the program may never read.
+    fn handle(&mut self, notice: Notice) -> Result<(), Error> {
+        let request = match notice {
+            Notice::Resized => Request::Resize(size()),
+            Notice::Signal(signal) => Request::Signal(signal),
+            Notice::Interrupt(signal) => {
+                self.signals += 1;
+                if !self.options.forwards_signals || self.signals > SIGNALS_MAX {
+                    let text = "disconnected from the program";
+                    return Err(Error::Interrupted(text.to_owned()));
+                }
+                Request::Signal(signal)
+            }
+        };
+        self.pending.push_front(request);
+        Ok(())
+    }
+}
+
+/// Creates the requests of a session. The first one is sent with the call.
+fn begin(first: Request) -> (mpsc::Sender<ExecRequest>, ReceiverStream<ExecRequest>) {
+    let (requests, queue) = mpsc::channel(1);
+    drop(requests.try_send(message(first)));
+    (requests, ReceiverStream::new(queue))
+}
+
+pub(crate) fn message(request: Request) -> ExecRequest {
+    ExecRequest {
+        request: Some(request),
+    }
+}
+
+impl SessionEnd {
+    /// Converts the end of a program to that of this command.
+    pub(crate) fn into_exit(self) -> Result<(), Error> {
+        match self {
+            Self::Detached => {
+                output::note("detached: the program continues");
+                Ok(())
+            }
+            Self::Exited(result) if result.exit_code == 0 => Ok(()),
+            Self::Exited(result) => Err(Error::Program {
+                code: u8::try_from(result.exit_code).unwrap_or(u8::MAX),
+                reason: result.error,
+            }),
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Answers from a manager's own copy of the state: on request, or with a warning if it has no leader.
+
+use std::sync::Once;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderValue, Request, Response};
+use tonic::transport::{Channel, Error};
+use tower::Service;
+
+use crate::output::human;
+use crate::output;
+
+/// A channel for the control API.
+#[derive(Clone, Debug)]
+pub(crate) struct ControlChannel {
+    pub(crate) channel: Channel,
+    /// Whether the manager answers without asking the others.
+    pub(crate) permits_stale: bool,
+}
+
+impl Service<Request<Body>> for ControlChannel {
+    type Response = Response<Body>;
+    type Error = Error;
+    type Future = BoxFuture<'static, Result<Self::Response, Error>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        self.channel.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        if self.permits_stale {
+            let value = HeaderValue::from_static("true");
+            request.headers_mut().insert(proto::STALE_KEY, value);
+        }
+        let response = self.channel.call(request);
+        async move {
+            let response = response.await?;
+            let age = response.headers().get(proto::AGE_KEY);
+            if let Some(age) = age.and_then(|age| age.to_str().ok()?.parse().ok()) {
+                static ONCE: Once = Once::new();
+                ONCE.call_once(|| output::note(warning(Duration::from_millis(age))));
+            }
+            Ok(response)
+        }
+        .boxed()
+    }
+}
+
+fn warning(age: Duration) -> String {
+    let cause = match age.is_zero() {
+        true => "the leader does not respond".to_owned(),
+        false => {
+            let time = human::duration(age).to_lowercase();
+            format!("this manager has had no leader for {time}")
+        }
+    };
+    format!("warning: the data can be old, because {cause}")
+}

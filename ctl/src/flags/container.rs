@@ -1,0 +1,81 @@
+//! Flags for containers that `service create`, `service update` and `container run` share.
+
+pub(crate) mod dns;
+pub(crate) mod health;
+pub(crate) mod limits;
+pub(crate) mod lists;
+
+use clap::Args;
+use syntax::security::{self, SecurityOption};
+use types::container_spec::{Signal, WorkingDirectory};
+use types::{ContainerSpec, Text};
+
+use crate::flags::edit::set;
+use crate::flags::parse::amount::bytes;
+
+/// Flags with a single value. A flag that is not given does not change the spec.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct ContainerFlags {
+    /// Username or UID, with optional group
+    #[arg(short, long, value_name = "USER[:GROUP]")]
+    user: Option<String>,
+    /// Working directory inside the container
+    #[arg(short, long, value_name = "PATH")]
+    workdir: Option<Text<WorkingDirectory>>,
+    /// Mount the container's root filesystem as read only
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    read_only: Option<bool>,
+    /// Security option: no-new-privileges, seccomp=FILE, seccomp=unconfined, apparmor=unconfined,
+    /// label=disable or label=type:TYPE
+    #[arg(long, value_name = "OPTION", value_parser = security_option)]
+    security_opt: Vec<SecurityOption>,
+    /// Use an init inside the container to forward signals and reap processes
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    init: Option<bool>,
+    /// Allocate a pseudo-TTY
+    #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    tty: Option<bool>,
+    /// Keep standard input open
+    #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    interactive: Option<bool>,
+    /// Tune host's OOM preferences (-1000 to 1000)
+    #[arg(long, value_name = "NUMBER", allow_hyphen_values = true)]
+    oom_score_adj: Option<i32>,
+    /// Size of /dev/shm [default: 64m]
+    #[arg(long, value_name = "BYTES", value_parser = bytes)]
+    shm_size: Option<u64>,
+    /// Signal to stop the container
+    #[arg(long, value_name = "SIGNAL")]
+    stop_signal: Option<Text<Signal>>,
+}
+
+/// Parses an option, which can name a file of this machine.
+fn security_option(text: &str) -> Result<SecurityOption, String> {
+    security::security_option(text, |path| {
+        std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))
+    })
+}
+
+impl ContainerFlags {
+    /// Whether the container has standard input, and whether it has a terminal.
+    pub(crate) fn streams(&self) -> (bool, bool) {
+        let (input, terminal) = (self.interactive, self.tty);
+        (input.unwrap_or_default(), terminal.unwrap_or_default())
+    }
+
+    /// Applies the given flags to the spec.
+    pub(crate) fn apply(self, container: &mut ContainerSpec) {
+        set(&mut container.user, self.user);
+        set(&mut container.dir, self.workdir);
+        set(&mut container.read_only, self.read_only);
+        for option in self.security_opt {
+            option.apply(&mut container.privileges);
+        }
+        set(&mut container.init, self.init);
+        set(&mut container.tty, self.tty);
+        set(&mut container.open_stdin, self.interactive);
+        set(&mut container.oom_score_adj, self.oom_score_adj);
+        set(&mut container.shm_size_bytes, self.shm_size);
+        set(&mut container.stop_signal, self.stop_signal);
+    }
+}

@@ -1,0 +1,83 @@
+//! Flags and output of commands that remove everything unused.
+
+use clap::{Arg, Args};
+
+use crate::error::Error;
+use crate::flags::filter::{Filter, Filters};
+use crate::output::human;
+use crate::output;
+
+/// `--filter` and `--force`. [`help`] describes the filters.
+#[derive(Args, Debug, Default)]
+pub(crate) struct PruneFlags {
+    #[arg(long = "filter", value_name = "KEY=VALUE")]
+    pub(crate) filters: Vec<Filter>,
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    pub(crate) force: bool,
+}
+
+impl PruneFlags {
+    /// The filters. An unknown key is an error.
+    pub(crate) fn filters(&self, known: &[&str]) -> Result<Filters<'_>, Error> {
+        Ok(Filters::new(&self.filters, known)?)
+    }
+
+    /// The filters as the services of the local node expect them.
+    pub(crate) fn texts(&self) -> Vec<String> {
+        let filters = self.filters.iter();
+        let texts = filters.map(|Filter { key, value }| format!("{key}={value}"));
+        texts.collect()
+    }
+
+    /// Prompts the user for confirmation, unless `--force` is set.
+    pub(crate) fn confirm(&self, what: &str) -> Result<bool, Error> {
+        Ok(self.force || output::confirm(what)?)
+    }
+}
+
+/// Combines `--all` with a filter that has the same effect if its value is `value_for_all`.
+pub(crate) fn selects_all(
+    flag: bool,
+    filters: &Filters<'_>,
+    key: &str,
+    value_for_all: bool,
+) -> Result<bool, Error> {
+    let mut selected = flag.then_some(true);
+    for text in filters.values(key) {
+        let invalid = |problem| Error::Usage(format!("invalid filter {key}={text}: {problem}"));
+        let is_all = match text.to_ascii_lowercase().as_str() {
+            "true" | "1" => value_for_all,
+            "false" | "0" => !value_for_all,
+            _ => return Err(invalid("valid values are true, false, 1, 0")),
+        };
+        if *selected.get_or_insert(is_all) != is_all {
+            return Err(invalid("it contradicts --all or another filter"));
+        }
+    }
+    Ok(selected.unwrap_or(false))
+}
+
+/// Completes the help of a command with the keys of its filters.
+pub(crate) fn help(keys: &str) -> impl FnMut(Arg) -> Arg {
+    move |flag| match flag.get_id().as_str() {
+        "filters" => flag.help(format!("Only remove what matches a filter: {keys}")),
+        _ => flag,
+    }
+}
+
+/// Prints removed objects under a title, as in Docker.
+pub(crate) fn print_deleted(title: &str, names: &[String]) -> Result<(), Error> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    output::line(format!("Deleted {title}:"))?;
+    names.iter().try_for_each(output::line)?;
+    Ok(output::line("")?)
+}
+
+/// Prints the size of all removed files.
+pub(crate) fn print_reclaimed(bytes: u64) -> Result<(), Error> {
+    let size = human::size(bytes);
+    Ok(output::line(format!("Total reclaimed space: {size}"))?)
+}

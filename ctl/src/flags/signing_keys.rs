@@ -1,0 +1,65 @@
+//! Reads the keys that sign and verify images.
+
+use std::io::{IsTerminal as _, Read as _};
+use std::path::Path;
+use std::str::FromStr;
+
+use signature::{KeyError, KeyFile, PrivateKey, PublicKey};
+use types::trust::TrustedKey;
+use zeroize::Zeroizing;
+
+use crate::error::Error;
+use crate::flags::secret_input;
+
+/// The variable with the password of a private key, as for cosign.
+const PASSWORD: &str = "COSIGN_PASSWORD";
+/// Number of bytes that are read of a key file.
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+pub(crate) fn public(path: &Path) -> Result<PublicKey, Error> {
+    parse(path)
+}
+
+/// Reads a private key. Asks for its password if there is no variable with it.
+pub(crate) fn private(path: &Path) -> Result<PrivateKey, Error> {
+    let file: KeyFile = parse(path)?;
+    let password = Zeroizing::new(match std::env::var(PASSWORD) {
+        Ok(password) => password,
+        Err(_) if !file.is_encrypted() => String::new(),
+        Err(_) if std::io::stdin().is_terminal() => secret_input::prompt("password of the key")?,
+        Err(_) => {
+            let problem = format!("{} is encrypted: set {PASSWORD}", path.display());
+            return Err(Error::Usage(problem));
+        }
+    });
+    let key = file.open(password.trim_end_matches(['\r', '\n']));
+    key.map_err(|error| invalid(path, &error))
+}
+
+/// The ID of a key, and the images for which it is trusted.
+pub(crate) fn describe(key: &TrustedKey) -> String {
+    let scope = key.scope.value();
+    let scope = scope.map_or_else(|_| key.scope.to_string(), ToString::to_string);
+    format!("{} for {scope}", id(key))
+}
+
+pub(crate) fn id(key: &TrustedKey) -> String {
+    let key = key.public_key.parse::<PublicKey>();
+    key.map_or_else(|_| "unknown".to_owned(), |key| key.id())
+}
+
+fn parse<T: FromStr<Err = KeyError>>(path: &Path) -> Result<T, Error> {
+    let mut bytes = Zeroizing::new(Vec::new());
+    let file = std::fs::File::open(path);
+    let read = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map_err(|source| Error::File {
+        path: path.to_owned(),
+        source,
+    })?;
+    let text = std::str::from_utf8(&bytes).unwrap_or_default();
+    text.parse().map_err(|error| invalid(path, &error))
+}
+
+fn invalid(path: &Path, error: &KeyError) -> Error {
+    Error::Failed(format!("{}: {error}", path.display()))
+}

@@ -1,0 +1,52 @@
+//! The time limit of commands that wait for the swarm.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use clap::Args;
+use tokio::time::Instant;
+
+use crate::error::Error;
+use crate::output::human::go_duration;
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct WaitTimeout {
+    /// Wait at most this long, then exit with 1; the operation continues [default: 0, no limit]
+    #[arg(long, value_name = "DURATION", value_parser = parse)]
+    wait_timeout: Option<Duration>,
+}
+
+impl WaitTimeout {
+    pub(crate) fn is_set(self) -> bool {
+        self.wait_timeout.is_some()
+    }
+
+    /// Waits until the time is over. `check` is the command that shows the progress afterwards.
+    pub(crate) async fn limit<T>(
+        self,
+        wait: impl Future<Output = Result<T, Error>>,
+        check: &str,
+    ) -> Result<T, Error> {
+        // A command that waits for several services has one limit for all of them.
+        static START: OnceLock<Instant> = OnceLock::new();
+        let wait = Box::pin(wait);
+        let Some(limit) = self.wait_timeout.filter(|limit| !limit.is_zero()) else {
+            return wait.await;
+        };
+        let left = limit.saturating_sub(START.get_or_init(Instant::now).elapsed());
+        tokio::time::timeout(left, wait).await.unwrap_or_else(|_| {
+            Err(Error::Failed(format!(
+                "timed out after {}: the operation continues; use `swarmctl {check}` to check progress",
+                go_duration(limit)
+            )))
+        })
+    }
+}
+
+/// Parses a duration, or seconds as in Docker Compose.
+fn parse(text: &str) -> Result<Duration, String> {
+    match text.parse::<u32>() {
+        Ok(seconds) => Ok(Duration::from_secs(seconds.into())),
+        Err(_) => types::duration::parse(text),
+    }
+}

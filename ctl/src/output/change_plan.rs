@@ -1,0 +1,148 @@
+//! Shows what a command would do: the changes of objects and tasks.
+
+use clap::Args;
+use types::ChangePlan;
+use types::change_plan::{ObjectEffect, ObjectPlan, TaskEffect};
+
+use crate::error::Error;
+use crate::output::format::{Format, json, print_objects};
+use crate::output::{self, push_line};
+use crate::output::table::table;
+
+/// Maximum number of tasks in the text output.
+const TASKS_SHOWN_MAX: usize = 50;
+
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct PlanFlags {
+    /// Show what would change, stop and start, without doing it
+    #[arg(long)]
+    pub(crate) plan: bool,
+    /// Format of the plan: json or a template, such as '{{len .Tasks}}'
+    #[arg(long, value_name = "FORMAT", requires = "plan")]
+    format: Option<Format>,
+}
+
+impl PlanFlags {
+    pub(crate) fn print(&self, plan: Option<proto::control::ChangePlan>) -> Result<(), Error> {
+        let plan = ChangePlan::try_from(plan.unwrap_or_default())?;
+        print(&plan, self.format.as_ref())
+    }
+}
+
+pub(crate) fn print(plan: &ChangePlan, format: Option<&Format>) -> Result<(), Error> {
+    match format {
+        None => Ok(output::write(&text(plan))?),
+        format => print_objects(&[json(plan)], format),
+    }
+}
+
+fn text(plan: &ChangePlan) -> String {
+    let mut page = String::new();
+    for warning in &plan.warnings {
+        push_line(&mut page, format!("warning: {warning}"));
+    }
+    for object in &plan.objects {
+        push_object(&mut page, object);
+    }
+    let count = |effect| plan.tasks.iter().filter(|it| it.effect == effect).count();
+    if !plan.tasks.is_empty() {
+        let header = ["TASK", "EFFECT", "NODE", "REASON"].map(str::to_owned);
+        let mut rows = vec![header.to_vec()];
+        for task in plan.tasks.iter().take(TASKS_SHOWN_MAX) {
+            let effect = match task.effect {
+                TaskEffect::Stop => "stop",
+                TaskEffect::Start => "start",
+                TaskEffect::Wait => "wait",
+            };
+            let cells = [&task.name, effect, &task.node, &task.reason];
+            rows.push(
+                cells
+                    .map(|it| types::escape::value(it).into_owned())
+                    .to_vec(),
+            );
+        }
+        page.push('\n');
+        page.push_str(&table(&rows));
+        if let Some(more @ 1..) = plan.tasks.len().checked_sub(TASKS_SHOWN_MAX) {
+            push_line(&mut page, format!("... and {more} more: use --format json"));
+        }
+    }
+    let (stops, starts) = (count(TaskEffect::Stop), count(TaskEffect::Start));
+    let (waits, kept) = (count(TaskEffect::Wait), plan.kept_tasks);
+    let sum = format!("\nTasks: {starts} start, {stops} stop, {waits} wait, {kept} continue.");
+    page.push_str(&sum);
+    page.push_str(" Nothing was changed.\n");
+    page
+}
+
+fn push_object(page: &mut String, object: &ObjectPlan) {
+    let effect = match object.effect {
+        ObjectEffect::Keep => "unchanged",
+        ObjectEffect::Create => "created",
+        ObjectEffect::Update => "updated",
+        ObjectEffect::Remove => "removed",
+    };
+    push_line(page, format!("{} {}: {effect}", object.kind, object.name));
+    for change in &object.fields {
+        let field = &change.field;
+        let line = match (&change.old, &change.new) {
+            (Some(old), Some(new)) => format!("  ~ {field}: {old} -> {new}"),
+            (Some(old), None) => format!("  - {field}: {old}"),
+            (None, new) => format!("  + {field}: {}", new.as_deref().unwrap_or_default()),
+        };
+        push_line(page, line);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::change_plan::{FieldChange, TaskPlan};
+
+    use super::*;
+
+    #[test]
+    fn text_names_changes_and_reasons() {
+        let task = |name: &str, effect, node: &str, reason: &str| TaskPlan {
+            name: name.to_owned(),
+            effect,
+            node: node.to_owned(),
+            reason: reason.to_owned(),
+        };
+        let change = |field: &str, old: Option<&str>, new: Option<&str>| FieldChange {
+            field: field.to_owned(),
+            old: old.map(str::to_owned),
+            new: new.map(str::to_owned),
+        };
+        let plan = ChangePlan {
+            objects: vec![ObjectPlan {
+                kind: "service".to_owned(),
+                name: "web".to_owned(),
+                effect: ObjectEffect::Update,
+                fields: vec![
+                    change("Image", Some("web:1"), Some("web:2\x1b[2J")),
+                    change("Env", None, Some("A=1")),
+                    change("Env", Some("B=1"), None),
+                ],
+            }],
+            tasks: vec![
+                task("web.1", TaskEffect::Stop, "n1", ""),
+                task("web.1", TaskEffect::Wait, "", "no suitable node"),
+            ],
+            kept_tasks: 2,
+            warnings: vec![],
+        };
+        assert_eq!(
+            text(&plan),
+            "service web: updated\n\
+             \x20 ~ Image: web:1 -> web:2\\u001b[2J\n\
+             \x20 + Env: A=1\n\
+             \x20 - Env: B=1\n\
+             \n\
+             TASK      EFFECT    NODE      REASON\n\
+             web.1     stop      n1\n\
+             web.1     wait                no suitable node\n\
+             \n\
+             Tasks: 0 start, 1 stop, 1 wait, 2 continue. Nothing was changed.\n"
+        );
+    }
+}

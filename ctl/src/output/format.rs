@@ -1,0 +1,325 @@
+//! `--format`, and the output of lists and objects.
+
+use std::str::FromStr;
+
+use serde::Serialize;
+use serde_json::{Map, Value};
+use types::{Labels, escape};
+
+use crate::error::Error;
+use crate::output;
+use crate::output::table::table;
+use template::{Template, TemplateError};
+
+#[derive(Clone, Debug)]
+pub(crate) enum Format {
+    /// `table`, or `table {{…}}\t{{…}}`.
+    Table(Option<Template>),
+    /// `json`: one object per line.
+    Json,
+    /// Any other text: a template with one line per object.
+    Template(Template),
+}
+
+impl FromStr for Format {
+    type Err = TemplateError;
+
+    fn from_str(text: &str) -> Result<Self, TemplateError> {
+        match text.strip_prefix("table") {
+            Some("") => return Ok(Self::Table(None)),
+            Some(rest) if rest.starts_with([' ', '\t', '\\']) => {
+                return Ok(Self::Table(Some(parse(rest.trim_start())?)));
+            }
+            Some(_) | None => {}
+        }
+        if text == "json" {
+            Ok(Self::Json)
+        } else {
+            parse(text).map(Self::Template)
+        }
+    }
+}
+
+/// Parses a template. Converts the sequences `\t` and `\n` to a tab and a line break, because shells
+/// pass them unchanged.
+fn parse(text: &str) -> Result<Template, TemplateError> {
+    Template::parse(&text.replace("\\t", "\t").replace("\\n", "\n"))
+}
+
+/// A row of a list: values by their template names.
+pub(crate) type Row = Map<String, Value>;
+
+/// Column of a list: template name, table header and visibility.
+pub(crate) struct Column {
+    pub(crate) name: &'static str,
+    pub(crate) header: &'static str,
+    visibility: Visibility,
+}
+
+/// The outputs that contain a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Visibility {
+    Everywhere,
+    TableOnly,
+    TemplatesOnly,
+}
+
+/// A column for the default table and for templates.
+pub(crate) const fn shown(name: &'static str, header: &'static str) -> Column {
+    Column {
+        name,
+        header,
+        visibility: Visibility::Everywhere,
+    }
+}
+
+/// A column for the default table only, which combines other columns.
+pub(crate) const fn table_only(name: &'static str, header: &'static str) -> Column {
+    Column {
+        name,
+        header,
+        visibility: Visibility::TableOnly,
+    }
+}
+
+/// A column for templates only.
+pub(crate) const fn hidden(name: &'static str, header: &'static str) -> Column {
+    Column {
+        name,
+        header,
+        visibility: Visibility::TemplatesOnly,
+    }
+}
+
+/// Creates a row from columns and their values, in the same order.
+pub(crate) fn row<const N: usize>(columns: &[Column; N], values: [Value; N]) -> Row {
+    let mut pairs: Vec<_> = columns
+        .iter()
+        .map(|column| column.name.to_owned())
+        .zip(values)
+        .collect();
+    // The keys of a JSON row are sorted, as in Docker.
+    pairs.sort_by(|a, b| a.0.cmp(&b.0));
+    pairs.into_iter().collect()
+}
+
+/// Labels in a list: `name=value,name=value`.
+pub(crate) fn labels(labels: &Labels) -> Value {
+    let pairs = labels.iter().map(|(name, value)| format!("{name}={value}"));
+    pairs.collect::<Vec<_>>().join(",").into()
+}
+
+/// Prints a list: only the IDs or names, with the given format, or as a table.
+pub(crate) fn print_list(
+    columns: &[Column],
+    rows: Vec<Row>,
+    format: Option<&Format>,
+    quiet: bool,
+) -> Result<(), Error> {
+    Ok(output::write(&list(columns, rows, format, quiet)?)?)
+}
+
+/// The text of a list.
+pub(crate) fn list(
+    columns: &[Column],
+    mut rows: Vec<Row>,
+    format: Option<&Format>,
+    quiet: bool,
+) -> Result<String, Error> {
+    if !matches!(format, None | Some(Format::Table(None))) {
+        for column in columns
+            .iter()
+            .filter(|column| column.visibility == Visibility::TableOnly)
+        {
+            rows.iter_mut()
+                .for_each(|row| drop(row.shift_remove(column.name)));
+        }
+    }
+    if !matches!(format, Some(Format::Json)) {
+        // A line break or tab in a value must not look like another row or column.
+        for value in rows.iter_mut().flat_map(Row::values_mut) {
+            if let Value::String(text) = value {
+                *text = escape::value(text).into_owned();
+            }
+        }
+    }
+    let cell = |row: &Row, name: &str| match row.get(name) {
+        Some(Value::String(text)) => text.clone(),
+        Some(Value::Null) | None => String::new(),
+        Some(other) => other.to_string(),
+    };
+    let lines = |lines: Vec<String>| lines.into_iter().map(|line| line + "\n").collect();
+    if quiet {
+        let has = |name: &&str| columns.iter().any(|column| column.name == *name);
+        // Some objects have no ID, and registries have no name either.
+        let first = columns.first().map_or("", |column| column.name);
+        let key = ["ID", "Name"].into_iter().find(has).unwrap_or(first);
+        return Ok(lines(rows.iter().map(|row| cell(row, key)).collect()));
+    }
+    match format {
+        None | Some(Format::Table(None)) => {
+            let shown = || {
+                columns
+                    .iter()
+                    .filter(|column| column.visibility != Visibility::TemplatesOnly)
+            };
+            let mut cells = vec![shown().map(|column| column.header.to_owned()).collect()];
+            for row in &rows {
+                cells.push(shown().map(|column| cell(row, column.name)).collect());
+            }
+            Ok(table(&cells))
+        }
+        Some(Format::Table(Some(template))) => {
+            let headers: Row = columns
+                .iter()
+                .map(|column| (column.name.to_owned(), Value::from(column.header)))
+                .collect();
+            let mut cells = vec![];
+            for row in std::iter::once(headers).chain(rows) {
+                let line = template.execute(&Value::Object(row))?;
+                cells.push(line.split('\t').map(str::to_owned).collect());
+            }
+            Ok(table(&cells))
+        }
+        Some(Format::Json) => Ok(lines(
+            rows.into_iter()
+                .map(|row| Value::Object(row).to_string())
+                .collect(),
+        )),
+        Some(Format::Template(template)) => {
+            let executed = rows
+                .into_iter()
+                .map(|row| template.execute(&Value::Object(row)));
+            Ok(lines(executed.collect::<Result<_, _>>()?))
+        }
+    }
+}
+
+/// Prints objects: a JSON array with an indent of four spaces, or each object with the given
+/// format.
+pub(crate) fn print_objects(objects: &[Value], format: Option<&Format>) -> Result<(), Error> {
+    Ok(output::write(&self::objects(objects, format)?)?)
+}
+
+/// The text of objects.
+pub(crate) fn objects(objects: &[Value], format: Option<&Format>) -> Result<String, Error> {
+    let mut out = String::new();
+    match format {
+        None => {
+            let indent = serde_json::ser::PrettyFormatter::with_indent(b"    ");
+            let mut bytes = vec![];
+            let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, indent);
+            objects
+                .serialize(&mut serializer)
+                .expect("JSON values can be serialized");
+            out.push_str(&String::from_utf8_lossy(&bytes));
+            out.push('\n');
+        }
+        Some(Format::Json) => {
+            for object in objects {
+                out.push_str(&object.to_string());
+                out.push('\n');
+            }
+        }
+        Some(Format::Template(template)) => {
+            for object in objects {
+                out.push_str(&template.execute(object)?);
+                out.push('\n');
+            }
+        }
+        Some(Format::Table(_)) => {
+            return Err(Error::Usage(
+                "table format is not available for objects: use json or a template".to_owned(),
+            ));
+        }
+    }
+    Ok(out)
+}
+
+/// An object as JSON, with the field names of Docker's API.
+pub(crate) fn json(object: impl Serialize) -> Value {
+    serde_json::to_value(object).expect("all map keys are strings")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const COLUMNS: [Column; 3] = [
+        shown("ID", "ID"),
+        shown("Name", "NAME"),
+        hidden("Leader", "LEADER"),
+    ];
+
+    fn rows() -> Vec<Row> {
+        vec![
+            row(&COLUMNS, ["a1".into(), "web".into(), true.into()]),
+            row(&COLUMNS, ["b2".into(), "api".into(), false.into()]),
+        ]
+    }
+
+    fn show(format: &str) -> String {
+        let format = (!format.is_empty()).then(|| format.parse::<Format>());
+        match format.transpose() {
+            Ok(format) => list(&COLUMNS, rows(), format.as_ref(), false)
+                .unwrap_or_else(|error| format!("! {error}")),
+            Err(error) => format!("! {error}"),
+        }
+    }
+
+    #[test]
+    fn lists_follow_format() {
+        let plain = "ID        NAME\na1        web\nb2        api\n";
+        for (format, expected) in [
+            ("", plain),
+            ("table", plain),
+            (
+                "table {{.Name}}\\t{{.Leader}}",
+                "NAME      LEADER\nweb       true\napi       false\n",
+            ),
+            (
+                "json",
+                "{\"ID\":\"a1\",\"Leader\":true,\"Name\":\"web\"}\n\
+                 {\"ID\":\"b2\",\"Leader\":false,\"Name\":\"api\"}\n",
+            ),
+            ("{{.Name}}\\t{{.ID}}", "web\ta1\napi\tb2\n"),
+            (
+                "{{.Nope}}",
+                "! template: no field .Nope: valid fields are ID, Leader, Name (at character 3)",
+            ),
+            (
+                "{{",
+                "! template: \"{{\" is not closed by \"}}\" (at character 1)",
+            ),
+        ] {
+            assert_eq!(show(format), expected, "{format}");
+        }
+    }
+
+    #[test]
+    fn quiet_lists_have_ids_or_names() {
+        let quiet = |columns: &[Column]| list(columns, rows(), None, true).unwrap();
+        assert_eq!(quiet(&COLUMNS), "a1\nb2\n");
+        assert_eq!(quiet(&COLUMNS[1..]), "web\napi\n");
+        assert_eq!(quiet(&COLUMNS[2..]), "true\nfalse\n");
+    }
+
+    #[test]
+    fn objects_keep_field_order() {
+        let object = [json!({"ID": "a", "Agent": {"B": 1, "A": []}})];
+        assert_eq!(
+            objects(&object, None).unwrap(),
+            "[\n    {\n        \"ID\": \"a\",\n        \"Agent\": {\n            \"B\": 1,\n            \
+             \"A\": []\n        }\n    }\n]\n"
+        );
+        let format = "{{.Agent.B}}".parse().unwrap();
+        assert_eq!(objects(&object, Some(&format)).unwrap(), "1\n");
+        assert_eq!(
+            objects(&object, Some(&Format::Json)).unwrap(),
+            "{\"ID\":\"a\",\"Agent\":{\"B\":1,\"A\":[]}}\n"
+        );
+        assert!(objects(&object, Some(&Format::Table(None))).is_err());
+    }
+}

@@ -1,0 +1,40 @@
+//! Reads and prints objects in the format of Docker's API.
+
+use proto::containers::InspectRequest;
+use serde_json::Value;
+
+use crate::connection::connect::Containers;
+use crate::error::Error;
+use crate::output::format::{Format, print_objects};
+
+/// Prints the objects with these keys. A missing one does not hide the others.
+pub(crate) async fn print_each(
+    keys: Vec<String>,
+    format: Option<&Format>,
+    mut find: impl AsyncFnMut(String) -> Result<Value, Error>,
+) -> Result<(), Error> {
+    let (mut objects, mut errors) = (vec![], vec![]);
+    for key in keys {
+        match find(key).await {
+            Ok(object) => objects.push(object),
+            Err(error) => errors.push(error),
+        }
+    }
+    print_objects(&objects, format)?;
+    Error::join(errors)
+}
+
+/// Describes the program of a container, wherever it runs.
+pub(crate) async fn container(
+    containers: &mut Containers,
+    with_size: bool,
+) -> Result<Value, Error> {
+    let response = containers.inspect(InspectRequest { with_size }).await?;
+    parse(&response.into_inner().json)
+}
+
+/// Parses an object that the daemon describes in the format of Docker's API.
+pub(crate) fn parse(json: &str) -> Result<Value, Error> {
+    let invalid = |error| Error::Failed(format!("invalid JSON in the daemon's response: {error}"));
+    serde_json::from_str(json).map_err(invalid)
+}

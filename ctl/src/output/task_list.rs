@@ -1,0 +1,225 @@
+//! Task lists of `service ps` and `node ps`. The task that should run in a slot comes first. The others
+//! follow with the prefix ` \_ `, newest first.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use proto::control::{ListNodesRequest, ListTasksRequest};
+use types::network::PublishedPort;
+use types::node::{NodeState, NodeStatus};
+use types::{Node, NodeId, Task, Timestamp, filter};
+
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::flags::filter::checked;
+use crate::output::format::{Column, Format, Row, row, shown};
+use crate::flags::list::{ListFlags, help};
+use crate::output::{human, natural};
+
+const COLUMNS: [Column; 8] = [
+    shown("ID", "ID"),
+    shown("Name", "NAME"),
+    shown("Image", "IMAGE"),
+    shown("Node", "NODE"),
+    shown("DesiredState", "DESIRED STATE"),
+    shown("CurrentState", "CURRENT STATE"),
+    shown("Error", "ERROR"),
+    shown("Ports", "PORTS"),
+];
+
+/// Maximum lengths of an ID and an error in tables.
+const ID_LEN: usize = 12;
+const ERROR_LEN: usize = 30;
+
+/// Output options of task lists.
+#[derive(Args, Debug)]
+#[command(mut_args(help("id, name, node or desired-state", "{{.ID}} {{.Name}}")))]
+pub(crate) struct TaskListOptions {
+    #[command(flatten)]
+    list: ListFlags,
+    /// Do not map IDs to names
+    #[arg(long)]
+    no_resolve: bool,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+}
+
+impl TaskListOptions {
+    /// Fetches and prints the tasks of these services, or on these nodes.
+    pub(crate) async fn print(
+        &self,
+        connection: &Connection,
+        services: Vec<String>,
+        nodes: Vec<String>,
+    ) -> Result<(), Error> {
+        let request = ListTasksRequest {
+            services,
+            nodes,
+            filters: checked(&self.list.filters, filter::TASK)?,
+        };
+        let mut control = connection.control();
+        let tasks = control
+            .list_tasks(request)
+            .await?
+            .into_inner()
+            .tasks
+            .into_iter()
+            .map(Task::try_from)
+            .collect::<Result<Vec<_>, _>>()?;
+        let list = control
+            .list_nodes(ListNodesRequest::default())
+            .await?
+            .into_inner()
+            .nodes;
+        let mut nodes = Nodes::default();
+        for view in list {
+            if let Some(node) = view.node {
+                let node = Node::try_from(node)?;
+                nodes.0.insert(node.id, (node.hostname(), node.status));
+            }
+        }
+        let rows = self.rows(tasks, &nodes, Timestamp::now());
+        self.list.print(&COLUMNS, rows)
+    }
+
+    fn rows(&self, tasks: Vec<Task>, nodes: &Nodes, now: Timestamp) -> Vec<Row> {
+        // Unassigned tasks of a global service have the same name.
+        let mut tasks: Vec<(String, Task)> =
+            tasks.into_iter().map(|task| (task.name(), task)).collect();
+        tasks.sort_by(|(name_a, a), (name_b, b)| {
+            natural::order(name_a, name_b)
+                // After a rollback, it can be older than the tasks that have failed.
+                .then(b.is_runnable().cmp(&a.is_runnable()))
+                .then(b.meta.created_at.cmp(&a.meta.created_at))
+                .then(b.meta.version.cmp(&a.meta.version))
+        });
+        let mut previous = None;
+        let mut rows = vec![];
+        for (name, task) in tasks {
+            let older = previous.as_ref() == Some(&name);
+            rows.push(self.row(&task, &name, older, nodes, now));
+            previous = Some(name);
+        }
+        rows
+    }
+
+    fn row(&self, task: &Task, name: &str, older: bool, nodes: &Nodes, now: Timestamp) -> Row {
+        // Templates receive the name without prefix.
+        let indent = older && matches!(self.list.format, None | Some(Format::Table(_)));
+        let node = match task.node_id {
+            Some(id) if self.no_resolve => id.to_string(),
+            Some(id) => nodes.name(id),
+            None => String::new(),
+        };
+        let mut id = task.id.to_string();
+        if !self.no_trunc && !self.list.quiet {
+            id.truncate(ID_LEN);
+        }
+        let image = match self.no_trunc {
+            true => &*task.spec.container.image,
+            false => without_digest(&task.spec.container.image),
+        };
+        let state = format!(
+            "{} {}",
+            capital(task.status.state.as_str()),
+            human::ago(now, task.status.timestamp).to_lowercase()
+        );
+        row(
+            &COLUMNS,
+            [
+                id.into(),
+                if indent {
+                    format!(" \\_ {name}")
+                } else {
+                    name.to_owned()
+                }
+                .into(),
+                image.into(),
+                node.into(),
+                capital(task.desired_state.as_str()).into(),
+                format!("{}{}", state.trim_end(), nodes.doubt(task)).into(),
+                self.error(&task.status.err).into(),
+                ports(task).into(),
+            ],
+        )
+    }
+
+    fn error(&self, err: &str) -> String {
+        let err = err.replace(['\n', '\r'], " ");
+        match err.chars().count() {
+            0 => String::new(),
+            count if self.no_trunc || count <= ERROR_LEN => format!("\"{err}\""),
+            _ => format!("\"{}…\"", truncate(&err, ERROR_LEN - 1)),
+        }
+    }
+}
+
+/// Published ports of the node that forward to this task only, such as `*:32768->80/tcp`.
+fn ports(task: &Task) -> String {
+    let container = task.status.container_status.iter();
+    let opened = container.flat_map(|container| &container.ports);
+    let texts: Vec<String> = opened
+        .map(|port| {
+            let at = port.host_ip.map_or("*".to_owned(), |ip| match ip {
+                std::net::IpAddr::V4(ip) => ip.to_string(),
+                std::net::IpAddr::V6(ip) => format!("[{ip}]"),
+            });
+            let PublishedPort {
+                published_port,
+                target_port,
+                protocol,
+                ..
+            } = port;
+            format!("{at}:{published_port}->{target_port}/{protocol}")
+        })
+        .collect();
+    texts.join(",")
+}
+
+/// Hostnames and statuses by node ID.
+#[derive(Debug, Default)]
+struct Nodes(BTreeMap<NodeId, (String, NodeStatus)>);
+
+impl Nodes {
+    /// The hostname of a node, or the ID if the node was removed.
+    fn name(&self, id: NodeId) -> String {
+        let node = self.0.get(&id);
+        node.map_or_else(|| id.to_string(), |(name, _)| name.clone())
+    }
+
+    /// A remark if the state of a task is only the last one that its node has reported.
+    fn doubt(&self, task: &Task) -> &'static str {
+        let node = task.node_id.and_then(|id| self.0.get(&id));
+        let Some((_, status)) = node.filter(|_| task.holds_resources()) else {
+            return "";
+        };
+        match status.state {
+            NodeState::Down => " (node down)",
+            _ if status.is_unreachable => " (node unreachable)",
+            NodeState::Disconnected => " (node disconnected)",
+            NodeState::Unknown | NodeState::Ready => "",
+        }
+    }
+}
+
+/// The first `len` characters of a text.
+pub(crate) fn truncate(text: &str, len: usize) -> String {
+    text.chars().take(len).collect()
+}
+
+/// Capitalizes the first letter.
+pub(crate) fn capital(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().map_or_else(String::new, |first| {
+        first.to_uppercase().collect::<String>() + chars.as_str()
+    })
+}
+
+/// An image without its digest, which is too long for tables.
+pub(crate) fn without_digest(image: &str) -> &str {
+    image.split_once('@').map_or(image, |(name, _)| name)
+}
+
+#[cfg(test)]
+mod tests;

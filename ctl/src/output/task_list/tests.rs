@@ -1,0 +1,157 @@
+//! Tests for the output of task lists.
+
+use std::sync::Arc;
+
+use types::{
+    ContainerSpec, Meta, NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
+};
+
+use super::*;
+use crate::output::format::list;
+
+fn task(number: u128, slot: u64, created: u64, state: TaskState, desired: TaskState) -> Task {
+    let at = Timestamp::from_secs(created);
+    let container = ContainerSpec {
+        image: "web:1@sha256:00".into(),
+        ..ContainerSpec::default()
+    };
+    Task {
+        meta: Meta {
+            version: Version { index: created },
+            created_at: at,
+            updated_at: at,
+        },
+        slot,
+        node_id: (state >= TaskState::Assigned).then(|| NodeId::from_number(1 + number % 2)),
+        spec: Arc::new(TaskSpec {
+            container,
+            ..TaskSpec::default()
+        }),
+        status: TaskStatus {
+            state,
+            timestamp: at,
+            ..TaskStatus::default()
+        },
+        desired_state: desired,
+        ..types::testing::task(number << 70)
+    }
+}
+
+fn options(no_trunc: bool, format: Option<&str>) -> TaskListOptions {
+    TaskListOptions {
+        list: ListFlags {
+            format: format.map(|format| format.parse().unwrap()),
+            ..ListFlags::default()
+        },
+        no_resolve: false,
+        no_trunc,
+    }
+}
+
+fn tasks() -> Vec<Task> {
+    let mut failed = task(1, 2, 100, TaskState::Failed, TaskState::Shutdown);
+    failed.status.err = "task: non-zero exit (137): the kernel ran out of memory".into();
+    let mut waiting = task(4, 10, 140, TaskState::Pending, TaskState::Running);
+    waiting.status.err = "no suitable node (x)".into();
+    vec![
+        waiting,
+        failed,
+        task(2, 2, 110, TaskState::Running, TaskState::Running),
+        task(3, 1, 120, TaskState::Running, TaskState::Running),
+    ]
+}
+
+fn nodes() -> Nodes {
+    Nodes(BTreeMap::from([(
+        NodeId::from_number(1),
+        ("alpha".to_owned(), NodeStatus::default()),
+    )]))
+}
+
+fn show(options: &TaskListOptions) -> String {
+    let rows = options.rows(tasks(), &nodes(), Timestamp::from_secs(160));
+    list(&COLUMNS, rows, options.list.format.as_ref(), false).unwrap()
+}
+
+#[test]
+fn slots_show_their_newest_task_first() {
+    let shown = show(&options(false, None));
+    // The first digits of the test IDs are equal.
+    let id = |number: u128| truncate(TaskId::from_number(number << 70).as_str(), 12);
+    let expected = [
+        "ID             NAME        IMAGE     NODE                        DESIRED STATE   \
+         CURRENT STATE               ERROR                              PORTS"
+            .to_owned(),
+        format!(
+            "{}   web.1       web:1     0000000000000000000000002   Running         Running 40 \
+             seconds ago",
+            id(3)
+        ),
+        format!(
+            "{}   web.2       web:1     alpha                       Running         Running 50 \
+             seconds ago",
+            id(2)
+        ),
+        format!(
+            "{}    \\_ web.2   web:1     0000000000000000000000002   Shutdown        Failed about a \
+             minute ago   \"task: non-zero exit (137): th…\"",
+            id(1)
+        ),
+        format!(
+            "{}   web.10      web:1                                 Running         Pending 20 \
+             seconds ago      \"no suitable node (x)\"",
+            id(4)
+        ),
+    ];
+    assert_eq!(shown.lines().collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn no_trunc_shows_full_text() {
+    let shown = show(&options(true, None));
+    assert!(shown.contains("web:1@sha256:00"), "{shown}");
+    assert!(shown.contains("the kernel ran out of memory"), "{shown}");
+    assert!(
+        shown.contains(TaskId::from_number(1 << 70).as_str()),
+        "{shown}"
+    );
+}
+
+#[test]
+fn template_names_have_no_prefix() {
+    let shown = show(&options(false, Some("{{.Name}} {{.CurrentState}}")));
+    assert_eq!(
+        shown,
+        "web.1 Running 40 seconds ago\nweb.2 Running 50 seconds ago\nweb.2 Failed about a minute \
+         ago\nweb.10 Pending 20 seconds ago\n"
+    );
+}
+
+#[test]
+fn running_task_heads_its_slot_and_shows_a_lost_node() {
+    let options = options(false, Some("{{.CurrentState}}"));
+    for (state, is_unreachable, remark) in [
+        (NodeState::Ready, false, ""),
+        (NodeState::Unknown, false, ""),
+        (NodeState::Unknown, true, " (node unreachable)"),
+        (NodeState::Disconnected, false, " (node disconnected)"),
+        (NodeState::Down, false, " (node down)"),
+    ] {
+        let status = NodeStatus {
+            state,
+            is_unreachable,
+            ..NodeStatus::default()
+        };
+        let nodes = Nodes([(NodeId::from_number(1), (String::new(), status))].into());
+        // An update has failed beside the task that it was to replace.
+        let tasks = vec![
+            task(4, 1, 140, TaskState::Failed, TaskState::Shutdown),
+            task(2, 1, 120, TaskState::Running, TaskState::Running),
+        ];
+        let rows = options.rows(tasks, &nodes, Timestamp::from_secs(160));
+        assert_eq!(
+            list(&COLUMNS, rows, options.list.format.as_ref(), false).unwrap(),
+            format!("Running 40 seconds ago{remark}\nFailed 20 seconds ago\n")
+        );
+    }
+}

@@ -52,8 +52,8 @@ enum Command {
     JoinToken(swarm::join_token::JoinToken),
     Update(swarm::update::Update),
     Unlock(swarm::unlock::Unlock),
-    Backup(backup::Backup),
-    Restore(backup::restore::Restore),
+    Backup(seal::backup::Backup),
+    Restore(seal::backup::restore::Restore),
     UnlockKey(swarm::unlock_key::UnlockKey),
     /// Manage the swarm
     Swarm {

@@ -26,7 +26,7 @@ pub enum Error {
     Worker(#[from] worker::Error),
     /// The stored events could not be encrypted with another key.
     #[error(transparent)]
-    Events(#[from] durable::FileError),
+    Events(#[from] files::FileError),
     /// The node is already in a swarm.
     #[error(
         "this node is already part of a swarm: use `swarmctl leave` to leave it before joining \

@@ -48,7 +48,7 @@ pub enum Error {
     },
     /// A newer version has written the files.
     #[error(transparent)]
-    Format(#[from] durable::FileError),
+    Format(#[from] files::FileError),
     /// The settings are corrupted.
     #[error("cannot read {}", path.display())]
     Settings {
@@ -112,7 +112,7 @@ pub struct StateDir {
 impl StateDir {
     /// Opens and locks the directory, which is created with mode 0700 if missing.
     pub fn open(path: &Path, run_dir: &Path) -> Result<Self, Error> {
-        durable::create_private_dir(path).map_err(io_error("create", path))?;
+        files::create_private_dir(path).map_err(io_error("create", path))?;
         make_open_dir(run_dir)?;
         if !is_in_memory(run_dir) {
             tracing::warn!(
@@ -121,7 +121,7 @@ impl StateDir {
             );
         }
         let lock = path.join(LOCK);
-        let Some(file) = durable::lock(&lock).map_err(io_error("lock", &lock))? else {
+        let Some(file) = files::lock(&lock).map_err(io_error("lock", &lock))? else {
             return Err(Error::InUse(path.to_owned()));
         };
         let this = Self {
@@ -130,9 +130,9 @@ impl StateDir {
             lock: Mutex::new(Some(file)),
         };
         let worker = this.containers();
-        durable::create_private_dir(&worker).map_err(io_error("create", &worker))?;
-        durable::require_format(&worker, WORKER_FORMAT)?;
-        durable::require_format(run_dir, RUN_FORMAT)?;
+        files::create_private_dir(&worker).map_err(io_error("create", &worker))?;
+        files::require_format(&worker, WORKER_FORMAT)?;
+        files::require_format(run_dir, RUN_FORMAT)?;
         this.move_agent_files()?;
         Ok(this)
     }
@@ -145,11 +145,11 @@ impl StateDir {
         let modified = |path: &Path| fs::metadata(path).and_then(|it| it.modified()).ok();
         if modified(&previous) > modified(&current) {
             let dir = self.agent();
-            durable::create_private_dir(&dir).map_err(io_error("create", &dir))?;
+            files::create_private_dir(&dir).map_err(io_error("create", &dir))?;
             fs::rename(&previous, &current).map_err(io_error("move", &previous))?;
         }
         for path in [previous, self.containers().join("managers")] {
-            durable::remove(&path).map_err(io_error("remove", &path))?;
+            files::remove(&path).map_err(io_error("remove", &path))?;
         }
         Ok(())
     }
@@ -227,7 +227,7 @@ impl StateDir {
             path: path.clone(),
             source,
         })?;
-        durable::replace(&path, &text).map_err(io_error("write", &path))
+        files::replace(&path, &text).map_err(io_error("write", &path))
     }
 
     /// Removes the Raft log and snapshot.
@@ -243,7 +243,7 @@ impl StateDir {
     pub fn archive(&self) -> Result<(), Error> {
         let (copy, unfinished) = (self.path.join(REMOVED), self.path.join("removed.tmp"));
         remove_tree(&unfinished)?;
-        durable::create_private_dir(&unfinished).map_err(io_error("create", &unfinished))?;
+        files::create_private_dir(&unfinished).map_err(io_error("create", &unfinished))?;
         for name in [CERTIFICATES, RAFT, SETTINGS] {
             link_tree(&self.path.join(name), &unfinished.join(name))?;
         }
@@ -261,7 +261,7 @@ impl StateDir {
         remove_tree(&self.task_records())?;
         remove_tree(&self.agent())?;
         let settings = self.path.join(SETTINGS);
-        durable::remove(&settings).map_err(io_error("remove", &settings))
+        files::remove(&settings).map_err(io_error("remove", &settings))
     }
 }
 
@@ -290,7 +290,7 @@ fn link_tree(from: &Path, to: &Path) -> Result<(), Error> {
     if !kind.is_dir() {
         return fs::hard_link(from, to).map_err(io_error("link", from));
     }
-    durable::create_private_dir(to).map_err(io_error("create", to))?;
+    files::create_private_dir(to).map_err(io_error("create", to))?;
     for entry in fs::read_dir(from).map_err(io_error("read", from))? {
         let name = entry.map_err(io_error("read", from))?.file_name();
         link_tree(&from.join(&name), &to.join(&name))?;

@@ -18,14 +18,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use agent::Files;
-use container::Runtime;
+use runtime::Runtime;
 use failure::chain;
 use futures::Stream;
 use local::LocalContainers;
 use proto::CONTAINER_KEY;
 use proto::containers as wire;
 use proto::containers::containers_server::Containers;
-use tasks::ContainerExecutor;
+use containers::ContainerExecutor;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::TaskTracker;
@@ -251,10 +251,10 @@ impl Containers for ContainersService {
 }
 
 /// Maps an error to a gRPC code.
-fn status(error: &container::Error) -> Status {
+fn status(error: &runtime::Error) -> Status {
     let text = chain(error);
     match error {
-        container::Error::Ended(_) | container::Error::EarlierVersion(_) => {
+        runtime::Error::Ended(_) | runtime::Error::EarlierVersion(_) => {
             Status::failed_precondition(text)
         }
         _ => Status::internal(text),

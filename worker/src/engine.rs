@@ -8,13 +8,13 @@ use std::sync::Arc;
 use agent::Files;
 use background::TaskGroup;
 use builder::{Builder, ProgramOptions};
-use container::ProgramSource;
-use container::user_namespace::IdRange;
+use runtime::ProgramSource;
+use runtime::user_namespace::IdRange;
 use events::Journal;
 use executor::{Executor, NodeNetworks};
 use local::LocalContainers;
 use network_services::{KeyTiming, Networks, Wireguard};
-use tasks::{ContainerExecutor, NodeResources};
+use containers::{ContainerExecutor, NodeResources};
 use types::id::OsRandom;
 use types::network::MANAGER_PORT_DEFAULT;
 use types::{Labels, LogDriver, NodeId};
@@ -108,7 +108,7 @@ impl Engine {
         };
         let (builds_dir, puller) = (options.state_dir.join("builds"), images.puller.clone());
         let builder = Builder::open(&builds_dir, images.store.clone(), puller, programs)?;
-        let executor = ContainerExecutor::open(tasks::Options {
+        let executor = ContainerExecutor::open(containers::Options {
             state_dir: options.state_dir,
             run_dir: options.run_dir,
             shim: options.shim,

@@ -6,7 +6,7 @@ pub enum Error {
     #[error("failed to open the node's network")]
     Network(#[source] Box<network_services::Error>),
     #[error("failed to initialize the container runtime")]
-    Containers(#[from] tasks::Error),
+    Containers(#[from] containers::Error),
     /// The image store is unusable.
     #[error("cannot open the images of this node")]
     Images(#[from] image::Error),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use agent::{Files, recorded_tasks};
 use image::{ImageId, ImageStore};
 use local::LocalContainers;
-use tasks::ContainerExecutor;
+use containers::ContainerExecutor;
 use types::container_spec::MountKind;
 use types::{Task, TaskId};
 
@@ -47,7 +47,7 @@ fn users(
     }
     // These containers are being created or removed.
     for (id, images) in claimed {
-        add(tasks::container_id(id), images);
+        add(containers::container_id(id), images);
     }
     users
 }

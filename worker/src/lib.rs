@@ -35,9 +35,9 @@ pub use agent::{
 };
 pub use build_service::BuildsService;
 pub use builder;
-pub use container::ProgramSource;
-pub use container::spec::{MASKED_PATHS, READONLY_PATHS};
-pub use container::user_namespace::IdRange;
+pub use runtime::ProgramSource;
+pub use runtime::spec::{MASKED_PATHS, READONLY_PATHS};
+pub use runtime::user_namespace::IdRange;
 pub use containers::{ContainersService, ExitCode, FoundContainer, TasksOnly};
 pub use engine::{Engine, EngineOptions};
 pub use error::Error;
@@ -56,7 +56,7 @@ pub use network_services::{
 pub use networks_service::NetworksService;
 pub use node_images::{ImageList, ListedImage, NodeImages, PulledImage, PushedImage, PushedLayer};
 pub use registry;
-pub use tasks::{NodeResources, inspect};
+pub use containers::{NodeResources, inspect};
 pub use volume::{self, PluginOptions, VolumeStore};
 pub use volume_service::VolumesService;
 pub use worker::{Parts, Worker};

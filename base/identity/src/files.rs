@@ -86,7 +86,7 @@ impl NodeFiles {
             writer: Arc::default(),
             unlock_key: Arc::default(),
         };
-        durable::create_private_dir(&files.dir)
+        files::create_private_dir(&files.dir)
             .map_err(|source| io_error("create directory", &files.dir, source))?;
         files.recover()?;
         files.tighten_key()?;

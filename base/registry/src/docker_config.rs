@@ -215,7 +215,7 @@ impl DockerConfig {
                 .create(dir)?;
             let mut text = serde_json::to_vec_pretty(&self.settings)?;
             text.push(b'\n');
-            durable::replace(&path, &text)
+            files::replace(&path, &text)
         };
         write().map_err(|source| ConfigError::File {
             path: path.clone(),

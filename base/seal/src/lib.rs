@@ -9,6 +9,7 @@
 //!
 //! Content is encrypted and decrypted in place.
 
+pub mod backup;
 mod receiver;
 mod store;
 

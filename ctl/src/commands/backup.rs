@@ -110,9 +110,9 @@ impl Create {
         file::check_replaced(&path, &header.cluster_id)?;
         let content = file::encode(&header, &state);
         drop(state);
-        let encrypted = backup::encrypt(&content, &header.cluster_id, key);
+        let encrypted = seal::backup::encrypt(&content, &header.cluster_id, key);
         let encrypted = encrypted.map_err(|error| file::unusable(&path, &error))?;
-        let written = durable::replace(&path, &encrypted);
+        let written = files::replace(&path, &encrypted);
         written.map_err(|source| Error::File {
             path: path.clone(),
             source,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
-use durable::{FileError, failed_to};
+use files::{FileError, failed_to};
 use events::{Batch, Recorded};
 use prost::Message as _;
 use proto::convert::{decode_event, encode_event};
@@ -93,8 +93,8 @@ impl Files {
     /// Opens the directory. Blocks.
     pub(crate) fn open(options: DiskOptions) -> Result<Self, FileError> {
         let dir = options.dir;
-        durable::create_private_dir(&dir).map_err(failed_to("create", &dir))?;
-        durable::require_format(&dir, FORMAT)?;
+        files::create_private_dir(&dir).map_err(failed_to("create", &dir))?;
+        files::require_format(&dir, FORMAT)?;
         let open = |name, limit| Series::open(&dir, name, limit).map_err(failed_to("read", &dir));
         let mut series = [open(EVENTS, options.events)?, open(AUDIT, options.audit)?];
         let keys = Arc::new(store_keys(&options.keys));
@@ -338,6 +338,6 @@ fn reencrypt(path: &Path, old: &[StoreKey], new: &[StoreKey]) -> io::Result<()> 
     let blocks = blocks.into_iter();
     let blocks = blocks.map(|mut block| sealed(new, std::mem::take(&mut *block)));
     let blocks: Vec<Vec<u8>> = blocks.collect::<io::Result<_>>()?;
-    durable::replace(path, &blocks.concat())?;
+    files::replace(path, &blocks.concat())?;
     File::open(path)?.set_modified(modified)
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use background::blocking;
-use durable::FileError;
+use files::FileError;
 use events::{Deleted, EventStream, Follower, Journal};
 use futures::StreamExt as _;
 use seal::Zeroizing;

@@ -85,7 +85,7 @@ pub enum Error {
     },
     /// A file operation failed.
     #[error(transparent)]
-    File(#[from] durable::FileError),
+    File(#[from] files::FileError),
     /// An option is invalid.
     #[error("option {name}: {reason}")]
     Options { name: &'static str, reason: String },

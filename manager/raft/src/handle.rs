@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use durable::failed_to;
+use files::failed_to;
 use proto::raft::raft_server::RaftServer;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

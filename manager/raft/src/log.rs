@@ -16,7 +16,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use durable::{FileError, failed_to};
+use files::{FileError, failed_to};
 
 use crate::Error;
 
@@ -79,7 +79,7 @@ pub(crate) fn open(dir: &Path) -> Result<Box<dyn Backend>, Error> {
 
 fn lock(dir: &Path) -> Result<File, Error> {
     let path = dir.join("lock");
-    let file = durable::lock(&path).map_err(failed_to("lock", &path))?;
+    let file = files::lock(&path).map_err(failed_to("lock", &path))?;
     file.ok_or_else(|| Error::InUse {
         dir: dir.to_owned(),
     })
@@ -87,10 +87,10 @@ fn lock(dir: &Path) -> Result<File, Error> {
 
 /// Creates `dir` with mode 0700, or changes its mode.
 pub(crate) fn private_dir(dir: &Path) -> Result<(), FileError> {
-    durable::create_private_dir(dir).map_err(failed_to("create directory", dir))
+    files::create_private_dir(dir).map_err(failed_to("create directory", dir))
 }
 
 /// Syncs the entries of `dir`.
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), FileError> {
-    durable::sync_dir(dir).map_err(failed_to("sync directory", dir))
+    files::sync_dir(dir).map_err(failed_to("sync directory", dir))
 }

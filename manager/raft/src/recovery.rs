@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
-use durable::failed_to;
+use files::failed_to;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use prost::Message as _;

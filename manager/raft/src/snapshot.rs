@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use durable::failed_to;
+use files::failed_to;
 use prost::Message as _;
 use proto::raft as pb;
 use rustix::fs::{FallocateFlags, fallocate};

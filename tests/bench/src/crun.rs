@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
-use container::RuntimeSpec;
+use runtime::RuntimeSpec;
 use serde_json::{Value, json};
 
 /// A shell that runs a command for each word that it receives. It hides version 2 of cgroups next to

@@ -7,8 +7,8 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use container::log::{Reader, Start, Stream};
-use container::state::{EXIT_FILE, STATE_FILE};
+use runtime::log::{Reader, Start, Stream};
+use runtime::state::{EXIT_FILE, STATE_FILE};
 use harness::busybox::PROGRAM as BUSYBOX;
 use harness::image::ImageRecipe;
 use harness::{Lab, LabOptions, Node, Programs, wait_for};

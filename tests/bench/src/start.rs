@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result};
-use container::spec::{MountSource, Propagation, RuntimeMount};
-use container::{ProgramSource, Runtime, RuntimeOptions, RuntimeSpec};
+use runtime::spec::{MountSource, Propagation, RuntimeMount};
+use runtime::{ProgramSource, Runtime, RuntimeOptions, RuntimeSpec};
 use harness::{Programs, busybox};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::json;
@@ -178,7 +178,7 @@ impl Bench {
                 });
             }
             let containers = tasks.join_all().await;
-            let containers: Result<Vec<_>, container::Error> = containers.into_iter().collect();
+            let containers: Result<Vec<_>, runtime::Error> = containers.into_iter().collect();
             let containers = containers?;
             self.wait_started(MANY)?;
             times.push(start.elapsed().as_secs_f64());

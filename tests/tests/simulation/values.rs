@@ -97,7 +97,7 @@ async fn every_accepted_value_can_run() {
         match api.create_service(spec).await {
             Ok(created) => {
                 let task = Task::new(TaskId::from_number(1), &created.service, 1);
-                assert_eq!(tasks::try_plan(&task), Ok(()), "{name}");
+                assert_eq!(containers::try_plan(&task), Ok(()), "{name}");
             }
             Err(error) => refused.push((name, error.to_string())),
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_recursion::async_recursion as boxed;
-use durable::{FileError, failed_to};
+use files::{FileError, failed_to};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use types::Timestamp;

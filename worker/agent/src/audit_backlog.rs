@@ -89,7 +89,7 @@ impl Backlog {
         }
         if is_closed {
             std::fs::rename(dir.join(CLOSED), dir.join(OPEN))?;
-            durable::sync_dir(dir)?;
+            files::sync_dir(dir)?;
         }
         // The leader recognizes repeated events by their index, so indexes rise even if the clock does not.
         let entry = Journal::starting_at(now).last().entry;
@@ -201,7 +201,7 @@ impl Backlog {
 
 /// Replaces the file. Blocks.
 pub(crate) fn write(dir: &Path, content: &[u8]) -> io::Result<()> {
-    durable::replace_volatile(&dir.join(OPEN), content)
+    files::replace_volatile(&dir.join(OPEN), content)
 }
 
 /// Marks the file as complete. Blocks.

@@ -41,7 +41,7 @@ impl Files {
 
     pub(crate) fn create_dir(&self) -> io::Result<()> {
         match &self.0 {
-            Storage::Directory(path) => durable::create_private_dir(path),
+            Storage::Directory(path) => files::create_private_dir(path),
             Storage::Memory(_) => Ok(()),
         }
     }
@@ -69,7 +69,7 @@ impl Files {
 
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         match &self.0 {
-            Storage::Directory(path) => durable::replace_volatile(&path.join(name), bytes),
+            Storage::Directory(path) => files::replace_volatile(&path.join(name), bytes),
             Storage::Memory(files) => {
                 lock(files).insert(name.to_owned(), bytes.to_vec());
                 Ok(())
@@ -80,7 +80,7 @@ impl Files {
     /// Removes a file if it exists.
     pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
         match &self.0 {
-            Storage::Directory(path) => durable::remove(&path.join(name)),
+            Storage::Directory(path) => files::remove(&path.join(name)),
             Storage::Memory(files) => {
                 lock(files).remove(name);
                 Ok(())

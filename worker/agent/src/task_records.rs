@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use durable::{FileError, failed_to};
+use files::{FileError, failed_to};
 use prost::Message;
 use proto::dispatcher as wire;
 use types::{Task, TaskId};
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn valid_records_are_restored_and_others_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let dir = dir.path().join("worker/tasks");
+        let dir = dir.path().join("worker/containers");
         let (files, found) = TaskRecords::open(Files::in_dir(&dir)).unwrap();
         assert!(found.is_empty());
         let kept = Record {

@@ -142,7 +142,7 @@ impl StepCache {
         drop(steps);
         let text = serde_json::to_vec(&records).expect("digests and numbers become JSON");
         // After a crash of the machine, the layers are lost as well.
-        let written = durable::replace_volatile(&self.path, &text);
+        let written = files::replace_volatile(&self.path, &text);
         written.map_err(|error| Error::file("write", &self.path, error))
     }
 

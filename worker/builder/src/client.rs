@@ -4,7 +4,7 @@ use std::io;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use container::ExecProcess;
+use runtime::ExecProcess;
 use dockerfile::Warning;
 use oci::Digest;
 use registry::Credentials;

@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use background::blocking;
 use oci::{Digest, Hasher};
-use removal::{RemoveOnDrop, remove_tree};
+use files::{RemoveOnDrop, remove_tree};
 use tokio::sync::mpsc;
 
 use crate::client::{Client, ContextFile, FileChunk, FileKind, Listing};
@@ -119,7 +119,7 @@ pub(crate) fn remove_unused(directory: &Path) -> Result<(), Error> {
     let failed = |error| Error::file("remove the copies of contexts in", directory, error);
     for entry in std::fs::read_dir(directory).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
-        if let Some(_lock) = durable::lock(&path.join("lock")).map_err(failed)? {
+        if let Some(_lock) = files::lock(&path.join("lock")).map_err(failed)? {
             // The lock file stays, because another build may wait for it.
             drop(std::fs::remove_file(path.join(INDEX)));
             remove_tree(&path.join(FILES)).map_err(failed)?;
@@ -149,8 +149,8 @@ fn begin(directory: &Path, listing: &Listing) -> Result<(Slot, Changes), Error> 
     for number in 0..COPIES_MAX {
         let directory = directory.join(format!("{}-{number}", &origin[..32]));
         let failed = |error| Error::file("use the directory", &directory, error);
-        durable::create_private_dir(&directory).map_err(failed)?;
-        let Some(lock) = durable::lock(&directory.join("lock")).map_err(failed)? else {
+        files::create_private_dir(&directory).map_err(failed)?;
+        let Some(lock) = files::lock(&directory.join("lock")).map_err(failed)? else {
             continue;
         };
         let index = std::fs::read(directory.join(INDEX)).unwrap_or_default();

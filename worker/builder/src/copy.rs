@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use archive::{Descriptors, Entry, Ids, Kind, ModifiedAt, Node, Replaced, Tree};
-use container::LayerMount;
+use runtime::LayerMount;
 use dockerfile::{PathPattern, is_pattern};
 use rustix::fs::{FileType, OFlags, major, minor, readlinkat};
 

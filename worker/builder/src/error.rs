@@ -28,9 +28,9 @@ pub enum Error {
     #[error(transparent)]
     Archive(#[from] archive::Error),
     #[error(transparent)]
-    Runtime(#[from] container::RuntimeError),
+    Runtime(#[from] runtime::RuntimeError),
     #[error(transparent)]
-    Container(#[from] container::Error),
+    Container(#[from] runtime::Error),
     #[error("network of the step: {0}")]
     Network(String),
     /// The client does not provide a file or secret.

@@ -12,10 +12,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use background::on_thread;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use container::LayerMount;
+use runtime::LayerMount;
 use image::LayerPin;
 use oci::{Digest, Hasher};
-use removal::RemoveOnDrop;
+use files::RemoveOnDrop;
 use types::Timestamp;
 use zeroize::Zeroizing;
 

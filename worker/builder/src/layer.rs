@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use archive::Node;
-use container::LayerMount;
+use runtime::LayerMount;
 use rustix::fs::{AtFlags, FileType, OFlags, Timespec, Timestamps, fgetxattr, unlinkat, utimensat};
 
 use crate::error::Error;

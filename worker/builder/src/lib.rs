@@ -55,7 +55,7 @@ mod workshop;
 
 pub use builder::Builder;
 pub use client::{Client, ContextFile, Event, FileChunk, FileKind, Listing, StepState};
-pub use container::spec::CpuQuota;
+pub use runtime::spec::CpuQuota;
 pub use error::Error;
 pub use platform::parse_platform;
 pub use program::ProgramOptions;

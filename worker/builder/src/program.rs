@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use background::blocking;
-use container::spec::Dns;
-use container::user_namespace::IdRange;
-use container::{
+use runtime::spec::Dns;
+use runtime::user_namespace::IdRange;
+use runtime::{
     Container, ExecEvent, ExecProcess, ProgramSource, Runtime, RuntimeOptions, RuntimeSpec,
 };
 use network_services::{ContainerNetworks, Networks, reachable_resolv_conf};
@@ -139,7 +139,7 @@ impl Programs {
             let runtime = Runtime::new(options)?;
             runtime.remove_unfinished()?;
             let left = runtime.list()?;
-            Ok::<_, container::Error>((runtime, left))
+            Ok::<_, runtime::Error>((runtime, left))
         });
         let (runtime, left) = opened.await?;
         for id in left {
@@ -320,7 +320,7 @@ async fn follow(
     }
 }
 
-fn not_executed(step: &RunStep, error: &container::Error) -> Error {
+fn not_executed(step: &RunStep, error: &runtime::Error) -> Error {
     let mut reason = error
         .fault()
         .map_or_else(|| failure::chain(error), ToString::to_string);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use container::spec::Resources;
+use runtime::spec::Resources;
 use image::ImageId;
 use registry::Credentials;
 use types::Platform;

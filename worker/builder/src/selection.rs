@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 
 use archive::{Descriptors, Node};
-use container::LayerMount;
+use runtime::LayerMount;
 use dockerfile::{PathPattern, is_pattern};
 use oci::{Digest, Hasher};
 use rustix::fs::{FileType, OFlags, fgetxattr, readlinkat};

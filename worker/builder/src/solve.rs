@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use background::blocking;
-use container::LayerMount;
+use runtime::LayerMount;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use image::LayerPin;

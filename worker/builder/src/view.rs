@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use container::LayerMount;
+use runtime::LayerMount;
 use image::LayerPin;
 use oci::Digest;
 use serde::Serialize;

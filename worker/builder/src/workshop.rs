@@ -9,7 +9,7 @@ use background::blocking;
 use host_check::disk::shortage;
 use image::ImageStore;
 use image_transfer::ImagePuller;
-use removal::RemoveOnDrop;
+use files::RemoveOnDrop;
 use types::Timestamp;
 use types::id::{OsRandom, RandomSource as _};
 
@@ -61,14 +61,14 @@ impl Workshop {
         programs: ProgramOptions,
     ) -> Result<Arc<Self>, Error> {
         let failed = |error| Error::file("use the directory", directory, error);
-        durable::create_private_dir(directory).map_err(failed)?;
-        let format = durable::require_format(directory, FORMAT);
+        files::create_private_dir(directory).map_err(failed)?;
+        let format = files::require_format(directory, FORMAT);
         format.map_err(|error| failed(std::io::Error::other(error)))?;
         let work = directory.join("work");
         // Those of a daemon that has crashed.
-        removal::remove_tree(&work).map_err(failed)?;
+        files::remove_tree(&work).map_err(failed)?;
         for directory in [&work, &directory.join("contexts")] {
-            durable::create_private_dir(directory).map_err(failed)?;
+            files::create_private_dir(directory).map_err(failed)?;
         }
         let workshop = Arc::new(Self {
             cache: StepCache::open(directory, images),
@@ -173,7 +173,7 @@ fn salt(path: &Path) -> Vec<u8> {
         .ok()
         .filter(|salt| salt.len() == new.len());
     stored.unwrap_or_else(|| {
-        drop(durable::replace_volatile(path, &new));
+        drop(files::replace_volatile(path, &new));
         new.to_vec()
     })
 }

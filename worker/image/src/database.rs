@@ -115,7 +115,7 @@ impl Database {
             path: path.clone(),
             source,
         })?;
-        durable::replace(&path, &bytes).map_err(|e| Error::store("replace", &path, e))
+        files::replace(&path, &bytes).map_err(|e| Error::store("replace", &path, e))
     }
 
     /// Searches for an ID, a name, or the prefix of an ID, in this order.

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use oci::Digest;
-use removal::remove_tree;
+use files::remove_tree;
 use serde::{Deserialize, Serialize};
 
 use crate::Error;

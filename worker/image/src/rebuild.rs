@@ -142,7 +142,7 @@ impl ImageStore {
         let digest = Digest::of(&manifest);
         for (digest, document) in [(config_id, &config_bytes), (digest, &manifest)] {
             let path = self.dir.blob(digest);
-            durable::replace(&path, document).map_err(|e| Error::store("write", &path, e))?;
+            files::replace(&path, document).map_err(|e| Error::store("write", &path, e))?;
         }
         if let Some(image) = database.images.get_mut(&id) {
             image.rebuilt_config = Some(config_id);

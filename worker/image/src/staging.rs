@@ -10,7 +10,7 @@ use archive::TarReader;
 use flate2::read::GzEncoder;
 use oci::Digest;
 use oci::manifest::Descriptor;
-use removal::RemoveOnDrop;
+use files::RemoveOnDrop;
 
 use crate::Error;
 use crate::compression::decompress;

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use removal::{RemoveOnDrop, remove_tree};
+use files::{RemoveOnDrop, remove_tree};
 use tokio::sync::watch;
 
 use crate::Error;
@@ -193,7 +193,7 @@ impl StoreDir {
             let path = self.blob(Digest::of(document));
             if !path.is_file() {
                 placed.push(path.clone());
-                durable::replace(&path, document).map_err(|e| Error::store("write", &path, e))?;
+                files::replace(&path, document).map_err(|e| Error::store("write", &path, e))?;
             }
         }
         Ok(())
@@ -373,7 +373,7 @@ fn claim(dir: &Path) -> Result<File, Error> {
             dir: dir.to_owned(),
         });
     }
-    let file = durable::lock(&path)
+    let file = files::lock(&path)
         .map_err(|e| Error::store("lock", &path, e))?
         .ok_or_else(|| Error::Locked {
             dir: dir.to_owned(),

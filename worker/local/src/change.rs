@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use container::Container;
+use runtime::Container;
 use types::container_spec::Signal;
 
 use crate::container::{Activity, Goal, LocalContainer, State};
@@ -113,8 +113,8 @@ impl LocalContainers {
             this.report_with(&container, "kill", |event| event.with("signal", number));
             match found.signal(number).await {
                 // Its restart policy may already want the next run.
-                Err(container::Error::Ended(_)) if is_end => return stop().await,
-                Err(container::Error::Ended(_)) => return Err(container.conflict("is not running")),
+                Err(runtime::Error::Ended(_)) if is_end => return stop().await,
+                Err(runtime::Error::Ended(_)) => return Err(container.conflict("is not running")),
                 sent => sent?,
             }
             if is_end && container.status.is_paused {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use image::ImageId;
 use serde::{Deserialize, Serialize};
-use tasks::container_id;
+use containers::container_id;
 use types::container_spec::Signal;
 use types::local::{LocalSpec, RestartPolicy};
 use types::network::PublishedPort;
@@ -154,8 +154,8 @@ impl LocalContainer {
         text.resize(text.len() + PADDING_BYTES, b' ');
         // After a crash of the machine, a container that is removed at its end has ended.
         match is_durable && !self.spec.auto_remove {
-            true => durable::replace(path, &text),
-            false => durable::replace_volatile(path, &text),
+            true => files::replace(path, &text),
+            false => files::replace_volatile(path, &text),
         }
     }
 

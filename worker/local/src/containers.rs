@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use background::TaskGroup;
-use durable::failed_to;
-use tasks::{ContainerExecutor, container_id};
+use files::failed_to;
+use containers::{ContainerExecutor, container_id};
 use tokio::sync::{Notify, oneshot};
 use types::{Event, TaskId};
 
@@ -52,7 +52,7 @@ impl LocalContainers {
         executor: ContainerExecutor,
         tasks: &Arc<TaskGroup>,
     ) -> Result<Self, Error> {
-        durable::create_private_dir(dir).map_err(failed_to("create", dir))?;
+        files::create_private_dir(dir).map_err(failed_to("create", dir))?;
         let (mut index, unwritten) = (Index::default(), Arc::default());
         let entries = std::fs::read_dir(dir).map_err(failed_to("read", dir))?;
         for entry in entries {
@@ -60,7 +60,7 @@ impl LocalContainers {
             let name = path.file_name().and_then(|name| name.to_str());
             let Some(name) = name.and_then(|name| name.strip_suffix(SUFFIX)) else {
                 // A crash has interrupted a change.
-                durable::remove(&path).map_err(failed_to("remove", &path))?;
+                files::remove(&path).map_err(failed_to("remove", &path))?;
                 continue;
             };
             let Ok(id) = name.parse::<TaskId>() else {

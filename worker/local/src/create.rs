@@ -6,7 +6,7 @@ use std::sync::Arc;
 use background::blocking;
 use image::{Digest, ImageConfig};
 use network_services::ContainerNetworks;
-use tasks::container_id;
+use containers::container_id;
 use types::container_spec::{Mount, MountKind, Signal, plain_path};
 use types::id::OsRandom;
 use types::image::ImageName;

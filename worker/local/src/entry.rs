@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use background::blocking;
-use durable::{FileError, failed_to};
+use files::{FileError, failed_to};
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::Error;
@@ -197,8 +197,8 @@ impl Entry {
         let (path, is_durable) = (self.path.clone(), !self.get().spec.auto_remove);
         let removed = blocking(move || {
             let dir = path.parent().filter(|_| is_durable);
-            let removed = durable::remove(&path);
-            let removed = removed.and_then(|()| dir.map_or(Ok(()), durable::sync_dir));
+            let removed = files::remove(&path);
+            let removed = removed.and_then(|()| dir.map_or(Ok(()), files::sync_dir));
             removed.map_err(failed_to("remove", &path))
         });
         Ok(removed.await?)

@@ -48,7 +48,7 @@ pub enum Error {
     Network(#[from] network_services::LocalNetworkError),
     /// An operation of the container runtime failed.
     #[error(transparent)]
-    Runtime(#[from] container::Error),
+    Runtime(#[from] runtime::Error),
     /// The executor cannot create or remove the container.
     #[error(transparent)]
     Executor(#[from] executor::Error),
@@ -56,14 +56,14 @@ pub enum Error {
     Volume(#[from] volume::Error),
     /// A file operation failed.
     #[error(transparent)]
-    File(#[from] durable::FileError),
+    File(#[from] files::FileError),
     /// A request has taken effect, but the next daemon would not know it.
     #[error(
         "container {name} has changed, but a restart of swarmd would undo it until the disk has space"
     )]
     Unrecorded {
         name: String,
-        source: durable::FileError,
+        source: files::FileError,
     },
     #[error("the daemon is stopping")]
     Stopping,

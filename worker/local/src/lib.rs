@@ -11,7 +11,7 @@
 //! | change that a user has requested | when it is complete, also without the user |
 
 #[cfg(test)]
-extern crate tasks as swarm_tasks;
+extern crate containers as swarm_containers;
 
 mod change;
 mod container;
@@ -40,4 +40,4 @@ pub use create::Created;
 pub use error::Error;
 pub use query::WaitCondition;
 pub use run::PreparedRun;
-pub use tasks::container_id;
+pub use containers::container_id;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use container::Unsupported;
+use runtime::Unsupported;
 use types::local::{LocalSpec, RestartCondition, RestartPolicy};
 use types::resources::{BlockIoKind, MEMORY_LIMIT_MIN, ResourceRequirements};
 

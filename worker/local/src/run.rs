@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use container::Container;
+use runtime::Container;
 use executor::Controller;
-use tasks::LocalOptions;
+use containers::LocalOptions;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use types::Timestamp;

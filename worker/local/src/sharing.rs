@@ -1,7 +1,7 @@
 //! Namespaces that containers share with the node or with each other.
 
-use container::spec::Namespace;
-use tasks::{LocalOptions, SharedNetwork};
+use runtime::spec::Namespace;
+use containers::{LocalOptions, SharedNetwork};
 use types::TaskSpec;
 use types::local::LocalSpec;
 
@@ -114,7 +114,7 @@ impl LocalContainers {
     }
 
     /// The runtime's handle of a running container.
-    async fn running(&self, key: &str) -> Result<container::Container, Error> {
+    async fn running(&self, key: &str) -> Result<runtime::Container, Error> {
         let other = self.entry(key)?.get();
         let runtime = self.shared.executor.runtime();
         let found = match other.is_running() {
@@ -144,6 +144,6 @@ pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
 }
 
 /// A namespace of a running container.
-fn namespace(container: &container::Container, kind: &str) -> std::path::PathBuf {
+fn namespace(container: &runtime::Container, kind: &str) -> std::path::PathBuf {
     format!("/proc/{}/ns/{kind}", container.pid()).into()
 }

@@ -72,7 +72,7 @@ impl Node {
     }
 
     /// The runtime's handle of a container.
-    async fn handle(&self, name: &str) -> container::Container {
+    async fn handle(&self, name: &str) -> runtime::Container {
         let container = self.local().get(name).unwrap();
         let runtime = self.machine.executor().runtime();
         let found = runtime.attach(container.id.as_str()).await;
@@ -155,7 +155,7 @@ async fn containers_keep_their_files_and_logs() {
 }
 
 fn lines(dir: &Path) -> Vec<String> {
-    use container::log::{Reader, Start};
+    use runtime::log::{Reader, Start};
     let mut reader = Reader::open(dir, Start::Oldest, 0).unwrap();
     let mut lines = vec![];
     while let Some(record) = reader.next().unwrap() {
@@ -242,7 +242,7 @@ async fn prefix_that_also_matches_a_task_removes_nothing() {
     let created = node.local().create("db", spec("true")).await.unwrap();
     let prefix = &created.id[..1];
     let mut tasks = (1..).map(|number| sh(number, "true"));
-    let task = tasks.find(|task| tasks::container_id(task.id).starts_with(prefix));
+    let task = tasks.find(|task| containers::container_id(task.id).starts_with(prefix));
     let controller = node.machine.controller(&task.unwrap());
     with_timeout(controller.prepare()).await.unwrap();
     let removed = node.local().remove(prefix, true, true).await;

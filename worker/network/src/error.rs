@@ -11,7 +11,7 @@ use crate::state::LinkName;
 pub enum Error {
     /// A file or directory is unusable.
     #[error(transparent)]
-    File(#[from] durable::FileError),
+    File(#[from] files::FileError),
     /// A kernel operation failed.
     #[error("failed to {doing}")]
     Kernel {

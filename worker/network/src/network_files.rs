@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use durable::failed_to;
+use files::failed_to;
 use ipnet::IpNet;
 use types::{Network, NetworkId};
 
@@ -23,7 +23,7 @@ pub(crate) struct NetworkFiles {
 impl NetworkFiles {
     /// Reads the networks in `dir`, which is created if missing. Invalid files are ignored, and stay.
     pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
-        durable::create_private_dir(dir).map_err(failed_to("create", dir))?;
+        files::create_private_dir(dir).map_err(failed_to("create", dir))?;
         let mut all = BTreeMap::new();
         for entry in std::fs::read_dir(dir).map_err(failed_to("read", dir))? {
             let path = entry.map_err(failed_to("read", dir))?.path();
@@ -53,7 +53,7 @@ impl NetworkFiles {
     pub(crate) fn put(&mut self, network: Network) -> Result<Arc<Network>, Error> {
         let path = self.path(network.id);
         let text = serde_json::to_vec(&network).map_err(std::io::Error::other);
-        text.and_then(|text| durable::replace(&path, &text))
+        text.and_then(|text| files::replace(&path, &text))
             .map_err(failed_to("write", &path))?;
         let network = Arc::new(network);
         self.all.insert(network.id, Arc::clone(&network));
@@ -62,8 +62,8 @@ impl NetworkFiles {
 
     pub(crate) fn remove(&mut self, id: NetworkId) -> Result<(), Error> {
         let path = self.path(id);
-        durable::remove(&path)
-            .and_then(|()| durable::sync_dir(&self.dir))
+        files::remove(&path)
+            .and_then(|()| files::sync_dir(&self.dir))
             .map_err(failed_to("remove", &path))?;
         self.all.remove(&id);
         Ok(())

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use durable::{FileError, failed_to};
+use files::{FileError, failed_to};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde::{Deserialize, Serialize};
@@ -78,8 +78,8 @@ impl Records {
     pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
         let dir = dir.to_owned();
         let sandboxes = dir.join("sandboxes");
-        durable::create_private_dir(&sandboxes).map_err(failed_to("create", &sandboxes))?;
-        durable::require_format(&dir, FORMAT)?;
+        files::create_private_dir(&sandboxes).map_err(failed_to("create", &sandboxes))?;
+        files::require_format(&dir, FORMAT)?;
         let failed = || failed_to("read", &sandboxes);
         let mut all = BTreeMap::new();
         for entry in std::fs::read_dir(&sandboxes).map_err(failed())? {
@@ -136,7 +136,7 @@ impl Records {
     /// Returns whether there was one.
     pub(crate) fn remove(&mut self, task: TaskId) -> Result<bool, Error> {
         let path = self.path(task);
-        durable::remove(&path).map_err(failed_to("remove", &path))?;
+        files::remove(&path).map_err(failed_to("remove", &path))?;
         self.processes.remove(&task);
         Ok(self.all.remove(&task).is_some())
     }
@@ -157,7 +157,7 @@ fn open_process(record: &Record) -> Option<(TaskId, OwnedFd)> {
 /// A crash of the machine also ends its containers.
 fn write<T: Serialize>(path: &Path, value: &T) -> Result<(), FileError> {
     let text = serde_json::to_vec(value).map_err(std::io::Error::other);
-    text.and_then(|text| durable::replace_volatile(path, &text))
+    text.and_then(|text| files::replace_volatile(path, &text))
         .map_err(failed_to("write", path))
 }
 

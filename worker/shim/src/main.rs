@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use container::shim;
+use runtime::shim;
 
 fn main() -> ExitCode {
     let mut args = std::env::args_os().skip(1);

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use builder::{Client, Event, FILES_MAX, FileChunk, Listing};
-use container::ExecProcess;
+use runtime::ExecProcess;
 use image::Digest;
 use proto::builds as wire;
 use proto::builds::build_request::Request as Part;

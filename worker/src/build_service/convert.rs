@@ -4,7 +4,7 @@ use builder::{
     BuildRequest, Built, CacheSource, CacheTarget, ContextFile, ContextSource, Error, Event,
     FileKind, NamedContext, ShellOptions, StepState,
 };
-use container::spec::Resources;
+use runtime::spec::Resources;
 use proto::builds as wire;
 use proto::builds::build_response::Response;
 use proto::builds::start::{CacheTo, Source};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use container::ExecProcess;
+use runtime::ExecProcess;
 use tokio::sync::oneshot;
 use types::id::{OsRandom, RandomSource as _};
 

@@ -3,8 +3,8 @@
 use std::io;
 
 use background::blocking;
-use container::log::{Reader, Start, Stream};
-use container::{Container, ExecProcess};
+use runtime::log::{Reader, Start, Stream};
+use runtime::{Container, ExecProcess};
 use proto::containers::exec_request::Request as Part;
 use proto::containers::exec_response::Response as Event;
 use proto::containers::{ExecRequest, ExecResponse, StartAttach};

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use container::spec::{ExecSpec, TerminalSize};
-use container::{Container, ExecEvent, ExecProcess};
+use runtime::spec::{ExecSpec, TerminalSize};
+use runtime::{Container, ExecEvent, ExecProcess};
 use local::State;
 use proto::EXEC_INPUT_BYTES_MAX;
 use proto::containers::exec_request::Request as Part;

@@ -4,8 +4,8 @@ use std::io::{self, Read, Write as _};
 
 use background::blocking;
 use bytes::Bytes;
-use container::files::{FileError, FileRequest};
-use container::{Container, Error, FileTransfer};
+use runtime::files::{FileError, FileRequest};
+use runtime::{Container, Error, FileTransfer};
 use image::{CommitChanges, ImageId, ImageStore, Reference};
 use image_transfer::{ChunkReader, chunk_channel};
 use proto::containers::write_files_request::Part;
@@ -14,7 +14,7 @@ use proto::containers::{
     WriteFilesRequest, WriteFilesResponse,
 };
 use proto::local::ExportResponse;
-use tasks::ContainerFiles;
+use containers::ContainerFiles;
 use tokio_util::task::TaskTracker;
 use tonic::{Status, Streaming};
 

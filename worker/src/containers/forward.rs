@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use background::blocking;
-use container::ContainerNetwork;
+use runtime::ContainerNetwork;
 use proto::containers::forward_request::Request as Part;
 use proto::containers::{ForwardRequest, ForwardResponse, StartForward};
 use rustix::net::{AddressFamily, SocketType, sockopt};
@@ -147,7 +147,7 @@ impl Target {
     /// Addresses at which a program listens on the port.
     async fn addresses(&self) -> Vec<SocketAddr> {
         let (net, protocol) = (format!("/proc/{}/net", self.pid), self.protocol);
-        let listening = blocking(move || tasks::listening(Path::new(&net), protocol)).await;
+        let listening = blocking(move || containers::listening(Path::new(&net), protocol)).await;
         reachable(&listening, self.port)
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use failure::chain;
 use local::LocalContainer;
-use tasks::inspect::{
+use containers::inspect::{
     ContainerDocument, Empty, NetworkSettings, PortBinding, PortMap, RestartPolicy, State,
 };
 use tonic::Status;

@@ -2,7 +2,7 @@
 
 use agent::{recorded_task, recorded_tasks};
 use background::blocking;
-use container::Container;
+use runtime::Container;
 use local::{LocalContainers, container_id};
 use tonic::Status;
 use types::task_key::{self, has_container};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::blocking;
-use container::{ContainerStatistics, Limits};
+use runtime::{ContainerStatistics, Limits};
 use proto::containers::{self as wire, WatchStatisticsRequest, WatchStatisticsResponse};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval};

@@ -8,7 +8,7 @@ use image::{ImageConfig, ImageId};
 use local::{LocalContainer, LocalContainers, State, container_id};
 use network_services::exposed_ports;
 use proto::local as wire;
-use tasks::ContainerExecutor;
+use containers::ContainerExecutor;
 use tonic::Status;
 use types::container_spec::ContainerSpec;
 use types::network::PublishedPort;
@@ -103,7 +103,7 @@ fn container(
         name: container.name.clone(),
         image: spec.task.container.image.to_string(),
         image_id: container.image.to_string(),
-        command: tasks::whole_command(&spec.task.container, config),
+        command: containers::whole_command(&spec.task.container, config),
         created: container.created_at,
         started: status.started_at,
         finished: status.finished_at,
@@ -146,7 +146,7 @@ fn of_task(task: &Task, images: &mut Images) -> wire::Container {
         name: task.container_name(),
         image: spec.image.to_string(),
         image_id: image.map_or_else(String::new, |id| id.to_string()),
-        command: tasks::whole_command(spec, &config),
+        command: containers::whole_command(spec, &config),
         created: task.meta.created_at.0,
         started: if has_started { status.timestamp.0 } else { 0 },
         finished: if has_ended { status.timestamp.0 } else { 0 },
@@ -165,7 +165,7 @@ fn of_task(task: &Task, images: &mut Images) -> wire::Container {
             true => ports(&container.ports, &config.exposed_ports),
             false => vec![],
         },
-        labels: config.labels_with(tasks::container_labels(task)),
+        labels: config.labels_with(containers::container_labels(task)),
         mounts: mounts(spec),
         is_task: true,
         ..wire::Container::default()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::blocking;
-use container::volume::{VolumeData, VolumeMount};
+use runtime::volume::{VolumeData, VolumeMount};
 use types::volume::VolumeOptions;
 use types::{Labels, TaskId};
 

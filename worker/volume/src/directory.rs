@@ -5,7 +5,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use durable::{FileError, failed_to};
+use files::{FileError, failed_to};
 use types::{TaskId, Timestamp};
 
 use crate::volume::{VERSION, Volume};
@@ -32,7 +32,7 @@ impl Directory {
     pub(crate) fn open(path: &Path) -> Result<Self, FileError> {
         let directory = Self(path.to_owned());
         for path in [path, &path.join(TASKS), &path.join(TRASH)] {
-            durable::create_private_dir(path).map_err(failed_to("create", path))?;
+            files::create_private_dir(path).map_err(failed_to("create", path))?;
         }
         directory.discard(&directory.0.join(NEW))?;
         directory.empty_trash();
@@ -101,13 +101,13 @@ impl Directory {
     pub(crate) fn create(&self, volume: &Volume) -> Result<(), FileError> {
         let (new, place) = (self.0.join(NEW), self.0.join(&volume.name));
         let create = || -> io::Result<()> {
-            durable::create_private_dir(&new)?;
+            files::create_private_dir(&new)?;
             if volume.has_directory() {
                 make_dir(&new.join(DATA))?;
             }
-            durable::replace(&new.join(METADATA), &serde_json::to_vec(volume)?)?;
+            files::replace(&new.join(METADATA), &serde_json::to_vec(volume)?)?;
             std::fs::rename(&new, &place)?;
-            durable::sync_dir(&self.0)
+            files::sync_dir(&self.0)
         };
         create().map_err(|error| {
             // The first error has the reason.
@@ -120,14 +120,14 @@ impl Directory {
     pub(crate) fn save(&self, volume: &Volume) -> Result<(), FileError> {
         let path = self.0.join(&volume.name).join(METADATA);
         let text = serde_json::to_vec(volume).map_err(io::Error::from);
-        let saved = text.and_then(|text| durable::replace(&path, &text));
+        let saved = text.and_then(|text| files::replace(&path, &text));
         saved.map_err(failed_to("write", &path))
     }
 
     /// Removes a volume durably. Its files are removed in the background.
     pub(crate) fn remove(&self, volume: &Volume) -> Result<(), FileError> {
         self.discard(&self.0.join(&volume.name))?;
-        durable::sync_dir(&self.0).map_err(failed_to("sync", &self.0))?;
+        files::sync_dir(&self.0).map_err(failed_to("sync", &self.0))?;
         self.empty_trash();
         Ok(())
     }
@@ -137,7 +137,7 @@ impl Directory {
     pub(crate) fn create_for_task(&self, volume: &Volume, task: TaskId) -> Result<(), FileError> {
         let path = self.data(volume);
         let create = || -> io::Result<()> {
-            durable::create_private_dir(&self.of_task(task))?;
+            files::create_private_dir(&self.of_task(task))?;
             make_dir(&path)
         };
         create().map_err(failed_to("create", &path))
@@ -165,7 +165,7 @@ impl Directory {
             return Ok(false);
         }
         let content = if is_unused { b"" } else { USED };
-        durable::replace(&marker, content).map_err(failed_to("write", &marker))?;
+        files::replace(&marker, content).map_err(failed_to("write", &marker))?;
         Ok(true)
     }
 
@@ -177,9 +177,9 @@ impl Directory {
         }
         let sync = || -> io::Result<()> {
             rustix::fs::syncfs(std::fs::File::open(&data)?)?;
-            durable::remove(&marker)?;
+            files::remove(&marker)?;
             // After a crash, a remaining marker would discard everything that was written later.
-            durable::sync_dir(&self.0.join(&volume.name))
+            files::sync_dir(&self.0.join(&volume.name))
         };
         sync().map_err(failed_to("sync", &data))
     }
@@ -191,7 +191,7 @@ impl Directory {
         if !marker.exists() {
             return Ok(());
         }
-        durable::replace(&marker, USED).map_err(failed_to("write", &marker))
+        files::replace(&marker, USED).map_err(failed_to("write", &marker))
     }
 
     fn marker(&self, volume: &Volume) -> PathBuf {
@@ -216,7 +216,7 @@ impl Directory {
         let remove = move || {
             for name in names(&trash).unwrap_or_default() {
                 let path = trash.join(name);
-                if let Err(error) = removal::remove_tree(&path) {
+                if let Err(error) = files::remove_tree(&path) {
                     let path = path.display();
                     tracing::error!(%path, %error, "failed to remove the files of a removed volume");
                 }

@@ -47,7 +47,7 @@ pub enum Error {
     },
     /// A file operation failed.
     #[error(transparent)]
-    File(#[from] durable::FileError),
+    File(#[from] files::FileError),
 }
 
 impl Error {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use container::volume::{FileSystem, VolumeData};
+use runtime::volume::{FileSystem, VolumeData};
 use types::Labels;
 
 use crate::Error;

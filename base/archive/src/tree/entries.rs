@@ -231,7 +231,7 @@ impl Tree {
                 rustix::fs::renameat(self.current(), name, trash, grave.as_str())
                     .map_err(|e| self.failed(DOING, e))
             }
-            Replaced::Removed => removal::remove_tree_at(self.current(), name)
+            Replaced::Removed => files::remove_tree_at(self.current(), name)
                 .map_err(|e| Error::file(DOING, &self.path, e)),
             Replaced::Kept => {
                 let reason = "cannot overwrite a directory with a non-directory";

@@ -30,7 +30,7 @@ impl Step {
         match self {
             Self::Write { name, mode, bytes } => {
                 // A file that a crash left under this name could have another mode.
-                durable::remove(&dir.join(name))?;
+                files::remove(&dir.join(name))?;
                 let mut file = OpenOptions::new()
                     .write(true)
                     .create_new(true)
@@ -40,8 +40,8 @@ impl Step {
                 file.sync_all()
             }
             Self::Rename { from, to } => std::fs::rename(dir.join(from), dir.join(to)),
-            Self::Remove { name } => durable::remove(&dir.join(name)),
-            Self::SyncDir => durable::sync_dir(dir),
+            Self::Remove { name } => files::remove(&dir.join(name)),
+            Self::SyncDir => files::sync_dir(dir),
         }
     }
 

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use backup::Header;
+use seal::backup::Header;
 use prost::Message as _;
 use proto::daemon::BackupHeader;
 use proto::store::{Object, Snapshot, object};
@@ -28,7 +28,7 @@ pub(super) fn encode(header: &BackupHeader, state: &[u8]) -> Zeroizing<Vec<u8>> 
 /// Reads and decrypts a complete backup. [`check`] and the daemon check the state.
 pub(super) fn read(path: &Path, key: &[u8]) -> Result<(BackupHeader, Zeroizing<Vec<u8>>), Error> {
     let file = open(path)?;
-    let decrypted = backup::decrypt(std::io::BufReader::new(file), key);
+    let decrypted = seal::backup::decrypt(std::io::BufReader::new(file), key);
     let (_, content) = decrypted.map_err(|error| unusable(path, &error))?;
     let mut state = &**content;
     let header = BackupHeader::decode_length_delimited(&mut state).map_err(|_| invalid(path))?;
@@ -93,7 +93,7 @@ fn open(path: &Path) -> Result<File, Error> {
     })
 }
 
-pub(super) fn unusable(path: &Path, error: &backup::Error) -> Error {
+pub(super) fn unusable(path: &Path, error: &seal::backup::Error) -> Error {
     Error::Failed(format!("{}: {}", path.display(), failure::chain(error)))
 }
 
@@ -216,7 +216,7 @@ mod tests {
         let series = dir.path().join("swarm.backup");
         let write = |second: u64, cluster: &str| {
             let path = with_time(&series, Timestamp::from_secs(second));
-            let file = backup::encrypt(b"x", cluster, b"secret").unwrap();
+            let file = seal::backup::encrypt(b"x", cluster, b"secret").unwrap();
             std::fs::write(&path, file).unwrap();
             path
         };

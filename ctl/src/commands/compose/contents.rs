@@ -54,7 +54,7 @@ fn store(directory: &Path, file: &ContainerFile) -> std::io::Result<PathBuf> {
     let owner = format!("{} {} {:o} ", target.uid, target.gid, target.mode);
     let digest = oci::Digest::of(&[owner.as_bytes(), file.data.bytes()].concat());
     let path = directory.join(digest.hex());
-    durable::replace(&path, file.data.bytes())?;
+    files::replace(&path, file.data.bytes())?;
     let id = |text: &str| text.parse().ok();
     chown(&path, id(&target.uid), id(&target.gid))?;
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(target.mode))?;

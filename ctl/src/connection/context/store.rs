@@ -143,11 +143,11 @@ impl ContextStore {
             source,
         };
         if name == DEFAULT {
-            return durable::remove(&path).map_err(failed);
+            return files::remove(&path).map_err(failed);
         }
         self.read(name)?;
         self.make_dirs()?;
-        durable::replace(&path, format!("{name}\n").as_bytes()).map_err(failed)
+        files::replace(&path, format!("{name}\n").as_bytes()).map_err(failed)
     }
 
     fn contexts(&self) -> PathBuf {
@@ -161,7 +161,7 @@ impl ContextStore {
     /// Creates the directories, and restricts their permissions if they exist.
     fn make_dirs(&self) -> Result<(), Error> {
         for path in [self.dir.clone(), self.contexts()] {
-            let made = durable::create_private_dir(&path);
+            let made = files::create_private_dir(&path);
             made.map_err(|source| Error::File { path, source })?;
         }
         Ok(())

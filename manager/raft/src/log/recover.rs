@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use durable::failed_to;
+use files::failed_to;
 use prost::Message;
 use proto::raft as pb;
 

@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use durable::failed_to;
+use files::failed_to;
 
 use super::sled::SledLog;
 use super::{Backend, Durability, Each, Op, ProgressHook, Seal, sync_dir};
@@ -79,7 +79,7 @@ impl LogFiles {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         std::fs::rename(from, to)?;
-        durable::sync_dir(&self.dir)
+        files::sync_dir(&self.dir)
     }
 
     fn log(&mut self) -> io::Result<&mut SledLog> {
@@ -135,7 +135,7 @@ impl Backend for LogFiles {
         progress("new log renamed");
         self.log = Some(SledLog::open(&current).map_err(io::Error::other)?);
         remove(&old)?;
-        durable::sync_dir(&self.dir)?;
+        files::sync_dir(&self.dir)?;
         progress("old log removed");
         Ok(())
     }

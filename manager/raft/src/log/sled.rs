@@ -14,7 +14,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use durable::failed_to;
+use files::failed_to;
 
 use super::reserve::{Reserve, is_disk_full, release_spare};
 use super::{Backend, Durability, Each, Op, private_dir, sync_dir};

@@ -11,7 +11,7 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use durable::failed_to;
+use files::failed_to;
 
 use super::recover::Recovered;
 use crate::Error;

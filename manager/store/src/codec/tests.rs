@@ -219,7 +219,7 @@ proptest! {
 fn objects_of_earlier_versions_are_complete() {
     for (version, dir) in stored::copies(&["swarm.backup"]) {
         let file = std::fs::read(dir.path().join("swarm.backup")).unwrap();
-        let (_, content) = backup::decrypt(&*file, b"testtest").unwrap();
+        let (_, content) = seal::backup::decrypt(&*file, b"testtest").unwrap();
         let mut old = &**content;
         proto::daemon::BackupHeader::decode_length_delimited(&mut old).unwrap();
         let new = encode_snapshot(&decode_snapshot(old).expect(&version));

@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 use archive::{Ids, Kind, Replaced, TarReader, Tree, confined};
-use container::LayerMount;
+use runtime::LayerMount;
 use image::decompress;
 use rustix::fs::OFlags;
 

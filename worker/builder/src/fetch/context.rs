@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use archive::{Descriptors, Node};
 use background::{blocking, on_thread};
-use container::LayerMount;
+use runtime::LayerMount;
 use dockerfile::Ignore;
 use rustix::fs::{FileType, OFlags};
 

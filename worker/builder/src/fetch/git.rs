@@ -6,7 +6,7 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use container::LayerMount;
+use runtime::LayerMount;
 use rustix::fs::OFlags;
 use types::Platform;
 use zeroize::Zeroizing;

@@ -81,7 +81,7 @@ impl Caches {
             drop(existing.set_modified(UNIX_EPOCH + Duration::from_nanos(Timestamp::now().0)));
             return Ok(path);
         }
-        durable::create_private_dir(&self.directory).map_err(failed)?;
+        files::create_private_dir(&self.directory).map_err(failed)?;
         std::fs::create_dir(&new).map_err(failed)?;
         fill(&new)?;
         std::os::unix::fs::chown(&new, Some(mount.uid), Some(mount.gid)).map_err(failed)?;
@@ -125,6 +125,6 @@ impl Caches {
         let Ok(_lock) = self.lock_of(path.to_owned()).try_write_owned() else {
             return Ok(());
         };
-        removal::remove_tree(path).map_err(|error| Error::file("empty the cache", path, error))
+        files::remove_tree(path).map_err(|error| Error::file("empty the cache", path, error))
     }
 }

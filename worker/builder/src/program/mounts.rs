@@ -3,11 +3,11 @@
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use container::secrets::{ContainerSecrets, MountTarget, SecretMount};
-use container::spec::{MountSource, Propagation, Relabel, RuntimeMount};
-use container::volume::{VolumeData, VolumeMount};
-use container::{ContentFile, Runtime};
-use removal::RemoveOnDrop;
+use runtime::secrets::{ContainerSecrets, MountTarget, SecretMount};
+use runtime::spec::{MountSource, Propagation, Relabel, RuntimeMount};
+use runtime::volume::{VolumeData, VolumeMount};
+use runtime::{ContentFile, Runtime};
+use files::RemoveOnDrop;
 use zeroize::Zeroizing;
 
 use super::agent::AgentSocket;

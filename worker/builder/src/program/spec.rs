@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use container::RuntimeSpec;
-use container::spec::{
+use runtime::RuntimeSpec;
+use runtime::spec::{
     DeviceKind, DeviceRule, HostEntry, LogOptions, Namespace, Rlimit, SHM_SIZE_BYTES, Seccomp,
 };
 use types::container_spec::Ulimit;

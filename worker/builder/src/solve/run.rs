@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use background::blocking;
-use container::LayerMount;
+use runtime::LayerMount;
 use image::LayerPin;
 
 use super::Solver;

@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use container::ProgramSource;
-use container::user_namespace::IdRange;
+use runtime::ProgramSource;
+use runtime::user_namespace::IdRange;
 use image::{ImageStore, ImportChanges};
 use image_transfer::ImagePuller;
 use swarm_builder::{Builder, ProgramOptions};

@@ -1,6 +1,6 @@
 //! Secrets, mounts, privileges and layers of programs.
 
-use container::user_namespace::IdRange;
+use runtime::user_namespace::IdRange;
 use swarm_builder::BuildRequest;
 
 use crate::Node;

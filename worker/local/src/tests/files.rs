@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
-use container::files::FileRequest;
+use runtime::files::FileRequest;
 use test_machine::until;
 use types::container_spec::{Mount, MountKind};
 use types::local::LocalSpec;
@@ -31,7 +31,7 @@ impl Node {
     }
 
     /// Copies the file `copy`, which contains the name of its directory, to a container.
-    async fn copy(&self, name: &str, dir: &str) -> Result<(), container::Error> {
+    async fn copy(&self, name: &str, dir: &str) -> Result<(), runtime::Error> {
         let files = self.local().files(self.handle(name).await).await.unwrap();
         // Clients look at the target first.
         files.container().describe_file(dir.to_owned()).await?;

@@ -7,7 +7,7 @@ mod take_over;
 
 use crate::dns;
 use anyhow::{Context, Result, bail};
-use channel::Channel;
+use fd_socket::Channel;
 use datapath_client::message::{Request, Response, ResponseKind};
 use rustix::fs::{FlockOperation, flock};
 use state::ProcessState;

@@ -190,7 +190,7 @@ impl WireguardKeyFile {
             next: ring.next.as_ref().map(stored),
             previous: ring.previous.as_ref().map(stored),
         })?);
-        durable::replace_volatile(&self.0, &text)
+        files::replace_volatile(&self.0, &text)
     }
 }
 

@@ -1,8 +1,8 @@
 //! The AppArmor profile of containers. The host must have loaded it.
 
 use crate::harness::Host;
-use container::RuntimeSpec;
-use container::spec::CapabilityChanges;
+use runtime::RuntimeSpec;
+use runtime::spec::CapabilityChanges;
 use test_machine::{TIMEOUT, skip, with_timeout};
 
 /// A host with the profile.

@@ -1,10 +1,10 @@
 //! Clients that are connected to the program of a container.
 
-use container::control::ATTACHED_MAX;
-use container::log::Stream;
-use container::spec::{RuntimeSpec, TerminalSize};
-use container::state::{ContainerProcesses, STATE_FILE};
-use container::{Container, Error, ExecEvent, ExecProcess};
+use runtime::control::ATTACHED_MAX;
+use runtime::log::Stream;
+use runtime::spec::{RuntimeSpec, TerminalSize};
+use runtime::state::{ContainerProcesses, STATE_FILE};
+use runtime::{Container, Error, ExecEvent, ExecProcess};
 use test_machine::{until, with_timeout};
 
 use crate::exec::{finish, until_output};
@@ -195,7 +195,7 @@ async fn many_clients_leave_nothing() {
     };
     let container = host.start("c", &spec).await;
     let dir = host.options.state_dir.join("c");
-    let state = container::state::read::<ContainerProcesses>(&dir, STATE_FILE);
+    let state = runtime::state::read::<ContainerProcesses>(&dir, STATE_FILE);
     let shim = state.unwrap().expect("a state").shim;
     let descriptors = || {
         let entries = std::fs::read_dir(format!("/proc/{}/fd", shim.pid));

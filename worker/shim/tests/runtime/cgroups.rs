@@ -2,8 +2,8 @@
 //! `ip netns exec`. A test of mounts runs itself again in a mount namespace with them.
 
 use crate::harness::{Host, has_cgroup_v1, is_inside};
-use container::spec::{CapabilityChanges, Resources};
-use container::{RuntimeSpec, Step};
+use runtime::spec::{CapabilityChanges, Resources};
+use runtime::{RuntimeSpec, Step};
 use std::process::Command;
 use std::time::Duration;
 use test_machine::{until, with_timeout};
@@ -136,8 +136,8 @@ async fn programs_enter_a_container_with_nested_cgroups() {
 }
 
 fn kill_shim(host: &Host, id: &str) {
-    let state: container::state::ContainerProcesses =
-        container::state::read(&host.options.state_dir.join(id), "state.json")
+    let state: runtime::state::ContainerProcesses =
+        runtime::state::read(&host.options.state_dir.join(id), "state.json")
             .unwrap()
             .unwrap();
     let shim = state.shim.pid.to_string();

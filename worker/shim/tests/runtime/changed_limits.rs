@@ -1,8 +1,8 @@
 //! Limits that change while a container runs, and those that a node does not support.
 
 use crate::harness::{Host, has_cgroup_v1};
-use container::spec::{CpuQuota, IoKind, IoLimit, Resources};
-use container::{RuntimeSpec, Unsupported};
+use runtime::spec::{CpuQuota, IoKind, IoLimit, Resources};
+use runtime::{RuntimeSpec, Unsupported};
 use std::os::unix::fs::MetadataExt as _;
 use test_machine::{skip, with_timeout};
 

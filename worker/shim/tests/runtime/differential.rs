@@ -1,8 +1,8 @@
 //! Runs the same bundle with this runtime, crun and runc, and compares the view from inside.
 
 use crate::harness::Host;
-use container::RuntimeSpec;
-use container::spec::{
+use runtime::RuntimeSpec;
+use runtime::spec::{
     CpuQuota, DeviceKind, DeviceNode, DeviceRule, IoKind, IoLimit, Resources, Rlimit, Seccomp,
 };
 use serde_json::{Value, json};
@@ -179,8 +179,8 @@ fn add_oci_options(config: &mut Value) {
     });
 }
 
-fn mounts(data: &Path) -> Vec<container::spec::RuntimeMount> {
-    use container::spec::{MountSource, Propagation, RuntimeMount};
+fn mounts(data: &Path) -> Vec<runtime::spec::RuntimeMount> {
+    use runtime::spec::{MountSource, Propagation, RuntimeMount};
     let tmp = MountSource::Tmpfs {
         size_bytes: Some(1 << 20),
         mode: Some(0o1777),

@@ -4,8 +4,8 @@
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
-use container::spec::{MountSource, Propagation, RuntimeMount};
-use container::{Container, ExecResult, RuntimeSpec};
+use runtime::spec::{MountSource, Propagation, RuntimeMount};
+use runtime::{Container, ExecResult, RuntimeSpec};
 use test_machine::{TIMEOUT, skip, until, with_timeout};
 
 use crate::harness::Host;
@@ -271,7 +271,7 @@ async fn processes_inherit_no_extra_descriptors() {
     assert_eq!(ended.unwrap().code, 0);
 
     let state = host.options.state_dir.join("open/state.json");
-    let state: container::state::ContainerProcesses =
+    let state: runtime::state::ContainerProcesses =
         serde_json::from_slice(&std::fs::read(state).unwrap()).unwrap();
     let of_shim = || {
         let mut all = descriptors(state.shim.pid);

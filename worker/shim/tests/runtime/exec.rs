@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::harness::Host;
-use container::spec::{ExecSpec, MountSource, Resources, RuntimeMount, RuntimeSpec, TerminalSize};
-use container::state::{ContainerProcesses, STATE_FILE};
-use container::{Container, Error, ExecEvent, ExecProcess, ExecResult, Step};
+use runtime::spec::{ExecSpec, MountSource, Resources, RuntimeMount, RuntimeSpec, TerminalSize};
+use runtime::state::{ContainerProcesses, STATE_FILE};
+use runtime::{Container, Error, ExecEvent, ExecProcess, ExecResult, Step};
 use test_machine::{TIMEOUT, until, with_timeout};
 
 async fn exec(container: &Container, script: &str) -> ExecResult {
@@ -50,7 +50,7 @@ async fn until_logged(container: &Container, end: &str) -> String {
     let reading = async {
         loop {
             let text =
-                crate::harness::read_log(&container.log_dir(), container::log::Stream::Stdout);
+                crate::harness::read_log(&container.log_dir(), runtime::log::Stream::Stdout);
             if text.ends_with(end) {
                 return text;
             }
@@ -380,7 +380,7 @@ async fn many_spawned_programs_delay_no_request_and_leave_nothing() {
     let Some(host) = Host::new() else { return };
     let container = host.start("c", &host.command(&["sleep", "1000"])).await;
     let dir = host.options.state_dir.join("c");
-    let state = container::state::read::<ContainerProcesses>(&dir, STATE_FILE);
+    let state = runtime::state::read::<ContainerProcesses>(&dir, STATE_FILE);
     let shim = state.unwrap().expect("a state").shim;
     let descriptors = || {
         let entries = std::fs::read_dir(format!("/proc/{}/fd", shim.pid));

@@ -1,9 +1,9 @@
 //! Start and end of containers: exit codes, signals, grace periods, invalid programs.
 
 use crate::harness::{Host, read_log};
-use container::control::Phase;
-use container::log::Stream;
-use container::{Error, Step};
+use runtime::control::Phase;
+use runtime::log::Stream;
+use runtime::{Error, Step};
 use std::time::{Duration, Instant};
 use test_machine::{until, with_timeout};
 
@@ -136,7 +136,7 @@ async fn exec_errors_have_distinct_exit_codes() {
         ("broken", 126, "Exec format error"),
     ] {
         for init in [false, true] {
-            let spec = container::RuntimeSpec {
+            let spec = runtime::RuntimeSpec {
                 init,
                 ..host.command(&[program])
             };
@@ -160,7 +160,7 @@ async fn exec_errors_have_distinct_exit_codes() {
 #[tokio::test]
 async fn init_reaps_zombies_and_forwards_signals_and_exit_code() {
     let Some(host) = Host::new() else { return };
-    let spec = |script: &str| container::RuntimeSpec {
+    let spec = |script: &str| runtime::RuntimeSpec {
         init: true,
         ..host.sh(script)
     };
@@ -197,7 +197,7 @@ async fn output_without_newline_and_long_lines_are_kept() {
 async fn large_output_is_rotated_and_never_blocks() {
     let Some(host) = Host::new() else { return };
     let mut spec = host.sh("seq 1 200000");
-    spec.log = container::spec::LogOptions {
+    spec.log = runtime::spec::LogOptions {
         file_bytes_max: 64 << 10,
         files_max: 3,
         ..container::spec::LogOptions::default()

@@ -2,9 +2,9 @@
 
 use crate::harness::Host;
 use crate::volumes::{Racer, directory, is_empty, volume};
-use container::files::{FileError, FileRequest};
-use container::volume::{VolumeData, VolumeMount};
-use container::{Container, Error, RuntimeSpec};
+use runtime::files::{FileError, FileRequest};
+use runtime::volume::{VolumeData, VolumeMount};
+use runtime::{Container, Error, RuntimeSpec};
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::symlink;

@@ -1,9 +1,9 @@
 //! An environment for containers: state directory, cgroups and image, removed at the end.
 
-use container::log::{Reader, Start, Stream};
-use container::spec::RuntimeSpec;
-use container::user_namespace::IdRange;
-use container::{Container, Error, ExitStatus, ProgramSource, Runtime, RuntimeOptions};
+use runtime::log::{Reader, Start, Stream};
+use runtime::spec::RuntimeSpec;
+use runtime::user_namespace::IdRange;
+use runtime::{Container, Error, ExitStatus, ProgramSource, Runtime, RuntimeOptions};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -1,8 +1,8 @@
 //! Malicious images and volumes. Each attack has worked against some runtime.
 
 use crate::harness::Host;
-use container::spec::{CapabilityChanges, MountSource, Propagation, RuntimeMount};
-use container::{RuntimeSpec, Step};
+use runtime::spec::{CapabilityChanges, MountSource, Propagation, RuntimeMount};
+use runtime::{RuntimeSpec, Step};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! User IDs, capabilities and other privileges of containers.
 
 use crate::harness::Host;
-use container::spec::{CapabilityChanges, Rlimit, Seccomp};
-use container::{RuntimeSpec, Step};
+use runtime::spec::{CapabilityChanges, Rlimit, Seccomp};
+use runtime::{RuntimeSpec, Step};
 
 fn names(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| String::from(*name)).collect()

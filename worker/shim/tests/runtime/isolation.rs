@@ -2,8 +2,8 @@
 //! the host.
 
 use crate::harness::{Host, is_inside};
-use container::Step;
-use container::spec::{
+use runtime::Step;
+use runtime::spec::{
     Dns, HostEntry, MountSource, Namespace, Propagation, RuntimeMount, RuntimeSpec,
 };
 use std::path::Path;
@@ -294,7 +294,7 @@ async fn kernel_paths_are_masked_or_readonly() {
     );
     // The same applies with all capabilities.
     let spec = RuntimeSpec {
-        capabilities: container::spec::CapabilityChanges {
+        capabilities: runtime::spec::CapabilityChanges {
             add: vec!["ALL".into()],
             drop: Vec::new(),
         },

@@ -1,8 +1,8 @@
 //! Resource limits of containers, with the host's cgroup version.
 
 use crate::harness::{Host, has_cgroup_v1};
-use container::spec::{CpuQuota, Resources};
-use container::{RuntimeSpec, Step};
+use runtime::spec::{CpuQuota, Resources};
+use runtime::{RuntimeSpec, Step};
 use rustix::process::Resource;
 use rustix::thread::CapabilitySet;
 use test_machine::{skip, with_timeout};

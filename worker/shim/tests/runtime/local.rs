@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use container::log::Stream;
-use container::secrets::ContainerSecrets;
-use container::spec::{Namespace, Resources, RuntimeSpec};
-use container::{Container, Runtime};
+use runtime::log::Stream;
+use runtime::secrets::ContainerSecrets;
+use runtime::spec::{Namespace, Resources, RuntimeSpec};
+use runtime::{Container, Runtime};
 use test_machine::{leftovers, skip, until, with_timeout};
 
 use crate::harness::{Host, read_log};
@@ -167,11 +167,11 @@ async fn privileged_container_can_mount_and_write_to_sys() {
         return;
     }
     let spec = RuntimeSpec {
-        capabilities: container::spec::CapabilityChanges {
+        capabilities: runtime::spec::CapabilityChanges {
             add: vec!["ALL".to_owned()],
             drop: vec![],
         },
-        seccomp: container::spec::Seccomp::Unconfined,
+        seccomp: runtime::spec::Seccomp::Unconfined,
         without_apparmor: true,
         writable_sys: true,
         masked_paths: vec![],

@@ -1,9 +1,9 @@
 //! Log files, and log servers that are slow, restarted or never read.
 
 use crate::harness::{Host, read_log};
-use container::log::Stream;
-use container::spec::{LogAddress, LogFormat, LogOptions, LogReceiver};
-use container::state::{ContainerProcesses, STATE_FILE};
+use runtime::log::Stream;
+use runtime::spec::{LogAddress, LogFormat, LogOptions, LogReceiver};
+use runtime::state::{ContainerProcesses, STATE_FILE};
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Seek as _};
 use std::net::TcpListener;
@@ -67,7 +67,7 @@ async fn journald_receives_fields_and_large_messages() {
     let socket = UnixDatagram::bind(&path).unwrap();
     for size in [10, 300_000] {
         let large = "x".repeat(size);
-        let spec = container::RuntimeSpec {
+        let spec = runtime::RuntimeSpec {
             log: journald(&path, &[("CONTAINER_NAME", "web.1"), ("LARGE", &large)]),
             ..host.sh("echo hello; echo oops >&2")
         };
@@ -76,7 +76,7 @@ async fn journald_receives_fields_and_large_messages() {
         for _ in 0..2 {
             let mut bytes = vec![0; 100_000];
             let mut files = Vec::<OwnedFd>::new();
-            let count = channel::receive(&socket, &mut bytes, &mut files).unwrap();
+            let count = fd_socket::receive(&socket, &mut bytes, &mut files).unwrap();
             let mut message = String::from_utf8(bytes[..count].to_vec()).unwrap();
             // A datagram has a limited size. The rest of the protocol is the same.
             assert_eq!(files.len(), usize::from(size > 100_000));
@@ -110,7 +110,7 @@ async fn slow_server_delays_the_container_but_not_the_shim() {
     let padding = "x".repeat(1000);
     let path = host.dir.path().join("journal");
     let socket = UnixDatagram::bind(&path).unwrap();
-    let spec = container::RuntimeSpec {
+    let spec = runtime::RuntimeSpec {
         log: journald(&path, &[]),
         ..host.sh(&format!(
             "seq 1 {LINES} | sed 's/$/{padding}/'; touch /done"
@@ -147,7 +147,7 @@ async fn non_blocking_mode_drops_and_counts_lines() {
     let socket = UnixDatagram::bind(&path).unwrap();
     let mut log = journald(&path, &[]);
     log.buffer_bytes = Some(64 << 10);
-    let spec = container::RuntimeSpec {
+    let spec = runtime::RuntimeSpec {
         log,
         ..host.sh(&format!("seq 1 {LINES}"))
     };
@@ -171,7 +171,7 @@ async fn non_blocking_files_do_not_wait_for_the_disk() {
     spec.log.buffer_bytes = Some(1 << 20);
     let container = with_timeout(host.runtime.create("c", &spec)).await.unwrap();
     let dir = host.options.state_dir.join("c");
-    let state = container::state::read::<ContainerProcesses>(&dir, STATE_FILE);
+    let state = runtime::state::read::<ContainerProcesses>(&dir, STATE_FILE);
     let shim = state.unwrap().expect("a state").shim.pid;
     let children = format!("/proc/{shim}/task/{shim}/children");
     let mut writer = 0;

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::os::unix::fs::MetadataExt;
 
-use container::spec::{
+use runtime::spec::{
     DeviceKind, DeviceNode, DeviceRule, Hook, IoKind, IoLimit, MountSource, Resources,
     RuntimeMount, Seccomp,
 };
-use container::{RuntimeSpec, Step};
+use runtime::{RuntimeSpec, Step};
 use test_machine::{skip, until};
 
 use crate::harness::{Host, has_cgroup_v1, is_inside};
@@ -159,7 +159,7 @@ async fn processors_swap_and_block_devices_are_limited() {
     };
     assert!(run.stdout.lines().all(is_set), "{run:?}");
     let unsupported = host.runtime.try_limits("c", &weighted).unwrap();
-    let is_reported = unsupported.contains(&container::Unsupported::IoWeight);
+    let is_reported = unsupported.contains(&runtime::Unsupported::IoWeight);
     assert_eq!(is_reported, run.stdout.is_empty(), "{run:?}");
 }
 
@@ -200,7 +200,7 @@ async fn hooks_prepare_the_file_system() {
             target: "/data".into(),
             source: MountSource::Bind {
                 path: data,
-                propagation: container::spec::Propagation::Private,
+                propagation: runtime::spec::Propagation::Private,
                 recursive: true,
                 writable_below: false,
                 relabel: Default::default(),

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use container::spec::{CapabilityChanges, MountSource, Propagation, RuntimeMount};
-use container::{Container, RuntimeSpec, Step};
+use runtime::spec::{CapabilityChanges, MountSource, Propagation, RuntimeMount};
+use runtime::{Container, RuntimeSpec, Step};
 use test_machine::{TIMEOUT, with_timeout};
 
 use crate::harness::{Host, is_inside};

@@ -1,7 +1,7 @@
 //! Removal of what a malicious container creates: deep trees, deep cgroups and busy files.
 
 use crate::harness::{Host, is_inside};
-use container::Runtime;
+use runtime::Runtime;
 use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat};
 use std::path::Path;
 use std::process::Command;

@@ -1,9 +1,9 @@
 //! SELinux labels of processes and files. Requires a kernel with a policy.
 
 use crate::harness::Host;
-use container::spec::{MountSource, Propagation, Relabel, RuntimeMount, SelinuxContext};
-use container::volume::{VolumeData, VolumeMount};
-use container::{Container, Runtime, RuntimeOptions, RuntimeSpec};
+use runtime::spec::{MountSource, Propagation, Relabel, RuntimeMount, SelinuxContext};
+use runtime::volume::{VolumeData, VolumeMount};
+use runtime::{Container, Runtime, RuntimeOptions, RuntimeSpec};
 use std::path::Path;
 use test_machine::{TIMEOUT, skip, with_timeout};
 

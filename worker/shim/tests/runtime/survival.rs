@@ -1,11 +1,11 @@
 //! Recovery after the daemon, the shim, or both were killed.
 
 use crate::harness::{Host, is_inside, read_log};
-use container::control::{PROTOCOL, Phase};
-use container::log::{Follower, Reader, Start, Stream};
-use container::spec::ExecSpec;
-use container::state::{ContainerProcesses, Process, SOCKET_FILE};
-use container::{ProgramSource, Runtime, Step};
+use runtime::control::{PROTOCOL, Phase};
+use runtime::log::{Follower, Reader, Start, Stream};
+use runtime::spec::ExecSpec;
+use runtime::state::{ContainerProcesses, Process, SOCKET_FILE};
+use runtime::{ProgramSource, Runtime, Step};
 use std::fs::Permissions;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
@@ -15,7 +15,7 @@ use test_machine::{until, with_timeout};
 
 fn state(host: &Host, id: &str) -> ContainerProcesses {
     let dir = host.options.state_dir.join(id);
-    container::state::read(&dir, container::state::STATE_FILE)
+    runtime::state::read(&dir, runtime::state::STATE_FILE)
         .unwrap()
         .expect("a state")
 }

@@ -1,7 +1,7 @@
 //! Syslog servers with TLS: verification on both sides, and restarts.
 
 use crate::harness::Host;
-use container::spec::{LogAddress, LogFormat, LogReceiver};
+use runtime::spec::{LogAddress, LogFormat, LogReceiver};
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::{SocketAddr, TcpListener};
 use test_machine::with_timeout;

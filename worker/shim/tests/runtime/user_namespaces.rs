@@ -2,9 +2,9 @@
 //! check.
 
 use crate::harness::{Host, WITH_USER_NAMESPACES, is_inside};
-use container::spec::{CapabilityChanges, MountSource, Namespace, Propagation, RuntimeMount};
-use container::volume::{VolumeData, VolumeMount};
-use container::{Runtime, RuntimeSpec};
+use runtime::spec::{CapabilityChanges, MountSource, Namespace, Propagation, RuntimeMount};
+use runtime::volume::{VolumeData, VolumeMount};
+use runtime::{Runtime, RuntimeSpec};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::process::Command;
 use test_machine::{TIMEOUT, with_timeout};

@@ -1,9 +1,9 @@
 //! Volumes in containers, and containers and images that try to escape through them.
 
 use crate::harness::Host;
-use container::secrets::{ContainerSecrets, MountTarget, SecretMount};
-use container::volume::{FileSystem, VolumeData, VolumeMount};
-use container::{ContentFile, RuntimeSpec};
+use runtime::secrets::{ContainerSecrets, MountTarget, SecretMount};
+use runtime::volume::{FileSystem, VolumeData, VolumeMount};
+use runtime::{ContentFile, RuntimeSpec};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};

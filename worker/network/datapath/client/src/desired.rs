@@ -342,7 +342,7 @@ mod tests {
         let parts = networks(&requests);
         assert!(parts.len() > 1);
         for part in &parts {
-            assert!(part.encoded_len() < channel::MESSAGE_BYTES_MAX);
+            assert!(part.encoded_len() < fd_socket::MESSAGE_BYTES_MAX);
         }
         let count: usize = parts.iter().map(|part| part.sets.len()).sum();
         assert_eq!(count, 10_000);

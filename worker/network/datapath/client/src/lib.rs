@@ -18,7 +18,7 @@ mod service;
 mod socket;
 mod status;
 
-pub use channel::ProgramSource;
+pub use fd_socket::ProgramSource;
 pub use client::{Datapath, Options};
 pub use error::Error;
 pub use gossip::{GossipKey, GossipView, Liveness, Peer, PeerStates};

@@ -1,7 +1,7 @@
 //! The datapath program.
 
 use crate::Error;
-use channel::{ProgramSource, SealedProgram};
+use fd_socket::{ProgramSource, SealedProgram};
 use sha2::{Digest, Sha256};
 use std::fmt::Write as _;
 use std::io;

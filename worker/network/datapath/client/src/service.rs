@@ -8,7 +8,7 @@ use crate::{
     BoundPorts, Error, GossipView, NetworkRecords, Options, PROTOCOL, PeerStates, RecordSet,
     SandboxId, SandboxView, Status, socket,
 };
-use channel::Channel;
+use fd_socket::Channel;
 use failure::Backoff;
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};

@@ -2,7 +2,7 @@
 
 use super::state::ProcessState;
 use super::take_over;
-use channel::{Channel, Frame};
+use fd_socket::{Channel, Frame};
 use datapath_client::PROTOCOL;
 use datapath_client::message::{Hello, Peers, Request, RequestKind, Response, ResponseKind};
 use std::io;

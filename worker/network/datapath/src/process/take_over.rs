@@ -2,7 +2,7 @@
 
 use super::state::ProcessState;
 use anyhow::{Context, Result, bail};
-use channel::Channel;
+use fd_socket::Channel;
 use datapath_client::message::{Empty, Request, RequestKind, Response, ResponseKind};
 use std::io;
 use std::os::fd::AsFd;

@@ -1,0 +1,200 @@
+//! Files that survive crashes, directories that only their owner can access, and removal of trees.
+//!
+//! New content is first written to a temporary file in the same directory, so that readers see
+//! either the old or the new content. A crash can leave such a file: `.NAME.PID-NUMBER.tmp`.
+//! Relative paths stay relative, so the directory may be renamed meanwhile.
+
+mod error;
+mod format;
+mod removal;
+
+use std::fs::{DirBuilder, File, OpenOptions, Permissions, TryLockError};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+pub use error::{FileError, failed_to};
+pub use format::require_format;
+pub use removal::{RemoveOnDrop, remove_tree, remove_tree_at};
+
+/// Only the owner can read and write.
+const FILE_MODE: u32 = 0o600;
+/// Only the owner can list and enter.
+const DIR_MODE: u32 = 0o700;
+
+/// Creates a directory and its parents with mode 0700. An existing directory gets this mode as
+/// well, but not its parents.
+pub fn create_private_dir(dir: &Path) -> io::Result<()> {
+    DirBuilder::new()
+        .recursive(true)
+        .mode(DIR_MODE)
+        .create(dir)?;
+    if std::fs::metadata(dir)?.permissions().mode() & 0o777 == DIR_MODE {
+        return Ok(());
+    }
+    std::fs::set_permissions(dir, Permissions::from_mode(DIR_MODE))
+}
+
+/// Replaces a file atomically, with mode 0600. The new content survives a crash of the machine.
+///
+/// # Errors
+/// The file cannot be written. Unless only the directory could not be synced, the old content
+/// remains.
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    let temporary = write_temporary(path, content, true)?;
+    or_removed(&temporary, std::fs::rename(&temporary, path))?;
+    sync_dir(parent(path))
+}
+
+/// Like [`replace`], but does not wait for the disk: for content that a crash of the machine makes
+/// useless.
+///
+/// # Errors
+/// The file cannot be written. The old content remains.
+pub fn replace_volatile(path: &Path, content: &[u8]) -> io::Result<()> {
+    let temporary = write_temporary(path, content, false)?;
+    or_removed(&temporary, std::fs::rename(&temporary, path))
+}
+
+/// Like [`replace`], but keeps an existing file.
+pub fn create(path: &Path, content: &[u8]) -> io::Result<()> {
+    let temporary = write_temporary(path, content, true)?;
+    let linked = std::fs::hard_link(&temporary, path);
+    std::fs::remove_file(&temporary)?;
+    linked?;
+    sync_dir(parent(path))
+}
+
+/// Removes a file if it exists.
+pub fn remove(path: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Makes changes of a directory's entries durable.
+pub fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+/// Locks a file, which is created if missing, until it is closed. `None` if another process or
+/// another handle has locked it.
+pub fn lock(path: &Path) -> io::Result<Option<File>> {
+    let mut options = OpenOptions::new();
+    let options = options.create(true).truncate(false).write(true);
+    let file = options.mode(FILE_MODE).open(path)?;
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Ok(None),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+fn parent(path: &Path) -> &Path {
+    match path.parent() {
+        Some(parent) if parent != Path::new("") => parent,
+        Some(_) | None => Path::new("."),
+    }
+}
+
+/// Writes a file next to `path` with a unique name, because several threads and processes can
+/// write the same file.
+fn write_temporary(path: &Path, content: &[u8], is_synced: bool) -> io::Result<PathBuf> {
+    static WRITES: AtomicU64 = AtomicU64::new(0);
+    let name = path.file_name().ok_or(ErrorKind::InvalidInput)?;
+    let number = WRITES.fetch_add(1, Ordering::Relaxed);
+    let mut temporary = std::ffi::OsString::from(".");
+    temporary.push(name);
+    temporary.push(format!(".{}-{number}.tmp", std::process::id()));
+    let temporary = path.with_file_name(temporary);
+    // An earlier process with the same ID may have left the file.
+    remove(&temporary)?;
+    let mut options = OpenOptions::new();
+    let options = options.create_new(true).write(true).mode(FILE_MODE);
+    let mut file = options.open(&temporary)?;
+    let written = file
+        .write_all(content)
+        .and_then(|()| if is_synced { file.sync_all() } else { Ok(()) });
+    or_removed(&temporary, written)?;
+    Ok(temporary)
+}
+
+/// Removes the temporary file after an error.
+fn or_removed(temporary: &Path, result: io::Result<()>) -> io::Result<()> {
+    if result.is_err() {
+        // The first error has the reason.
+        drop(std::fs::remove_file(temporary));
+    }
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mode(path: &Path) -> u32 {
+        std::fs::metadata(path).unwrap().permissions().mode() & 0o777
+    }
+
+    #[test]
+    fn directories_are_private_even_if_they_exist() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = dir.path().join("open");
+        std::fs::create_dir(&open).unwrap();
+        std::fs::set_permissions(&open, Permissions::from_mode(0o755)).unwrap();
+        let new = open.join("a/b");
+        create_private_dir(&new).unwrap();
+        assert_eq!((mode(&new), mode(&open.join("a"))), (0o700, 0o700));
+        assert_eq!(mode(&open), 0o755);
+        create_private_dir(&open).unwrap();
+        assert_eq!(mode(&open), 0o700);
+    }
+
+    #[test]
+    fn files_are_replaced_as_a_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        std::fs::write(&path, "old").unwrap();
+        std::fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
+        let mut reader = File::open(&path).unwrap();
+        replace(&path, b"new").unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), b"new");
+        assert_eq!(mode(&path), 0o600);
+        assert_eq!(io::read_to_string(&mut reader).unwrap(), "old");
+        replace_volatile(&path, b"newer").unwrap();
+        assert_eq!(
+            create(&path, b"").unwrap_err().kind(),
+            ErrorKind::AlreadyExists
+        );
+        assert_eq!(std::fs::read(&path).unwrap(), b"newer");
+        remove(&path).unwrap();
+        remove(&path).unwrap();
+        create(&path, b"first").unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), b"first");
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn failed_replacement_leaves_nothing_behind() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("directory");
+        std::fs::create_dir(&path).unwrap();
+        replace(&path, b"x").unwrap_err();
+        replace_volatile(&path, b"x").unwrap_err();
+        create(&path, b"x").unwrap_err();
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn lock_is_exclusive_until_closed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("lock");
+        let first = lock(&path).unwrap();
+        assert!(first.is_some());
+        assert!(lock(&path).unwrap().is_none());
+        drop(first);
+        assert!(lock(&path).unwrap().is_some());
+    }
+}

@@ -1,0 +1,346 @@
+//! Implements the executor for the agent: describes the node, creates controllers and cleans up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use async_trait::async_trait;
+use background::blocking;
+use runtime::{Container, Runtime, RuntimeOptions};
+use files::failed_to;
+use executor::{ContainerStatistics, Contents, Controller, Executor, ImageSources, LogStream};
+use futures::{StreamExt as _, stream};
+use image::{ImageConfig, ImageId, ImageStore};
+use image_transfer::node_image;
+use network_services::Networks;
+use tokio_util::task::TaskTracker;
+use types::container_spec::ContainerSpec;
+use types::host_check::Finding;
+use types::logs::LogOptions;
+use types::node::{NODE_IMAGES_MAX, NodeDescription, NodeImage};
+use types::{Event, NodeId, Task, TaskId, Timestamp};
+use volume::VolumeStore;
+
+use crate::controller::ContainerController;
+use crate::health::Probe;
+use crate::health_log::{HealthLogs, HealthStatus};
+use crate::inspect::ContainerDocument;
+use crate::records::Records;
+use crate::resources::RESOURCES;
+use crate::shared::Shared;
+use crate::turns::Turns;
+use crate::volume_tasks::VolumeTasks;
+use crate::{Error, Options, machine};
+
+/// Number of unknown containers removed in parallel; each one mostly waits for the kernel.
+const REMOVALS_MAX: usize = 16;
+
+/// Runs tasks as containers. Clones share all state.
+#[derive(Clone)]
+pub struct ContainerExecutor {
+    pub(crate) shared: Arc<Shared>,
+}
+
+impl ContainerExecutor {
+    /// Opens the state directory and loads the shim. Blocks for some milliseconds.
+    pub fn open(options: Options) -> Result<Self, Error> {
+        let Options {
+            state_dir,
+            run_dir,
+            shim,
+            cgroup_parent,
+            userns_remap,
+            selinux_enabled,
+            networks,
+            images,
+            puller,
+            image_permissions,
+            volumes,
+            hostname,
+            engine_labels,
+            resources,
+            log_driver,
+            events,
+        } = options;
+        files::create_private_dir(&state_dir).map_err(failed_to("create", &state_dir))?;
+        let runtime = Runtime::new(RuntimeOptions {
+            shim,
+            state_dir: state_dir.join("containers"),
+            cgroup_parent,
+            userns_remap,
+            selinux_enabled,
+        });
+        let runtime = runtime.and_then(|runtime| runtime.remove_unfinished().map(|()| runtime));
+        let records = Records::open(&run_dir.join("records"))?;
+        for task in records.tasks() {
+            if let Some(record) = records.get(task) {
+                volumes.restore(task, record.task_name(task), record.volumes, true);
+            }
+        }
+        let shared = Shared {
+            state_dir,
+            runtime: runtime.map_err(|error| Error::Runtime(Box::new(error)))?,
+            described_images: Mutex::new(images.watch()),
+            images,
+            puller,
+            image_permissions,
+            records,
+            described_volumes: Mutex::new(volumes.watch()),
+            volumes,
+            volume_tasks: VolumeTasks::default(),
+            health: HealthLogs::default(),
+            networks,
+            tracker: TaskTracker::new(),
+            turns: Turns::new(),
+            hostname,
+            platform: machine::platform(),
+            engine_labels,
+            resources,
+            log_driver,
+            events,
+            contents: Mutex::default(),
+            locals: Mutex::default(),
+            cleanup: tokio::sync::Mutex::default(),
+        };
+        Ok(Self {
+            shared: Arc::new(shared),
+        })
+    }
+
+    pub fn images(&self) -> &ImageStore {
+        &self.shared.images
+    }
+
+    pub fn runtime(&self) -> &Runtime {
+        &self.shared.runtime
+    }
+
+    pub fn volumes(&self) -> &VolumeStore {
+        &self.shared.volumes
+    }
+
+    pub fn networks(&self) -> &Networks {
+        &self.shared.networks
+    }
+
+    /// Logs of a container. With `follow`, an empty batch follows the existing lines.
+    pub async fn logs(&self, task: TaskId, container: Container, options: LogOptions) -> LogStream {
+        self.shared.logs(task, container, options).await
+    }
+
+    /// Describes the container of a task, without its ID and name. `image` is that of a container without
+    /// a service.
+    pub async fn inspect(
+        &self,
+        task: Task,
+        container: Container,
+        image: Option<ImageId>,
+        with_size: bool,
+    ) -> Result<ContainerDocument, executor::Error> {
+        let inspected = self
+            .shared
+            .inspect(Arc::new(task), container, image, with_size);
+        inspected.await
+    }
+
+    /// The latest result of a running container's health check, if it has one.
+    pub fn health(
+        &self,
+        task: TaskId,
+        spec: &ContainerSpec,
+        image: &ImageConfig,
+    ) -> Option<HealthStatus> {
+        let check = Probe::new(spec.healthcheck.as_ref(), image);
+        check.map(|_| self.shared.health.get(task).status)
+    }
+
+    /// Describes something that happens now to the container of a task. `image` is only needed after the
+    /// container was removed.
+    pub fn event(&self, task: &Task, image: Option<ImageId>, action: &str) -> Event {
+        self.shared.event(task, image, action)
+    }
+
+    /// Reports an event of a container without a service.
+    pub fn report(&self, event: Event) {
+        self.shared.events.report(event);
+    }
+
+    /// Configures DNS in running containers again, as the agent does with [`Executor::retain`].
+    pub async fn resume_networks(&self) -> Result<(), executor::Error> {
+        let known = self.shared.records.tasks().into_iter().collect();
+        self.retain(&known).await
+    }
+
+    /// Whether a container on this node uses `image` or is about to. Takes no lock of the image
+    /// store, so the store may call it while it is locked.
+    pub fn image_in_use(&self, image: &ImageId) -> bool {
+        self.shared.records.uses(image)
+    }
+
+    /// All containers of this node, also those that are being created, with the images that they use.
+    pub fn container_images(&self) -> BTreeMap<TaskId, Vec<ImageId>> {
+        self.shared.records.images()
+    }
+}
+
+#[async_trait]
+impl Executor for ContainerExecutor {
+    async fn describe(&self) -> Result<NodeDescription, executor::Error> {
+        // First, so that an error below does not cause an immediate retry.
+        drop(self.shared.lock_described_images().borrow_and_update());
+        drop(self.shared.lock_described_volumes().borrow_and_update());
+        let shared = Arc::clone(&self.shared);
+        blocking(move || {
+            let mut description = machine::describe(
+                shared.hostname.clone(),
+                shared.platform.clone(),
+                shared.engine_labels.clone(),
+                shared.resources.numbers(),
+            )?;
+            description.images = node_images(&shared.images);
+            description.volumes = shared.volumes.describe();
+            description.has_unreadable_logs = !shared.log_driver.keeps_logs();
+            Ok(description)
+        })
+        .await
+    }
+
+    async fn description_changed(&self) {
+        let mut images = self.shared.lock_described_images().clone();
+        let mut volumes = self.shared.lock_described_volumes().clone();
+        tokio::select! {
+            Ok(()) = images.changed() => {}
+            Ok(()) = volumes.changed() => {}
+            else => std::future::pending().await,
+        }
+    }
+
+    async fn check_host(&self) -> Vec<Finding> {
+        let shared = Arc::clone(&self.shared);
+        blocking(move || {
+            let mut findings = host_check::check(&shared.state_dir, Timestamp::now());
+            if shared.runtime.lacks_selinux_labels() {
+                findings.push(Finding::warning(
+                    "selinux",
+                    "containers run without SELinux labels",
+                    "start swarmd with --selinux-enabled; its log names the problem if that fails",
+                ));
+            }
+            if let Ok(Some((own, used))) = network::outbound_conflict() {
+                findings.push(Finding::warning(
+                    "addresses",
+                    format!(
+                        "subnet {own} of the containers' outbound bridge overlaps with {used}, \
+                         which this machine uses: connections there fail"
+                    ),
+                    "drain the node, restart swarmd, and activate the node again: the bridge gets \
+                     another subnet",
+                ));
+            }
+            for conflict in shared.networks.port_conflicts() {
+                let (port, container) = (conflict.port, &conflict.container);
+                findings.push(Finding::warning(
+                    "ports",
+                    format!(
+                        "clients of port {port}/{} reach container {container} on this node, and not \
+                         service {}",
+                        conflict.protocol, conflict.service
+                    ),
+                    "publish another port for one of them",
+                ));
+            }
+            for (port, program) in network::programs_on_node_ports() {
+                findings.push(Finding::error(
+                    "ports",
+                    format!("{program} uses {port}, but this node needs it"),
+                    "stop this program, and restart swarmd",
+                ));
+            }
+            findings
+        })
+        .await
+    }
+
+    fn set_contents(&self, contents: Contents) {
+        *self.shared.lock_contents() = contents;
+    }
+
+    fn set_image_sources(&self, sources: Arc<dyn ImageSources>) {
+        if let Some(puller) = &self.shared.puller {
+            puller.set_sources(sources);
+        }
+    }
+
+    fn allow_image(&self, node: NodeId, digest: &str) {
+        if let Ok(digest) = digest.parse() {
+            self.shared.image_permissions.allow(node, digest);
+        }
+    }
+
+    async fn statistics(&self) -> Vec<ContainerStatistics> {
+        self.shared.statistics().await
+    }
+
+    fn pause(&self, is_paused: bool) {
+        self.shared.runtime.pause(is_paused);
+    }
+
+    fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller> {
+        let shared = Arc::clone(&self.shared);
+        Arc::new(ContainerController::new(shared, task, RESOURCES, None))
+    }
+
+    async fn retain(&self, known: &BTreeSet<TaskId>) -> Result<(), executor::Error> {
+        let _cleanup = self.shared.cleanup.lock().await;
+        let known = &(known | &*self.shared.locals());
+        let failed = |error: runtime::Error| executor::Error::fatal(&error);
+        let runtime = &self.shared.runtime;
+        let is_known = |id: &String| id.parse().is_ok_and(|task: TaskId| known.contains(&task));
+        let lister = runtime.clone();
+        let ids = blocking(move || lister.list()).await.map_err(failed)?;
+        let unknown: Vec<String> = ids.into_iter().filter(|id| !is_known(id)).collect();
+        if !unknown.is_empty() {
+            tracing::info!(
+                containers = unknown.len(),
+                "removing containers of unknown tasks"
+            );
+        }
+        let mut removals = stream::iter(unknown)
+            .map(|id| remove(runtime, id))
+            .buffer_unordered(REMOVALS_MAX);
+        let mut result = Ok(());
+        while let Some(removed) = removals.next().await {
+            result = result.and(removed.map_err(failed));
+        }
+        // The record of an existing container keeps its image.
+        result?;
+        let of_record = |task| self.shared.records.get(task).map(|record| record.dns);
+        let dns = |task| of_record(task).unwrap_or_default();
+        self.shared.networks.retain(known, dns).await?;
+        let (shared, known) = (Arc::clone(&self.shared), known.clone());
+        blocking(move || {
+            let retained = shared.records.retain(|task| known.contains(&task));
+            retained.map_err(|error| executor::Error::fatal(&error))?;
+            let retained = shared.volumes.retain(|task| known.contains(&task));
+            retained.map_err(|error| executor::Error::fatal(&error))?;
+            if known.is_empty() {
+                // The next container creates it again.
+                shared.runtime.remove_cgroup_parent().map_err(failed)?;
+            }
+            Ok(())
+        })
+        .await
+    }
+}
+
+/// The newest images, for the managers.
+fn node_images(images: &ImageStore) -> Vec<NodeImage> {
+    let images = images.list().into_iter().take(NODE_IMAGES_MAX);
+    images.map(|image| node_image(&image)).collect()
+}
+
+async fn remove(runtime: &Runtime, id: String) -> Result<(), runtime::Error> {
+    match runtime.attach(&id).await? {
+        Some(container) => container.remove().await,
+        None => Ok(()),
+    }
+}

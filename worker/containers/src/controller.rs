@@ -1,0 +1,486 @@
+//! Controller of a task: creates its container, finds it again after a restart, monitors and stops
+//! it.
+
+mod creation;
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use background::blocking;
+use runtime::control::Phase;
+use runtime::{Container, ExitStatus, Step};
+use executor::{Controller, Error, Exit, LogStream};
+use futures::{StreamExt as _, stream};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use trace::Span;
+use types::logs::LogOptions;
+use types::network::PublishedPort;
+use types::task::ContainerStatus;
+use types::{Event, Task, TaskId, Timestamp};
+
+use crate::health::Probe;
+use crate::health_log::HealthLog;
+use crate::local_options::LocalOptions;
+use crate::plan;
+use crate::problem::Problem;
+use crate::readiness::Ports;
+use crate::records::Record;
+use crate::resources::{Resource, pull_images};
+use crate::shared::Shared;
+
+/// Exit code of a container that the OOM killer ended: 128 + SIGKILL.
+const OOM_EXIT_CODE: i32 = 137;
+
+/// Delay between attempts to attach a running container to another network.
+const ADJUST_PAUSE: Duration = Duration::from_secs(1);
+
+/// Time after which users see that the creation of a container has not ended. It continues.
+const CREATION_REPORTED_AFTER: Duration = Duration::from_secs(30);
+/// How long stopping a task waits for the creation of its container before it kills it.
+const CREATION_END_MAX: Duration = Duration::from_secs(5);
+
+/// Controller of a task.
+pub(crate) struct ContainerController {
+    inner: Arc<Inner>,
+}
+
+/// State of a task, which work in the background keeps alive.
+struct Inner {
+    shared: Arc<Shared>,
+    /// Everything that the container needs.
+    resources: &'static [&'static dyn Resource],
+    id: TaskId,
+    task: watch::Sender<Arc<Task>>,
+    /// `None` for the task of a service.
+    local: Option<Arc<LocalOptions>>,
+    /// The creation of the container, which continues if `prepare` is dropped. Stopping the container
+    /// must wait for it.
+    creation: tokio::sync::Mutex<Option<JoinHandle<Result<(), Error>>>>,
+    /// Canceled when the task must stop, so that its creation no longer waits for volumes.
+    stopping: CancellationToken,
+    observed: Mutex<Observed>,
+    health: HealthLog,
+    problem: Problem,
+}
+
+/// The condition under which a container receives traffic.
+enum Readiness {
+    /// Its health check succeeds.
+    Healthy(Probe),
+    /// It listens on its ports.
+    Listening(Ports),
+}
+
+/// Observed state of the container.
+#[derive(Clone, Default)]
+struct Observed {
+    container: Option<Container>,
+    exit: Option<ExitStatus>,
+    /// Host-mode ports, if this daemon created the container.
+    ports: Option<Vec<PublishedPort>>,
+}
+
+impl ContainerController {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        task: Arc<Task>,
+        resources: &'static [&'static dyn Resource],
+        local: Option<Arc<LocalOptions>>,
+    ) -> Self {
+        let (node, first) = (Arc::clone(&shared), Arc::clone(&task));
+        let report = move |action: &str| node.events.report(node.event(&first, None, action));
+        let inner = Arc::new(Inner {
+            health: shared.health.add(task.id, Box::new(report)),
+            shared,
+            resources,
+            id: task.id,
+            task: watch::Sender::new(task),
+            local,
+            creation: tokio::sync::Mutex::default(),
+            stopping: CancellationToken::new(),
+            observed: Mutex::default(),
+            problem: Problem::default(),
+        });
+        inner.shared.volume_tasks.add(&inner.task);
+        Self { inner }
+    }
+}
+
+#[async_trait]
+impl Controller for ContainerController {
+    async fn update(&self, task: Arc<Task>) -> Result<(), Error> {
+        // Only the stop grace period and the networks of an existing container can change; `wait`
+        // applies the networks.
+        self.inner.task.send_replace(task);
+        Ok(())
+    }
+
+    async fn prepare(&self) -> Result<(), Error> {
+        if self.inner.local.is_none() {
+            let task = self.inner.task();
+            let pulled = pull_images(&self.inner.shared, &task);
+            Span::child("pull image").run(pulled).await?;
+        }
+        let created = tokio::time::timeout(CREATION_REPORTED_AFTER, self.inner.create());
+        created.await.unwrap_or_else(|_| {
+            let reason = "the container is still being created: the node is busy, or a volume does not respond";
+            Err(Error::Temporary(reason.to_owned()))
+        })
+    }
+
+    async fn start(&self) -> Result<(), Error> {
+        let Some(container) = self.inner.find().await? else {
+            return Err(self.inner.gone());
+        };
+        // A repeated start is rejected, and the result of the first one counts.
+        if container.phase().await.map_err(passing)? == Phase::Created {
+            let shared = &self.inner.shared;
+            let task = self.inner.task();
+            let (tasks, runtime) = (&shared.volume_tasks, &shared.runtime);
+            tasks.wait_for_predecessor(&task, runtime).await?;
+            let turn = shared.turns.start().await;
+            turn.run(self.inner.start(&container)).await?;
+        }
+        if let Some(exit) = self.inner.check_exit(&container).await? {
+            return judge(&exit).map(drop);
+        }
+        if self.inner.local.is_some() {
+            return Ok(());
+        }
+        // The task counts as running, and receives traffic, only once it is ready. A container that
+        // exits earlier is detected by the following `wait`.
+        let (readiness, problem) = (self.inner.readiness().await, &self.inner.problem);
+        let ready = async {
+            match readiness {
+                Readiness::Healthy(probe) => {
+                    let health = &self.inner.health;
+                    probe.until_healthy(&container, health, problem).await
+                }
+                Readiness::Listening(ports) => {
+                    ports.until_ready(container.pid(), problem).await;
+                    Ok(())
+                }
+            }
+        };
+        let healthy = tokio::select! {
+            healthy = ready => healthy,
+            exit = container.wait() => {
+                let exit = exit.map_err(passing)?;
+                self.inner.note_exit(&exit).await;
+                return judge(&exit).map(drop);
+            }
+        };
+        match healthy {
+            Ok(()) => Ok(()),
+            Err(why) => Err(self.end_unhealthy(&why).await?),
+        }
+    }
+
+    async fn wait(&self) -> Result<Exit, Error> {
+        let Some(container) = self.inner.find().await? else {
+            return Err(self.inner.gone());
+        };
+        // Without other information the container is running and healthy.
+        let (readiness, problem) = (self.inner.readiness().await, &self.inner.problem);
+        let unhealthy = async {
+            match readiness {
+                Readiness::Healthy(probe) => {
+                    let health = &self.inner.health;
+                    // As in Docker, only services replace unhealthy containers.
+                    if self.inner.local.is_some() {
+                        match probe.watch(&container, health, problem).await {}
+                    }
+                    probe.until_unhealthy(&container, health, problem).await
+                }
+                Readiness::Listening(ports) => match ports.watch(container.pid(), problem).await {},
+            }
+        };
+        let exit = tokio::select! {
+            exit = container.wait() => exit,
+            never = self.inner.keep_connected(&container) => match never {},
+            why = unhealthy => return Err(self.end_unhealthy(&why).await?),
+        };
+        let exit = exit.map_err(passing)?;
+        self.inner.note_exit(&exit).await;
+        judge(&exit)
+    }
+
+    async fn shutdown(&self) -> Result<(), Error> {
+        let Some(container) = self.inner.find_made().await? else {
+            return Ok(());
+        };
+        let (inner, task) = (Arc::clone(&self.inner), self.inner.task());
+        let signal = blocking(move || match inner.shared.records.get(inner.id) {
+            Some(record) => record.stop_signal,
+            None => plan::stop_signal_of_spec(&inner.task()),
+        });
+        let grace = task.spec.container.stop_grace();
+        let (signal, runs) = (
+            signal.await,
+            container.exit_status().is_ok_and(|it| it.is_none()),
+        );
+        if runs {
+            self.inner
+                .report("kill", |event| event.with("signal", signal));
+        }
+        let exit = container.stop(signal, grace).await.map_err(passing)?;
+        self.inner.note_exit(&exit).await;
+        if runs {
+            self.inner.report("stop", |event| event);
+        }
+        Ok(())
+    }
+
+    async fn terminate(&self) -> Result<(), Error> {
+        let Some(container) = self.inner.find_made().await? else {
+            return Ok(());
+        };
+        let exit = creation::end(&container).await?;
+        self.inner.note_exit(&exit).await;
+        Ok(())
+    }
+
+    async fn remove(&self) -> Result<(), Error> {
+        let container = self.inner.find_made().await?;
+        let turn = self.inner.shared.turns.change().await;
+        turn.run(self.inner.remove(container)).await
+    }
+
+    fn problem(&self) -> watch::Receiver<String> {
+        self.inner.problem.subscribe()
+    }
+
+    fn status(&self) -> Option<ContainerStatus> {
+        let observed = lock(&self.inner.observed).clone();
+        let (pid, exit) = match (&observed.container, &observed.exit) {
+            (None, None) => return None,
+            (_, Some(exit)) => (0, Some(exit)),
+            (Some(container), None) => (u32::try_from(container.pid()).unwrap_or(0), None),
+        };
+        Some(ContainerStatus {
+            container_id: self.inner.id.to_string(),
+            pid,
+            exit_code: exit.map(|exit| exit.code),
+            oom_killed: exit.is_some_and(|exit| exit.oom_killed),
+            ports: self.inner.ports(&observed),
+        })
+    }
+
+    fn logs(&self, options: LogOptions) -> LogStream {
+        let inner = Arc::clone(&self.inner);
+        let found = stream::once(async move {
+            match inner.find().await {
+                Ok(Some(container)) => {
+                    let options = LogOptions {
+                        tail: None,
+                        ..options
+                    };
+                    inner.shared.logs(inner.id, container, options).await
+                }
+                Ok(None) => stream::empty().boxed(),
+                Err(error) => stream::iter([Err(error)]).boxed(),
+            }
+        });
+        found.flatten().boxed()
+    }
+}
+
+impl ContainerController {
+    /// Stops an unhealthy container, and returns the task's error.
+    async fn end_unhealthy(&self, why: &str) -> Result<Error, Error> {
+        tracing::warn!(task = %self.inner.id, reason = why, "stopping unhealthy container");
+        self.shutdown().await?;
+        Ok(Error::Fatal(format!("unhealthy container: {why}")))
+    }
+}
+
+impl Inner {
+    /// The condition under which the container receives traffic.
+    async fn readiness(self: &Arc<Self>) -> Readiness {
+        let inner = Arc::clone(self);
+        blocking(move || {
+            let record = inner.shared.records.get(inner.id);
+            let image = record.and_then(|record| record.image);
+            let config = image.and_then(|image| inner.shared.images.config(&image).ok());
+            let config = config.unwrap_or_default();
+            let task = inner.task();
+            let check = task.spec.container.healthcheck.as_ref();
+            match Probe::new(check, &config) {
+                Some(probe) => Readiness::Healthy(probe),
+                None => Readiness::Listening(Ports::new(
+                    &task,
+                    &inner.shared.networks.endpoints(),
+                    &config.exposed_ports,
+                )),
+            }
+        })
+        .await
+    }
+
+    fn task(&self) -> Arc<Task> {
+        Arc::clone(&self.task.borrow())
+    }
+
+    /// Host-mode ports of the container; those reported earlier if a previous daemon created it.
+    fn ports(&self, observed: &Observed) -> Vec<PublishedPort> {
+        observed.ports.clone().unwrap_or_else(|| {
+            let reported = self.task().status.container_status.clone();
+            reported.map_or_else(Vec::new, |container| container.ports)
+        })
+    }
+
+    /// Attaches a running container to the current networks of its task. The agent calls `wait`
+    /// again after a change of the task.
+    async fn keep_connected(&self, container: &Container) -> Infallible {
+        let task = self.task();
+        let mut last_error = String::new();
+        loop {
+            match self.shared.adjust_networks(&task, container).await {
+                Ok(()) => return std::future::pending().await,
+                Err(error) => {
+                    let text = error.to_string();
+                    if text != last_error {
+                        tracing::warn!(task = %self.id, error = text, "failed to update task networks");
+                        last_error = text;
+                    }
+                }
+            }
+            tokio::time::sleep(ADJUST_PAUSE).await;
+        }
+    }
+
+    /// Starts the program of the created container.
+    async fn start(self: &Arc<Self>, container: &Container) -> Result<(), Error> {
+        let inner = Arc::clone(self);
+        blocking(move || inner.record_start()).await?;
+        match container.start().await {
+            Ok(()) | Err(runtime::Error::Ended(_)) => {
+                self.report("start", |event| event);
+                Ok(())
+            }
+            Err(error) if error.fault().is_some() => {
+                self.check_exit(container).await?;
+                let text = error.fault().map_or_else(String::new, ToString::to_string);
+                Err(Error::Fatal(format!("starting container failed: {text}")))
+            }
+            Err(error) => Err(passing(error)),
+        }
+    }
+
+    /// Records that the program is about to start. Blocks.
+    fn record_start(&self) -> Result<(), Error> {
+        let Some(record) = self.shared.records.get(self.id) else {
+            return Ok(());
+        };
+        let started = Record {
+            is_started: true,
+            started_at: Timestamp::now(),
+            ..record
+        };
+        let written = self.shared.records.put(self.id, &started);
+        written.map_err(|error| Error::Fatal(format!("failed to record the start: {error}")))
+    }
+
+    /// Returns the task's container, if it exists.
+    async fn find(&self) -> Result<Option<Container>, Error> {
+        if let Some(container) = lock(&self.observed).container.clone() {
+            return Ok(Some(container));
+        }
+        let found = self.shared.runtime.attach(&self.id.to_string()).await;
+        let container = found.map_err(passing)?;
+        lock(&self.observed).container.clone_from(&container);
+        Ok(container)
+    }
+
+    /// Returns the task's container after a running creation has ended.
+    async fn find_made(&self) -> Result<Option<Container>, Error> {
+        self.stopping.cancel();
+        let mut creation = self.creation.lock().await;
+        if let Some(running) = creation.as_mut() {
+            let ended = tokio::time::timeout(CREATION_END_MAX, &mut *running);
+            if ended.await.is_err() {
+                let (runtime, id) = (self.shared.runtime.clone(), self.id.to_string());
+                let interrupted = blocking(move || runtime.interrupt(&id)).await;
+                interrupted.map_err(passing)?;
+                drop(running.await);
+            }
+            *creation = None;
+        }
+        drop(creation);
+        self.find().await
+    }
+
+    /// Returns the container's exit, if it has exited.
+    async fn check_exit(&self, container: &Container) -> Result<Option<ExitStatus>, Error> {
+        let exit = container.exit_status().map_err(passing)?;
+        if let Some(exit) = &exit {
+            self.note_exit(exit).await;
+        }
+        Ok(exit)
+    }
+
+    /// Notes the exit, and releases what others can use from now on. `remove` repeats this after errors.
+    async fn note_exit(&self, exit: &ExitStatus) {
+        if lock(&self.observed).exit.is_some() {
+            return;
+        }
+        // An earlier daemon has reported the end of a task that had already ended.
+        if !self.task().status.state.is_terminal() {
+            if exit.oom_killed {
+                self.report("oom", |event| event);
+            }
+            self.report("die", |event| event.with("exitCode", exit.code));
+        }
+        if let Err(error) = self.disconnect().await {
+            tracing::warn!(task = %self.id, %error, "failed to detach task from networks");
+        }
+        lock(&self.observed).exit = Some(exit.clone());
+    }
+
+    /// Reports an event of the container of a service; `worker/local` reports those of others.
+    fn report(&self, action: &str, complete: impl FnOnce(Event) -> Event) {
+        let task = self.task();
+        if !task.is_local() {
+            let event = self.shared.event(&task, None, action);
+            self.shared.events.report(complete(event));
+        }
+    }
+
+    /// The container was removed by another program.
+    fn gone(&self) -> Error {
+        Error::Fatal(format!("No such container: {}", self.id))
+    }
+}
+
+/// Converts the exit of a container to the result for its task.
+fn judge(exit: &ExitStatus) -> Result<Exit, Error> {
+    match &exit.error {
+        Some(fault) if fault.step == Step::ShimDied => {
+            Err(Error::Fatal(format!("the container was lost: {fault}")))
+        }
+        Some(fault) => Err(Error::Fatal(format!("starting container failed: {fault}"))),
+        None => Ok(Exit {
+            code: exit.code,
+            reason: if exit.oom_killed && exit.code == OOM_EXIT_CODE {
+                "out of memory".to_owned()
+            } else {
+                String::new()
+            },
+        }),
+    }
+}
+
+/// The container's state is unknown. It still exists, so giving up the task would leave it running
+/// unnoticed.
+fn passing(error: runtime::Error) -> Error {
+    Error::temporary(&error)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code panics while it holds one of these locks, and each change is a single assignment.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,186 @@
+//! Creation and removal of a task's container, with everything that it needs.
+
+use std::sync::Arc;
+
+use background::blocking;
+use runtime::control::Phase;
+use runtime::{Container, ExitStatus, Step};
+use executor::Error;
+use trace::Span;
+use types::Timestamp;
+
+use super::{Inner, Observed, lock, passing};
+use crate::records::Record;
+use crate::resources::Preparation;
+
+impl Inner {
+    /// Creates the container, or waits for the creation that an earlier call has begun.
+    pub(super) async fn create(self: &Arc<Self>) -> Result<(), Error> {
+        let mut creation = self.creation.lock().await;
+        let running = creation.get_or_insert_with(|| {
+            let inner = Arc::clone(self);
+            let tracker = &self.shared.tracker;
+            tracker.spawn(trace::inherit(async move { inner.make().await }))
+        });
+        let created = running.await;
+        *creation = None;
+        created.unwrap_or_else(|error| {
+            let reason = format!("creating the container was interrupted: {error}");
+            Err(Error::Fatal(reason))
+        })
+    }
+
+    /// Creates the container unless it exists, and connects it. Nothing remains after an error.
+    async fn make(&self) -> Result<(), Error> {
+        let (shared, stopping) = (Arc::clone(&self.shared), self.stopping.clone());
+        let mut new = Preparation::new(shared, self.task(), self.local.clone(), stopping);
+        let existing = match self.find().await? {
+            None => None,
+            Some(container) => match container.phase().await.map_err(passing)? {
+                // The previous daemon may have crashed before the container was connected.
+                Phase::Created => Some(container),
+                // It starts again with its files.
+                Phase::Exited if self.local.is_some() => None,
+                Phase::Exited if self.is_lost_unstarted(&container).await? => {
+                    self.remove(Some(container)).await?;
+                    None
+                }
+                Phase::Running | Phase::Exited => {
+                    return self.check_exit(&container).await.map(drop);
+                }
+            },
+        };
+        let made = match existing {
+            None => self.make_new(&mut new).await,
+            Some(container) => self.connect(&mut new, container).await,
+        };
+        if made.is_err()
+            && let Err(error) = self.undo().await
+        {
+            tracing::warn!(task = %self.id, %error, "failed to clean up a container that was not created");
+        }
+        made
+    }
+
+    /// Cleans up after an error. The files of a local container remain.
+    async fn undo(&self) -> Result<(), Error> {
+        let container = self.find().await?;
+        if self.local.is_none() {
+            return self.remove(container).await;
+        }
+        if let Some(container) = container {
+            end(&container).await?;
+        }
+        self.disconnect().await
+    }
+
+    /// Acquires everything that the container needs, and creates and connects it.
+    async fn make_new(&self, new: &mut Preparation) -> Result<(), Error> {
+        let has_room = self.shared.make_room(self.id).await;
+        // Another node may have enough space.
+        has_room.map_err(Error::Fatal)?;
+        new.begin_turn().await?;
+        for resource in self.resources {
+            resource.acquire(new).await?;
+        }
+        let turn = std::mem::take(&mut new.turn);
+        turn.run(self.create_container(new)).await
+    }
+
+    async fn create_container(&self, new: &mut Preparation) -> Result<(), Error> {
+        let (shared, id) = (Arc::clone(&self.shared), self.id);
+        let record = Record {
+            created_at: Timestamp::now(),
+            ..std::mem::take(&mut new.record)
+        };
+        let written = blocking(move || shared.records.put(id, &record)).await;
+        written
+            .map_err(|error| Error::Fatal(format!("failed to record the container: {error}")))?;
+        let (id, secrets) = (id.to_string(), std::mem::take(&mut new.secrets));
+        let (runtime, spec) = (&self.shared.runtime, &new.plan.spec);
+        let created = async {
+            match self.local {
+                Some(_) => runtime.restart(&id, spec, secrets).await,
+                None => runtime.create_with(&id, spec, secrets).await,
+            }
+        };
+        let created = Span::child("create container").run(created).await;
+        let created = created.map_err(refused)?;
+        self.report("create", |event| event);
+        self.connect(new, created).await
+    }
+
+    /// Connects the created container. Its volumes are the first: until they are known to be in use, another
+    /// container could replace their files.
+    async fn connect(&self, new: &mut Preparation, container: Container) -> Result<(), Error> {
+        for resource in self.resources.iter().rev() {
+            resource.connect(new, &container).await?;
+        }
+        let sandbox = new.sandbox.take();
+        *lock(&self.observed) = Observed {
+            container: Some(container),
+            exit: None,
+            ports: Some(sandbox.map_or_else(Vec::new, |sandbox| sandbox.host_ports)),
+        };
+        Ok(())
+    }
+
+    /// Whether the container was lost before its program could start, for example because the daemon
+    /// crashed while creating it.
+    async fn is_lost_unstarted(&self, container: &Container) -> Result<bool, Error> {
+        let exit = container.exit_status().map_err(passing)?;
+        let fault = exit.and_then(|exit| exit.error);
+        if fault.is_none_or(|fault| fault.step != Step::ShimDied) {
+            return Ok(false);
+        }
+        let (shared, id) = (Arc::clone(&self.shared), self.id);
+        let record = blocking(move || shared.records.get(id)).await;
+        Ok(record.is_none_or(|record| !record.is_started))
+    }
+
+    /// Releases what others can use as soon as the program has exited.
+    pub(super) async fn disconnect(&self) -> Result<(), Error> {
+        let mut released = Ok(());
+        for resource in self.resources.iter().rev() {
+            released = released.and(resource.disconnect(&self.shared, self.id).await);
+        }
+        released
+    }
+
+    /// Removes the container, if there is one, and then releases everything. An error does not prevent
+    /// the release of the other resources.
+    pub(super) async fn remove(&self, container: Option<Container>) -> Result<(), Error> {
+        if let Some(container) = container {
+            container.remove().await.map_err(passing)?;
+            lock(&self.observed).container = None;
+            self.report("destroy", |event| event);
+        }
+        let mut released = self.disconnect().await;
+        for resource in self.resources.iter().rev() {
+            released = released.and(resource.release(&self.shared, self.id).await);
+        }
+        released
+    }
+}
+
+/// Kills a container, and waits for its end.
+pub(super) async fn end(container: &Container) -> Result<ExitStatus, Error> {
+    match container.kill().await {
+        Ok(()) | Err(runtime::Error::Ended(_)) => {}
+        // A failed signal can mean that the container is exiting right now.
+        Err(error) if error.fault().is_some() => {}
+        Err(error) => return Err(passing(error)),
+    }
+    container.wait().await.map_err(passing)
+}
+
+/// The container could not be created, but another node may succeed.
+fn refused(error: runtime::Error) -> Error {
+    match error.fault() {
+        Some(fault) => Error::Fatal(format!("creating container failed: {fault}")),
+        None => Error::fatal(&error),
+    }
+}
+
+#[cfg(test)]
+mod tests;

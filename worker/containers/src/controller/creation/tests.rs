@@ -1,0 +1,368 @@
+//! Errors and crashes at each request to the resources of a container.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use async_trait::async_trait;
+use runtime::Container;
+use executor::{Content, Contents, Data, Error, Executor as _, NodeNetworks as _};
+use image::ImportChanges;
+use machine::{Machine, drive, lines, sh, texts, with};
+use test_machine::{busybox, until};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+use types::container_spec::{Mount, MountKind};
+use types::logs::LogOptions;
+use types::network::{PublishMode, PublishedPort};
+use types::resources::GenericResources;
+use types::secret::{ConfigReference, ContentId, ContentKey, FileTarget, ReferenceTarget};
+use types::{ConfigId, NodeId, SecretBytes, Task, TaskId, TaskState};
+use volume::VolumeSummary;
+
+use super::super::{ContainerController, Inner};
+use crate::resources::{Preparation, RESOURCES, Resource};
+use crate::shared::Shared;
+
+#[path = "../../../tests/tasks/machine.rs"]
+#[expect(dead_code, reason = "other tests use the rest")]
+mod machine;
+
+/// Observes the requests to all resources, and interferes with one of them.
+struct Requests {
+    seen: Mutex<Vec<(&'static str, usize)>>,
+    fault: Fault,
+    has_crashed: Notify,
+}
+
+/// The event at a request with this number.
+#[derive(Clone, Copy)]
+enum Fault {
+    /// It returns an error, although the resource was acquired.
+    Error(usize),
+    /// The daemon crashes before it.
+    Crash(usize),
+}
+
+/// A resource with its place in [`RESOURCES`].
+struct Observed {
+    place: usize,
+    resource: &'static dyn Resource,
+    requests: &'static Requests,
+}
+
+impl Observed {
+    async fn pass(
+        &self,
+        name: &'static str,
+        request: impl Future<Output = Result<(), Error>>,
+    ) -> Result<(), Error> {
+        let number = {
+            let mut seen = self.requests.seen.lock().unwrap();
+            seen.push((name, self.place));
+            seen.len() - 1
+        };
+        match self.requests.fault {
+            Fault::Crash(at) if at == number => {
+                self.requests.has_crashed.notify_one();
+                std::future::pending().await
+            }
+            Fault::Error(at) if at == number => {
+                request.await?;
+                Err(Error::Fatal("on purpose".to_owned()))
+            }
+            Fault::Crash(_) | Fault::Error(_) => request.await,
+        }
+    }
+}
+
+#[async_trait]
+impl Resource for Observed {
+    async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
+        self.pass("acquire", self.resource.acquire(new)).await
+    }
+
+    async fn connect(&self, new: &mut Preparation, container: &Container) -> Result<(), Error> {
+        let connected = self.resource.connect(new, container);
+        self.pass("connect", connected).await
+    }
+
+    async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
+        let disconnected = self.resource.disconnect(shared, task);
+        self.pass("disconnect", disconnected).await
+    }
+
+    async fn release(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
+        let released = self.resource.release(shared, task);
+        self.pass("release", released).await
+    }
+}
+
+/// A node with a volume plugin, and the requests that the plugin has received.
+struct Node {
+    machine: Machine,
+    plugin: Arc<Mutex<Vec<String>>>,
+}
+
+impl Node {
+    fn new() -> Option<Self> {
+        let mut machine = Machine::new()?;
+        machine.isolate();
+        let files = [("data/", ""), ("data/seed", "from the image")];
+        let name = Some("application".parse().unwrap());
+        let archive = busybox::archive(&files).unwrap();
+        let images = machine.executor().images();
+        let imported = images.import(&*archive, name, ImportChanges::default(), &mut |_| {});
+        imported.unwrap();
+        let remote = machine.dir.path().join("remote");
+        std::fs::create_dir(&remote).unwrap();
+        let plugin = machine.start_plugin("remote", &remote);
+        let node = Self { machine, plugin };
+        node.inform();
+        Some(node)
+    }
+
+    /// Sends the daemon what it needs from the managers.
+    fn inform(&self) {
+        let networks = self.machine.networks();
+        let address = "192.0.2.1".parse().unwrap();
+        networks.set_node_addresses(NodeId::from_number(3), vec![address], 2377);
+        networks.set_endpoints(Arc::default());
+        let contents = Contents::new();
+        let key = ContentKey {
+            id: ContentId::Config(ConfigId::from_number(1)),
+            version: 1,
+            task: None,
+        };
+        let content = Content {
+            data: Data::Clear(SecretBytes::new(b"configured".to_vec())),
+            is_template: false,
+        };
+        contents.put(key, content);
+        self.machine.executor().set_contents(contents);
+    }
+
+    fn restart(&mut self) {
+        self.machine.reopen();
+        self.inform();
+    }
+
+    fn observed(&self, task: &Task, fault: Fault) -> (Arc<Inner>, &'static Requests) {
+        let requests: &Requests = Box::leak(Box::new(Requests {
+            seen: Mutex::default(),
+            fault,
+            has_crashed: Notify::new(),
+        }));
+        let observe = |(place, resource): (usize, &&'static dyn Resource)| {
+            let observed: &dyn Resource = Box::leak(Box::new(Observed {
+                place,
+                resource: *resource,
+                requests,
+            }));
+            observed
+        };
+        let resources: Vec<_> = RESOURCES.iter().enumerate().map(observe).collect();
+        let shared = Arc::clone(&self.machine.executor().shared);
+        let controller =
+            ContainerController::new(shared, Arc::new(task.clone()), resources.leak(), None);
+        (Arc::clone(&controller.inner), requests)
+    }
+
+    /// Checks that nothing of a task is left except its named volumes.
+    async fn check_released(&self, what: &str) {
+        let machine = &self.machine;
+        assert!(machine.containers().is_empty(), "{what}");
+        assert!(machine.files("records").is_empty(), "{what}");
+        assert!(machine.files("network/sandboxes").is_empty(), "{what}");
+        assert!(!machine.executor().image_in_use(&machine.image), "{what}");
+        let volumes = machine.volumes().list();
+        let is_unused = |it: &VolumeSummary| {
+            ["db", "media"].contains(&it.volume.name.as_str()) && it.tasks.is_empty()
+        };
+        assert!(volumes.iter().all(is_unused), "{what}: {volumes:?}");
+        // After a crash, the next daemon can repeat a request to unmount, which the plugin rejects.
+        let count = |mounts: usize, request: &String| match request.as_str() {
+            "/VolumeDriver.Mount" => mounts + 1,
+            "/VolumeDriver.Unmount" => mounts.saturating_sub(1),
+            _ => mounts,
+        };
+        let is_unmounted = async || self.plugin.lock().unwrap().iter().fold(0, count) == 0;
+        until("the plugin to unmount", is_unmounted).await;
+    }
+}
+
+/// A task that uses each resource. The node has only one such device and port.
+fn task(number: u128) -> Task {
+    let volume = |source: &str, target: &str| Mount {
+        kind: MountKind::Volume,
+        source: source.to_owned(),
+        target: target.into(),
+        ..Mount::default()
+    };
+    let mut of_plugin = volume("media", "/media");
+    of_plugin.volume.driver_config.name = "remote".to_owned();
+    let of_image = Mount {
+        kind: MountKind::Image,
+        ..volume("busybox", "/other")
+    };
+    let file = FileTarget {
+        name: "/config".to_owned(),
+        uid: "0".to_owned(),
+        gid: "0".to_owned(),
+        mode: 0o444,
+    };
+    let config = ConfigReference {
+        config_id: ConfigId::from_number(1),
+        config_name: "app".to_owned(),
+        version: 1,
+        target: ReferenceTarget::File(file),
+    };
+    let script = "cat /config /data/seed; echo; echo $DOCKER_RESOURCE_GPU; ls /other/bin/sh";
+    let mut task = with(sh(number, script), |spec| {
+        // The default bridge.
+        spec.networks = vec![];
+        spec.resources.reservations.generic = GenericResources([("gpu".to_owned(), 1)].into());
+        spec.container.image = "application".into();
+        spec.container.configs = vec![config];
+        let own = volume("", "/own");
+        spec.container.mounts = vec![volume("db", "/data"), of_plugin, own, of_image];
+    });
+    task.host_ports = vec![PublishedPort {
+        target_port: 80,
+        published_port: 8080,
+        mode: PublishMode::Host,
+        ..PublishedPort::default()
+    }];
+    task
+}
+
+const OUTPUT: [&str; 3] = ["configuredfrom the image", "gpu0", "/other/bin/sh"];
+
+/// Names of a request to each resource, the last one first.
+fn backward(name: &'static str) -> impl Iterator<Item = (&'static str, usize)> {
+    (0..RESOURCES.len()).rev().map(move |place| (name, place))
+}
+
+#[tokio::test]
+async fn errors_release_everything_in_reverse_order() {
+    let Some(node) = Node::new() else { return };
+    for number in 0.. {
+        let task = task(1 + number as u128);
+        let (inner, requests) = node.observed(&task, Fault::Error(number));
+        let made = inner.make().await;
+        let seen = requests.seen.lock().unwrap().clone();
+        if made.is_ok() {
+            let acquired = (0..RESOURCES.len()).map(|place| ("acquire", place));
+            assert!(seen.into_iter().eq(acquired.chain(backward("connect"))));
+            node.machine.controller(&task).remove().await.unwrap();
+            break;
+        }
+        assert_eq!(made, Err(Error::Fatal("on purpose".to_owned())));
+        let released = backward("disconnect").chain(backward("release"));
+        assert!(seen[number + 1..].iter().copied().eq(released), "{seen:?}");
+        node.check_released(&format!("{:?}", seen[number])).await;
+    }
+    node.check_released("the container").await;
+}
+
+/// The life of a container. Everything that the daemon does ends when this is dropped.
+async fn live(inner: &Arc<Inner>) {
+    inner.make().await.unwrap();
+    let container = inner.find().await.unwrap().unwrap();
+    inner.start(&container).await.unwrap();
+    let exit = container.wait().await.unwrap();
+    inner.note_exit(&exit).await;
+    inner.remove(Some(container)).await.unwrap();
+}
+
+#[tokio::test]
+async fn next_daemon_continues_after_a_crash_at_each_request() {
+    let Some(mut node) = Node::new() else { return };
+    for number in 0.. {
+        let mut task = task(1 + number as u128);
+        let (inner, requests) = node.observed(&task, Fault::Crash(number));
+        tokio::select! {
+            () = live(&inner) => break,
+            () = requests.has_crashed.notified() => {}
+        }
+        let seen = requests.seen.lock().unwrap().clone();
+        let what = format!("{number}: {:?}", seen[number]);
+        drop(inner);
+        node.restart();
+        let machine = &node.machine;
+        let controller = machine.controller(&task);
+        let has_exited = seen.iter().filter(|it| **it == ("disconnect", 0)).count() > 0;
+        if has_exited {
+            controller.remove().await.unwrap();
+        } else if number % 2 == 0 {
+            drive(&*controller, &mut task, TaskState::Complete).await;
+            assert_eq!(
+                task.status.state,
+                TaskState::Complete,
+                "{what}: {:?}",
+                task.status
+            );
+            assert_eq!(machine.containers(), [task.id.to_string()], "{what}");
+            let output = lines(&*controller, LogOptions::default()).await;
+            assert_eq!(texts(&output), OUTPUT, "{what}");
+            controller.remove().await.unwrap();
+        } else {
+            // The managers have removed the task in the meantime.
+            machine.executor().retain(&BTreeSet::new()).await.unwrap();
+        }
+        node.check_released(&what).await;
+    }
+    node.check_released("the last container").await;
+}
+
+#[tokio::test]
+async fn requests_to_resources_can_be_repeated() {
+    let Some(node) = Node::new() else { return };
+    let mut task = task(1);
+    let controller = node.machine.controller(&task);
+    let shared = &node.machine.executor().shared;
+    let new = |task: &Task| {
+        let stopping = CancellationToken::new();
+        Preparation::new(Arc::clone(shared), Arc::new(task.clone()), None, stopping)
+    };
+    let mut first = new(&task);
+    for resource in RESOURCES {
+        resource.acquire(&mut first).await.unwrap();
+    }
+    drop(first);
+    let mut second = new(&task);
+    drive(&*controller, &mut task, TaskState::Ready).await;
+    let container = shared.runtime.attach(&task.id.to_string()).await;
+    let container = container.unwrap().unwrap();
+    for resource in RESOURCES {
+        resource.connect(&mut second, &container).await.unwrap();
+    }
+    drive(&*controller, &mut task, TaskState::Complete).await;
+    let output = lines(&*controller, LogOptions::default()).await;
+    assert_eq!(texts(&output), OUTPUT);
+    for resource in RESOURCES.iter().chain(RESOURCES) {
+        resource.disconnect(shared, task.id).await.unwrap();
+    }
+    controller.remove().await.unwrap();
+    for resource in RESOURCES {
+        resource.release(shared, task.id).await.unwrap();
+    }
+    node.check_released("a repeated release").await;
+}
+
+/// Otherwise its port, its devices and its volumes would be in use until its task is removed.
+#[tokio::test]
+async fn container_that_does_not_start_is_disconnected() {
+    let Some(node) = Node::new() else { return };
+    for number in 1..3 {
+        let mut task = with(task(number), |spec| {
+            spec.container.command = vec!["/nope".to_owned()];
+        });
+        let controller = node.machine.controller(&task);
+        drive(&*controller, &mut task, TaskState::Complete).await;
+        let err = &task.status.err;
+        assert!(
+            err.starts_with("starting container failed: exec /nope"),
+            "{err}"
+        );
+    }
+}

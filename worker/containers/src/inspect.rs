@@ -1,0 +1,249 @@
+//! Describes containers in the format of Docker's API.
+
+mod document;
+mod host;
+mod networks;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use background::blocking;
+use runtime::spec::{MountSource, Propagation};
+use runtime::state::{ETC_DIR, UPPER_DIR};
+use runtime::{Container, ExitStatus};
+use executor::Error;
+use image::{ImageConfig, ImageId};
+use network::Sandbox;
+use types::{Task, Timestamp};
+
+pub use document::*;
+
+use crate::health::Probe;
+use crate::names;
+use crate::plan::{self, Plan};
+use crate::records::Record;
+use crate::shared::Shared;
+
+/// Everything that is known about a container.
+struct Facts {
+    task: Arc<Task>,
+    container: Container,
+    exit: Option<ExitStatus>,
+    record: Record,
+    image_id: ImageId,
+    image: ImageConfig,
+    plan: Plan,
+    /// `None` unless it is running with networks of its own.
+    sandbox: Option<Sandbox>,
+}
+
+impl Shared {
+    /// Describes the container of a task, without its ID and name. `image` is that of a container without
+    /// a service.
+    pub(crate) async fn inspect(
+        self: &Arc<Self>,
+        task: Arc<Task>,
+        container: Container,
+        image: Option<ImageId>,
+        with_size: bool,
+    ) -> Result<ContainerDocument, Error> {
+        let sandbox = self.networks.sandbox(task.id);
+        let shared = Arc::clone(self);
+        blocking(move || {
+            let facts = shared.facts(task, container, image, sandbox)?;
+            let mut document = facts.describe(&shared);
+            if with_size {
+                let upper = facts.dir().join(UPPER_DIR);
+                let changed = volume::directory_size(&upper);
+                let images = shared.images.list();
+                let image = images.iter().find(|image| image.id == facts.image_id);
+                document.size_rw = Some(changed);
+                document.size_root_fs = image.map(|image| image.size_bytes + changed);
+            }
+            Ok(document)
+        })
+        .await
+    }
+
+    /// Blocks.
+    fn facts(
+        &self,
+        task: Arc<Task>,
+        container: Container,
+        image: Option<ImageId>,
+        sandbox: Option<Sandbox>,
+    ) -> Result<Facts, Error> {
+        let exit = container.exit_status();
+        let exit = exit.map_err(|error| Error::fatal(&error))?;
+        let record = self.records.get(task.id).unwrap_or_default();
+        let unknown = || Error::Fatal(format!("the image of container {} is unknown", task.id));
+        // The image exists as long as its containers.
+        let image_id = image.or(record.image).ok_or_else(unknown)?;
+        let image = self.images.config(&image_id);
+        let image = image.map_err(|error| Error::fatal(&error))?;
+        Ok(Facts {
+            plan: plan::plan(&task, self.node(), &image, Vec::new())?,
+            sandbox,
+            task,
+            container,
+            exit,
+            record,
+            image_id,
+            image,
+        })
+    }
+}
+
+impl Facts {
+    /// Directory of the container.
+    fn dir(&self) -> PathBuf {
+        let log = self.container.log_dir();
+        log.parent().unwrap_or(&log).to_owned()
+    }
+
+    fn describe(&self, shared: &Shared) -> ContainerDocument {
+        let etc = self.dir().join(ETC_DIR);
+        let file = |name| etc.join(name).display().to_string();
+        let mut args = self.plan.spec.args.iter().cloned();
+        ContainerDocument {
+            created: self.record.created_at,
+            path: args.next().unwrap_or_default(),
+            args: args.collect(),
+            state: self.state(shared),
+            image: self.image_id.to_string(),
+            resolv_conf_path: file("resolv.conf"),
+            hostname_path: file("hostname"),
+            hosts_path: file("hosts"),
+            driver: "overlayfs",
+            platform: "linux",
+            host_config: self.host_config(shared),
+            mounts: self.mounts(shared),
+            config: self.config(),
+            network_settings: self.network_settings(shared),
+            ..ContainerDocument::default()
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        self.record.is_started && self.exit.is_none()
+    }
+
+    fn state(&self, shared: &Shared) -> State {
+        let spec = &self.task.spec.container;
+        let has_check = Probe::new(spec.healthcheck.as_ref(), &self.image).is_some();
+        let running = State {
+            status: match (&self.exit, self.record.is_started) {
+                (Some(_), _) => "exited",
+                (None, true) => "running",
+                (None, false) => "created",
+            },
+            running: self.is_running(),
+            pid: match self.is_running() {
+                true => self.container.pid(),
+                false => 0,
+            },
+            started_at: self.record.started_at,
+            health: has_check.then(|| shared.health.get(self.task.id)),
+            ..State::default()
+        };
+        let Some(exit) = &self.exit else {
+            return running;
+        };
+        State {
+            oom_killed: exit.oom_killed,
+            exit_code: exit.code,
+            error: exit
+                .error
+                .as_ref()
+                .map_or_else(String::new, ToString::to_string),
+            finished_at: Timestamp(exit.finished_at_ns),
+            ..running
+        }
+    }
+
+    fn config(&self) -> Config {
+        let spec = &self.task.spec.container;
+        let (entrypoint, cmd) = plan::command(&spec.command, &spec.args, &self.image);
+        let keys = |names: &[String]| names.iter().map(|name| (name.clone(), Empty {})).collect();
+        let stop_signal = match spec.stop_signal.is_empty() {
+            true => self.image.stop_signal.clone(),
+            false => spec.stop_signal.to_string(),
+        };
+        let labels = self.image.labels_with(self.plan.labels.clone());
+        Config {
+            hostname: names::own_name(&self.task, &self.plan.spec.hostname),
+            user: self.plan.spec.user.clone(),
+            exposed_ports: keys(&self.image.exposed_ports),
+            tty: spec.tty,
+            open_stdin: spec.open_stdin,
+            env: self.plan.spec.env.clone(),
+            cmd: some(cmd),
+            healthcheck: (spec.healthcheck.clone()).or_else(|| self.image.healthcheck.clone()),
+            image: spec.image.to_string(),
+            volumes: some(&self.image.volumes).map(|volumes| keys(&volumes)),
+            working_dir: self.plan.spec.cwd.clone(),
+            entrypoint: some(entrypoint),
+            labels,
+            stop_signal,
+            stop_timeout: spec.stop_grace_period.map(|period| period.as_secs()),
+            ..Config::default()
+        }
+    }
+
+    /// Blocks.
+    fn mounts(&self, shared: &Shared) -> Vec<MountPoint> {
+        let mounts = self.plan.spec.mounts.iter().map(|mount| {
+            let (kind, source, propagation) = match &mount.source {
+                MountSource::Bind {
+                    path, propagation, ..
+                } => {
+                    let propagation = match propagation {
+                        Propagation::Private => "rprivate",
+                        Propagation::Slave => "rslave",
+                        Propagation::Shared => "rshared",
+                    };
+                    ("bind", path.display().to_string(), propagation)
+                }
+                MountSource::Tmpfs { .. } | MountSource::Filesystem { .. } => {
+                    ("tmpfs", String::new(), "")
+                }
+            };
+            MountPoint {
+                kind: kind.to_owned(),
+                source,
+                destination: mount.target.clone(),
+                is_writable: !mount.readonly,
+                propagation: propagation.to_owned(),
+                ..MountPoint::default()
+            }
+        });
+        let volumes = self.plan.volumes.iter().map(|request| {
+            let name = request.volume_name(self.task.id);
+            let found = shared.volumes.get(&name).ok();
+            let source = found.as_ref().and_then(|found| found.mountpoint.as_ref());
+            MountPoint {
+                kind: "volume".to_owned(),
+                name,
+                source: source.map_or_else(String::new, |path| path.display().to_string()),
+                destination: request.target.clone(),
+                driver: found
+                    .as_ref()
+                    .map_or_else(String::new, |it| it.volume.driver.clone()),
+                is_writable: !request.readonly,
+                ..MountPoint::default()
+            }
+        });
+        let images = plan::images(&self.task.spec.container.mounts).map(|mount| MountPoint {
+            kind: "image".to_owned(),
+            name: mount.image,
+            destination: mount.target,
+            ..MountPoint::default()
+        });
+        mounts.chain(volumes).chain(images).collect()
+    }
+}
+
+/// `None` for an empty list.
+fn some<T: Clone>(list: &[T]) -> Option<Vec<T>> {
+    (!list.is_empty()).then(|| list.to_vec())
+}

@@ -1,0 +1,59 @@
+//! Runs a node's tasks as containers: the container executor and its state directory.
+//!
+//! The agent runs tasks with a [`ContainerExecutor`]. It looks up images in the node's
+//! [`image::ImageStore`], plans each container from the task and its image, and lets
+//! [`runtime::Runtime`] create it. The name of a container is the ID of its task. Containers keep
+//! running while the daemon restarts, and a controller resumes its task from any state.
+//!
+//! A container without a service is a task too, see [`Task::is_local`](types::Task::is_local).
+//!
+//! Files in the state directory on disk and in the runtime directory on a tmpfs:
+//!
+//! ```text
+//! containers/<task>/     runtime::Runtime: specification, writable layer, logs, exit status
+//! records/<task>.json    image, stop signal and labels of a container
+//! ```
+
+#[cfg(test)]
+extern crate self as swarm_containers;
+
+mod container_event;
+mod container_executor;
+mod controller;
+mod disk;
+mod error;
+mod health;
+mod health_log;
+pub mod inspect;
+mod local;
+mod local_files;
+mod local_options;
+mod logs;
+mod machine;
+mod names;
+mod node_resources;
+mod options;
+mod plan;
+mod problem;
+mod readiness;
+mod records;
+mod resources;
+mod shared;
+mod sockets;
+mod statistics;
+mod turns;
+mod volume_tasks;
+
+pub use container_event::container_id;
+pub use container_executor::ContainerExecutor;
+pub use error::Error;
+pub use health_log::HealthStatus;
+pub use local_files::ContainerFiles;
+pub use local_options::{LocalOptions, SharedNetwork};
+pub use node_resources::NodeResources;
+pub use options::Options;
+#[doc(hidden)]
+pub use plan::labels as container_labels;
+pub use plan::try_plan;
+pub use plan::whole_command;
+pub use sockets::listening;

@@ -1,0 +1,148 @@
+//! Containers of this node without a service: what distinguishes them from those of other tasks.
+//!
+//! They keep their files after their end, and another controller can start them again.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use background::blocking;
+use runtime::spec::{IoKind, Resources};
+use runtime::{Container, RuntimeSpec, Unsupported};
+use executor::{Controller, Error, Executor as _};
+use image::ImageId;
+use types::container_spec::MountKind;
+use types::{Task, TaskId};
+
+use crate::controller::ContainerController;
+use crate::resources::RESOURCES;
+use crate::{ContainerExecutor, LocalOptions, plan};
+
+impl ContainerExecutor {
+    /// Keeps a container whose other resources are unknown.
+    pub fn keep_local(&self, task: TaskId) {
+        self.shared.locals().insert(task);
+    }
+
+    /// Registers a container, also when its name has changed: [`Executor::retain`] keeps it, and its images
+    /// and volumes are in use. `has_run` tells whether its program may have changed the volumes. Blocks.
+    pub fn restore_local(&self, task: &Task, image: ImageId, has_run: bool) {
+        let shared = &self.shared;
+        shared.locals().insert(task.id);
+        let mounted = plan::images(&task.spec.container.mounts);
+        let mounted = mounted.filter_map(|mount| shared.images.resolve(&mount.image).ok());
+        let images = std::iter::once(image).chain(mounted).collect();
+        shared.records.claim(task.id, images);
+        let mounts = task.spec.container.mounts.iter();
+        let volumes = mounts.filter(|mount| mount.kind == MountKind::Volume);
+        let volumes = volumes.map(|mount| mount.source.clone()).collect();
+        let (volume_store, name) = (&shared.volumes, task.name());
+        volume_store.restore(task.id, name, volumes, has_run);
+        volume_store.mark_local(task.id);
+    }
+
+    /// Creates the files of a new container. Nothing remains after an error.
+    ///
+    /// # Errors
+    /// If its spec is invalid for its image, or the disk is full.
+    pub async fn create_local(&self, task: Arc<Task>, options: LocalOptions) -> Result<(), Error> {
+        // A cleanup that has already begun does not know the container.
+        let _cleanup = self.shared.cleanup.lock().await;
+        let (executor, new) = (self.clone(), Arc::clone(&task));
+        let created = blocking(move || executor.make_local(&new, &options)).await;
+        if created.is_err() {
+            self.remove_local(&task).await?;
+        }
+        created
+    }
+
+    fn make_local(&self, task: &Task, options: &LocalOptions) -> Result<(), Error> {
+        let (shared, image) = (&self.shared, options.image);
+        let failed = |error: image::Error| Error::fatal(&error);
+        self.restore_local(task, image, false);
+        for mount in plan::images(&task.spec.container.mounts) {
+            shared.images.resolve(&mount.image).map_err(failed)?;
+        }
+        let config = shared.images.config(&image).map_err(failed)?;
+        let layers = shared.images.layers(&image).map_err(failed)?;
+        plan::plan(task, shared.node(), &config, layers.clone())?;
+        let mut spec = RuntimeSpec {
+            layers,
+            ..RuntimeSpec::default()
+        };
+        options.apply_to_files(&mut spec);
+        let made = shared.runtime.make_files(task.id.as_str(), &spec);
+        made.map(drop).map_err(|error| Error::fatal(&error))
+    }
+
+    /// Checks the limits of a container. Returns those that have no effect on this node.
+    pub async fn try_local_limits(
+        &self,
+        task: Task,
+        options: &LocalOptions,
+    ) -> Result<BTreeSet<Unsupported>, Error> {
+        let mut spec = RuntimeSpec::default();
+        options.apply_to_files(&mut spec);
+        let runtime = self.shared.runtime.clone();
+        blocking(move || {
+            spec.resources = Resources {
+                // As in Docker, a device must only exist when the container starts.
+                io_limits: plan::io_limits(&task).unwrap_or_default(),
+                ..plan::local_resources(&task.spec.resources)
+            };
+            if !depend_on_the_node(&spec.resources) {
+                return Ok(BTreeSet::new());
+            }
+            let tried = runtime.try_limits(task.id.as_str(), &spec);
+            tried.map_err(|error| match error.fault() {
+                Some(fault) => Error::Fatal(fault.to_string()),
+                None => Error::fatal(&error),
+            })
+        })
+        .await
+    }
+
+    /// Changes the resource limits of a running container to those of its spec.
+    pub async fn update_local(&self, task: &Task) -> Result<(), Error> {
+        let found = self.shared.runtime.attach(task.id.as_str()).await;
+        if let Some(container) = found.map_err(|error| Error::temporary(&error))? {
+            let updated = container.update(Resources {
+                io_limits: plan::io_limits(task)?,
+                ..plan::local_resources(&task.spec.resources)
+            });
+            updated.await.map_err(|error| Error::fatal(&error))?;
+        }
+        Ok(())
+    }
+
+    /// Attaches a running container to its current networks, see
+    /// [`network_services::Networks::set_container`].
+    pub async fn adjust_local(&self, task: &Task, container: &Container) -> Result<(), Error> {
+        self.shared.adjust_networks(task, container).await
+    }
+
+    /// Removes a container with its files. Its volumes remain.
+    pub async fn remove_local(&self, task: &Arc<Task>) -> Result<(), Error> {
+        self.controller(Arc::clone(task)).remove().await?;
+        self.shared.networks.remove_container(task.id);
+        self.shared.locals().remove(&task.id);
+        Ok(())
+    }
+
+    /// Controller for the next or the present run of a container.
+    pub fn local_controller(&self, task: Arc<Task>, options: LocalOptions) -> Arc<dyn Controller> {
+        let shared = Arc::clone(&self.shared);
+        let options = Some(Arc::new(options));
+        Arc::new(ContainerController::new(shared, task, RESOURCES, options))
+    }
+}
+
+/// Whether limits are worth the time for creating a cgroup.
+fn depend_on_the_node(limits: &Resources) -> bool {
+    let mut of_devices = limits.io_limits.iter();
+    !(limits.cpuset_cpus.is_empty() && limits.cpuset_mems.is_empty())
+        || limits.memory_and_swap_bytes.is_some()
+        || limits.memory_reservation_bytes.is_some()
+        || limits.memory_swappiness.is_some()
+        || limits.io_weight.is_some()
+        || of_devices.any(|limit| limit.kind == IoKind::Weight)
+}

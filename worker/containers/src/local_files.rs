@@ -1,0 +1,177 @@
+//! The volumes and bind mounts of a container without a service while it does not run.
+
+use std::sync::Arc;
+
+use background::blocking;
+use runtime::Container;
+use runtime::files::{FileMounts, FileRequest};
+use runtime::spec::MountSource;
+use executor::Error;
+use image::ImageId;
+use types::id::OsRandom;
+use types::{Task, TaskId};
+use volume::VolumeRequest;
+
+use crate::ContainerExecutor;
+use crate::plan::{self, ImageMount, Plan};
+use crate::resources::{image_volumes, unavailable};
+use crate::shared::Shared;
+
+/// A container for requests for its files. Its volumes are available until this is dropped.
+pub struct ContainerFiles {
+    container: Container,
+    _volumes: Option<VolumeUser>,
+}
+
+impl ContainerFiles {
+    pub fn container(&self) -> &Container {
+        &self.container
+    }
+}
+
+/// A container that has its mounts because it runs, or that never gets them again.
+impl From<Container> for ContainerFiles {
+    fn from(container: Container) -> Self {
+        Self {
+            container,
+            _volumes: None,
+        }
+    }
+}
+
+/// A user of volumes with an ID of its own, so that plugins count it apart from a run of the container.
+struct VolumeUser {
+    shared: Arc<Shared>,
+    id: TaskId,
+}
+
+impl VolumeUser {
+    async fn new(shared: &Arc<Shared>) -> Self {
+        let id = TaskId::generate(&mut OsRandom);
+        // A cleanup that has already begun would release its volumes.
+        let _cleanup = shared.cleanup.lock().await;
+        shared.locals().insert(id);
+        Self {
+            shared: Arc::clone(shared),
+            id,
+        }
+    }
+}
+
+impl Drop for VolumeUser {
+    /// Not in the background, because the client may remove the volumes next.
+    fn drop(&mut self) {
+        if let Err(error) = self.shared.volumes.release(self.id) {
+            tracing::warn!(%error, "failed to release the volumes of a copy");
+        }
+        self.shared.locals().remove(&self.id);
+    }
+}
+
+impl ContainerExecutor {
+    /// Fills the empty volumes of a new container with the files of its image. Those that depend on a
+    /// plugin, a server or an existing subpath wait for the first copy or start.
+    pub async fn fill_local_volumes(&self, task: &Arc<Task>, image: ImageId) -> Result<(), Error> {
+        let (shared, new) = (Arc::clone(&self.shared), Arc::clone(task));
+        let planned = blocking(move || {
+            let mut plan = plan_files(&shared, &new, image)?;
+            plan.spec.mounts.clear();
+            plan.spec.volumes.clear();
+            plan.volumes
+                .retain(|request| is_filled_early(&shared, request));
+            Ok::<_, Error>(plan)
+        });
+        let plan = planned.await?;
+        if !plan.volumes.is_empty() {
+            self.mount_files(task, plan, Preparing::IfFilling).await?;
+        }
+        Ok(())
+    }
+
+    /// Provides the mounts of a container that does not run. With `is_new`, it also gets the directories and
+    /// the files in empty volumes that its first start would make.
+    pub async fn local_files(
+        &self,
+        task: &Arc<Task>,
+        image: ImageId,
+        is_new: bool,
+    ) -> Result<ContainerFiles, Error> {
+        let (shared, stopped) = (Arc::clone(&self.shared), Arc::clone(task));
+        let planned = blocking(move || {
+            let plan = plan_files(&shared, &stopped, image)?;
+            plan::resolve_binds(&plan.spec, &stopped, shared.runtime.ids())?;
+            Ok::<_, Error>(plan)
+        });
+        let mut plan = planned.await?;
+        if is_new {
+            return self.mount_files(task, plan, Preparing::Always).await;
+        }
+        for request in &mut plan.volumes {
+            request.options.no_copy = true;
+        }
+        self.mount_files(task, plan, Preparing::IfFilling).await
+    }
+
+    async fn mount_files(
+        &self,
+        task: &Task,
+        plan: Plan,
+        preparing: Preparing,
+    ) -> Result<ContainerFiles, Error> {
+        let (shared, spec) = (&self.shared, plan.spec);
+        let found = shared.runtime.attach(task.id.as_str()).await;
+        let container = found.map_err(|error| Error::fatal(&error))?;
+        let lost = || Error::Fatal(format!("container {} has no files: start it", task.name()));
+        let container = container.ok_or_else(lost)?;
+        let (user, name) = (VolumeUser::new(shared).await, task.name());
+        let attached = shared.volumes.attach(user.id, &name, &plan.volumes).await;
+        let mut mounts = FileMounts {
+            volumes: [spec.volumes, attached.map_err(|error| unavailable(&error))?].concat(),
+            binds: spec.mounts,
+            readonly_rootfs: spec.readonly_rootfs,
+        };
+        let binds = &mut mounts.binds;
+        binds.retain(|mount| matches!(mount.source, MountSource::Bind { .. }));
+        if preparing == Preparing::Always || mounts.volumes.iter().any(|volume| volume.copy) {
+            let filling = container.clone().with_mounts(mounts.clone());
+            let request = FileRequest::Prepare { cwd: spec.cwd };
+            let prepared = async { filling.transfer_files(&request)?.finish().await };
+            prepared.await.map_err(|error| Error::fatal(&error))?;
+        }
+        // Otherwise the next container would discard them as an interrupted copy, with the files of the user.
+        let (store, id) = (shared.volumes.clone(), user.id);
+        let completed = blocking(move || store.complete(id)).await;
+        completed.map_err(|error| unavailable(&error))?;
+        for volume in &mut mounts.volumes {
+            volume.copy = false;
+        }
+        Ok(ContainerFiles {
+            container: container.with_mounts(mounts),
+            _volumes: Some(user),
+        })
+    }
+}
+
+/// The condition for [`FileRequest::Prepare`], which takes a process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Preparing {
+    Always,
+    /// A volume is empty, and receives the files of the image.
+    IfFilling,
+}
+
+/// Plans a container with its mounted images. Blocks.
+fn plan_files(shared: &Shared, task: &Task, image: ImageId) -> Result<Plan, Error> {
+    let failed = |error: image::Error| Error::fatal(&error);
+    let config = shared.images.config(&image).map_err(failed)?;
+    let mut plan = plan::plan(task, shared.node(), &config, vec![])?;
+    let images: Vec<ImageMount> = plan::images(&task.spec.container.mounts).collect();
+    plan.spec.volumes = image_volumes(&shared.images, &images).map_err(failed)?;
+    Ok(plan)
+}
+
+fn is_filled_early(shared: &Shared, request: &VolumeRequest) -> bool {
+    let found = shared.volumes.get(&request.name);
+    let is_whole = request.options.subpath.is_empty();
+    is_whole && !request.options.no_copy && found.is_ok_and(|found| found.volume.has_directory())
+}

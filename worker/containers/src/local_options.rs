@@ -1,0 +1,123 @@
+//! Properties of containers without a service that those of tasks cannot have.
+
+use std::path::PathBuf;
+
+use runtime::RuntimeSpec;
+use runtime::spec::{
+    CapabilityChanges, MountSource, Namespace, Propagation, Relabel, RuntimeMount, Seccomp,
+};
+use image::ImageId;
+use types::container_spec::{AppArmorMode, SeccompMode};
+use types::{Labels, Task};
+
+use crate::plan;
+
+/// Properties of a local container that a service cannot have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LocalOptions {
+    /// Its image, even if the name in its spec means another one now.
+    pub image: ImageId,
+    /// Whether its files survive a crash of the machine.
+    pub keeps_files: bool,
+    /// Maximum size of the files that it writes.
+    pub storage_bytes: Option<u64>,
+    /// Parent cgroup; empty for that of the runtime.
+    pub cgroup_parent: String,
+    /// For the programs that prepare it.
+    pub annotations: Labels,
+    /// Whether it has the user namespace of the node.
+    pub without_user_namespace: bool,
+    /// Whether its programs can control the node.
+    pub is_privileged: bool,
+    /// The container whose network it uses.
+    pub network: Option<SharedNetwork>,
+    pub pid: Namespace,
+    pub ipc: Namespace,
+    /// Whether it has the hostname of the node, also after a change.
+    pub shares_hostname: bool,
+}
+
+/// The network of a running container, for another one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharedNetwork {
+    pub namespace: PathBuf,
+    /// Directory with its `hosts`, `hostname` and `resolv.conf`.
+    pub etc: PathBuf,
+}
+
+impl LocalOptions {
+    /// Options without shared namespaces.
+    #[must_use]
+    pub fn new(image: ImageId) -> Self {
+        Self {
+            image,
+            keeps_files: false,
+            storage_bytes: None,
+            cgroup_parent: String::new(),
+            annotations: Labels::new(),
+            without_user_namespace: false,
+            is_privileged: false,
+            network: None,
+            pid: Namespace::Own,
+            ipc: Namespace::Own,
+            shares_hostname: false,
+        }
+    }
+
+    /// Sets what also concerns the files of a container that does not run.
+    pub(crate) fn apply_to_files(&self, spec: &mut RuntimeSpec) {
+        spec.keeps_files = self.keeps_files;
+        spec.storage_bytes = self.storage_bytes;
+        spec.cgroup_parent.clone_from(&self.cgroup_parent);
+        spec.without_user_namespace = self.without_user_namespace;
+    }
+
+    /// Completes the plan of a container. Blocks.
+    pub(crate) fn apply(&self, spec: &mut RuntimeSpec, task: &Task) -> Result<(), plan::Error> {
+        self.apply_to_files(spec);
+        spec.resources = plan::local_resources(&task.spec.resources);
+        spec.annotations.clone_from(&self.annotations);
+        spec.pid = self.pid.clone();
+        spec.ipc = self.ipc.clone();
+        spec.shares_hostname = self.shares_hostname;
+        if let Some(network) = &self.network {
+            spec.network = Namespace::Join(network.namespace.clone());
+            // Defaults would replace the settings of the other container.
+            let requested = &task.spec.container.sysctls;
+            let is_requested = |name: &str| requested.keys().any(|key| &**key == name);
+            spec.sysctls.retain(|name, _| is_requested(name));
+            let readonly = spec.readonly_rootfs;
+            let files = ["hosts", "hostname", "resolv.conf"];
+            spec.mounts.extend(files.map(|file| RuntimeMount {
+                target: format!("/etc/{file}"),
+                source: MountSource::Bind {
+                    path: network.etc.join(file),
+                    propagation: Propagation::Private,
+                    recursive: false,
+                    writable_below: false,
+                    relabel: Relabel::None,
+                },
+                readonly,
+            }));
+        }
+        if !self.is_privileged {
+            return Ok(());
+        }
+        let privileges = &task.spec.container.privileges;
+        spec.capabilities = CapabilityChanges {
+            add: vec!["ALL".to_owned()],
+            drop: std::mem::take(&mut spec.capabilities.drop),
+        };
+        if privileges.seccomp.mode == SeccompMode::Default {
+            spec.seccomp = Seccomp::Unconfined;
+        }
+        if privileges.apparmor.mode == AppArmorMode::Default {
+            spec.without_apparmor = true;
+        }
+        spec.selinux.disable = true;
+        spec.writable_sys = true;
+        spec.masked_paths.clear();
+        spec.readonly_paths.clear();
+        plan::add_all_devices(spec)
+    }
+}

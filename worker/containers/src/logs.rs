@@ -1,0 +1,357 @@
+//! Streams the logs of a container to the agent and to users of the node.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use background::blocking;
+use runtime::log::{Follower, Reader, Record, Start, Stream};
+use runtime::{Container, ExitStatus};
+use executor::{Error, LogStream};
+use futures::future::BoxFuture;
+use futures::stream;
+use types::logs::{LogLine, LogOptions, LogStreamName};
+use types::{Labels, TaskId, Timestamp};
+
+use crate::shared::Shared;
+
+/// Maximum number of lines in a batch.
+const BATCH_LINES_MAX: usize = 256;
+/// Maximum size of a batch in bytes, except for a single longer line.
+const BATCH_BYTES_MAX: usize = 32 << 10;
+/// Number of batches that are read at once: switching to a blocking thread costs as much as reading one.
+const BATCHES_READ_MAX: usize = 8;
+/// Maximum length of a line. Longer ones are split, because a program may never end its line. Must be
+/// below half the credit of a log reader.
+const LINE_BYTES_MAX: usize = 64 << 10;
+
+impl Shared {
+    /// Returns the selected logs of a container, or the reason why there are none.
+    pub(crate) async fn logs(
+        self: &Arc<Self>,
+        task: TaskId,
+        container: Container,
+        options: LogOptions,
+    ) -> LogStream {
+        let shared = Arc::clone(self);
+        let record = blocking(move || shared.records.get(task)).await;
+        let log = record.map(|record| record.log).unwrap_or_default();
+        match log.unreadable {
+            None => stream(container, options, log.details),
+            Some(driver) => unreadable(&driver),
+        }
+    }
+}
+
+/// Returns the selected logs of `container`. If requested, each line has the `details`.
+pub(crate) fn stream(container: Container, options: LogOptions, details: Labels) -> LogStream {
+    let details = if options.details {
+        details
+    } else {
+        Labels::new()
+    };
+    Box::pin(stream::try_unfold(
+        StreamState::Opening(container, options, details),
+        |state| async move {
+            let mut state = state;
+            loop {
+                let was_following = matches!(state, StreamState::Following(_));
+                let (next, lines) = state.step().await?;
+                let has_caught_up = !was_following && matches!(next, StreamState::Following(_));
+                match (next, lines.is_empty() && !has_caught_up) {
+                    (next, false) => return Ok(Some((lines, next))),
+                    (StreamState::Done, true) => return Ok(None),
+                    (next, true) => state = next,
+                }
+            }
+        },
+    ))
+}
+
+/// A line that explains why there are no others. An error would not reach readers that follow.
+fn unreadable(driver: &str) -> LogStream {
+    let text = format!("the log driver {driver} of this node does not support reading");
+    let line = LogLine {
+        timestamp: Timestamp::now(),
+        stream: LogStreamName::Stderr,
+        text: text.into_bytes(),
+        details: Labels::new(),
+    };
+    Box::pin(stream::iter([Ok(vec![line])]))
+}
+
+/// State of a stream.
+enum StreamState {
+    Opening(Container, LogOptions, Labels),
+    Reading(Box<Reading>),
+    /// Waiting for new output.
+    Following(Box<Following>),
+    Done,
+}
+
+struct Reading {
+    container: Container,
+    options: LogOptions,
+    reader: Reader,
+    lines: Lines,
+    /// Batches that were read in advance. An empty one is the end.
+    batches: VecDeque<Result<Vec<LogLine>, Error>>,
+    /// Whether the container had exited before the log was read to its end.
+    has_ended: bool,
+}
+
+struct Following {
+    container: Container,
+    options: LogOptions,
+    follower: Follower,
+    lines: Lines,
+    ended: BoxFuture<'static, Result<ExitStatus, runtime::Error>>,
+}
+
+impl StreamState {
+    async fn step(self) -> Result<(Self, Vec<LogLine>), Error> {
+        match self {
+            Self::Opening(container, options, details) => {
+                let reading = blocking(move || Reading::open(container, options, details)).await;
+                Ok((Self::Reading(Box::new(reading?)), Vec::new()))
+            }
+            Self::Reading(mut reading) => {
+                if reading.batches.is_empty() {
+                    reading = blocking(move || reading.read_ahead()).await;
+                }
+                let lines = reading.batches.pop_front().transpose()?.unwrap_or_default();
+                if !lines.is_empty() {
+                    return Ok((Self::Reading(reading), lines));
+                }
+                reading.at_end()
+            }
+            Self::Following(following) => following.step().await,
+            Self::Done => Ok((Self::Done, Vec::new())),
+        }
+    }
+}
+
+impl Reading {
+    fn open(container: Container, options: LogOptions, details: Labels) -> Result<Self, Error> {
+        let has_ended = has_ended(&container)?;
+        // A container can write faster than its log is read.
+        let now = Timestamp::now();
+        let start = options.tail.map_or(Start::Oldest, |lines| {
+            Start::Tail(usize::try_from(lines).unwrap_or(usize::MAX))
+        });
+        let reader = Reader::open(&container.log_dir(), start, options.since.0);
+        let reader = reader.map_err(|error| Error::fatal(&error))?;
+        let until = match (options.until.0, options.follow) {
+            (0, true) => u64::MAX,
+            (0, false) => now.0,
+            (until, _) => until,
+        };
+        Ok(Self {
+            reader: reader.until(until),
+            container,
+            options,
+            lines: Lines::new(options, details),
+            batches: VecDeque::new(),
+            has_ended,
+        })
+    }
+
+    fn read_ahead(mut self: Box<Self>) -> Box<Self> {
+        for _ in 0..BATCHES_READ_MAX {
+            let batch = self.batch();
+            let has_lines = batch.as_ref().is_ok_and(|lines| !lines.is_empty());
+            self.batches.push_back(batch);
+            if !has_lines {
+                break;
+            }
+        }
+        self
+    }
+
+    /// Returns the next lines; empty at the end.
+    fn batch(&mut self) -> Result<Vec<LogLine>, Error> {
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        while batch.len() < BATCH_LINES_MAX && bytes < BATCH_BYTES_MAX {
+            let Some(line) = self.next()? else { break };
+            bytes += line.text.len();
+            batch.push(line);
+        }
+        Ok(batch)
+    }
+
+    fn next(&mut self) -> Result<Option<LogLine>, Error> {
+        while let Some(record) = there(self.reader.next())? {
+            if let Some(line) = self.lines.take(record) {
+                return Ok(Some(line));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Determines the state after all existing output was read.
+    fn at_end(mut self: Box<Self>) -> Result<(StreamState, Vec<LogLine>), Error> {
+        if self.has_ended || !self.options.follow {
+            return Ok((StreamState::Done, self.lines.finish()));
+        }
+        let Self {
+            container,
+            options,
+            reader,
+            mut lines,
+            ..
+        } = *self;
+        let follower = Follower::new(&container.log_dir(), reader);
+        let Some(follower) = there(follower.map(Some))? else {
+            return Ok((StreamState::Done, lines.finish()));
+        };
+        let waiting = container.clone();
+        let following = Following {
+            container,
+            options,
+            follower,
+            lines,
+            ended: Box::pin(async move { waiting.wait().await }),
+        };
+        Ok((StreamState::Following(Box::new(following)), Vec::new()))
+    }
+}
+
+impl Following {
+    /// Waits for output and returns everything available. At the end continues with reading.
+    async fn step(mut self: Box<Self>) -> Result<(StreamState, Vec<LogLine>), Error> {
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        let mut next = tokio::select! {
+            record = self.follower.next() => there(record.map(Some))?,
+            // A container that cannot be waited for has no further output.
+            _ended = &mut self.ended => return Ok((self.at_end(), batch)),
+        };
+        if next.is_none() {
+            return Ok((self.at_end(), batch));
+        }
+        while let Some(record) = next {
+            if let Some(line) = self.lines.take(record) {
+                bytes += line.text.len();
+                batch.push(line);
+            }
+            if batch.len() >= BATCH_LINES_MAX || bytes >= BATCH_BYTES_MAX {
+                break;
+            }
+            next = there(self.follower.try_next())?;
+        }
+        Ok((StreamState::Following(self), batch))
+    }
+
+    fn at_end(self: Box<Self>) -> StreamState {
+        let Self {
+            container,
+            options,
+            follower,
+            lines,
+            ..
+        } = *self;
+        StreamState::Reading(Box::new(Reading {
+            container,
+            options,
+            reader: follower.into_reader(),
+            lines,
+            batches: VecDeque::new(),
+            has_ended: true,
+        }))
+    }
+}
+
+/// Treats a log that was removed with its container as ended.
+fn there<T>(read: std::io::Result<Option<T>>) -> Result<Option<T>, Error> {
+    match read {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        read => read.map_err(|error| Error::fatal(&error)),
+    }
+}
+
+fn has_ended(container: &Container) -> Result<bool, Error> {
+    let status = container.exit_status();
+    Ok(status.map_err(|error| Error::fatal(&error))?.is_some())
+}
+
+/// Joins lines that the log contains in parts, and drops the stream that was not selected.
+#[derive(Debug)]
+struct Lines {
+    options: LogOptions,
+    details: Labels,
+    stdout: Option<Begun>,
+    stderr: Option<Begun>,
+}
+
+/// First part of a line.
+#[derive(Debug)]
+struct Begun {
+    timestamp: Timestamp,
+    text: Vec<u8>,
+}
+
+impl Lines {
+    fn new(options: LogOptions, details: Labels) -> Self {
+        Self {
+            options,
+            details,
+            stdout: None,
+            stderr: None,
+        }
+    }
+
+    /// Returns the line that `record` completes, if it is selected.
+    fn take(&mut self, record: Record) -> Option<LogLine> {
+        let (stream, begun) = match record.stream {
+            Stream::Stdout if self.options.stdout => (LogStreamName::Stdout, &mut self.stdout),
+            Stream::Stderr if self.options.stderr => (LogStreamName::Stderr, &mut self.stderr),
+            // A complete line, which can occur between the parts of another one.
+            Stream::Notice if self.options.stderr => (LogStreamName::Stderr, &mut None),
+            Stream::Stdout | Stream::Stderr | Stream::Notice => return None,
+        };
+        let Record {
+            timestamp_ns,
+            partial,
+            text,
+            ..
+        } = record;
+        let line = match begun.take() {
+            Some(mut line) => {
+                line.text.extend_from_slice(&text);
+                line
+            }
+            None => Begun {
+                timestamp: Timestamp(timestamp_ns),
+                text,
+            },
+        };
+        if partial && line.text.len() < LINE_BYTES_MAX {
+            *begun = Some(line);
+            return None;
+        }
+        Some(line.into_line(stream, &self.details))
+    }
+
+    /// Returns incomplete lines at the end of the log.
+    fn finish(&mut self) -> Vec<LogLine> {
+        let stdout = self.stdout.take();
+        let stdout = stdout.map(|line| line.into_line(LogStreamName::Stdout, &self.details));
+        let stderr = self.stderr.take();
+        let stderr = stderr.map(|line| line.into_line(LogStreamName::Stderr, &self.details));
+        stdout.into_iter().chain(stderr).collect()
+    }
+}
+
+impl Begun {
+    fn into_line(self, stream: LogStreamName, details: &Labels) -> LogLine {
+        LogLine {
+            timestamp: self.timestamp,
+            stream,
+            text: self.text,
+            details: details.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

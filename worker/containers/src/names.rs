@@ -1,0 +1,117 @@
+//! `/etc/hosts` and `/etc/resolv.conf` of containers.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+
+use runtime::spec::{Dns, HostEntry};
+use datapath_client::DNS_ADDRESS;
+use datapath_client::resolv_conf::ResolvConf;
+use network::Sandbox;
+use network_services::{host_resolv_conf, reachable_resolv_conf, user_resolv_conf};
+use types::Task;
+use types::container_spec::HostAddress;
+use types::network::NetworkTarget;
+
+/// Length of the default hostname, the start of the task ID as in Docker.
+const HOSTNAME_ID_BYTES: usize = 12;
+
+/// Lines of `/etc/hosts`: those of the spec, then the container's hostname with its `own` addresses.
+pub(crate) fn hosts(
+    task: &Task,
+    hostname: &str,
+    own: Vec<IpAddr>,
+    sandbox: Option<&Sandbox>,
+) -> Vec<HostEntry> {
+    let own_name = own_name(task, hostname);
+    let aliases = task.spec.container.hosts.iter().filter_map(|alias| {
+        let address = match alias.address {
+            HostAddress::Ip(address) => address,
+            // Without a way to the node, the name is unknown.
+            HostAddress::HostGateway => host_gateway(task, sandbox)?,
+        };
+        Some((address, alias.name.clone()))
+    });
+    aliases
+        .chain(own.into_iter().map(|address| (address, own_name.clone())))
+        .map(|(address, name)| HostEntry {
+            address,
+            names: vec![name],
+        })
+        .collect()
+}
+
+/// The hostname of the container; `hostname` is that of its plan.
+pub(crate) fn own_name(task: &Task, hostname: &str) -> String {
+    match hostname {
+        "" => task.id.as_str().chars().take(HOSTNAME_ID_BYTES).collect(),
+        hostname => hostname.to_owned(),
+    }
+}
+
+/// The address at which the container reaches its node.
+fn host_gateway(task: &Task, sandbox: Option<&Sandbox>) -> Option<IpAddr> {
+    match sandbox {
+        Some(sandbox) => sandbox.node_address(),
+        None => is_on_host_network(task).then_some(Ipv4Addr::LOCALHOST.into()),
+    }
+}
+
+fn is_on_host_network(task: &Task) -> bool {
+    let mut networks = task.spec.networks.iter();
+    networks.any(|one| one.target == NetworkTarget::Host)
+}
+
+/// Content of `/etc/resolv.conf`: the embedded DNS server on user-defined networks, otherwise the
+/// user's servers or those of the node. `None` is the node's own file, with the host network.
+pub(crate) fn resolver(
+    task: &Task,
+    sandbox: Option<&Sandbox>,
+    machine: &ResolvConf,
+    reachable: &ResolvConf,
+) -> Option<Dns> {
+    let has_dns = sandbox.is_some_and(|sandbox| !sandbox.named_networks().is_empty());
+    let user = user_resolv_conf(&task.spec.container.dns);
+    let conf = if has_dns {
+        ResolvConf::for_sandbox(machine, &user)
+    } else if !is_on_host_network(task) {
+        ResolvConf::without_us(reachable, &user)
+    } else if user == ResolvConf::default() {
+        return None;
+    } else {
+        ResolvConf::without_us(machine, &user)
+    };
+    Some(Dns {
+        nameservers: conf.servers,
+        search: conf.search,
+        options: conf.options,
+    })
+}
+
+/// Replaces the DNS settings of a running container whose networks have changed, unless one of its programs
+/// has written its own. Blocks.
+pub(crate) fn update_resolver(
+    path: &Path,
+    task: &Task,
+    sandbox: Option<&Sandbox>,
+) -> std::io::Result<()> {
+    let (machine, reachable) = (host_resolv_conf(), reachable_resolv_conf());
+    let servers = |sandbox| {
+        let dns = resolver(task, sandbox, &machine, &reachable);
+        dns.map(|dns| dns.nameservers)
+    };
+    let Some(dns) = resolver(task, sandbox, &machine, &reachable) else {
+        return Ok(());
+    };
+    let present = ResolvConf::parse(&std::fs::read_to_string(path)?).servers;
+    // Those of a container with other networks.
+    let is_generated =
+        present == [IpAddr::from(DNS_ADDRESS)] || Some(&present) == servers(None).as_ref();
+    match is_generated && present != dns.nameservers {
+        // The container has mounted this file, so it cannot be another one.
+        true => std::fs::write(path, dns.to_string()),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

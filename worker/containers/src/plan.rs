@@ -1,0 +1,369 @@
+//! Plans a container from the task's spec and its image.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::path::PathBuf;
+
+use runtime::RuntimeSpec;
+use runtime::spec::{
+    CapabilityChanges, CpuQuota, Namespace, Resources, Rlimit, SHM_SIZE_BYTES, Seccomp,
+};
+use image::ImageConfig;
+use network_services::attachments;
+use types::container_spec::{
+    AppArmorMode, Capability, MountKind, SeccompMode, SeccompOptions, Signal, Sysctl, Ulimit,
+    Variable, WorkingDirectory,
+};
+use types::network::{NetworkAttachmentSpec, NetworkTarget};
+use types::resources::ResourceRequirements;
+use types::{Labels, Platform, Task, Text};
+use volume::VolumeRequest;
+
+use template::task::{self, HostnameError, TaskNode, expand};
+
+mod cdi;
+mod host;
+mod log;
+mod mounts;
+mod volumes;
+
+pub(crate) use host::{add_all_devices, io_limits, resolve, resolve_binds};
+pub(crate) use log::log;
+pub(crate) use volumes::{ImageMount, images};
+
+/// Plan of a container.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Plan {
+    /// Specification for the runtime.
+    pub(crate) spec: RuntimeSpec,
+    pub(crate) stop_signal: i32,
+    pub(crate) labels: Labels,
+    /// Volumes that the node must provide.
+    pub(crate) volumes: Vec<VolumeRequest>,
+}
+
+/// Errors in a spec. Texts are Docker's where it has one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("expanding {field} failed: {source}")]
+    Template {
+        field: &'static str,
+        source: task::Error,
+    },
+    #[error("no command specified")]
+    NoCommand,
+    /// The value is from an image, or from managers of another version.
+    #[error("{field}: {reason}")]
+    Value { field: String, reason: String },
+    #[error("invalid mount config for type \"{kind}\": {reason}")]
+    Mount { kind: MountKind, reason: String },
+    #[error("duplicate mount point: {0}")]
+    DuplicateMount(String),
+    #[error("device {name}: {reason}")]
+    Device { name: String, reason: String },
+    #[error("log driver: {0}")]
+    Log(String),
+    #[error(transparent)]
+    Hostname(#[from] HostnameError),
+    #[error("network {0} not found")]
+    Network(String),
+    #[error("network \"host\" cannot be combined with other networks")]
+    Networks,
+}
+
+fn valid<T>(field: impl Display, value: Result<T, impl Display>) -> Result<T, Error> {
+    value.map_err(|reason| Error::Value {
+        field: field.to_string(),
+        reason: reason.to_string(),
+    })
+}
+
+/// Plans the container of `task` from its image.
+pub(crate) fn plan(
+    task: &Task,
+    node: TaskNode<'_>,
+    image: &ImageConfig,
+    layers: Vec<PathBuf>,
+) -> Result<Plan, Error> {
+    let container = &task.spec.container;
+    let network = network(task)?;
+    let spec = RuntimeSpec {
+        layers,
+        args: args(&container.command, &container.args, image)?,
+        env: env(&container.env, &image.env, task, node)?,
+        cwd: cwd(either(&container.dir, &image.working_dir))?,
+        user: either(&container.user, &image.user).to_owned(),
+        additional_groups: container.groups.clone(),
+        // The runtime's default is the start of the task ID, or the node's hostname on the host
+        // network.
+        hostname: task::hostname(task, node)?,
+        readonly_rootfs: container.read_only,
+        mounts: mounts::plan(&container.mounts, task, node)?,
+        capabilities: CapabilityChanges {
+            add: capabilities(&container.capability_add)?,
+            drop: capabilities(&container.capability_drop)?,
+        },
+        no_new_privileges: container.privileges.no_new_privileges,
+        seccomp: seccomp(&container.privileges.seccomp)?,
+        without_apparmor: container.privileges.apparmor.mode == AppArmorMode::Disabled,
+        selinux: container.privileges.selinux.clone(),
+        rlimits: container
+            .ulimits
+            .iter()
+            .map(rlimit)
+            .collect::<Result<_, _>>()?,
+        resources: resources(&task.spec.resources),
+        oom_score_adj: container.oom_score_adj,
+        sysctls: sysctls(&container.sysctls, &network)?,
+        network,
+        shm_size_bytes: match container.shm_size_bytes {
+            0 => SHM_SIZE_BYTES,
+            bytes => bytes,
+        },
+        init: container.init,
+        tty: container.tty,
+        open_stdin: container.open_stdin,
+        ..RuntimeSpec::default()
+    };
+    Ok(Plan {
+        spec,
+        stop_signal: stop_signal(&container.stop_signal, &image.stop_signal)?,
+        labels: labels(task),
+        volumes: volumes::plan(task, node, &image.volumes)?,
+    })
+}
+
+/// Whether a node can create the container of a task, for tests of other crates.
+#[doc(hidden)]
+pub fn try_plan(task: &Task) -> Result<(), String> {
+    let image = ImageConfig {
+        cmd: vec!["program".to_owned()],
+        ..ImageConfig::default()
+    };
+    let node = TaskNode {
+        hostname: "node",
+        platform: &Platform::default(),
+    };
+    let plan = plan(task, node, &image, vec![]);
+    let resolved = plan.and_then(|plan| resolve(plan, task, &[], None));
+    resolved.map(drop).map_err(|error| error.to_string())
+}
+
+/// The program of a container with its arguments; empty if there is none.
+#[must_use]
+pub fn whole_command(spec: &types::ContainerSpec, image: &ImageConfig) -> Vec<String> {
+    args(&spec.command, &spec.args, image).unwrap_or_default()
+}
+
+/// Combines program and arguments.
+fn args(command: &[String], args: &[String], image: &ImageConfig) -> Result<Vec<String>, Error> {
+    let (program, arguments) = self::command(command, args, image);
+    let whole = [program, arguments].concat();
+    match whole.first() {
+        Some(program) if !program.is_empty() => Ok(whole),
+        Some(_) | None => Err(Error::NoCommand),
+    }
+}
+
+/// Returns the entrypoint and its arguments. A command replaces the image's entrypoint and command,
+/// arguments alone replace its command.
+pub(crate) fn command<'a>(
+    command: &'a [String],
+    args: &'a [String],
+    image: &'a ImageConfig,
+) -> (&'a [String], &'a [String]) {
+    // A single empty string is how an image resets the entrypoint of its parent, and a container that of its
+    // image.
+    let reset = |entrypoint: &'a [String]| match entrypoint {
+        [only] if only.is_empty() => &[],
+        entrypoint => entrypoint,
+    };
+    match (command, args) {
+        ([], []) => (reset(&image.entrypoint), image.cmd.as_slice()),
+        ([], args) => (reset(&image.entrypoint), args),
+        (command, args) => (reset(command), args),
+    }
+}
+
+/// Merges the variables of the spec into those of the image. A name without a value removes a
+/// variable. Only values can contain placeholders.
+fn env(
+    requested: &[String],
+    of_image: &[String],
+    task: &Task,
+    node: TaskNode<'_>,
+) -> Result<Vec<String>, Error> {
+    let mut env: Vec<String> = of_image.to_vec();
+    for entry in requested {
+        let Variable { name, value } = valid("Env", Variable::parse(entry))?;
+        let entry = match value {
+            Some(value) => {
+                let value = expand(value, task, node).map_err(|source| Error::Template {
+                    field: "env",
+                    source,
+                })?;
+                format!("{name}={value}")
+            }
+            None => name.to_owned(),
+        };
+        let is_same = |other: &String| other.split('=').next() == Some(name);
+        match env.iter().position(is_same) {
+            Some(at) => env[at] = entry,
+            // Kept although nothing is removed, because the runtime has its own defaults.
+            None => env.push(entry),
+        }
+    }
+    Ok(env)
+}
+
+fn cwd(dir: &str) -> Result<String, Error> {
+    if dir.is_empty() {
+        return Ok(String::new());
+    }
+    valid("Dir", dir.parse::<WorkingDirectory>()).map(Into::into)
+}
+
+fn capabilities(names: &BTreeSet<Text<Capability>>) -> Result<Vec<String>, Error> {
+    let names = names.iter();
+    names
+        .map(|name| valid("Capability", name.value()).map(|_| name.to_string()))
+        .collect()
+}
+
+fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, Error> {
+    valid("Ulimits", ulimit.name.value())?;
+    let (soft, hard) = valid("Ulimits", ulimit.limits())?;
+    Ok(Rlimit {
+        name: ulimit.name.to_string(),
+        soft,
+        hard,
+    })
+}
+
+/// The limits of a container without a service. Its reservation is for the kernel, not for a scheduler.
+pub(crate) fn local_resources(requested: &ResourceRequirements) -> Resources {
+    let reserved = requested.reservations.memory_bytes;
+    Resources {
+        memory_reservation_bytes: (reserved > 0).then_some(reserved),
+        ..resources(requested)
+    }
+}
+
+fn resources(requested: &ResourceRequirements) -> Resources {
+    let some = |amount: u64| (amount > 0).then_some(amount);
+    let limits = requested.limits;
+    // A negative amount means unlimited.
+    let with_swap = |swap| match u64::try_from(swap) {
+        Ok(swap) => limits.memory_bytes.saturating_add(swap),
+        Err(_) => u64::MAX,
+    };
+    Resources {
+        cpu: some(limits.nano_cpus).map(CpuQuota::from_nano_cpus),
+        cpu_shares: some(requested.cpu.shares),
+        cpuset_cpus: requested.cpu.cpuset_cpus.clone(),
+        cpuset_mems: requested.cpu.cpuset_mems.clone(),
+        memory_bytes: some(limits.memory_bytes),
+        memory_and_swap_bytes: requested.swap_bytes.map(with_swap),
+        memory_swappiness: requested.memory_swappiness,
+        pids_max: some(limits.pids),
+        io_weight: (requested.block_io.weight > 0).then_some(requested.block_io.weight),
+        ..Resources::default()
+    }
+}
+
+fn seccomp(options: &SeccompOptions) -> Result<Seccomp, Error> {
+    let profile = valid("Seccomp.Profile", options.parse())?;
+    Ok(match profile {
+        Some(profile) => Seccomp::Custom(profile),
+        None if options.mode == SeccompMode::Unconfined => Seccomp::Unconfined,
+        None => Seccomp::Default,
+    })
+}
+
+/// Adds the defaults of a network namespace.
+fn sysctls(
+    requested: &BTreeMap<Text<Sysctl>, String>,
+    network: &Namespace,
+) -> Result<BTreeMap<String, String>, Error> {
+    let has_own_network = *network != Namespace::Host;
+    let mut sysctls = BTreeMap::new();
+    if has_own_network {
+        sysctls = network_services::default_sysctls();
+    }
+    for (name, value) in requested {
+        let field = format!("Sysctls[{name:?}]");
+        if *valid(&field, name.value())? == Sysctl::Network && !has_own_network {
+            return valid(field, Err("it belongs to the network of the node"));
+        }
+        sysctls.insert(name.to_string(), value.clone());
+    }
+    Ok(sysctls)
+}
+
+/// Returns the network namespace of the container. Requires an attachment for each network.
+fn network(task: &Task) -> Result<Namespace, Error> {
+    let given = attachments(task);
+    for NetworkAttachmentSpec { target, .. } in &task.spec.networks {
+        let is_available = match target {
+            NetworkTarget::Host | NetworkTarget::None | NetworkTarget::Bridge => true,
+            NetworkTarget::Id(id) => given.iter().any(|one| one.network == *id),
+            NetworkTarget::Unresolved(_) => false,
+        };
+        if !is_available {
+            return Err(Error::Network(target.to_string()));
+        }
+    }
+    let mut targets = task.spec.networks.iter().map(|one| &one.target);
+    if !targets.clone().any(|target| *target == NetworkTarget::Host) {
+        Ok(Namespace::Own)
+    } else if targets.all(|target| *target == NetworkTarget::Host) {
+        Ok(Namespace::Host)
+    } else {
+        Err(Error::Networks)
+    }
+}
+
+fn stop_signal(requested: &Text<Signal>, of_image: &str) -> Result<i32, Error> {
+    let signal = match valid("StopSignal", requested.optional())? {
+        Some(signal) => *signal,
+        // An invalid signal of an image does not prevent the container from running, as in Docker.
+        None => of_image.parse().unwrap_or(Signal::TERM),
+    };
+    Ok(signal.number())
+}
+
+/// The stop signal without knowledge of the image.
+pub(crate) fn stop_signal_of_spec(task: &Task) -> i32 {
+    let signal = stop_signal(&task.spec.container.stop_signal, "");
+    signal.unwrap_or(Signal::TERM.number())
+}
+
+/// Labels of the container. Swarm's own labels take precedence.
+pub fn labels(task: &Task) -> Labels {
+    if task.is_local() {
+        return task.spec.container.labels.clone();
+    }
+    let node_id = task.node_id.map_or_else(String::new, |id| id.to_string());
+    let own = [
+        ("com.docker.swarm.task", String::new()),
+        ("com.docker.swarm.task.id", task.id.to_string()),
+        ("com.docker.swarm.task.name", task.container_name()),
+        ("com.docker.swarm.node.id", node_id),
+        ("com.docker.swarm.service.id", task.service_id.to_string()),
+        ("com.docker.swarm.service.name", task.service_name.clone()),
+    ];
+    let mut labels = task.spec.container.labels.clone();
+    labels.extend(own.map(|(name, value)| (name.to_owned(), value)));
+    labels
+}
+
+fn either<'a>(requested: &'a str, of_image: &'a str) -> &'a str {
+    if requested.is_empty() {
+        of_image
+    } else {
+        requested
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

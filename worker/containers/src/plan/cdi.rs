@@ -1,0 +1,295 @@
+//! Devices of the Container Device Interface (CDI), such as GPUs.
+//!
+//! Vendors describe them in files on the node: device nodes, libraries, variables, and programs that
+//! prepare the container. Images cannot contain or select such descriptions.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use runtime::RuntimeSpec;
+use runtime::spec::{DeviceKind, DeviceNode, Hook, MountSource, Propagation, RuntimeMount};
+use serde::Deserialize;
+
+use super::Error;
+use super::host::{add_node, device_error, device_node};
+
+/// Directories with descriptions. Later ones take precedence.
+pub(super) const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Description {
+    /// `VENDOR/CLASS`.
+    kind: String,
+    devices: Vec<DescribedDevice>,
+    /// Edits for all devices of the file.
+    #[serde(default)]
+    container_edits: Edits,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct DescribedDevice {
+    name: String,
+    #[serde(default)]
+    container_edits: Edits,
+}
+
+/// Changes to a container.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Edits {
+    env: Vec<String>,
+    device_nodes: Vec<Node>,
+    mounts: Vec<Mount>,
+    hooks: Vec<DescribedHook>,
+    #[serde(rename = "additionalGids")]
+    groups: Vec<u32>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Node {
+    path: String,
+    host_path: String,
+    #[serde(rename = "type")]
+    kind: String,
+    major: Option<u32>,
+    minor: Option<u32>,
+    file_mode: Option<u32>,
+    permissions: String,
+    uid: Option<u32>,
+    gid: Option<u32>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Mount {
+    host_path: String,
+    container_path: String,
+    options: Vec<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct DescribedHook {
+    hook_name: String,
+    path: String,
+    args: Vec<String>,
+    env: Vec<String>,
+    timeout: Option<u32>,
+}
+
+/// Whether a name has the form `VENDOR/CLASS=NAME`.
+pub(super) fn is_name(name: &str) -> bool {
+    let parts = name.split_once('=');
+    parts.is_some_and(|(kind, name)| kind.contains('/') && !name.is_empty())
+}
+
+/// Adds devices to a container. Blocks.
+pub(super) fn inject(
+    spec: &mut RuntimeSpec,
+    names: &[&str],
+    directories: &[&Path],
+) -> Result<(), Error> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let descriptions = read(directories)?;
+    let mut used = BTreeSet::new();
+    let names: BTreeSet<&str> = names.iter().copied().collect();
+    for name in names {
+        let (kind, device) = name.split_once('=').unwrap_or((name, ""));
+        let found = descriptions
+            .iter()
+            .enumerate()
+            .rev()
+            .find_map(|(index, description)| {
+                let mut devices = description.devices.iter();
+                let device = devices.find(|one| description.kind == kind && one.name == device)?;
+                Some((index, description, device))
+            });
+        let Some((index, description, device)) = found else {
+            let directories = DIRECTORIES.join(" and ");
+            let reason = format!("no file in {directories} describes this CDI device");
+            return Err(device_error(name, reason));
+        };
+        if used.insert(index) {
+            apply(spec, &description.container_edits)?;
+        }
+        apply(spec, &device.container_edits)?;
+    }
+    Ok(())
+}
+
+/// Reads all descriptions, the most important one last.
+fn read(directories: &[&Path]) -> Result<Vec<Description>, Error> {
+    let mut descriptions = Vec::new();
+    for directory in directories {
+        let Ok(entries) = std::fs::read_dir(directory) else {
+            continue;
+        };
+        let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
+        paths.sort();
+        for path in paths {
+            let extension = path.extension().and_then(|extension| extension.to_str());
+            if !matches!(extension, Some("json" | "yaml" | "yml")) {
+                continue;
+            }
+            let name = path.display().to_string();
+            let text = std::fs::read_to_string(&path);
+            let text = text.map_err(|error| device_error(&name, error))?;
+            // JSON is a part of YAML.
+            let description = serde_saphyr::from_str(&text);
+            descriptions.push(description.map_err(|error| device_error(&name, error))?);
+        }
+    }
+    Ok(descriptions)
+}
+
+fn apply(spec: &mut RuntimeSpec, edits: &Edits) -> Result<(), Error> {
+    spec.env.extend(edits.env.iter().cloned());
+    spec.additional_groups
+        .extend(edits.groups.iter().map(ToString::to_string));
+    for node in &edits.device_nodes {
+        let source = if node.host_path.is_empty() {
+            &node.path
+        } else {
+            &node.host_path
+        };
+        let (kind, major, minor) = match (node.kind.as_str(), node.major, node.minor) {
+            ("c" | "u", Some(major), Some(minor)) => (DeviceKind::Character, major, minor),
+            ("b", Some(major), Some(minor)) => (DeviceKind::Block, major, minor),
+            _ => {
+                let found = device_node(source, &node.path)?;
+                (found.kind, found.major, found.minor)
+            }
+        };
+        let device = DeviceNode {
+            path: node.path.clone(),
+            kind,
+            major,
+            minor,
+            mode: node.file_mode.unwrap_or(0o666),
+            uid: node.uid.unwrap_or(0),
+            gid: node.gid.unwrap_or(0),
+        };
+        let access = match node.permissions.as_str() {
+            "" => "rwm",
+            access => access,
+        };
+        add_node(spec, device, access);
+    }
+    for mount in &edits.mounts {
+        let has = |option: &str| mount.options.iter().any(|one| one == option);
+        // Several devices of a vendor use the same libraries.
+        spec.mounts
+            .retain(|known| known.target != mount.container_path);
+        spec.mounts.push(RuntimeMount {
+            target: mount.container_path.clone(),
+            source: MountSource::Bind {
+                path: mount.host_path.clone().into(),
+                propagation: Propagation::Private,
+                recursive: has("rbind"),
+                writable_below: false,
+                relabel: Default::default(),
+            },
+            readonly: has("ro"),
+        });
+    }
+    for hook in &edits.hooks {
+        if hook.hook_name != "createContainer" {
+            let reason = format!("hooks of type {:?} are not supported", hook.hook_name);
+            return Err(device_error(&hook.path, reason));
+        }
+        spec.hooks.push(Hook {
+            path: hook.path.clone(),
+            args: hook.args.clone(),
+            env: hook.env.clone(),
+            timeout_seconds: hook.timeout,
+        });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GPUS: &str = "
+cdiVersion: 0.6.0
+kind: example.com/gpu
+containerEdits:
+  env: [DRIVER=1]
+  mounts:
+  - hostPath: /etc/hostname
+    containerPath: /usr/lib/libgpu.so.1
+    options: [ro, nosuid, nodev, bind]
+  hooks:
+  - hookName: createContainer
+    path: /usr/bin/gpu-hook
+    args: [gpu-hook, update]
+devices:
+- name: '0'
+  containerEdits:
+    deviceNodes:
+    - path: /dev/gpu0
+      hostPath: /dev/null
+      permissions: rw
+- name: '1'
+  containerEdits:
+    deviceNodes:
+    - {path: /dev/gpu1, type: c, major: 195, minor: 1, gid: 44}
+";
+
+    #[test]
+    fn described_devices_are_added() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("gpus.yaml"), GPUS).unwrap();
+        let other = r#"{"cdiVersion": "0.6.0", "kind": "example.com/nic", "devices": [
+            {"name": "a", "containerEdits": {"env": ["NIC=a"], "additionalGids": [7]}}]}"#;
+        std::fs::write(dir.path().join("nics.json"), other).unwrap();
+        std::fs::write(dir.path().join("README"), "no description").unwrap();
+        let directories = [Path::new("/nonexistent"), dir.path()];
+        let mut spec = RuntimeSpec::default();
+        let names = [
+            "example.com/gpu=1",
+            "example.com/gpu=0",
+            "example.com/nic=a",
+            "example.com/gpu=0",
+        ];
+        inject(&mut spec, &names, &directories).unwrap();
+        assert_eq!(spec.env, ["DRIVER=1", "NIC=a"]);
+        assert_eq!(spec.additional_groups, ["7"]);
+        let devices = spec
+            .devices
+            .iter()
+            .map(|one| (&*one.path, one.major, one.minor, one.gid));
+        assert_eq!(
+            devices.collect::<Vec<_>>(),
+            [("/dev/gpu0", 1, 3, 0), ("/dev/gpu1", 195, 1, 44)]
+        );
+        let rules: Vec<_> = spec
+            .resources
+            .devices
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        assert_eq!(rules, ["c 1:3 rw", "c 195:1 rwm"]);
+        assert_eq!(spec.mounts.len(), 1);
+        assert!(spec.mounts[0].readonly);
+        assert_eq!(
+            (spec.hooks.len(), &*spec.hooks[0].path),
+            (1, "/usr/bin/gpu-hook")
+        );
+
+        let error = inject(&mut spec, &["example.com/gpu=2"], &directories).unwrap_err();
+        assert!(
+            error.to_string().contains("describes this CDI device"),
+            "{error}"
+        );
+        std::fs::write(dir.path().join("z.yaml"), "kind: [").unwrap();
+        let error = inject(&mut spec, &["example.com/gpu=1"], &directories).unwrap_err();
+        assert!(error.to_string().contains("z.yaml"), "{error}");
+    }
+}

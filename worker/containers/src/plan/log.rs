@@ -1,0 +1,279 @@
+//! Plans the destinations of a container's output.
+
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::path::Path;
+
+use runtime::log::check_tls;
+use runtime::spec::{LogAddress, LogFormat, LogOptions, LogReceiver};
+use image::ImageConfig;
+use template::task::{self, SHORT_ID, TaskNode};
+use types::log_driver::{self, LogSettings, SyslogAddress};
+use types::{Labels, LogDriver, Task};
+
+use super::{Error, Plan};
+use crate::records::LogRecord;
+
+/// Socket of journald for messages.
+const JOURNALD: &str = "/run/systemd/journal/socket";
+
+/// Default name of a container in journald and syslog.
+const TAG_DEFAULT: &str = "{{.ID}}";
+
+/// Adds the destinations of the output to a plan. Returns what readers need to know. Blocks, because
+/// it resolves the name of a syslog server.
+pub(crate) fn log(
+    plan: &mut Plan,
+    task: &Task,
+    node: TaskNode<'_>,
+    image: &ImageConfig,
+    of_node: &LogDriver,
+) -> Result<LogRecord, Error> {
+    let driver = LogDriver::of_task(task.spec.log_driver.as_ref(), of_node);
+    let settings = driver
+        .parse()
+        .map_err(|error| Error::Log(error.to_string()))?;
+    let mut details = details(plan, image, &settings);
+    let tag = settings.tag.as_deref();
+    let tag = tag.map(|tag| expand_tag(tag, task, node)).transpose()?;
+    let receiver = match &settings.receiver {
+        None => None,
+        Some(receiver) => {
+            let tag = match &tag {
+                Some(tag) => tag.clone(),
+                None => expand_tag(TAG_DEFAULT, task, node)?,
+            };
+            Some(plan_receiver(receiver, tag, &details, task, node)?)
+        }
+    };
+    plan.spec.log = LogOptions {
+        file_bytes_max: settings.files.map_or(0, |files| files.size_max),
+        files_max: settings.files.map_or(0, |files| files.count_max),
+        compress: settings.files.is_some_and(|files| files.compress),
+        receiver,
+        buffer_bytes: settings.buffer_bytes,
+    };
+    details.extend(tag.map(|tag| ("tag".to_owned(), tag)));
+    Ok(LogRecord {
+        unreadable: settings.files.is_none().then_some(driver.name),
+        details,
+    })
+}
+
+/// The selected labels and environment variables.
+fn details(plan: &Plan, image: &ImageConfig, settings: &LogSettings) -> Labels {
+    // Labels of the container replace those of the image.
+    let labels = image.labels.iter().chain(&plan.labels);
+    let labels = labels.filter(|(name, _)| settings.labels.selects(name));
+    let labels = labels.map(|(name, value)| (name.clone(), value.clone()));
+    let variables = plan.spec.env.iter();
+    let variables = variables.filter_map(|entry| entry.split_once('='));
+    let variables = variables.filter(|(name, _)| settings.env.selects(name));
+    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    labels.chain(variables).collect()
+}
+
+fn expand_tag(tag: &str, task: &Task, node: TaskNode<'_>) -> Result<String, Error> {
+    let field = "log-opt tag";
+    task::tag(tag, task, node).map_err(|source| Error::Template { field, source })
+}
+
+fn plan_receiver(
+    receiver: &log_driver::LogReceiver,
+    tag: String,
+    details: &Labels,
+    task: &Task,
+    node: TaskNode<'_>,
+) -> Result<LogReceiver, Error> {
+    match receiver {
+        log_driver::LogReceiver::Journald => {
+            if !Path::new(JOURNALD).exists() {
+                let reason = format!("journald does not run on this node: {JOURNALD} is missing");
+                return Err(Error::Log(reason));
+            }
+            let fields = [
+                ("CONTAINER_ID", task.id.to_string()[..SHORT_ID].to_owned()),
+                ("CONTAINER_ID_FULL", task.id.to_string()),
+                ("CONTAINER_NAME", task.container_name()),
+                ("CONTAINER_TAG", tag.clone()),
+                ("IMAGE_NAME", task.spec.container.image.to_string()),
+                ("SYSLOG_IDENTIFIER", tag),
+            ];
+            let mut fields = fields
+                .map(|(name, value)| (name.to_owned(), value))
+                .to_vec();
+            for (name, value) in details {
+                fields.extend(journald_name(name).map(|name| (name, value.clone())));
+            }
+            Ok(LogReceiver {
+                address: LogAddress::Unix(JOURNALD.into()),
+                format: LogFormat::Journald { fields },
+            })
+        }
+        log_driver::LogReceiver::Syslog {
+            address,
+            facility,
+            format,
+        } => Ok(LogReceiver {
+            address: match address {
+                SyslogAddress::Unix(path) => LogAddress::Unix(path.into()),
+                SyslogAddress::Udp(host, port) => LogAddress::Udp(resolve(host, *port)?),
+                SyslogAddress::Tcp(host, port) => LogAddress::Tcp(resolve(host, *port)?),
+                SyslogAddress::Tls(host, port, options) => {
+                    // The shim reads the files too, but can report no error.
+                    check_tls(host, options).map_err(|reason| of_server(host, reason))?;
+                    LogAddress::Tls {
+                        address: resolve(host, *port)?,
+                        host: host.clone(),
+                        options: options.clone(),
+                    }
+                }
+            },
+            format: LogFormat::Syslog {
+                version: *format,
+                facility: *facility,
+                hostname: node.hostname.to_owned(),
+                tag,
+            },
+        }),
+    }
+}
+
+/// Converts a name to upper case letters, digits and underscores. Journald ignores fields that start
+/// with an underscore.
+fn journald_name(name: &str) -> Option<String> {
+    let convert = |c: char| {
+        if c.is_ascii_alphanumeric() {
+            c.to_ascii_uppercase()
+        } else {
+            '_'
+        }
+    };
+    let name: String = name.chars().map(convert).collect();
+    let name = name.trim_start_matches('_');
+    (!name.is_empty()).then(|| name.to_owned())
+}
+
+fn resolve(host: &str, port: u16) -> Result<SocketAddr, Error> {
+    let found = (host, port).to_socket_addrs();
+    let mut found = found.map_err(|error| of_server(host, error.to_string()))?;
+    found
+        .next()
+        .ok_or_else(|| of_server(host, "it has no address".to_owned()))
+}
+
+fn of_server(host: &str, reason: String) -> Error {
+    Error::Log(format!("syslog server {host}: {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::Platform;
+    use types::log_driver::SyslogFormat;
+
+    use super::*;
+    use crate::plan::{plan, tests::task};
+
+    /// Plans the logs of a task with these options.
+    fn planned(name: &str, options: &[(&str, &str)]) -> Result<(LogOptions, LogRecord), String> {
+        let mut task = task();
+        let spec = Arc::make_mut(&mut task.spec);
+        spec.container.image = "web:1".into();
+        spec.container.env = vec!["A=1".to_owned(), "B=2".to_owned()];
+        spec.container.labels = [("team.name".to_owned(), "x".to_owned())].into();
+        let pair = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+        spec.log_driver = Some(LogDriver {
+            name: name.to_owned(),
+            options: options.iter().map(pair).collect(),
+        });
+        let platform = Platform::default();
+        let node = TaskNode {
+            hostname: "m1",
+            platform: &platform,
+        };
+        let image = ImageConfig {
+            cmd: vec!["serve".to_owned()],
+            labels: [("vendor".to_owned(), "v".to_owned())].into(),
+            ..ImageConfig::default()
+        };
+        let mut plan = plan(&task, node, &image, vec![]).map_err(|error| error.to_string())?;
+        let log = log(&mut plan, &task, node, &image, &LogDriver::default());
+        log.map(|record| (plan.spec.log, record))
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn details_are_selected_labels_and_variables() {
+        let options = [
+            ("labels", "team.name,vendor,missing"),
+            ("env", "B,C"),
+            ("tag", "{{.Service.Name}}/{{.ID}}"),
+        ];
+        let (log, record) = planned("local", &options).unwrap();
+        assert_eq!(log, LogOptions::default());
+        let expected = [
+            ("B", "2"),
+            ("tag", "web/000000000000"),
+            ("team.name", "x"),
+            ("vendor", "v"),
+        ];
+        let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        assert_eq!(record.details, Labels::from(expected));
+        assert_eq!(record.unreadable, None);
+        let options = [("labels-regex", "^(team|vend)"), ("env-regex", "[AX]")];
+        let (_, record) = planned("json-file", &options).unwrap();
+        assert!(record.details.keys().eq(["A", "team.name", "vendor"]));
+        let error = planned("local", &[("tag", "{{.Nope}}")]).unwrap_err();
+        assert_eq!(
+            error,
+            "expanding log-opt tag failed: unknown placeholder {{.Nope}}"
+        );
+    }
+
+    #[test]
+    fn receivers_get_address_and_name() {
+        let options = [
+            ("syslog-address", "udp://127.0.0.1:5514"),
+            ("syslog-format", "rfc5424"),
+            ("tag", "{{.ImageName}}"),
+            ("cache-disabled", "true"),
+        ];
+        let (log, record) = planned("syslog", &options).unwrap();
+        assert_eq!(log.files_max, 0);
+        assert_eq!(record.unreadable.as_deref(), Some("syslog"));
+        let expected = LogReceiver {
+            address: LogAddress::Udp("127.0.0.1:5514".parse().unwrap()),
+            format: LogFormat::Syslog {
+                version: SyslogFormat::Rfc5424,
+                facility: 3,
+                hostname: "m1".to_owned(),
+                tag: "web:1".to_owned(),
+            },
+        };
+        assert_eq!(log.receiver, Some(expected));
+        let options = [
+            ("syslog-address", "tcp+tls://127.0.0.1"),
+            ("syslog-tls-ca-cert", "/nonexistent/ca.pem"),
+        ];
+        let error = planned("syslog", &options).unwrap_err();
+        assert!(
+            error.contains("syslog server 127.0.0.1: /nonexistent/ca.pem: No such file"),
+            "{error}"
+        );
+        let (log, record) = planned("none", &[]).unwrap();
+        assert_eq!((log.files_max, log.receiver), (0, None));
+        assert_eq!(record.unreadable.as_deref(), Some("none"));
+    }
+
+    #[test]
+    fn journald_fields_have_valid_names() {
+        for (name, expected) in [
+            ("team.name", Some("TEAM_NAME")),
+            ("_private", Some("PRIVATE")),
+            ("__", None),
+        ] {
+            assert_eq!(journald_name(name).as_deref(), expected, "{name}");
+        }
+    }
+}

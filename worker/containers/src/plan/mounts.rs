@@ -1,0 +1,118 @@
+//! Plans the mounts of a container and checks their sources.
+
+use std::collections::BTreeSet;
+
+use runtime::spec::{MountSource, Propagation, RuntimeMount};
+use types::Task;
+use types::container_spec::{
+    self, BindOptions, BindRecursive, MountKind, MountTarget, PathError, Propagation as Requested,
+    check_bind_source,
+};
+
+use super::Error;
+use template::task::{TaskNode, expand};
+
+/// Returns the mounts of the spec.
+pub(super) fn plan(
+    spec: &[container_spec::Mount],
+    task: &Task,
+    node: TaskNode<'_>,
+) -> Result<Vec<RuntimeMount>, Error> {
+    let mut targets = BTreeSet::new();
+    let mut mounts = Vec::with_capacity(spec.len());
+    for mount in spec {
+        let filled = |text: &str| {
+            expand(text, task, node).map_err(|source| Error::Template {
+                field: "mounts",
+                source,
+            })
+        };
+        let (source, target) = (filled(&mount.source)?, filled(&mount.target)?);
+        // Placeholders can make a path invalid.
+        let invalid = |error: PathError| Error::Mount {
+            kind: mount.kind,
+            reason: error.to_string(),
+        };
+        let place: MountTarget = target.parse().map_err(invalid)?;
+        let source = match mount.kind {
+            MountKind::Bind => {
+                check_bind_source(&source).map_err(invalid)?;
+                Some(bind(source, &mount.bind))
+            }
+            MountKind::Tmpfs => Some(tmpfs(mount)),
+            // The node mounts them as volumes.
+            MountKind::Volume | MountKind::Image => None,
+        };
+        if !targets.insert(place) {
+            return Err(Error::DuplicateMount(target));
+        }
+        if let Some(source) = source {
+            mounts.push(RuntimeMount {
+                target,
+                source,
+                readonly: mount.read_only,
+            });
+        }
+    }
+    Ok(mounts)
+}
+
+/// Checks that the sources of bind mounts exist. Blocks.
+pub(super) fn check_sources(mounts: &[RuntimeMount]) -> Result<(), Error> {
+    for mount in mounts {
+        let MountSource::Bind { path, .. } = &mount.source else {
+            continue;
+        };
+        if let Err(error) = std::fs::metadata(path) {
+            let path = path.display();
+            let reason = if error.kind() == std::io::ErrorKind::NotFound {
+                format!("bind source path does not exist: {path}")
+            } else {
+                format!("bind source path cannot be used: {path}: {error}")
+            };
+            return Err(Error::Mount {
+                kind: MountKind::Bind,
+                reason,
+            });
+        }
+    }
+    Ok(())
+}
+
+fn bind(source: String, options: &BindOptions) -> MountSource {
+    MountSource::Bind {
+        path: source.into(),
+        propagation: match options.propagation {
+            Requested::Rprivate | Requested::Private => Propagation::Private,
+            Requested::Rslave | Requested::Slave => Propagation::Slave,
+            Requested::Rshared | Requested::Shared => Propagation::Shared,
+        },
+        recursive: options.recursive != BindRecursive::Disabled,
+        writable_below: options.recursive == BindRecursive::Writable,
+        relabel: options.relabel,
+    }
+}
+
+fn tmpfs(mount: &container_spec::Mount) -> MountSource {
+    if mount.tmpfs_exec {
+        // A tmpfs with default options is not executable.
+        let mode = if mount.tmpfs_mode > 0 {
+            mount.tmpfs_mode
+        } else {
+            0o1777
+        };
+        let mut options = vec![format!("mode={mode:o}")];
+        options.extend(
+            (mount.tmpfs_size_bytes > 0).then(|| format!("size={}", mount.tmpfs_size_bytes)),
+        );
+        return MountSource::Filesystem {
+            fs_type: "tmpfs".to_owned(),
+            source: String::new(),
+            options,
+        };
+    }
+    MountSource::Tmpfs {
+        size_bytes: (mount.tmpfs_size_bytes > 0).then_some(mount.tmpfs_size_bytes),
+        mode: (mount.tmpfs_mode > 0).then_some(mount.tmpfs_mode),
+    }
+}

@@ -1,0 +1,396 @@
+//! Container records in addition to the runtime's files, and the images in use.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use files::failed_to;
+use image::ImageId;
+use serde::{Deserialize, Serialize};
+use types::container_spec::DnsConfig;
+use types::resources::GenericResources;
+use types::{Labels, TaskId, Timestamp};
+
+use crate::node_resources::ReservedNames;
+use crate::{Error, NodeResources};
+
+/// Suffix of record files.
+const SUFFIX: &str = ".json";
+
+/// Record of a container.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) image: Option<ImageId>,
+    /// Other images that it mounts.
+    #[serde(default)]
+    pub(crate) mounted_images: Vec<ImageId>,
+    /// Names of its volumes.
+    #[serde(default)]
+    pub(crate) volumes: Vec<String>,
+    /// Stop signal, because the image may be removed.
+    pub(crate) stop_signal: i32,
+    pub(crate) labels: Labels,
+    /// Whether the program may have started. A container lost before that can be created again.
+    pub(crate) is_started: bool,
+    /// Zero if an earlier version has created it.
+    #[serde(default)]
+    pub(crate) created_at: Timestamp,
+    #[serde(default)]
+    pub(crate) started_at: Timestamp,
+    /// DNS settings, for the next daemon.
+    #[serde(default)]
+    pub(crate) dns: DnsConfig,
+    /// Names of its generic resources.
+    #[serde(default)]
+    pub(crate) resources: ReservedNames,
+    #[serde(default)]
+    pub(crate) log: LogRecord,
+}
+
+/// The logs of a container.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LogRecord {
+    /// Name of the log driver, if it keeps no files that can be read.
+    pub(crate) unreadable: Option<String>,
+    /// Labels and environment variables that are part of the logs.
+    pub(crate) details: Labels,
+}
+
+impl Record {
+    /// Name of the task without its ID, such as `web.1`.
+    pub(crate) fn task_name(&self, task: TaskId) -> String {
+        let name = self.labels.get("com.docker.swarm.task.name");
+        let name = name.and_then(|name| name.strip_suffix(&format!(".{task}")));
+        name.map_or_else(|| task.to_string(), str::to_owned)
+    }
+
+    /// All images that the container uses.
+    fn images(&self) -> Vec<ImageId> {
+        let images = self.image.iter().chain(&self.mounted_images);
+        images.copied().collect()
+    }
+}
+
+/// All records, with the images they use.
+#[derive(Debug)]
+pub(crate) struct Records {
+    dir: PathBuf,
+    claims: Mutex<BTreeMap<TaskId, Claim>>,
+    /// Generic resources of containers that have not exited.
+    reserved: Mutex<BTreeMap<TaskId, ReservedNames>>,
+}
+
+/// The images of a container and its mounts, and its place in a service.
+#[derive(Debug)]
+struct Claim {
+    images: Vec<ImageId>,
+    slot: ServiceSlot,
+}
+
+/// A slot of a service. The slot of a global service is 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ServiceSlot {
+    pub(crate) service: String,
+    pub(crate) slot: u64,
+}
+
+impl ServiceSlot {
+    /// Reads the slot from the labels of a container.
+    fn of(labels: &Labels) -> Self {
+        let label = |name| labels.get(name).map_or("", String::as_str);
+        let service = label("com.docker.swarm.service.name");
+        let task = label("com.docker.swarm.task.name");
+        let node = label("com.docker.swarm.node.id");
+        // The name is SERVICE.SLOT.ID, or SERVICE.NODE.ID in a global service.
+        let slot = task
+            .strip_prefix(service)
+            .and_then(|it| it.split('.').nth(1))
+            .filter(|slot| *slot != node);
+        Self {
+            service: service.to_owned(),
+            slot: slot.and_then(|slot| slot.parse().ok()).unwrap_or(0),
+        }
+    }
+}
+
+impl Records {
+    /// Opens the records in `dir`, which is created if missing. Blocks.
+    pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
+        let failed = || failed_to("read the container records in", dir);
+        files::create_private_dir(dir).map_err(failed_to("create", dir))?;
+        let records = Self {
+            dir: dir.to_owned(),
+            claims: Mutex::default(),
+            reserved: Mutex::default(),
+        };
+        for entry in std::fs::read_dir(dir).map_err(failed())? {
+            let name = entry.map_err(failed())?.file_name();
+            let Some(task) = name.to_str().and_then(task_of) else {
+                continue;
+            };
+            if let Some(record) = records.get(task) {
+                records.insert(task, &record);
+                // If the container has exited in the meantime, its controller releases them.
+                records.reserved().insert(task, record.resources);
+            }
+        }
+        Ok(records)
+    }
+
+    /// Marks images as used by a container that is about to be created. The image store does not
+    /// remove them: see [`crate::ContainerExecutor::image_in_use`].
+    pub(crate) fn claim(&self, task: TaskId, images: Vec<ImageId>) {
+        let slot = ServiceSlot::default();
+        self.claims().insert(task, Claim { images, slot });
+    }
+
+    /// Tasks with a record.
+    pub(crate) fn tasks(&self) -> Vec<TaskId> {
+        self.claims().keys().copied().collect()
+    }
+
+    /// The images of all containers, each starting with its own.
+    pub(crate) fn images(&self) -> BTreeMap<TaskId, Vec<ImageId>> {
+        let claims = self.claims();
+        let images = claims
+            .iter()
+            .map(|(task, claim)| (*task, claim.images.clone()));
+        images.collect()
+    }
+
+    /// The image from which a container was created.
+    pub(crate) fn image_of(&self, task: TaskId) -> Option<ImageId> {
+        self.claims().get(&task)?.images.first().copied()
+    }
+
+    /// The slots of all containers.
+    pub(crate) fn slots(&self) -> BTreeMap<TaskId, ServiceSlot> {
+        let claims = self.claims();
+        let slots = claims.iter();
+        slots.map(|(task, it)| (*task, it.slot.clone())).collect()
+    }
+
+    fn insert(&self, task: TaskId, record: &Record) {
+        let (images, slot) = (record.images(), ServiceSlot::of(&record.labels));
+        self.claims().insert(task, Claim { images, slot });
+    }
+
+    /// Reserves generic resources for a container that is about to be created.
+    pub(crate) fn reserve(
+        &self,
+        task: TaskId,
+        node: &NodeResources,
+        requested: &GenericResources,
+    ) -> Result<ReservedNames, String> {
+        let mut reserved = self.reserved();
+        reserved.remove(&task);
+        let names = node.select(requested, reserved.values())?;
+        reserved.insert(task, names.clone());
+        Ok(names)
+    }
+
+    /// Releases the generic resources of a container that has exited. Blocks.
+    pub(crate) fn release(&self, task: TaskId) -> io::Result<()> {
+        self.reserved().remove(&task);
+        let record = self.get(task);
+        if let Some(record) = record.filter(|record| !record.resources.is_empty()) {
+            // Otherwise the next daemon would reserve them again.
+            let without = Record {
+                resources: ReservedNames::new(),
+                ..record
+            };
+            self.put(task, &without)?;
+        }
+        Ok(())
+    }
+
+    /// Saves a record. Blocks.
+    ///
+    /// Not synced, because a crash of the machine also ends the container.
+    pub(crate) fn put(&self, task: TaskId, record: &Record) -> io::Result<()> {
+        self.insert(task, record);
+        files::replace_volatile(&self.path(task), &serde_json::to_vec(record)?)
+    }
+
+    /// Reads a record. Blocks. An invalid record counts as missing, because all its fields have
+    /// defaults.
+    pub(crate) fn get(&self, task: TaskId) -> Option<Record> {
+        let path = self.path(task);
+        let read = match std::fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+            read => read,
+        };
+        let record = read.and_then(|text| Ok(serde_json::from_slice(&text)?));
+        record
+            .inspect_err(|error| {
+                tracing::warn!(path = %path.display(), %error, "ignored unreadable container record");
+            })
+            .ok()
+    }
+
+    /// Removes a record. Blocks.
+    pub(crate) fn remove(&self, task: TaskId) -> io::Result<()> {
+        files::remove(&self.path(task))?;
+        self.claims().remove(&task);
+        self.reserved().remove(&task);
+        Ok(())
+    }
+
+    /// Removes the records of unknown tasks, and incomplete files. Blocks.
+    pub(crate) fn retain(&self, is_known: impl Fn(TaskId) -> bool) -> io::Result<()> {
+        for entry in std::fs::read_dir(&self.dir)? {
+            let entry = entry?;
+            match entry.file_name().to_str().and_then(task_of) {
+                Some(task) if is_known(task) => {}
+                Some(task) => self.remove(task)?,
+                None => std::fs::remove_file(entry.path())?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a container uses `image`, or is about to.
+    pub(crate) fn uses(&self, image: &ImageId) -> bool {
+        self.claims()
+            .values()
+            .any(|claim| claim.images.contains(image))
+    }
+
+    fn claims(&self) -> MutexGuard<'_, BTreeMap<TaskId, Claim>> {
+        // No code panics while it holds the lock, and each change is atomic.
+        self.claims.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn reserved(&self) -> MutexGuard<'_, BTreeMap<TaskId, ReservedNames>> {
+        // No code panics while it holds the lock, and each change is atomic.
+        self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn path(&self, task: TaskId) -> PathBuf {
+        self.dir.join(format!("{task}{SUFFIX}"))
+    }
+}
+
+fn task_of(name: &str) -> Option<TaskId> {
+    name.strip_suffix(SUFFIX)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn image(content: &[u8]) -> ImageId {
+        ImageId(image::Digest::of(content))
+    }
+
+    fn record(content: &[u8]) -> Record {
+        Record {
+            image: Some(image(content)),
+            volumes: vec!["db".to_owned()],
+            stop_signal: 15,
+            labels: Labels::from([("a".to_owned(), "b".to_owned())]),
+            ..Record::default()
+        }
+    }
+
+    #[test]
+    fn records_and_images_are_restored() {
+        let dir = tempfile::tempdir().unwrap();
+        let (one, two) = (TaskId::from_number(1), TaskId::from_number(2));
+        let records = Records::open(dir.path()).unwrap();
+        records.put(one, &record(b"x")).unwrap();
+        records.put(two, &record(b"y")).unwrap();
+        assert!(records.uses(&image(b"x")));
+        drop(records);
+
+        let records = Records::open(dir.path()).unwrap();
+        assert_eq!(records.get(one), Some(record(b"x")));
+        assert!(records.uses(&image(b"x")) && records.uses(&image(b"y")));
+        records.remove(one).unwrap();
+        records.remove(one).unwrap();
+        assert_eq!(records.get(one), None);
+        assert!(!records.uses(&image(b"x")));
+        assert!(records.uses(&image(b"y")));
+    }
+
+    #[test]
+    fn records_of_earlier_versions_are_read() {
+        for (version, dir) in stored::copies(&["manager/run/records"]) {
+            for entry in std::fs::read_dir(dir.path().join("records")).unwrap() {
+                let text = std::fs::read(entry.unwrap().path()).unwrap();
+                let record: Record = serde_json::from_slice(&text).expect(&version);
+                let lost = stored::lost_fields(
+                    &serde_json::from_slice(&text).unwrap(),
+                    &serde_json::to_value(record).unwrap(),
+                    &[],
+                );
+                assert!(lost.is_empty(), "{version}: {lost:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn slots_are_read_from_labels() {
+        // An ID can consist of digits.
+        let node = TaskId::from_number(9).to_string();
+        let labels = |service: &str, task: &str| {
+            let labels = [
+                ("com.docker.swarm.service.name", service),
+                ("com.docker.swarm.task.name", task),
+                ("com.docker.swarm.node.id", &node),
+            ];
+            Labels::from(labels.map(|(name, value)| (name.to_owned(), value.to_owned())))
+        };
+        for (service, task, slot) in [
+            ("web", "web.3.id", 3),
+            ("web.1", "web.1.20.id", 20),
+            ("web", &format!("web.{node}.id"), 0),
+            ("", "", 0),
+        ] {
+            let found = ServiceSlot::of(&labels(service, task));
+            assert_eq!((found.service.as_str(), found.slot), (service, slot));
+        }
+    }
+
+    #[test]
+    fn generic_resources_are_reserved_until_exit() {
+        let dir = tempfile::tempdir().unwrap();
+        let (one, two) = (TaskId::from_number(1), TaskId::from_number(2));
+        let node = NodeResources::parse(&["gpu=a".to_owned()]).unwrap();
+        let request = GenericResources([("gpu".to_owned(), 1)].into());
+        let records = Records::open(dir.path()).unwrap();
+        let resources = records.reserve(one, &node, &request).unwrap();
+        let record = Record {
+            resources: resources.clone(),
+            ..record(b"x")
+        };
+        records.put(one, &record).unwrap();
+        let records = Records::open(dir.path()).unwrap();
+        assert!(records.reserve(two, &node, &request).is_err());
+        assert_eq!(records.reserve(one, &node, &request), Ok(resources));
+        records.release(one).unwrap();
+        let records = Records::open(dir.path()).unwrap();
+        assert!(records.reserve(two, &node, &request).is_ok());
+    }
+
+    #[test]
+    fn unknown_and_invalid_records_are_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (one, two) = (TaskId::from_number(1), TaskId::from_number(2));
+        let records = Records::open(dir.path()).unwrap();
+        records.put(one, &record(b"x")).unwrap();
+        records.put(two, &record(b"y")).unwrap();
+        std::fs::write(dir.path().join(".tmp123"), "half").unwrap();
+        std::fs::write(records.path(TaskId::from_number(3)), "{").unwrap();
+        assert_eq!(
+            Records::open(dir.path())
+                .unwrap()
+                .get(TaskId::from_number(3)),
+            None
+        );
+        records.retain(|task| task == two).unwrap();
+        assert!(!records.uses(&image(b"x")) && records.uses(&image(b"y")));
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+}

@@ -1,0 +1,134 @@
+//! Everything that a container needs, on one page.
+//!
+//! The controller acquires the resources in the order of [`RESOURCES`] and creates the container. Everything
+//! afterwards happens in the opposite order: connecting the container, and releasing the resources after
+//! an error, after the exit and when the task is removed.
+
+use std::sync::Arc;
+
+use ::image::ImageConfig;
+use async_trait::async_trait;
+use runtime::Container;
+use runtime::secrets::ContainerSecrets;
+use executor::Error;
+use network::Sandbox;
+use tokio_util::sync::CancellationToken;
+use types::{Task, TaskId};
+
+use crate::local_options::LocalOptions;
+use crate::plan::{self, Plan};
+use crate::records::Record;
+use crate::shared::Shared;
+use crate::turns::Turn;
+
+mod devices;
+mod image;
+mod log;
+mod networks;
+mod secrets;
+mod volumes;
+
+pub(crate) use self::image::{pull_images, volumes as image_volumes};
+pub(crate) use self::volumes::unavailable;
+
+/// The resources, in the order in which they are acquired.
+pub(crate) static RESOURCES: &[&dyn Resource] = &[
+    // First, because a task that waits for the managers must not hold anything else.
+    &secrets::Secrets,
+    // Begins the plan, to which the others add their part.
+    &image::Image,
+    &devices::Devices,
+    // After the devices, whose variables can be part of the logs.
+    &log::Log,
+    &networks::Networks,
+    // Last, because it can take minutes, and must not be repeated for any of the others.
+    &volumes::Volumes,
+];
+
+/// Something that a container needs.
+///
+/// The daemon can crash at any point, and the next one begins again. Repeating a request therefore has no
+/// further effect, and a release includes what earlier daemons and failed requests have left.
+#[async_trait]
+pub(crate) trait Resource: Sync {
+    /// Acquires the resource for a container that is about to be created.
+    async fn acquire(&self, new: &mut Preparation) -> Result<(), Error>;
+
+    /// Connects the created container, before its program starts.
+    async fn connect(&self, _new: &mut Preparation, _container: &Container) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Releases what others can use as soon as the program has exited.
+    async fn disconnect(&self, _shared: &Arc<Shared>, _task: TaskId) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// Releases the rest after [`Self::disconnect`], when there is no container.
+    async fn release(&self, _shared: &Arc<Shared>, _task: TaskId) -> Result<(), Error> {
+        Ok(())
+    }
+}
+
+/// The container of a task until it is connected. Each resource adds its part.
+pub(crate) struct Preparation {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) task: Arc<Task>,
+    /// `None` for the task of a service.
+    pub(crate) local: Option<Arc<LocalOptions>>,
+    /// Canceled when the task must stop.
+    stopping: CancellationToken,
+    /// The turn of the task on the CPUs of the node.
+    pub(crate) turn: Turn,
+    pub(crate) plan: Plan,
+    pub(crate) secrets: ContainerSecrets,
+    pub(crate) image: ImageConfig,
+    pub(crate) sandbox: Option<Sandbox>,
+    /// Facts that the next daemon must know.
+    pub(crate) record: Record,
+}
+
+impl Preparation {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        task: Arc<Task>,
+        local: Option<Arc<LocalOptions>>,
+        stopping: CancellationToken,
+    ) -> Self {
+        Self {
+            shared,
+            task,
+            local,
+            stopping,
+            turn: Turn::default(),
+            plan: Plan::default(),
+            secrets: ContainerSecrets::default(),
+            image: ImageConfig::default(),
+            sandbox: None,
+            record: Record::default(),
+        }
+    }
+
+    /// Waits for a turn.
+    pub(crate) async fn begin_turn(&mut self) -> Result<(), Error> {
+        self.turn = self.unless_stopped(self.shared.turns.change()).await?;
+        Ok(())
+    }
+
+    /// Waits for `ready`, unless the task must stop.
+    async fn unless_stopped<T>(&self, ready: impl Future<Output = T>) -> Result<T, Error> {
+        tokio::select! {
+            // A repeated request succeeds after an early stop, if it does not have to wait.
+            biased;
+            ready = ready => Ok(ready),
+            () = self.stopping.cancelled() => Err(Error::Fatal("the task was stopped".to_owned())),
+        }
+    }
+}
+
+/// The spec cannot be fulfilled on this node.
+impl From<plan::Error> for Error {
+    fn from(error: plan::Error) -> Self {
+        Self::Fatal(error.to_string())
+    }
+}

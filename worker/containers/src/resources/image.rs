@@ -1,0 +1,139 @@
+//! The image of a container, and other images that it mounts.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use background::blocking;
+use runtime::volume::{VolumeData, VolumeMount};
+use executor::Error;
+use image::{ImageConfig, ImageStore};
+use types::{Task, TaskId};
+
+use super::{Preparation, Resource};
+use crate::local_options::LocalOptions;
+use crate::plan::{self, ImageMount, Plan};
+use crate::records::Record;
+use crate::shared::Shared;
+
+pub(super) struct Image;
+
+#[async_trait]
+impl Resource for Image {
+    async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
+        let (shared, task) = (Arc::clone(&new.shared), Arc::clone(&new.task));
+        let local = new.local.clone();
+        let claimed = blocking(move || claim(&shared, &task, local.as_deref())).await;
+        (new.image, new.plan, new.record) = claimed?;
+        if let (Some(puller), None) = (&new.shared.puller, &new.local) {
+            // The names can refer to other images than during the download.
+            let ids = new.record.image.iter().chain(&new.record.mounted_images);
+            for (name, id) in names(&new.task).iter().zip(ids) {
+                let checked = puller.check_trust(name, *id).await;
+                checked.map_err(|error| Error::fatal(&error))?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn release(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
+        let shared = Arc::clone(shared);
+        let removed = blocking(move || shared.records.remove(task)).await;
+        removed.map_err(|error| Error::temporary(&error))
+    }
+}
+
+/// Downloads the images of a task and their signatures, if the node does not have them.
+pub(crate) async fn pull_images(shared: &Arc<Shared>, task: &Task) -> Result<(), Error> {
+    let Some(puller) = &shared.puller else {
+        return Ok(());
+    };
+    // Images use most of the disk.
+    let has_room = shared.make_room(task.id).await;
+    has_room.map_err(Error::Fatal)?;
+    let pulled = puller.prepare(task).await;
+    pulled.map_err(|error| Error::fatal(&error))?;
+    for mount in plan::images(&task.spec.container.mounts) {
+        let pulled = puller.prepare_mount(&mount.image).await;
+        pulled.map_err(|error| Error::fatal(&error))?;
+    }
+    // A container of the previous daemon has been verified, and must not wait for the managers.
+    let (node, id) = (Arc::clone(shared), task.id);
+    if blocking(move || node.records.get(id).is_some()).await {
+        return Ok(());
+    }
+    for name in names(task) {
+        let signed = puller.prepare_signature(task, &name).await;
+        signed.map_err(|error| Error::fatal(&error))?;
+    }
+    Ok(())
+}
+
+/// The image of a task, and then those that it mounts.
+fn names(task: &Task) -> Vec<String> {
+    let container = &task.spec.container;
+    let mounted = plan::images(&container.mounts).map(|mount| mount.image);
+    std::iter::once(container.image.to_string())
+        .chain(mounted)
+        .collect()
+}
+
+/// Prevents the removal of the images, and plans the container from its own one. Blocks.
+fn claim(
+    shared: &Shared,
+    task: &Task,
+    local: Option<&LocalOptions>,
+) -> Result<(ImageConfig, Plan, Record), Error> {
+    let images = &shared.images;
+    let name = &task.spec.container.image;
+    let no_image = |error: image::Error| match error {
+        image::Error::UnknownImage { .. } => Error::Fatal(format!("No such image: {name}")),
+        error => Error::fatal(&error),
+    };
+    let image = match local {
+        Some(local) => local.image,
+        None => images.resolve(name).map_err(no_image)?,
+    };
+    let mounts: Vec<ImageMount> = plan::images(&task.spec.container.mounts).collect();
+    let mut mounted_images = Vec::new();
+    for mount in &mounts {
+        let no_image = |_| Error::Fatal(format!("No such image: {}", mount.image));
+        mounted_images.push(images.resolve(&mount.image).map_err(no_image)?);
+    }
+    // Claimed before the layers are read: an earlier removal of the image is detected, and a later one
+    // is rejected.
+    let used = [&[image][..], &mounted_images].concat();
+    used.iter().for_each(|image| images.touch(image));
+    shared.records.claim(task.id, used);
+    let layers = images.layers(&image).map_err(no_image)?;
+    let config = images.config(&image).map_err(no_image)?;
+    let mut plan = plan::plan(task, shared.node(), &config, layers)?;
+    plan.spec.volumes = volumes(images, &mounts).map_err(no_image)?;
+    if let Some(local) = local {
+        local.apply(&mut plan.spec, task)?;
+    }
+    let record = Record {
+        image: Some(image),
+        mounted_images,
+        stop_signal: plan.stop_signal,
+        labels: plan.labels.clone(),
+        ..Record::default()
+    };
+    Ok((config, plan, record))
+}
+
+/// Returns the volumes for mounted images. Blocks.
+pub(crate) fn volumes(
+    images: &ImageStore,
+    mounts: &[ImageMount],
+) -> Result<Vec<VolumeMount>, image::Error> {
+    let volume = |mount: &ImageMount| {
+        Ok(VolumeMount {
+            target: mount.target.clone(),
+            data: VolumeData::Image(images.layers(&images.resolve(&mount.image)?)?),
+            subpath: mount.subpath.clone(),
+            readonly: true,
+            copy: false,
+        })
+    };
+    mounts.iter().map(volume).collect()
+}

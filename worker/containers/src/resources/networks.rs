@@ -1,0 +1,82 @@
+//! The networks of a container: its interfaces, published ports and names.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use background::blocking;
+use runtime::Container;
+use executor::Error;
+use network::Sandbox;
+use network_services::{host_resolv_conf, reachable_resolv_conf};
+use trace::Span;
+use types::{Event, EventKind, Task, TaskId, Timestamp};
+
+use super::{Preparation, Resource};
+use crate::container_event::container_id;
+use crate::names;
+use crate::shared::Shared;
+
+pub(super) struct Networks;
+
+impl Shared {
+    /// Attaches a running container to the current networks of its task, and resolves their names in it.
+    pub(crate) async fn adjust_networks(
+        &self,
+        task: &Task,
+        container: &Container,
+    ) -> Result<(), Error> {
+        self.networks.adjust(task, container.pid()).await?;
+        let (task, sandbox) = (task.clone(), self.networks.sandbox(task.id));
+        let path = container.etc_dir().join("resolv.conf");
+        let updated = blocking(move || names::update_resolver(&path, &task, sandbox.as_ref()));
+        updated.await.map_err(|error| Error::temporary(&error))
+    }
+}
+
+#[async_trait]
+impl Resource for Networks {
+    async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
+        new.sandbox = new.shared.networks.reserve(&new.task).await?;
+        let (machine, reachable) = blocking(|| (host_resolv_conf(), reachable_resolv_conf())).await;
+        let (task, sandbox, spec) = (&new.task, new.sandbox.as_ref(), &mut new.plan.spec);
+        let own = sandbox.map(|sandbox| new.shared.networks.hostname_addresses(sandbox));
+        spec.extra_hosts = names::hosts(task, &spec.hostname, own.unwrap_or_default(), sandbox);
+        spec.dns = names::resolver(task, sandbox, &machine, &reachable);
+        new.record.dns = task.spec.container.dns.clone();
+        Ok(())
+    }
+
+    async fn connect(&self, new: &mut Preparation, container: &Container) -> Result<(), Error> {
+        let networks = &new.shared.networks;
+        if new.sandbox.is_none() {
+            // An earlier daemon has created the container. Its reservation still exists.
+            new.sandbox = networks.reserve(&new.task).await?;
+        }
+        let Some(sandbox) = &new.sandbox else {
+            return Ok(());
+        };
+        let attached = networks.attach(sandbox, container.pid(), &new.task.spec.container.dns);
+        Span::child("attach networks").run(attached).await?;
+        report(&new.shared, sandbox, "connect");
+        Ok(())
+    }
+
+    async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
+        let sandbox = shared.networks.sandbox(task);
+        shared.networks.release(task).await?;
+        if let Some(sandbox) = sandbox {
+            report(shared, &sandbox, "disconnect");
+        }
+        Ok(())
+    }
+}
+
+/// Reports that a container was connected to its networks, or disconnected.
+fn report(shared: &Shared, sandbox: &Sandbox, action: &str) {
+    for network in sandbox.interfaces.iter().filter_map(|it| it.network) {
+        let event = Event::local(Timestamp::now(), EventKind::Network, action, network)
+            .with("container", container_id(sandbox.task))
+            .with("name", shared.networks.name(network).unwrap_or_default());
+        shared.events.report(event);
+    }
+}

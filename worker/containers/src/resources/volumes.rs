@@ -1,0 +1,73 @@
+//! The volumes of a container.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use background::blocking;
+use runtime::Container;
+use executor::Error;
+use types::{Event, EventKind, TaskId, Timestamp};
+
+use super::{Preparation, Resource};
+use crate::container_event::container_id;
+use crate::shared::Shared;
+use crate::turns::Turn;
+
+pub(super) struct Volumes;
+
+#[async_trait]
+impl Resource for Volumes {
+    async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
+        let requests = &new.plan.volumes;
+        if requests.is_empty() {
+            return Ok(());
+        }
+        let names = requests.iter().map(|volume| volume.name.clone());
+        new.record.volumes = names.filter(|name| !name.is_empty()).collect();
+        // A plugin or the server of a file system may respond late.
+        new.turn = Turn::default();
+        let (store, name) = (&new.shared.volumes, new.task.name());
+        let attached = store.attach(new.task.id, &name, requests);
+        let attached = new.unless_stopped(attached).await?;
+        let attached = attached.map_err(|error| unavailable(&error))?;
+        new.plan.spec.volumes.extend(attached);
+        for request in &new.plan.volumes {
+            let volume = request.volume_name(new.task.id);
+            let event = Event::local(Timestamp::now(), EventKind::Volume, "mount", volume)
+                .with("container", container_id(new.task.id))
+                .with("destination", &request.target)
+                .with("driver", &request.options.driver_config.name)
+                .with("read/write", !request.readonly);
+            new.shared.events.report(event);
+        }
+        new.begin_turn().await
+    }
+
+    /// Notes that the files of the image are complete. From now on they are never copied again, because
+    /// the program may have changed them.
+    async fn connect(&self, new: &mut Preparation, _container: &Container) -> Result<(), Error> {
+        let (store, task) = (new.shared.volumes.clone(), new.task.id);
+        let completed = blocking(move || store.complete(task)).await;
+        completed.map_err(|error| unavailable(&error))
+    }
+
+    /// Unmounts the volumes of plugins, so that other nodes can mount them.
+    async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
+        shared.volumes.unmount(task);
+        Ok(())
+    }
+
+    async fn release(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
+        let store = shared.volumes.clone();
+        let released = blocking(move || store.release(task)).await;
+        released.map_err(|error| Error::temporary(&error))
+    }
+}
+
+/// Converts an error of a volume. A fatal one lets the managers try another node.
+pub(crate) fn unavailable(error: &volume::Error) -> Error {
+    match error.is_temporary() {
+        true => Error::temporary(error),
+        false => Error::fatal(error),
+    }
+}

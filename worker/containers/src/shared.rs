@@ -1,0 +1,99 @@
+//! State of the node that all tasks share.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use runtime::Runtime;
+use events::Journal;
+use executor::Contents;
+use image::{ImageId, ImageStore};
+use image_transfer::{ImagePermissions, ImagePuller};
+use network_services::Networks;
+use template::task::TaskNode;
+use tokio::sync::watch;
+use tokio_util::task::TaskTracker;
+use types::{Event, Labels, LogDriver, Platform, Task, TaskId};
+use volume::VolumeStore;
+
+use crate::NodeResources;
+use crate::container_event::container_event;
+use crate::health_log::HealthLogs;
+use crate::records::Records;
+use crate::turns::Turns;
+use crate::volume_tasks::VolumeTasks;
+
+/// State shared by all controllers.
+pub(crate) struct Shared {
+    /// Directory of the containers' writable layers.
+    pub(crate) state_dir: PathBuf,
+    pub(crate) runtime: Runtime,
+    pub(crate) images: ImageStore,
+    pub(crate) puller: Option<ImagePuller>,
+    pub(crate) image_permissions: ImagePermissions,
+    /// Has seen the images in the last description.
+    pub(crate) described_images: Mutex<watch::Receiver<()>>,
+    pub(crate) records: Records,
+    pub(crate) volumes: VolumeStore,
+    /// Has seen the volumes in the last description.
+    pub(crate) described_volumes: Mutex<watch::Receiver<()>>,
+    pub(crate) volume_tasks: VolumeTasks,
+    pub(crate) health: HealthLogs,
+    pub(crate) networks: Arc<Networks>,
+    /// Owns work that must not be canceled with its caller, such as creating a container.
+    pub(crate) tracker: TaskTracker,
+    pub(crate) turns: Turns,
+    pub(crate) hostname: String,
+    pub(crate) platform: Platform,
+    pub(crate) engine_labels: Labels,
+    pub(crate) resources: NodeResources,
+    pub(crate) log_driver: LogDriver,
+    pub(crate) events: Journal,
+    pub(crate) contents: Mutex<Contents>,
+    /// Containers without a service.
+    pub(crate) locals: Mutex<BTreeSet<TaskId>>,
+    /// Locked while unknown containers are removed.
+    pub(crate) cleanup: tokio::sync::Mutex<()>,
+}
+
+impl Shared {
+    /// Secrets and configs from the managers.
+    pub(crate) fn contents(&self) -> Contents {
+        self.lock_contents().clone()
+    }
+
+    pub(crate) fn lock_contents(&self) -> MutexGuard<'_, Contents> {
+        // No code panics while it holds the lock, and each change is atomic.
+        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn lock_described_images(&self) -> MutexGuard<'_, watch::Receiver<()>> {
+        let images = self.described_images.lock();
+        images.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn lock_described_volumes(&self) -> MutexGuard<'_, watch::Receiver<()>> {
+        let volumes = self.described_volumes.lock();
+        volumes.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn locals(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {
+        // No code panics while it holds the lock, and each change is atomic.
+        self.locals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// See [`crate::ContainerExecutor::event`].
+    pub(crate) fn event(&self, task: &Task, image: Option<ImageId>, action: &str) -> Event {
+        let image = image.or_else(|| self.records.image_of(task.id));
+        // The image of a task that has ended may have been removed.
+        let config = image.and_then(|image| self.images.config(&image).ok());
+        container_event(task, &config.unwrap_or_default(), action)
+    }
+
+    pub(crate) fn node(&self) -> TaskNode<'_> {
+        TaskNode {
+            hostname: &self.hostname,
+            platform: &self.platform,
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Resource usage of the containers, by slot.
+//!
+//! Slots identify time series: a new task continues the series of its predecessor, so updates and
+//! restarts do not create new ones.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use background::blocking;
+use runtime::Usage;
+use executor::ContainerStatistics;
+use types::TaskId;
+
+use crate::records::ServiceSlot;
+use crate::shared::Shared;
+
+impl Shared {
+    /// Resource usage by slot.
+    pub(crate) async fn statistics(self: &Arc<Self>) -> Vec<ContainerStatistics> {
+        let shared = Arc::clone(self);
+        blocking(move || match shared.runtime.usage() {
+            Ok(usage) => by_slot(&usage, &shared.records.slots()),
+            Err(error) => {
+                tracing::warn!(%error, "failed to read the resource usage of containers");
+                vec![]
+            }
+        })
+        .await
+    }
+}
+
+fn by_slot(
+    usage: &BTreeMap<String, Usage>,
+    slots: &BTreeMap<TaskId, ServiceSlot>,
+) -> Vec<ContainerStatistics> {
+    let mut sums = BTreeMap::<&ServiceSlot, ContainerStatistics>::new();
+    for (id, usage) in usage {
+        // A container without a record is being removed.
+        let slot = id.parse().ok().and_then(|task: TaskId| slots.get(&task));
+        // Those without a service belong to no series.
+        let Some(slot) = slot.filter(|slot| !slot.service.is_empty()) else {
+            continue;
+        };
+        let sum = sums.entry(slot).or_default();
+        sum.containers += 1;
+        sum.cpu += usage.cpu;
+        sum.memory_bytes += usage.memory_bytes;
+        sum.processes += usage.processes;
+        sum.read_bytes += usage.read_bytes;
+        sum.written_bytes += usage.written_bytes;
+    }
+    let named = |(slot, sum): (&ServiceSlot, ContainerStatistics)| ContainerStatistics {
+        service: slot.service.clone(),
+        slot: slot.slot,
+        ..sum
+    };
+    sums.into_iter().map(named).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn containers_of_a_slot_are_added() {
+        let slot = |service: &str, slot| ServiceSlot {
+            service: service.to_owned(),
+            slot,
+        };
+        let tasks = [1, 2, 3, 4, 5].map(TaskId::from_number);
+        let slots = [slot("web", 1), slot("web", 1), slot("db", 1), slot("", 0)];
+        let slots = tasks.into_iter().zip(slots).collect();
+        let usage = Usage {
+            cpu: Duration::from_secs(2),
+            memory_bytes: 10,
+            ..Usage::default()
+        };
+        let usages = tasks.map(|task| (task.to_string(), usage));
+        let mut usages = BTreeMap::from(usages);
+        usages.insert("other".to_owned(), usage);
+        let found = by_slot(&usages, &slots);
+        let found: Vec<_> = found
+            .iter()
+            .map(|it| {
+                (
+                    it.service.as_str(),
+                    it.slot,
+                    it.containers,
+                    it.cpu,
+                    it.memory_bytes,
+                )
+            })
+            .collect();
+        let secs = Duration::from_secs;
+        assert_eq!(
+            found,
+            [("db", 1, 1, secs(2), 10), ("web", 1, 2, secs(4), 20)]
+        );
+    }
+}

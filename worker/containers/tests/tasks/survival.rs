@@ -1,0 +1,221 @@
+//! Containers survive the daemon, and the next one finds them in any state.
+
+use std::collections::BTreeSet;
+
+use runtime::state::{self, EXIT_FILE, STATE_FILE};
+use executor::Executor as _;
+use rustix::process::{Pid, Signal, kill_process};
+use test_machine::{until, with_timeout};
+use types::container_spec::Mount;
+use types::logs::LogOptions;
+use types::{Task, TaskState};
+
+use crate::machine::{Machine, drive, lines, sh, texts, with};
+
+/// A task that ends with code 7 once the file `go` exists in the node's directory.
+fn gated(machine: &Machine, number: u128) -> Task {
+    let script = "echo begun; until [ -e /gate/go ]; do sleep 0.02; done; echo over; exit 7";
+    with(sh(number, script), |spec| {
+        spec.container.mounts = vec![Mount {
+            source: machine.dir.path().to_str().unwrap().to_owned(),
+            target: "/gate".into(),
+            ..Mount::default()
+        }];
+    })
+}
+
+fn open_gate(machine: &Machine) {
+    std::fs::write(machine.dir.path().join("go"), "").unwrap();
+}
+
+#[tokio::test]
+async fn running_container_is_attached_after_restart() {
+    let Some(mut machine) = Machine::new() else {
+        return;
+    };
+    let mut task = gated(&machine, 1);
+    drive(&*machine.controller(&task), &mut task, TaskState::Running).await;
+    let before = task.status.container_status.clone().unwrap();
+    machine.reopen();
+    assert!(machine.executor().image_in_use(&machine.image));
+    let controller = machine.controller(&task);
+    // As if the agent had not recorded the task's progress.
+    task.status.state = TaskState::Preparing;
+    drive(&*controller, &mut task, TaskState::Running).await;
+    assert_eq!(task.status.container_status, Some(before));
+    open_gate(&machine);
+    drive(&*controller, &mut task, TaskState::Complete).await;
+    assert_eq!(task.status.err, "task: non-zero exit (7)");
+    assert_eq!(
+        texts(&lines(&*controller, LogOptions::default()).await),
+        ["begun", "over"]
+    );
+}
+
+#[tokio::test]
+async fn prepared_container_starts_after_restart() {
+    let Some(mut machine) = Machine::new() else {
+        return;
+    };
+    let mut task = gated(&machine, 1);
+    drive(&*machine.controller(&task), &mut task, TaskState::Ready).await;
+    machine.reopen();
+    open_gate(&machine);
+    let controller = machine.controller(&task);
+    drive(&*controller, &mut task, TaskState::Complete).await;
+    assert_eq!(task.status.err, "task: non-zero exit (7)");
+}
+
+#[tokio::test]
+async fn exit_during_restart_is_reported() {
+    let Some(mut machine) = Machine::new() else {
+        return;
+    };
+    let mut task = gated(&machine, 1);
+    drive(&*machine.controller(&task), &mut task, TaskState::Running).await;
+    machine.reopen();
+    open_gate(&machine);
+    let exit = machine.container_dir(&task).join(EXIT_FILE);
+    until("the end", async || exit.exists()).await;
+    for resumed in [
+        TaskState::Preparing,
+        TaskState::Ready,
+        TaskState::Starting,
+        TaskState::Running,
+    ] {
+        let mut task = task.clone();
+        task.status.state = resumed;
+        let controller = machine.controller(&task);
+        drive(&*controller, &mut task, TaskState::Complete).await;
+        assert_eq!(task.status.err, "task: non-zero exit (7)", "from {resumed}");
+        let status = task.status.container_status.unwrap();
+        assert_eq!((status.exit_code, status.pid), (Some(7), 0));
+    }
+}
+
+#[tokio::test]
+async fn shim_crash_during_restart_fails_the_task() {
+    let Some(mut machine) = Machine::new() else {
+        return;
+    };
+    let mut task = gated(&machine, 1);
+    drive(&*machine.controller(&task), &mut task, TaskState::Running).await;
+    let dir = machine.container_dir(&task);
+    let shim = state::read::<state::ContainerProcesses>(&dir, STATE_FILE)
+        .unwrap()
+        .unwrap()
+        .shim;
+    machine.reopen();
+    kill_process(Pid::from_raw(shim.pid).unwrap(), Signal::KILL).unwrap();
+    until("the shim to exit", async || !shim.exists()).await;
+    for resumed in [TaskState::Accepted, TaskState::Running] {
+        let mut task = task.clone();
+        task.status.state = resumed;
+        let controller = machine.controller(&task);
+        drive(&*controller, &mut task, TaskState::Complete).await;
+        assert_eq!(task.status.state, TaskState::Failed);
+        assert!(
+            task.status.err.starts_with("the container was lost: "),
+            "{}",
+            task.status.err
+        );
+        assert_eq!(task.status.container_status.unwrap().exit_code, Some(137));
+    }
+    with_timeout(machine.controller(&task).remove())
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn shim_crash_fails_the_task() {
+    let Some(machine) = Machine::new() else {
+        return;
+    };
+    let mut task = gated(&machine, 1);
+    let controller = machine.controller(&task);
+    drive(&*controller, &mut task, TaskState::Running).await;
+    let dir = machine.container_dir(&task);
+    let shim = state::read::<state::ContainerProcesses>(&dir, STATE_FILE)
+        .unwrap()
+        .unwrap()
+        .shim;
+    let ended = drive(&*controller, &mut task, TaskState::Complete);
+    let killed = async {
+        tokio::task::yield_now().await;
+        kill_process(Pid::from_raw(shim.pid).unwrap(), Signal::KILL).unwrap();
+    };
+    tokio::join!(ended, killed);
+    assert_eq!(task.status.state, TaskState::Failed);
+    assert!(
+        task.status.err.starts_with("the container was lost: "),
+        "{}",
+        task.status.err
+    );
+}
+
+#[tokio::test]
+async fn containers_of_unknown_tasks_are_removed() {
+    let Some(mut machine) = Machine::new() else {
+        return;
+    };
+    let mut tasks = [gated(&machine, 1), gated(&machine, 2), gated(&machine, 3)];
+    for task in &mut tasks {
+        drive(&*machine.controller(task), task, TaskState::Running).await;
+    }
+    let [known, unknown, ended] = tasks;
+    with_timeout(machine.controller(&ended).terminate())
+        .await
+        .unwrap();
+    machine.reopen();
+    let set = BTreeSet::from([known.id]);
+    with_timeout(machine.executor().retain(&set)).await.unwrap();
+    assert_eq!(machine.containers(), [known.id.to_string()]);
+    assert_eq!(machine.files("records"), [format!("{}.json", known.id)]);
+    assert_eq!(machine.controller(&unknown).status(), None);
+    with_timeout(machine.controller(&known).prepare())
+        .await
+        .unwrap();
+    with_timeout(machine.controller(&known).terminate())
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn incomplete_container_is_replaced() {
+    let Some(mut machine) = Machine::new() else {
+        return;
+    };
+    let mut task = sh(1, "true");
+    let dir = machine.container_dir(&task);
+    std::fs::create_dir(&dir).unwrap();
+    std::fs::write(dir.join(".config.json.1"), "{").unwrap();
+    machine.reopen();
+    drive(&*machine.controller(&task), &mut task, TaskState::Complete).await;
+    assert_eq!(task.status.state, TaskState::Complete, "{:?}", task.status);
+}
+
+#[tokio::test]
+async fn container_lost_before_start_is_created_again() {
+    let Some(mut machine) = Machine::new() else {
+        return;
+    };
+    let mut task = gated(&machine, 1);
+    drive(&*machine.controller(&task), &mut task, TaskState::Ready).await;
+    let dir = machine.container_dir(&task);
+    let shim = state::read::<state::ContainerProcesses>(&dir, STATE_FILE)
+        .unwrap()
+        .unwrap()
+        .shim;
+    kill_process(Pid::from_raw(shim.pid).unwrap(), Signal::KILL).unwrap();
+    until("the shim to exit", async || !shim.exists()).await;
+    machine.reopen();
+    task.status.state = TaskState::Accepted;
+    open_gate(&machine);
+    let controller = machine.controller(&task);
+    drive(&*controller, &mut task, TaskState::Complete).await;
+    assert_eq!(task.status.err, "task: non-zero exit (7)");
+    assert_eq!(
+        texts(&lines(&*controller, LogOptions::default()).await),
+        ["begun", "over"]
+    );
+}

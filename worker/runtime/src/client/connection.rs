@@ -1,0 +1,104 @@
+//! Connection to a shim.
+
+use crate::control::{REPLY_BYTES_MAX, Reply, Request, line};
+use crate::state::SOCKET_FILE;
+use rustix::fs::{CWD, Mode, OFlags, openat};
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::path::Path;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Interest};
+use tokio::net::UnixStream;
+
+/// One connection to a shim.
+#[derive(Debug)]
+pub(super) struct Connection {
+    stream: BufReader<UnixStream>,
+    /// Start of an incomplete response.
+    begun: Vec<u8>,
+}
+
+impl Connection {
+    pub(super) fn new(stream: UnixStream) -> Self {
+        // Responses are short, and there can be a thousand waiting connections.
+        Self {
+            stream: BufReader::with_capacity(1024, stream),
+            begun: Vec::new(),
+        }
+    }
+
+    /// Connects to the shim of a container's directory, through a descriptor because a socket
+    /// address is limited to 107 bytes.
+    pub(super) async fn open(dir: &Path) -> io::Result<Self> {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let dir = openat(CWD, dir, flags, Mode::empty())?;
+        let path = format!("/proc/self/fd/{}/{SOCKET_FILE}", dir.as_raw_fd());
+        Ok(Self::new(UnixStream::connect(path).await?))
+    }
+
+    /// Sends a request and waits for the response. `UnexpectedEof`, `BrokenPipe` and
+    /// `ConnectionReset` mean that the shim has exited.
+    pub(super) async fn call(&mut self, request: Request) -> io::Result<Reply> {
+        self.send(&[request]).await?;
+        self.response().await
+    }
+
+    /// Sends requests. Each has its own response.
+    pub(super) async fn send(&mut self, requests: &[Request]) -> io::Result<()> {
+        let lines: Vec<u8> = requests.iter().flat_map(line).collect();
+        self.stream.get_mut().write_all(&lines).await
+    }
+
+    /// Sends a request with descriptors.
+    pub(super) async fn send_with(
+        &mut self,
+        request: &Request,
+        descriptors: &[BorrowedFd<'_>],
+    ) -> io::Result<()> {
+        let line = line(request);
+        let stream = self.stream.get_mut();
+        let send = || fd_socket::send(&*stream, &line, descriptors);
+        let sent = stream.async_io(Interest::WRITABLE, send).await?;
+        stream.write_all(&line[sent..]).await
+    }
+
+    /// Returns the next response. Cancel safe.
+    pub(super) async fn response(&mut self) -> io::Result<Reply> {
+        let left = REPLY_BYTES_MAX.saturating_sub(self.begun.len());
+        (&mut self.stream)
+            .take(left as u64)
+            .read_until(b'\n', &mut self.begun)
+            .await?;
+        let text = std::mem::take(&mut self.begun);
+        if text.last() != Some(&b'\n') {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        serde_json::from_slice(&text).map_err(|error| {
+            let text = String::from_utf8_lossy(&text);
+            io::Error::new(ErrorKind::InvalidData, format!("{error} in {text:?}"))
+        })
+    }
+
+    /// Waits until the shim closes the connection.
+    pub(super) async fn closed(&mut self) {
+        let mut rest = [0; 256];
+        while self
+            .stream
+            .read(&mut rest)
+            .await
+            .is_ok_and(|count| count > 0)
+        {}
+    }
+}
+
+/// Whether an error means that no process listens. A full backlog does not.
+pub(super) fn is_gone(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::NotFound
+            | ErrorKind::ConnectionRefused
+            | ErrorKind::ConnectionReset
+            | ErrorKind::BrokenPipe
+            | ErrorKind::UnexpectedEof
+            | ErrorKind::NotConnected
+    )
+}

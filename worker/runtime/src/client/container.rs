@@ -1,0 +1,454 @@
+//! Handle to a container.
+
+use super::connection::{Connection, is_gone};
+use super::exec::{ExecProcess, NewStreams};
+use super::network::ContainerNetwork;
+use super::shared::{Shared, blocking};
+use super::{Error, reap};
+use crate::cgroup::Cgroup;
+use crate::control::{Phase, Reply, Request, STREAMS_PROTOCOL};
+use crate::error::RuntimeError;
+use crate::files::FileMounts;
+use crate::spec::{ExecSpec, Resources};
+use crate::state::{
+    self, ContainerProcesses, ETC_DIR, EXIT_FILE, ExitStatus, LOG_DIR, STATE_FILE, UPPER_DIR,
+};
+use files::failed_to;
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a new shim may take to create its socket, after its daemon has crashed.
+const SHIM_START_MAX: Duration = Duration::from_secs(2);
+const SHIM_START_POLL: Duration = Duration::from_millis(10);
+
+/// Handle to a container. Clones share all state; dropping all of them does not affect the
+/// container.
+#[derive(Debug, Clone)]
+pub struct Container {
+    inner: Arc<Inner>,
+    /// See [`Self::with_mounts`].
+    pub(super) mounts: Option<Arc<FileMounts>>,
+}
+
+/// Result of an executed program.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExecResult {
+    /// Exit code: 128 + signal number after a signal, and a shell's exit codes if it could not
+    /// start.
+    pub code: i32,
+    /// Start of its output; at most [`crate::control::EXEC_OUTPUT_BYTES_MAX`].
+    pub output: String,
+    /// Whether it was killed after the timeout.
+    pub timed_out: bool,
+}
+
+#[derive(Debug)]
+struct Inner {
+    shared: Arc<Shared>,
+    id: String,
+    dir: PathBuf,
+    pid: i32,
+}
+
+impl Container {
+    pub(super) fn new(shared: Arc<Shared>, id: &str, pid: i32) -> Self {
+        let dir = shared.dir(id);
+        Self {
+            inner: Arc::new(Inner {
+                shared,
+                id: id.to_owned(),
+                dir,
+                pid,
+            }),
+            mounts: None,
+        }
+    }
+
+    /// ID of the container.
+    pub fn id(&self) -> &str {
+        &self.inner.id
+    }
+
+    /// PID of the init process on the host; 0 if it never existed. Not valid after the container
+    /// has exited.
+    pub fn pid(&self) -> i32 {
+        self.inner.pid
+    }
+
+    /// PIDs of all its processes on the host, in order. Blocks.
+    pub fn processes(&self) -> Result<Vec<i32>, Error> {
+        let Inner { shared, id, .. } = &*self.inner;
+        let cgroup = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id);
+        let cgroup = cgroup.map_err(|fault| self.failed(fault))?;
+        Ok(cgroup.map_or_else(Vec::new, |cgroup| cgroup.all_pids()))
+    }
+
+    /// The network of the running container.
+    pub fn network(&self) -> Result<ContainerNetwork, Error> {
+        let state = state::read::<ContainerProcesses>(&self.inner.dir, STATE_FILE);
+        let state = state.map_err(|fault| self.failed(fault))?;
+        let network = state.map(|state| ContainerNetwork::of(state.init));
+        let network = network.transpose().map_err(|error| self.io(error))?;
+        network
+            .flatten()
+            .ok_or_else(|| Error::Ended(self.inner.id.clone()))
+    }
+
+    /// Directory of its logs, for [`crate::log::Reader`].
+    pub fn log_dir(&self) -> PathBuf {
+        self.inner.dir.join(LOG_DIR)
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        &self.inner.dir
+    }
+
+    pub(super) fn shared(&self) -> &Shared {
+        &self.inner.shared
+    }
+
+    pub async fn phase(&self) -> Result<Phase, Error> {
+        match self.call(Request::State).await? {
+            None => self.settle().await.map(|_| Phase::Exited),
+            Some(Reply::State { phase, .. }) => Ok(phase),
+            Some(other) => Err(self.unexpected(other)),
+        }
+    }
+
+    /// Starts the program of a created container. An error with [`crate::Step::Exec`] means that
+    /// the image has no such executable; the container has exited then.
+    pub async fn start(&self) -> Result<(), Error> {
+        self.call_done(Request::Start).await
+    }
+
+    /// Directory with its `hosts`, `hostname` and `resolv.conf`.
+    pub fn etc_dir(&self) -> PathBuf {
+        self.inner.dir.join(ETC_DIR)
+    }
+
+    /// Stops or continues all processes, and waits until they have. A stopped container does not react to
+    /// signals.
+    pub async fn pause(&self, is_paused: bool) -> Result<(), Error> {
+        self.change_cgroup(move |cgroup| cgroup.pause(is_paused))
+            .await
+    }
+
+    /// Replaces the limits of a running container, except those for the access to devices. After an
+    /// error, some of them may have changed.
+    pub async fn update(&self, resources: Resources) -> Result<(), Error> {
+        let inner = Arc::clone(&self.inner);
+        let update = move |cgroup: &Cgroup| {
+            let Inner { shared, id, .. } = &*inner;
+            let updated = cgroup.update(&shared.hierarchies, &shared.cgroup_parent(id), &resources);
+            updated.map(drop)
+        };
+        self.change_cgroup(update).await
+    }
+
+    async fn change_cgroup(
+        &self,
+        change: impl FnOnce(&Cgroup) -> Result<(), RuntimeError> + Send + 'static,
+    ) -> Result<(), Error> {
+        let inner = Arc::clone(&self.inner);
+        let changed = blocking(move || {
+            let Inner { shared, id, .. } = &*inner;
+            let cgroup = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)?;
+            cgroup.map(|cgroup| change(&cgroup)).transpose()
+        });
+        match changed.await {
+            Ok(Some(())) => Ok(()),
+            Ok(None) => Err(Error::Ended(self.inner.id.clone())),
+            Err(fault) => Err(self.failed(fault)),
+        }
+    }
+
+    /// Sends a signal to the init process.
+    pub async fn signal(&self, signal: i32) -> Result<(), Error> {
+        self.call_done(Request::Signal { signal }).await
+    }
+
+    /// Kills the container; [`Self::wait`] returns after it has exited.
+    pub async fn kill(&self) -> Result<(), Error> {
+        self.signal(libc::SIGKILL).await?;
+        self.end_pause().await;
+        Ok(())
+    }
+
+    /// Continues the processes of a killed container, because stopped ones do not end.
+    async fn end_pause(&self) {
+        // An error means that it has ended.
+        drop(self.pause(false).await);
+    }
+
+    /// Sends a signal, kills the container after the grace period, and waits for its exit. The shim
+    /// measures the time, so it also works if this process exits.
+    pub async fn stop(&self, signal: i32, grace: Duration) -> Result<ExitStatus, Error> {
+        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        // Both at once: on a full disk, only clients that already wait receive the exit status.
+        let requests = [Request::Stop { signal, grace_ms }, Request::Wait];
+        let stop = async {
+            let mut connection = Connection::open(&self.inner.dir).await?;
+            connection.send(&requests).await?;
+            match connection.response().await? {
+                Reply::Done => connection.response().await,
+                other => Ok(other),
+            }
+        };
+        match stop.await {
+            Ok(Reply::Exited { status }) => Ok(status),
+            Ok(Reply::Failed { fault }) => Err(self.failed(fault)),
+            Ok(other) => Err(self.unexpected(other)),
+            Err(error) if is_gone(&error) => self.wait().await,
+            Err(error) => Err(self.io(error)),
+        }
+    }
+
+    /// Executes a program in the running container and waits for it, at most `timeout`.
+    pub async fn exec(&self, args: &[String], timeout: Duration) -> Result<ExecResult, Error> {
+        let request = Request::Exec {
+            args: args.to_vec(),
+            timeout_ms: u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX),
+        };
+        match self.call(request).await? {
+            Some(Reply::Executed {
+                code,
+                output,
+                timed_out,
+            }) => Ok(ExecResult {
+                code,
+                output,
+                timed_out,
+            }),
+            Some(Reply::Failed { fault }) => Err(self.failed(fault)),
+            Some(Reply::Exited { .. }) => Err(Error::Ended(self.inner.id.clone())),
+            Some(other) => Err(self.unexpected(other)),
+            None => Err(self.ended().await),
+        }
+    }
+
+    /// Executes a program in the running container, connected to this process. An error with a
+    /// [`Self::fault`](Error::fault) means that it was not executed.
+    pub async fn spawn(&self, program: &ExecSpec) -> Result<ExecProcess, Error> {
+        let (ours, theirs) = NewStreams::new(program).map_err(|error| self.io(error))?;
+        let theirs: Vec<_> = theirs.iter().map(|end| end.as_fd()).collect();
+        self.spawn_with(program, ours, &theirs).await
+    }
+
+    /// Executes a program in the running container, which continues without this process. Its output is
+    /// discarded.
+    pub async fn spawn_detached(&self, program: &ExecSpec) -> Result<(), Error> {
+        let process = match program.terminal {
+            Some(_) => self.spawn(program).await?,
+            None => self.spawn_with(program, NewStreams::None, &[]).await?,
+        };
+        process.detach().await.map_err(|error| self.io(error))
+    }
+
+    async fn spawn_with(
+        &self,
+        program: &ExecSpec,
+        ours: NewStreams,
+        theirs: &[BorrowedFd<'_>],
+    ) -> Result<ExecProcess, Error> {
+        let request = Request::Spawn {
+            program: program.clone(),
+        };
+        let (connection, response) = self.send_streams(&request, theirs).await?;
+        self.check_done(Some(response)).await?;
+        let connected = ours.connect(connection, None);
+        connected.map_err(|error| self.io(error))
+    }
+
+    /// Connects this process to the container's own program, which ignores the input unless it has a
+    /// terminal or open standard input. If it has not started yet, it will wait for this process to read its
+    /// output, and its input will end with that of this process. Otherwise, a slow reader is disconnected.
+    pub async fn attach(&self, has_input: bool) -> Result<ExecProcess, Error> {
+        let created = NewStreams::attached(has_input);
+        let (ours, theirs) = created.map_err(|error| self.io(error))?;
+        let theirs = theirs.each_ref().map(|end| end.as_fd());
+        let request = Request::Attach { has_input };
+        let (connection, response) = self.send_streams(&request, &theirs).await?;
+        let Reply::Attached { at_ns } = response else {
+            return Err(self.refused(response));
+        };
+        let attached = ours.connect(connection, Some(at_ns));
+        attached.map_err(|error| self.io(error))
+    }
+
+    /// Sends a request with the streams of a program. Returns the connection and the response.
+    async fn send_streams(
+        &self,
+        request: &Request,
+        streams: &[BorrowedFd<'_>],
+    ) -> Result<(Connection, Reply), Error> {
+        let state = state::read::<ContainerProcesses>(&self.inner.dir, STATE_FILE);
+        let state = state.map_err(|fault| self.failed(fault))?;
+        if state.is_some_and(|state| state.protocol < STREAMS_PROTOCOL) {
+            return Err(Error::EarlierVersion(self.inner.id.clone()));
+        }
+        let sent = async {
+            let mut connection = Connection::open(&self.inner.dir).await?;
+            connection.send_with(request, streams).await?;
+            let response = connection.response().await?;
+            Ok((connection, response))
+        };
+        match sent.await {
+            Ok(connected) => Ok(connected),
+            Err(error) if is_gone(&error) => Err(self.ended().await),
+            Err(error) => Err(self.io(error)),
+        }
+    }
+
+    /// Waits for the container to exit. Returns immediately if it has.
+    pub async fn wait(&self) -> Result<ExitStatus, Error> {
+        match self.exit_status()? {
+            Some(status) if status.is_of_dead_shim() => return self.settle().await,
+            Some(status) => return Ok(status),
+            None => {}
+        }
+        match self.call(Request::Wait).await? {
+            Some(Reply::Exited { status }) => Ok(status),
+            Some(other) => Err(self.unexpected(other)),
+            None => self.settle().await,
+        }
+    }
+
+    /// The exit status; `None` while the container runs.
+    pub fn exit_status(&self) -> Result<Option<ExitStatus>, Error> {
+        state::read(&self.inner.dir, EXIT_FILE).map_err(|fault| self.failed(fault))
+    }
+
+    /// Waits for the exit of a container whose writable layer becomes a layer of an image, and returns the
+    /// layer's directory. It remains until [`Self::remove`], unless the caller moves it.
+    pub async fn finish_layer(&self) -> Result<(ExitStatus, PathBuf), Error> {
+        let status = self.wait().await?;
+        let inner = Arc::clone(&self.inner);
+        // The mounts end with the shim.
+        blocking(move || reap::finish(&inner.shared, &inner.id, &inner.dir)).await?;
+        Ok((status, self.inner.dir.join(UPPER_DIR)))
+    }
+
+    /// Kills the container if necessary, and removes its cgroups, writable layer and logs.
+    pub async fn remove(&self) -> Result<(), Error> {
+        let unreachable = |error: &io::Error| is_gone(error);
+        match Connection::open(&self.inner.dir).await {
+            Ok(mut connection) => {
+                match connection
+                    .call(Request::Signal {
+                        signal: libc::SIGKILL,
+                    })
+                    .await
+                {
+                    Err(error) if !is_gone(&error) => return Err(self.io(error)),
+                    Ok(_) | Err(_) => {}
+                }
+                self.end_pause().await;
+                match connection.call(Request::Wait).await {
+                    Err(error) if !is_gone(&error) => return Err(self.io(error)),
+                    Ok(_) | Err(_) => {}
+                }
+                connection.closed().await;
+            }
+            Err(error) if unreachable(&error) => {}
+            Err(error) => return Err(self.io(error)),
+        }
+        let inner = Arc::clone(&self.inner);
+        blocking(move || reap::clear(&inner.shared, &inner.id, &inner.dir)).await
+    }
+
+    /// Cleans up after a shim that exited without recording the exit status. Waits for a shim that
+    /// is still starting.
+    pub(super) async fn finish_if_orphaned(&self) -> Result<(), Error> {
+        let mut waited = Duration::ZERO;
+        loop {
+            if self.exit_status()?.is_some() {
+                return Ok(());
+            }
+            match Connection::open(&self.inner.dir).await {
+                Ok(_) => return Ok(()),
+                // There is no socket yet: the previous daemon may have crashed right after starting
+                // the shim.
+                Err(error) if error.kind() == ErrorKind::NotFound && waited < SHIM_START_MAX => {
+                    tokio::time::sleep(SHIM_START_POLL).await;
+                    waited += SHIM_START_POLL;
+                }
+                Err(error) if is_gone(&error) => return self.settle().await.map(drop),
+                Err(error) => return Err(self.io(error)),
+            }
+        }
+    }
+
+    /// Determines the exit status after the shim has exited, and cleans up.
+    async fn settle(&self) -> Result<ExitStatus, Error> {
+        let inner = Arc::clone(&self.inner);
+        blocking(move || reap::settle(&inner.shared, &inner.id, &inner.dir)).await
+    }
+
+    /// Sends a request to the shim; `None` if it has exited.
+    async fn call(&self, request: Request) -> Result<Option<Reply>, Error> {
+        let response = match Connection::open(&self.inner.dir).await {
+            Ok(mut connection) => connection.call(request).await,
+            Err(error) => Err(error),
+        };
+        match response {
+            Ok(reply) => Ok(Some(reply)),
+            Err(error) if is_gone(&error) => Ok(None),
+            Err(error) => Err(self.io(error)),
+        }
+    }
+
+    async fn call_done(&self, request: Request) -> Result<(), Error> {
+        let response = self.call(request).await?;
+        self.check_done(response).await
+    }
+
+    async fn check_done(&self, response: Option<Reply>) -> Result<(), Error> {
+        match response {
+            Some(Reply::Done) => Ok(()),
+            Some(other) => Err(self.refused(other)),
+            None => Err(self.ended().await),
+        }
+    }
+
+    /// The error for a response that is not the expected one.
+    fn refused(&self, response: Reply) -> Error {
+        match response {
+            Reply::Failed { fault } => self.failed(fault),
+            Reply::Exited { .. } => Error::Ended(self.inner.id.clone()),
+            other @ (Reply::State { .. }
+            | Reply::Done
+            | Reply::Executed { .. }
+            | Reply::Attached { .. }
+            | Reply::Disconnected) => self.unexpected(other),
+        }
+    }
+
+    /// The error for a request to a container that has exited.
+    async fn ended(&self) -> Error {
+        match self.settle().await {
+            Ok(_) => Error::Ended(self.inner.id.clone()),
+            Err(error) => error,
+        }
+    }
+
+    fn failed(&self, fault: RuntimeError) -> Error {
+        Error::Fault {
+            id: self.inner.id.clone(),
+            fault,
+        }
+    }
+
+    fn io(&self, error: io::Error) -> Error {
+        failed_to("communicate with the shim of", &self.inner.dir)(error).into()
+    }
+
+    fn unexpected(&self, reply: Reply) -> Error {
+        Error::Protocol {
+            id: self.inner.id.clone(),
+            response: format!("{reply:?}"),
+        }
+    }
+}

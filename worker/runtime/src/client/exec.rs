@@ -1,0 +1,409 @@
+//! Programs in a container that are connected to this process.
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+
+use rustix::io::Errno;
+use rustix::termios::isatty;
+use tokio::io::unix::AsyncFd;
+
+use super::connection::{Connection, is_gone};
+use crate::control::{Reply, Request};
+use crate::spec::{ExecSpec, TerminalSize};
+use crate::syscall;
+
+/// Largest part of the output in bytes.
+const OUTPUT_BYTES_MAX: usize = 32 << 10;
+/// Maximum output that is read after the program has exited: the largest size of two pipes. Background
+/// processes can continue to write.
+const REST_BYTES_MAX: usize = 2 << 20;
+/// Maximum output that an attached client has not read yet, in bytes for each stream.
+const ATTACHED_BYTES_MAX: usize = 1 << 20;
+/// Exit code of a program that was killed with its container: 128 + SIGKILL.
+const KILLED: i32 = 137;
+
+/// A program in a container that is connected to this process: one that was executed for it, which
+/// receives SIGHUP if this is dropped, or the container's own program.
+#[derive(Debug)]
+pub struct ExecProcess {
+    connection: Connection,
+    input: Input,
+    output: Option<Stream>,
+    errors: Option<Stream>,
+    terminal: Option<OwnedFd>,
+    /// For the container's own program, the time since which this process receives its output.
+    attached_at_ns: Option<u64>,
+    /// The last event.
+    end: Option<ExecEvent>,
+    /// Output that may still be read after the exit, in bytes.
+    rest_bytes: usize,
+}
+
+/// An event of an [`ExecProcess`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ExecEvent {
+    /// Standard output, or the output of the terminal.
+    Output(Vec<u8>),
+    /// Standard error.
+    Errors(Vec<u8>),
+    /// All input was written.
+    InputWritten,
+    /// The program has exited with this code, or 128 + signal number. There is no further output.
+    Exited(i32),
+    /// The program continues without this process, which has read its output too slowly.
+    Disconnected,
+}
+
+/// Ends of a program's streams in this process, before it was connected.
+pub(super) enum NewStreams {
+    Terminal(UnixStream),
+    Pipes {
+        input: Option<OwnedFd>,
+        output: OwnedFd,
+        errors: OwnedFd,
+    },
+    /// Those of the container's own program.
+    Attached {
+        input: UnixStream,
+        has_input: bool,
+        output: OwnedFd,
+        errors: OwnedFd,
+    },
+    /// The output is discarded.
+    None,
+}
+
+impl NewStreams {
+    /// Creates streams. Also returns the ends for the program, as [`Request::Spawn`] expects them.
+    pub(super) fn new(program: &ExecSpec) -> io::Result<(Self, Vec<OwnedFd>)> {
+        if program.terminal.is_some() {
+            let (ours, theirs) = UnixStream::pair()?;
+            return Ok((Self::Terminal(ours), vec![theirs.into()]));
+        }
+        let (output, their_output) = io::pipe()?;
+        let (errors, their_errors) = io::pipe()?;
+        let mut theirs = vec![their_output.into(), their_errors.into()];
+        let input = match program.has_input {
+            true => {
+                let (their_input, input) = io::pipe()?;
+                theirs.push(their_input.into());
+                Some(input.into())
+            }
+            false => None,
+        };
+        let ours = Self::Pipes {
+            input,
+            output: output.into(),
+            errors: errors.into(),
+        };
+        Ok((ours, theirs))
+    }
+
+    /// Creates streams for the container's own program. Also returns the ends for [`Request::Attach`].
+    pub(super) fn attached(has_input: bool) -> io::Result<(Self, [OwnedFd; 3])> {
+        let (output, their_output) = io::pipe()?;
+        let (errors, their_errors) = io::pipe()?;
+        for pipe in [&output, &errors] {
+            // The user may have too many pipes. The default size only tolerates fewer delays.
+            let _ = rustix::pipe::fcntl_setpipe_size(pipe, ATTACHED_BYTES_MAX);
+        }
+        let (input, their_input) = UnixStream::pair()?;
+        let theirs = [their_output.into(), their_errors.into(), their_input.into()];
+        let ours = Self::Attached {
+            input,
+            has_input,
+            output: output.into(),
+            errors: errors.into(),
+        };
+        Ok((ours, theirs))
+    }
+
+    /// Connects this process to the program. `attached_at_ns` is that of the container's own program.
+    pub(super) fn connect(
+        self,
+        connection: Connection,
+        attached_at_ns: Option<u64>,
+    ) -> io::Result<ExecProcess> {
+        let (mut socket, mut terminal) = (None, None);
+        let (input, output, errors) = match self {
+            Self::Terminal(socket) => {
+                let end = receive_end(&socket)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+                let (input, output) = (end.try_clone()?, end.try_clone()?);
+                terminal = Some(end);
+                (Some(input), Some(output), None)
+            }
+            Self::Pipes {
+                input,
+                output,
+                errors,
+            } => (input, Some(output), Some(errors)),
+            Self::Attached {
+                input,
+                has_input,
+                output,
+                errors,
+            } => {
+                let mut end = receive_end(&input)?;
+                if let Some(device) = end.take_if(|end| isatty(&*end)) {
+                    end = has_input.then(|| device.try_clone()).transpose()?;
+                    terminal = Some(device);
+                }
+                socket = Some(input);
+                (end, Some(output), Some(errors))
+            }
+            Self::None => (None, None, None),
+        };
+        let stream = |end: Option<OwnedFd>| end.map(Stream::new).transpose();
+        Ok(ExecProcess {
+            connection,
+            input: Input {
+                stream: stream(input)?,
+                socket,
+                ..Input::default()
+            },
+            output: stream(output)?,
+            errors: stream(errors)?,
+            terminal,
+            attached_at_ns,
+            end: None,
+            rest_bytes: REST_BYTES_MAX,
+        })
+    }
+}
+
+/// Receives a program's end of a stream, which has arrived before the response of the shim.
+fn receive_end(socket: &UnixStream) -> io::Result<Option<OwnedFd>> {
+    socket.set_nonblocking(true)?;
+    let mut received = Vec::new();
+    match fd_socket::receive(socket, &mut [0], &mut received) {
+        Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
+        Ok(_) | Err(_) => Ok(received.pop()),
+    }
+}
+
+impl ExecProcess {
+    /// Waits for the next event, and writes the input meanwhile. Cancel safe.
+    pub async fn next(&mut self) -> io::Result<ExecEvent> {
+        loop {
+            if let Some(end) = self.end.clone().filter(|_| self.has_ended()) {
+                return Ok(self.take_rest().unwrap_or(end));
+            }
+            tokio::select! {
+                bytes = read(&mut self.output) => if let Some(bytes) = bytes {
+                    return Ok(ExecEvent::Output(bytes));
+                },
+                bytes = read(&mut self.errors) => if let Some(bytes) = bytes {
+                    return Ok(ExecEvent::Errors(bytes));
+                },
+                () = self.input.write() => return Ok(ExecEvent::InputWritten),
+                response = self.connection.response(), if self.end.is_none() => {
+                    self.end = self.end_after(response)?;
+                }
+            }
+        }
+    }
+
+    /// Whether there is no further output. That of an executed program can stay open, because it can
+    /// leave background processes.
+    fn has_ended(&self) -> bool {
+        let is_at_end = |stream: &Option<Stream>| stream.as_ref().is_none_or(|it| it.is_at_end);
+        self.attached_at_ns.is_none() || (is_at_end(&self.output) && is_at_end(&self.errors))
+    }
+
+    /// The last event, if this response of the shim announces it.
+    fn end_after(&self, response: io::Result<Reply>) -> io::Result<Option<ExecEvent>> {
+        Ok(Some(match response {
+            Ok(Reply::Executed { code, .. }) => ExecEvent::Exited(code),
+            Ok(Reply::Exited { status }) if self.attached_at_ns.is_some() => {
+                ExecEvent::Exited(status.code)
+            }
+            Ok(Reply::Exited { .. }) => ExecEvent::Exited(KILLED),
+            Ok(Reply::Disconnected) => ExecEvent::Disconnected,
+            // Responses to signals: the program may be exiting.
+            Ok(
+                Reply::Done | Reply::Failed { .. } | Reply::State { .. } | Reply::Attached { .. },
+            ) => return Ok(None),
+            // The shim has died, and the container with it.
+            Err(error) if is_gone(&error) => ExecEvent::Exited(KILLED),
+            Err(error) => return Err(error),
+        }))
+    }
+
+    /// For the container's own program, the time in nanoseconds since the epoch since which this process
+    /// receives its output. The log has the earlier lines.
+    pub fn attached_at_ns(&self) -> Option<u64> {
+        self.attached_at_ns
+    }
+
+    /// Adds input for the program, which [`Self::next`] writes. Callers limit it with
+    /// [`Self::pending_input`].
+    pub fn write(&mut self, bytes: &[u8]) {
+        if self.input.stream.is_some() {
+            self.input.pending.extend_from_slice(bytes);
+        }
+    }
+
+    /// Size of the input that was not written yet.
+    pub fn pending_input(&self) -> usize {
+        self.input.pending.len()
+    }
+
+    /// Closes standard input after everything was written. A terminal stays open.
+    pub fn close_input(&mut self) {
+        self.input.is_closing = true;
+        if self.input.pending.is_empty() {
+            self.input.close();
+        }
+    }
+
+    /// Resizes the terminal, if there is one.
+    pub fn resize(&self, size: TerminalSize) -> io::Result<()> {
+        let terminal = self.terminal.as_ref();
+        Ok(terminal.map_or(Ok(()), |terminal| size.set(terminal))?)
+    }
+
+    /// Sends a signal to the process group of an executed program, or to the container's own program.
+    pub async fn signal(&mut self, signal: i32) -> io::Result<()> {
+        let request = match self.attached_at_ns {
+            None => Request::SignalSpawned { signal },
+            Some(_) => Request::Signal { signal },
+        };
+        exited_is_ok(self.connection.send(&[request]).await)
+    }
+
+    /// Lets the program continue without this process.
+    pub async fn detach(mut self) -> io::Result<()> {
+        if self.attached_at_ns.is_some() {
+            return Ok(());
+        }
+        let terminal: Vec<BorrowedFd<'_>> = self.terminal.iter().map(AsFd::as_fd).collect();
+        let detached = self.connection.send_with(&Request::Detach, &terminal);
+        exited_is_ok(detached.await)
+    }
+
+    /// Output that the program left in its pipes.
+    fn take_rest(&mut self) -> Option<ExecEvent> {
+        let mut take = |stream: &Option<Stream>| {
+            let stream = stream.as_ref().filter(|_| self.rest_bytes > 0)?;
+            let bytes = stream.try_read().ok().filter(|bytes| !bytes.is_empty())?;
+            self.rest_bytes = self.rest_bytes.saturating_sub(bytes.len());
+            Some(bytes)
+        };
+        let output = take(&self.output).map(ExecEvent::Output);
+        output.or_else(|| take(&self.errors).map(ExecEvent::Errors))
+    }
+}
+
+/// The exit arrives as an event.
+fn exited_is_ok(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if is_gone(&error) => Ok(()),
+        result => result,
+    }
+}
+
+/// Input of a program.
+#[derive(Debug, Default)]
+struct Input {
+    stream: Option<Stream>,
+    /// Tells the shim when an attached client closes its input.
+    socket: Option<UnixStream>,
+    pending: Vec<u8>,
+    is_closing: bool,
+}
+
+impl Input {
+    /// Writes the pending input, and waits if there is none. Cancel safe.
+    async fn write(&mut self) {
+        if self.pending.is_empty() {
+            return std::future::pending().await;
+        }
+        while let Some(stream) = &self.stream
+            && !self.pending.is_empty()
+        {
+            match stream.write(&self.pending).await {
+                Ok(count) => drop(self.pending.drain(..count)),
+                // The program has closed its input.
+                Err(_) => self.stream = None,
+            }
+        }
+        self.pending = Vec::new();
+        if self.is_closing {
+            self.close();
+        }
+    }
+
+    fn close(&mut self) {
+        (self.stream, self.socket) = (None, None);
+    }
+}
+
+/// Waits for output; `None` at its end. Never returns after that. Cancel safe.
+async fn read(stream: &mut Option<Stream>) -> Option<Vec<u8>> {
+    let Some(open) = stream else {
+        return std::future::pending().await;
+    };
+    let read = open.read().await;
+    // A terminal returns an error after the last process has closed it.
+    let bytes = read.ok().filter(|bytes| !bytes.is_empty());
+    open.is_at_end = bytes.is_none();
+    bytes
+}
+
+/// This process's end of a pipe or terminal.
+#[derive(Debug)]
+struct Stream {
+    end: AsyncFd<OwnedFd>,
+    /// Whether there is no further output. A terminal stays open, because its program would receive
+    /// SIGHUP.
+    is_at_end: bool,
+}
+
+impl Stream {
+    fn new(end: OwnedFd) -> io::Result<Self> {
+        rustix::io::ioctl_fionbio(&end, true)?;
+        let end = syscall::watch(end)?;
+        Ok(Self {
+            end,
+            is_at_end: false,
+        })
+    }
+
+    async fn read(&self) -> io::Result<Vec<u8>> {
+        if self.is_at_end {
+            return std::future::pending().await;
+        }
+        loop {
+            let mut ready = self.end.readable().await?;
+            match self.try_read() {
+                Err(Errno::AGAIN) => ready.clear_ready(),
+                result => return Ok(result?),
+            }
+        }
+    }
+
+    /// Reads available output.
+    fn try_read(&self) -> rustix::io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(OUTPUT_BYTES_MAX);
+        rustix::io::read(self, rustix::buffer::spare_capacity(&mut bytes))?;
+        bytes.shrink_to_fit();
+        Ok(bytes)
+    }
+
+    async fn write(&self, bytes: &[u8]) -> io::Result<usize> {
+        loop {
+            let mut ready = self.end.writable().await?;
+            match rustix::io::write(self, bytes) {
+                Err(Errno::AGAIN) => ready.clear_ready(),
+                result => return Ok(result?),
+            }
+        }
+    }
+}
+
+impl AsFd for Stream {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.end.get_ref().as_fd()
+    }
+}

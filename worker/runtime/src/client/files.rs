@@ -1,0 +1,155 @@
+//! Processes that read and write the files of containers.
+
+use super::Error;
+use super::container::Container;
+use crate::files::{FileDescription, FileError, FileMounts, FileRequest, MOUNTS_VARIABLE};
+use crate::shim;
+use files::failed_to;
+use std::fs::File;
+use std::io;
+use std::process::Stdio;
+use std::sync::Arc;
+use tokio::io::AsyncReadExt as _;
+use tokio::process::{Child, Command};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Maximum number of these processes.
+const PROCESSES_MAX: usize = 256;
+/// Maximum size of a chunk of data in bytes.
+const CHUNK_BYTES_MAX: usize = 256 << 10;
+/// Size of the pipes in bytes, so that both sides work at the same time.
+const PIPE_BYTES: usize = 1 << 20;
+/// Maximum size of an error in bytes.
+const ERROR_BYTES_MAX: u64 = 64 << 10;
+
+static PROCESSES: Semaphore = Semaphore::const_new(PROCESSES_MAX);
+
+/// A request for the files of a container. Dropping it ends the request.
+#[derive(Debug)]
+pub struct FileTransfer {
+    id: String,
+    process: Child,
+    _permit: SemaphorePermit<'static>,
+}
+
+impl Container {
+    /// Uses these mounts for requests for its files while it does not run, instead of those of its last run.
+    #[must_use]
+    pub fn with_mounts(mut self, mounts: FileMounts) -> Self {
+        self.mounts = Some(Arc::new(mounts));
+        self
+    }
+
+    /// Starts a request for its files, whether it runs or not.
+    pub fn transfer_files(&self, request: &FileRequest) -> Result<FileTransfer, Error> {
+        let id = self.id().to_owned();
+        let Ok(permit) = PROCESSES.try_acquire() else {
+            let reason = format!("{PROCESSES_MAX} requests are in progress: try again later");
+            let source = FileError::Refused(reason);
+            return Err(Error::Files { id, source });
+        };
+        let is_write = matches!(request, FileRequest::Write { .. });
+        let request = serde_json::to_string(request).expect("texts and flags become JSON");
+        let command = self.shared().program.command(shim::FILES, self.dir());
+        let mut command = Command::from(command);
+        if let Some(mounts) = &self.mounts {
+            let mounts = serde_json::to_string(&**mounts).map_err(io::Error::from);
+            let mounts = mounts.map_err(failed_to("describe the mounts of", self.dir()))?;
+            command.env(MOUNTS_VARIABLE, mounts);
+        }
+        let process = command
+            .arg(request)
+            .stdin(if is_write {
+                Stdio::piped()
+            } else {
+                Stdio::null()
+            })
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            // A process that writes removes incomplete files when its input ends.
+            .kill_on_drop(!is_write)
+            .spawn()
+            .map_err(failed_to("start a process for the files in", self.dir()))?;
+        if let Some(output) = &process.stdout {
+            // The default size also works.
+            let _ = rustix::pipe::fcntl_setpipe_size(output, PIPE_BYTES);
+        }
+        Ok(FileTransfer {
+            id,
+            process,
+            _permit: permit,
+        })
+    }
+
+    /// Describes a file. Does not follow a symbolic link.
+    pub async fn describe_file(&self, path: String) -> Result<FileDescription, Error> {
+        let mut transfer = self.transfer_files(&FileRequest::Describe { path })?;
+        let mut json = Vec::new();
+        while let Some(chunk) = transfer.next().await? {
+            json.extend(chunk);
+        }
+        serde_json::from_slice(&json).map_err(|error| Error::Files {
+            id: self.id().to_owned(),
+            source: FileError::Failed(format!("invalid description: {error}")),
+        })
+    }
+}
+
+impl FileTransfer {
+    /// The input of the process, for blocking writes. The request is complete when it is closed.
+    pub fn take_input(&mut self) -> io::Result<File> {
+        let input = self.process.stdin.take();
+        let input = input.ok_or(io::ErrorKind::NotConnected)?.into_owned_fd()?;
+        let _ = rustix::pipe::fcntl_setpipe_size(&input, PIPE_BYTES);
+        Ok(input.into())
+    }
+
+    /// The output of the process, for blocking reads. [`Self::finish`] returns whether it is complete.
+    pub fn take_output(&mut self) -> io::Result<File> {
+        let output = self.process.stdout.take();
+        Ok(output
+            .ok_or(io::ErrorKind::NotConnected)?
+            .into_owned_fd()?
+            .into())
+    }
+
+    /// The next data of the response; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        if let Some(output) = &mut self.process.stdout {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES_MAX);
+            let read = output.read_buf(&mut chunk).await;
+            if read.map_err(|error| self.failed(error.into()))? > 0 {
+                return Ok(Some(chunk));
+            }
+        }
+        self.finish().await.map(|()| None)
+    }
+
+    /// Waits for the end of the request.
+    pub async fn finish(&mut self) -> Result<(), Error> {
+        drop(self.process.stdin.take());
+        let mut text = Vec::new();
+        if let Some(errors) = self.process.stderr.take() {
+            let read = errors.take(ERROR_BYTES_MAX).read_to_end(&mut text).await;
+            read.map_err(|error| self.failed(error.into()))?;
+        }
+        let status = self.process.wait().await;
+        let status = status.map_err(|error| self.failed(error.into()))?;
+        if status.success() {
+            return Ok(());
+        }
+        let error = serde_json::from_slice(&text).unwrap_or_else(|_| {
+            let text = String::from_utf8_lossy(&text);
+            FileError::Failed(format!("the process failed: {status} {text}"))
+        });
+        Err(self.failed(error))
+    }
+
+    fn failed(&self, source: FileError) -> Error {
+        let id = self.id.clone();
+        match source {
+            FileError::EarlierVersion => Error::EarlierVersion(id),
+            source => Error::Files { id, source },
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The shim program.
+
+use super::Error;
+use fd_socket::{ProgramSource, SealedProgram};
+use files::failed_to;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// Name of the shim's executable file.
+const FILE_NAME: &str = "swarm-shim";
+
+/// Maximum number of bytes of the program's error output in an error.
+const REASON_BYTES_MAX: usize = 1000;
+
+#[derive(Debug)]
+pub(super) struct ShimProgram(SealedProgram);
+
+impl ShimProgram {
+    pub(super) fn load(source: &ProgramSource) -> Result<Self, Error> {
+        let path = source.path(FILE_NAME);
+        let path = path.map_err(failed_to("find the running executable", "/proc/self/exe"))?;
+        let copy = SealedProgram::copy(FILE_NAME, &path);
+        Ok(Self(copy.map_err(failed_to("load the shim from", &path))?))
+    }
+
+    /// Path for executing the copy, see [`SealedProgram::path`].
+    pub(super) fn path(&self) -> PathBuf {
+        self.0.path()
+    }
+
+    /// Command that runs the program for something other than a container.
+    pub(super) fn command(&self, option: &str, dir: &Path) -> Command {
+        let mut command = Command::new(self.path());
+        command.arg0(FILE_NAME).arg(option).arg(dir).env_clear();
+        command
+    }
+
+    /// Runs the program for something other than a container, and waits for its end. Returns its error
+    /// output if it fails.
+    pub(super) fn run(&self, option: &str, dir: &Path, rest: &[String]) -> Result<(), String> {
+        let output = self
+            .command(option, dir)
+            .args(rest)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .output()
+            .map_err(|error| error.to_string())?;
+        if output.status.success() {
+            return Ok(());
+        }
+        let words = &output.stderr[..output.stderr.len().min(REASON_BYTES_MAX)];
+        match String::from_utf8_lossy(words).trim_end() {
+            "" => Err(output.status.to_string()),
+            words => Err(words.to_owned()),
+        }
+    }
+}

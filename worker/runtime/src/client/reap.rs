@@ -1,0 +1,143 @@
+//! Cleans up after a shim that has died, and determines the container's exit status. Blocking.
+
+use super::Error;
+use super::shared::Shared;
+use crate::cgroup::Cgroup;
+use crate::error::{RuntimeError, Step};
+use crate::state::{
+    self, ContainerProcesses, EXIT_FILE, ExitStatus, Process, SHIM_LOG_FILE, STATE_FILE,
+};
+use files::failed_to;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+/// Maximum length of the quoted shim log in bytes.
+const CRASH_REPORT_BYTES_MAX: usize = 2000;
+
+/// Time limit for a killed process, or a shim that has closed its socket, to exit.
+const END_MAX: Timespec = Timespec {
+    tv_sec: 2,
+    tv_nsec: 0,
+};
+
+/// Returns the exit status of a container whose shim has exited. If the shim did not record it,
+/// kills the remaining processes, removes the cgroups and records [`Step::ShimDied`].
+///
+/// A shim that is running but does not respond is an error, because its container must keep
+/// running.
+pub(super) fn settle(shared: &Shared, id: &str, dir: &Path) -> Result<ExitStatus, Error> {
+    let failed = |fault| Error::Fault {
+        id: id.to_owned(),
+        fault,
+    };
+    if let Some(status) = state::read::<ExitStatus>(dir, EXIT_FILE).map_err(failed)? {
+        if status.is_of_dead_shim() {
+            // The process that recorded it may still be cleaning up. The container has only exited
+            // after that.
+            clear_processes(shared, id, dir).map_err(failed)?;
+        }
+        return Ok(status);
+    }
+    // Without a readable state the closed socket is the only information.
+    if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE)
+        && let Some(shim) = open(state.shim)
+        && !ends_soon(&shim)
+    {
+        let error = io::Error::new(
+            io::ErrorKind::ConnectionReset,
+            "it is running but does not respond",
+        );
+        return Err(failed_to("communicate with the shim of", dir)(error).into());
+    }
+    // The shim may have recorded the exit status last.
+    if let Some(status) = state::read(dir, EXIT_FILE).map_err(failed)? {
+        return Ok(status);
+    }
+    let lost = io::Error::other("it has exited, and its container with it");
+    let fault = RuntimeError::refuse(Step::ShimDied, id, crash_report(dir, &lost));
+    let status = ExitStatus::of_fault(fault, crate::syscall::now_ns());
+    // Recorded before the cleanup, so that a shim that is still starting notices it (it checks
+    // after creating its container). A full disk must not prevent the exit: the next caller tries
+    // again.
+    let first = state::write_first(dir, EXIT_FILE, &status).unwrap_or(true);
+    clear_processes(shared, id, dir).map_err(failed)?;
+    if first {
+        return Ok(status);
+    }
+    let written = state::read(dir, EXIT_FILE).map_err(failed)?;
+    Ok(written.unwrap_or(status))
+}
+
+/// Waits until the shim of an exited container has ended, and removes what it has left except files.
+pub(super) fn finish(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error> {
+    if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE)
+        && let Some(shim) = open(state.shim)
+    {
+        // Clients receive the exit status before it ends.
+        ends_soon(&shim);
+    }
+    clear_processes(shared, id, dir).map_err(|fault| Error::Fault {
+        id: id.to_owned(),
+        fault,
+    })
+}
+
+/// Removes everything of a container whose shim has exited.
+pub(super) fn clear(shared: &Shared, id: &str, dir: &Path) -> Result<(), Error> {
+    clear_processes(shared, id, dir).map_err(|fault| Error::Fault {
+        id: id.to_owned(),
+        fault,
+    })?;
+    shared.trash.discard(dir);
+    Ok(())
+}
+
+fn clear_processes(shared: &Shared, id: &str, dir: &Path) -> Result<(), RuntimeError> {
+    // An unreadable state file must not keep the cgroup's processes alive.
+    if let Ok(Some(state)) = state::read::<ContainerProcesses>(dir, STATE_FILE) {
+        kill(state.shim);
+        kill(state.init);
+    }
+    if let Some(cgroup) = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)? {
+        cgroup.kill()?;
+        cgroup.remove()?;
+    }
+    Ok(())
+}
+
+/// Opens a pidfd of a recorded process, if it still exists. The descriptor is opened first, so that
+/// it refers to the verified process.
+fn open(process: Process) -> Option<OwnedFd> {
+    let pid = Pid::from_raw(process.pid)?;
+    let descriptor = pidfd_open(pid, PidfdFlags::empty()).ok()?;
+    process.exists().then_some(descriptor)
+}
+
+/// Kills a process and waits for its exit.
+fn kill(process: Process) {
+    if let Some(descriptor) = open(process) {
+        // It may exit in between. An unkillable process is reported by its cgroup.
+        let _ = pidfd_send_signal(&descriptor, Signal::KILL);
+        ends_soon(&descriptor);
+    }
+}
+
+/// Whether a process has exited, or exits within [`END_MAX`]. A zombie counts as exited.
+fn ends_soon(descriptor: &OwnedFd) -> bool {
+    let mut watched = [PollFd::new(descriptor, PollFlags::IN)];
+    poll(&mut watched, Some(&END_MAX)).is_ok_and(|count| count > 0)
+}
+
+/// Returns the shim's log, or the error if there is none.
+pub(super) fn crash_report(dir: &Path, error: &io::Error) -> String {
+    match std::fs::read(dir.join(SHIM_LOG_FILE)) {
+        Ok(words) if !words.is_empty() => {
+            let words = &words[..words.len().min(CRASH_REPORT_BYTES_MAX)];
+            String::from_utf8_lossy(words).trim_end().to_owned()
+        }
+        Ok(_) | Err(_) => error.to_string(),
+    }
+}

@@ -1,0 +1,545 @@
+//! Creates and finds containers.
+
+use super::connection::Connection;
+use super::container::Container;
+use super::program::ShimProgram;
+use super::shared::{Shared, blocking};
+use super::statistics::ContainerStatistics;
+use super::trash::Trash;
+use super::{Error, reap, selinux, statistics, user_namespaces};
+use crate::apparmor;
+use crate::cgroup::{Cgroup, Hierarchies, Unsupported, Usage};
+use crate::control::{self, Reply};
+use crate::error::{RuntimeError, Step};
+use crate::rootfs::{ContentFile, content_mount};
+use crate::secrets::ContainerSecrets;
+use crate::selinux::{Policy, is_enabled};
+use crate::shim::make_upper;
+use crate::spec::RuntimeSpec;
+use crate::state::{
+    self, CGROUP_FILE, EXIT_FILE, ExitStatus, MADE_FILE, SHIM_LOG_FILE, SOCKET_FILE, STATE_FILE,
+    ShimConfig, UPPER_DIR, WORK_DIR,
+};
+use crate::user_namespace::IdRange;
+use fd_socket::ProgramSource;
+use files::failed_to;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::net::UnixStream as BlockingUnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::{Arc, Mutex};
+
+/// Longest container ID, which names a directory and a cgroup.
+const ID_BYTES_MAX: usize = 64;
+/// Longest name of a directory.
+const CGROUP_NAME_BYTES_MAX: usize = 255;
+
+/// Options of a [`Runtime`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RuntimeOptions {
+    pub shim: ProgramSource,
+    /// Directory with one subdirectory per container, created with mode 0700. Its file system must
+    /// support overlayfs upper layers.
+    pub state_dir: PathBuf,
+    /// Parent cgroup of the containers, relative to the root of each hierarchy. Nodes on the same
+    /// machine need different ones.
+    pub cgroup_parent: String,
+    /// Host IDs of the containers' users. Without them, containers use the user namespace of the host.
+    pub userns_remap: Option<IdRange>,
+    /// Whether containers have SELinux labels, if the node supports them.
+    pub selinux_enabled: bool,
+}
+
+/// Creates and finds containers. Clones share all state.
+#[derive(Debug, Clone)]
+pub struct Runtime {
+    shared: Arc<Shared>,
+}
+
+impl Runtime {
+    /// Loads the shim, creates the state directory and finds the cgroup hierarchies. Blocks for a
+    /// few milliseconds.
+    pub fn new(options: RuntimeOptions) -> Result<Self, Error> {
+        let RuntimeOptions {
+            shim,
+            state_dir,
+            cgroup_parent,
+            userns_remap: ids,
+            selinux_enabled,
+        } = options;
+        if cgroup_parent.is_empty() || !cgroup_parent.split('/').all(is_valid_id) {
+            return Err(Error::InvalidId(cgroup_parent));
+        }
+        files::create_private_dir(&state_dir)
+            .map_err(failed_to("create the state directory", &state_dir))?;
+        let state_dir = state_dir
+            .canonicalize()
+            .map_err(failed_to("resolve the state directory", &state_dir))?;
+        let hierarchies = Hierarchies::detect().map_err(|fault| Error::Fault {
+            id: String::from("-"),
+            fault,
+        })?;
+        let program = Arc::new(ShimProgram::load(&shim)?);
+        let runtime = Self {
+            shared: Arc::new(Shared {
+                trash: Trash::open(&state_dir, Arc::clone(&program))?,
+                program,
+                state_dir,
+                cgroup_parent,
+                other_parents: Mutex::default(),
+                ids,
+                selinux: selinux_enabled.then(selinux::load_policy).flatten(),
+                hierarchies,
+            }),
+        };
+        for id in runtime.list()? {
+            if let Ok(parent) = std::fs::read_to_string(runtime.shared.dir(&id).join(CGROUP_FILE)) {
+                runtime.shared.note_parent(parent);
+            }
+        }
+        if let Some(ids) = ids {
+            let Shared {
+                program,
+                trash,
+                state_dir,
+                ..
+            } = &*runtime.shared;
+            user_namespaces::check(program, trash, state_dir, ids)?;
+        }
+        if apparmor::is_profile_missing() {
+            tracing::warn!(
+                "containers run without AppArmor, because the profile is not loaded: run \
+                 `apparmor_parser -r /etc/apparmor.d/swarmd-container`"
+            );
+        }
+        // A previous daemon may have crashed while containers were paused.
+        runtime.pause(false);
+        Ok(runtime)
+    }
+
+    /// Directory with the files of a container that differ from its image.
+    pub fn files_dir(&self, id: &str) -> PathBuf {
+        self.shared.dir(id).join(UPPER_DIR)
+    }
+
+    /// Host IDs of the users in new containers, if these have user namespaces.
+    pub fn ids(&self) -> Option<IdRange> {
+        self.shared.ids
+    }
+
+    /// Whether containers have no SELinux labels although the node has a policy.
+    pub fn lacks_selinux_labels(&self) -> bool {
+        self.shared.selinux.is_none() && is_enabled()
+    }
+
+    /// Creates a read-only in-memory file system with these files for a container. Blocks.
+    pub fn content_mount(&self, files: &[ContentFile<'_>]) -> Result<OwnedFd, RuntimeError> {
+        let label = self.shared.selinux.as_ref().map(Policy::shared);
+        content_mount(files, self.shared.ids, label.as_deref())
+    }
+
+    /// Creates a container up to the execution of its program.
+    ///
+    /// Its namespaces exist afterwards (`/proc/PID/ns/net` of [`Container::pid`]). On errors
+    /// nothing remains. If the future is dropped, the container may still be created:
+    /// [`Self::attach`] finds it.
+    pub async fn create(&self, id: &str, spec: &RuntimeSpec) -> Result<Container, Error> {
+        self.create_with(id, spec, ContainerSecrets::default())
+            .await
+    }
+
+    /// Like [`Self::create`], with secrets.
+    pub async fn create_with(
+        &self,
+        id: &str,
+        spec: &RuntimeSpec,
+        private: ContainerSecrets,
+    ) -> Result<Container, Error> {
+        self.launch(id, spec, private, false).await
+    }
+
+    /// Creates the files of a container that has not run yet. It counts as exited until
+    /// [`Self::restart`]. Blocks.
+    pub fn make_files(&self, id: &str, spec: &RuntimeSpec) -> Result<Container, Error> {
+        check_names(id, spec)?;
+        let dir = self.shared.make_files(&self.shared.config(id, spec));
+        if let Err(error) = dir {
+            self.shared.trash.discard(&self.shared.dir(id));
+            return Err(error);
+        }
+        Ok(Container::new(Arc::clone(&self.shared), id, 0))
+    }
+
+    /// Checks the limits of a container without changing it. Returns those that have no effect on this
+    /// node. Blocks.
+    pub fn try_limits(&self, id: &str, spec: &RuntimeSpec) -> Result<BTreeSet<Unsupported>, Error> {
+        check_names(id, spec)?;
+        let parent = match spec.cgroup_parent.as_str() {
+            "" => &self.shared.cgroup_parent,
+            parent => parent,
+        };
+        let (hierarchies, name) = (&self.shared.hierarchies, format!("trial-{id}"));
+        Cgroup::try_limits(hierarchies, parent, &name, &spec.resources).map_err(|fault| {
+            Error::Fault {
+                id: id.to_owned(),
+                fault,
+            }
+        })
+    }
+
+    /// Like [`Self::create_with`] for a container that has exited, with its files and logs. They also remain
+    /// after an error.
+    pub async fn restart(
+        &self,
+        id: &str,
+        spec: &RuntimeSpec,
+        private: ContainerSecrets,
+    ) -> Result<Container, Error> {
+        self.launch(id, spec, private, true).await
+    }
+
+    /// Starts the shim of a container in a new directory, or in that of earlier runs.
+    async fn launch(
+        &self,
+        id: &str,
+        spec: &RuntimeSpec,
+        private: ContainerSecrets,
+        has_files: bool,
+    ) -> Result<Container, Error> {
+        check_names(id, spec)?;
+        let dir = self.shared.dir(id);
+        let (shared, name, spec) = (Arc::clone(&self.shared), id.to_owned(), spec.clone());
+        let started = blocking(move || {
+            let config = shared.config(&name, &spec);
+            let dir = match has_files {
+                true => shared.reuse_dir(&config)?,
+                false => shared.make_dir(&config)?,
+            };
+            shared.start_shim(&dir, &private, &config)
+        });
+        let response = match started.await {
+            Ok(socket) => first_response(socket).await,
+            Err(Error::Exists(id)) => return Err(Error::Exists(id)),
+            Err(error) => {
+                self.discard(id, dir, has_files).await;
+                return Err(error);
+            }
+        };
+        let fault = match response {
+            Ok(Reply::State { pid, .. }) => {
+                return Ok(Container::new(Arc::clone(&self.shared), id, pid));
+            }
+            Ok(Reply::Failed { fault }) => fault,
+            Ok(
+                other @ (Reply::Done
+                | Reply::Exited { .. }
+                | Reply::Executed { .. }
+                | Reply::Attached { .. }
+                | Reply::Disconnected),
+            ) => RuntimeError::refuse(Step::Shim, id, format!("unexpected response {other:?}")),
+            Err(error) => RuntimeError::refuse(Step::Shim, id, reap::crash_report(&dir, &error)),
+        };
+        self.discard(id, dir, has_files).await;
+        Err(Error::Fault {
+            id: id.to_owned(),
+            fault,
+        })
+    }
+
+    /// Finds an existing container, also of a previous daemon; `None` if there is none.
+    ///
+    /// If its shim has died, this cleans up first and returns the container as exited with
+    /// [`Step::ShimDied`].
+    pub async fn attach(&self, id: &str) -> Result<Option<Container>, Error> {
+        if !is_valid_id(id) {
+            return Err(Error::InvalidId(id.to_owned()));
+        }
+        let dir = self.shared.dir(id);
+        if !dir.join(MADE_FILE).exists() {
+            return Ok(None);
+        }
+        let pid = match state::read::<state::ContainerProcesses>(&dir, state::STATE_FILE) {
+            Ok(Some(state)) => state.init.pid,
+            Ok(None) | Err(_) => 0,
+        };
+        let container = Container::new(Arc::clone(&self.shared), id, pid);
+        container.finish_if_orphaned().await?;
+        Ok(Some(container))
+    }
+
+    /// The IDs of all containers with a directory, in any order.
+    pub fn list(&self) -> Result<Vec<String>, Error> {
+        let state_dir = &self.shared.state_dir;
+        let failed = || failed_to("list containers in", state_dir);
+        let mut ids = Vec::new();
+        for entry in std::fs::read_dir(state_dir).map_err(failed())? {
+            let entry = entry.map_err(failed())?;
+            if entry.path().join(MADE_FILE).exists()
+                && let Ok(id) = entry.file_name().into_string()
+            {
+                ids.push(id);
+            }
+        }
+        Ok(ids)
+    }
+
+    /// Removes incomplete directories of a previous daemon. Must be called before containers are
+    /// created. Blocks.
+    pub fn remove_unfinished(&self) -> Result<(), Error> {
+        let state_dir = &self.shared.state_dir;
+        let failed = || failed_to("list containers in", state_dir);
+        for entry in std::fs::read_dir(state_dir).map_err(failed())? {
+            let entry = entry.map_err(failed())?;
+            let is_container = entry.file_name().to_str().is_some_and(is_valid_id);
+            if is_container && !entry.path().join(MADE_FILE).exists() {
+                self.shared.trash.discard(&entry.path());
+            }
+        }
+        Ok(())
+    }
+
+    /// Kills the processes of a container that is still being created, for example because a volume
+    /// does not respond. Its creation fails then. Blocks.
+    pub fn interrupt(&self, id: &str) -> Result<(), Error> {
+        let shared = &self.shared;
+        let killed = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)
+            .and_then(|cgroup| cgroup.map_or(Ok(()), |cgroup| cgroup.kill()));
+        killed.map_err(|fault| Error::Fault {
+            id: id.to_owned(),
+            fault,
+        })
+    }
+
+    /// Pauses or resumes all containers. Best effort.
+    pub fn pause(&self, is_paused: bool) {
+        let Shared {
+            hierarchies,
+            cgroup_parent,
+            ..
+        } = &*self.shared;
+        if let Err(fault) = hierarchies.freeze_parent(cgroup_parent, is_paused) {
+            tracing::warn!(%fault, is_paused, "failed to pause or resume the containers");
+        }
+    }
+
+    /// Resource usage of the containers, by ID. Blocks.
+    pub fn usage(&self) -> Result<BTreeMap<String, Usage>, Error> {
+        let hierarchies = &self.shared.hierarchies;
+        let usage = self.shared.by_container(|parent| hierarchies.usage(parent));
+        usage.map_err(|fault| Error::Fault {
+            id: String::from("-"),
+            fault,
+        })
+    }
+
+    /// Resource usage, limits and traffic of the running containers, by ID. Blocks.
+    pub fn statistics(&self) -> Result<BTreeMap<String, ContainerStatistics>, Error> {
+        statistics::read(&self.shared).map_err(|fault| Error::Fault {
+            id: String::from("-"),
+            fault,
+        })
+    }
+
+    /// Removes the parent cgroup of the containers if it is empty, for a node that leaves.
+    pub fn remove_cgroup_parent(&self) -> Result<(), Error> {
+        self.shared
+            .hierarchies
+            .remove_parent(&self.shared.cgroup_parent)
+            .map_err(|fault| Error::Fault {
+                id: String::from("-"),
+                fault,
+            })
+    }
+
+    /// Removes a container that was not created, unless it has files of an earlier run.
+    async fn discard(&self, id: &str, dir: PathBuf, has_files: bool) {
+        let (shared, name) = (Arc::clone(&self.shared), id.to_owned());
+        let cleared = blocking(move || match has_files {
+            true => reap::settle(&shared, &name, &dir).map(drop),
+            false => reap::clear(&shared, &name, &dir),
+        });
+        let cleared = cleared.await;
+        if let Err(error) = cleared {
+            tracing::warn!(container = id, %error, "failed to remove a container that did not start");
+        }
+    }
+}
+
+impl Shared {
+    /// The configuration for a new shim.
+    fn config(&self, id: &str, spec: &RuntimeSpec) -> ShimConfig {
+        let mut config = ShimConfig {
+            id: id.to_owned(),
+            cgroup_parent: match spec.cgroup_parent.as_str() {
+                "" => self.cgroup_parent.clone(),
+                parent => parent.to_owned(),
+            },
+            ids: self.ids.filter(|_| !spec.without_user_namespace),
+            selinux: None,
+            spec: spec.clone(),
+        };
+        let policy = self.selinux.as_ref();
+        config.selinux = policy.map(|it| selinux::labels(it, &config, &self.state_dir));
+        config
+    }
+
+    fn make_dir(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
+        let dir = self.make_empty_dir(config)?;
+        std::fs::write(dir.join(MADE_FILE), "").map_err(failed_to("mark", &dir))?;
+        Ok(dir)
+    }
+
+    fn make_empty_dir(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
+        let dir = self.dir(&config.id);
+        match std::fs::DirBuilder::new().mode(0o700).create(&dir) {
+            Ok(()) => {}
+            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
+                return Err(Error::Exists(config.id.clone()));
+            }
+            Err(error) => return Err(failed_to("create", dir)(error).into()),
+        }
+        let parent = &config.spec.cgroup_parent;
+        if !parent.is_empty() {
+            let written = std::fs::write(dir.join(CGROUP_FILE), parent);
+            written.map_err(failed_to("write the cgroup of", &dir))?;
+            self.note_parent(parent.clone());
+        }
+        Ok(dir)
+    }
+
+    /// Creates the directory of a container that can start again.
+    fn make_files(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
+        let failed = |fault| Error::Fault {
+            id: config.id.clone(),
+            fault,
+        };
+        let dir = self.make_empty_dir(config)?;
+        make_upper(&dir, config).map_err(failed)?;
+        state::write(&dir, EXIT_FILE, &ExitStatus::default()).map_err(failed)?;
+        std::fs::write(dir.join(MADE_FILE), "").map_err(failed_to("mark", &dir))?;
+        Ok(dir)
+    }
+
+    /// Prepares the directory of an exited container for another run.
+    fn reuse_dir(&self, config: &ShimConfig) -> Result<PathBuf, Error> {
+        let dir = self.dir(&config.id);
+        if !dir.join(MADE_FILE).exists() {
+            // The machine has crashed before the files were on disk.
+            self.trash.discard(&dir);
+            self.make_files(config)?;
+        }
+        reap::finish(self, &config.id, &dir)?;
+        // Overlayfs rejects that of a layer that was never synced.
+        let work = dir.join(WORK_DIR);
+        files::remove_tree(&work).map_err(failed_to("remove", &work))?;
+        // Without an exit status, the next daemon would search for the shim.
+        for file in [SHIM_LOG_FILE, SOCKET_FILE, STATE_FILE, EXIT_FILE] {
+            let path = dir.join(file);
+            files::remove(&path).map_err(failed_to("remove", &path))?;
+        }
+        Ok(dir)
+    }
+
+    /// Starts the shim and waits until it has detached. Returns the socket to it.
+    fn start_shim(
+        &self,
+        dir: &Path,
+        private: &ContainerSecrets,
+        config: &ShimConfig,
+    ) -> Result<BlockingUnixStream, Error> {
+        let failed = || failed_to("start the shim of", dir);
+        let (ours, theirs) = BlockingUnixStream::pair().map_err(failed())?;
+        let status = Command::new(self.program.path())
+            .arg0("swarm-shim")
+            .arg(dir)
+            .env_clear()
+            .stdin(Stdio::from(OwnedFd::from(theirs)))
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .status()
+            .map_err(failed())?;
+        if !status.success() {
+            return Err(failed()(std::io::Error::other(status.to_string())).into());
+        }
+        // The log of a shim that has died is more informative.
+        let sent = private
+            .send(&ours)
+            .and_then(|()| (&ours).write_all(&control::line(config)));
+        if let Err(error) = sent {
+            tracing::debug!(dir = %dir.display(), %error, "failed to send the configuration to the shim");
+        }
+        Ok(ours)
+    }
+}
+
+async fn first_response(socket: BlockingUnixStream) -> std::io::Result<Reply> {
+    socket.set_nonblocking(true)?;
+    Connection::new(tokio::net::UnixStream::from_std(socket)?)
+        .response()
+        .await
+}
+
+/// Checks the names that become parts of paths.
+fn check_names(id: &str, spec: &RuntimeSpec) -> Result<(), Error> {
+    if !is_valid_id(id) {
+        return Err(Error::InvalidId(id.to_owned()));
+    }
+    let parent = &spec.cgroup_parent;
+    match parent.is_empty() || parent.split('/').all(is_cgroup_name) {
+        true => Ok(()),
+        false => Err(Error::InvalidCgroup(parent.clone())),
+    }
+}
+
+/// Whether a name is valid for a cgroup. Those of systemd contain many characters.
+fn is_cgroup_name(name: &str) -> bool {
+    let is_special = name.starts_with('.') || name.chars().any(char::is_control);
+    (1..=CGROUP_NAME_BYTES_MAX).contains(&name.len()) && !is_special
+}
+
+/// Whether an ID is valid as directory and cgroup name.
+fn is_valid_id(id: &str) -> bool {
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    (1..=ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(fits) && !id.starts_with('.')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{is_cgroup_name, is_valid_id};
+
+    #[test]
+    fn cgroups_cannot_lead_outside() {
+        for (parent, valid) in [
+            ("tenant.slice/tenant-a.slice", true),
+            ("user@1000.service", true),
+            ("../a", false),
+            ("a//b", false),
+            ("a\n", false),
+        ] {
+            assert_eq!(parent.split('/').all(is_cgroup_name), valid, "{parent}");
+        }
+    }
+
+    #[test]
+    fn ids_cannot_contain_paths() {
+        for (id, valid) in [
+            ("a", true),
+            ("task-1.x_Y", true),
+            ("", false),
+            (".", false),
+            ("..", false),
+            (".hidden", false),
+            ("a/b", false),
+            ("a b", false),
+            ("ä", false),
+            (&"x".repeat(64), true),
+            (&"x".repeat(65), false),
+        ] {
+            assert_eq!(is_valid_id(id), valid, "{id}");
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Checks whether containers can have user namespaces.
+
+use super::Error;
+use super::program::ShimProgram;
+use super::trash::Trash;
+use crate::shim::CHECK_USER_NAMESPACES;
+use crate::user_namespace::IdRange;
+use files::failed_to;
+use std::path::Path;
+
+/// Directory for the check. Container IDs never start with a dot.
+const DIR: &str = ".user-namespace";
+
+/// Checks that the kernel and the file system of the containers support user namespaces, and that no
+/// user of the host controls their IDs. Blocks.
+pub(super) fn check(
+    program: &ShimProgram,
+    trash: &Trash,
+    state_dir: &Path,
+    ids: IdRange,
+) -> Result<(), Error> {
+    for file in ["/etc/subuid", "/etc/subgid"] {
+        let subordinate_ids = std::fs::read_to_string(file).unwrap_or_default();
+        if let Some(owner) = ids.other_owner(&subordinate_ids) {
+            let reason = format!("the IDs {ids} overlap with those of {owner} in {file}");
+            return Err(Error::UserNamespaces { reason });
+        }
+    }
+    let dir = state_dir.join(DIR);
+    // A previous daemon may have crashed.
+    trash.discard(&dir);
+    std::fs::create_dir(&dir).map_err(failed_to("create", &dir))?;
+    let checked = program.run(CHECK_USER_NAMESPACES, &dir, &[ids.to_string()]);
+    trash.discard(&dir);
+    checked.map_err(|problem| Error::UserNamespaces {
+        reason: format!(
+            "{problem} (they require Linux 5.19, and a file system with idmapped mounts such as ext4, \
+             XFS or Btrfs)"
+        ),
+    })
+}

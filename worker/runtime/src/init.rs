@@ -1,0 +1,352 @@
+//! Setup of a container in its init process, before the program is executed.
+//!
+//! The process is a single-threaded copy of the shim in new namespaces. It configures the
+//! container, reports that it is ready, waits for the start request, and executes the program. Its
+//! socket closes on execution: if no error arrives before that, the start succeeded.
+
+pub(crate) mod enter_container;
+mod environment;
+mod exec;
+mod pid1;
+mod privilege;
+
+pub(crate) use environment::hostname;
+
+use crate::apparmor;
+use crate::cgroup::Hierarchies;
+use crate::container_root::{ContainerRoot, Leaf};
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::rootfs::{self, Rootfs};
+use crate::secrets::ContainerSecrets;
+use crate::selinux;
+use crate::spec::{Namespace, RuntimeSpec};
+use crate::state::ShimConfig;
+use crate::syscall;
+use crate::user::{self, User};
+use crate::user_namespace::{UserNamespace, host_id};
+use rustix::fs::{CWD, Mode, OFlags, fchown, openat};
+use rustix::io::Errno;
+use rustix::process::{Gid, Uid, setsid, umask};
+use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout, stderr, stdin, stdout};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use serde::{Deserialize, Serialize};
+use std::io::Write;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+use types::container_spec::Sysctl;
+
+/// Messages to the shim of a process that is about to execute a program in the container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Message {
+    /// The container has a terminal, whose descriptor comes with this message.
+    Terminal,
+    /// Everything is ready for executing the program.
+    Ready,
+    /// PID of the process that executes the program, if that is another one.
+    Program { pid: i32 },
+    /// The program was not executed, and the process exits.
+    Failed(RuntimeError),
+}
+
+/// Sent by the shim after it has added the process to the cgroups.
+pub(crate) const ADMITTED: u8 = b'a';
+/// Sent by the shim to execute the program.
+pub(crate) const GO: u8 = b'g';
+
+/// Longest message in bytes; an error contains at most a path or two.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 10;
+
+/// State of the init process.
+pub(crate) struct Init<'a> {
+    pub(crate) config: &'a ShimConfig,
+    pub(crate) private: &'a ContainerSecrets,
+    pub(crate) hierarchies: &'a Hierarchies,
+    /// File systems of volumes, mounted by the shim.
+    pub(crate) file_systems: &'a [OwnedFd],
+    /// The user namespace, if the container has its own.
+    pub(crate) user_namespace: Option<&'a UserNamespace>,
+    /// Socket to the shim, with message boundaries; closes on execution.
+    pub(crate) channel: OwnedFd,
+    /// Standard input, if it stays open.
+    pub(crate) stdin: Option<OwnedFd>,
+    pub(crate) stdout: OwnedFd,
+    pub(crate) stderr: OwnedFd,
+}
+
+/// Standard input of a program.
+enum Input<'a> {
+    Null,
+    /// The pipe or terminal that is already connected.
+    Connected,
+    /// A terminal, which is also its output.
+    Terminal(&'a OwnedFd),
+}
+
+impl Init<'_> {
+    /// Executes the program, or reports the error and exits.
+    pub(crate) fn run(self) -> ! {
+        let fault = match self.become_program() {
+            Ok(never) => match never {},
+            Err(fault) => fault,
+        };
+        report(&self.channel, fault);
+        syscall::exit_now(127)
+    }
+
+    fn become_program(&self) -> Result<std::convert::Infallible> {
+        let spec = &self.config.spec;
+        if let Some(namespace) = self.user_namespace {
+            namespace.own_new_files()?;
+        }
+        syscall::die_with_parent().during(Step::Clone, "parent death signal")?;
+        let output = [&self.stdout, &self.stderr];
+        let secrets = self.private.mounts.iter().map(|given| &given.mount);
+        let namespaces = self.user_namespace.into_iter();
+        let namespaces = namespaces.flat_map(UserNamespace::descriptors);
+        let kept = secrets.chain(self.file_systems).chain(namespaces);
+        close_inherited(&self.channel, self.stdin.as_ref(), output, kept)?;
+        setsid().during(Step::Clone, "session")?;
+        apparmor::confine_next_program(spec)?;
+        selinux::confine_next_program(self.config.selinux.as_ref())?;
+        self.enter_namespaces()?;
+        umask(Mode::from_raw_mode(0o022));
+        let mut rootfs = rootfs::enter(
+            self.config,
+            self.hierarchies,
+            self.private,
+            self.file_systems,
+            self.user_namespace,
+        )?;
+        if let Some(terminal) = &rootfs.terminal {
+            send(
+                &self.channel,
+                &Message::Terminal,
+                &[terminal.controller.as_fd()],
+            )?;
+        }
+        let hostname = self.set_hostname()?;
+        write_sysctls(&rootfs, spec)?;
+        write_oom_score(&rootfs, spec)?;
+        let user = user::find(&rootfs.root, spec)?;
+        rootfs
+            .root
+            .ensure(Step::Cwd, working_directory(spec), Leaf::Directory)?;
+        let program = exec::Program::new(
+            spec,
+            environment::complete(spec, &self.private.env, &hostname, &user.home),
+        )?;
+        wait_for(&self.channel, ADMITTED)?;
+        privilege::new_cgroup_namespace()?;
+        rootfs::show_cgroups(&mut rootfs, self.config)?;
+        rootfs::protect(&rootfs, self.config)?;
+        let terminal = rootfs.terminal.take();
+        let input = match (&terminal, &self.stdin) {
+            (Some(terminal), _) => Input::Terminal(&terminal.device),
+            (None, Some(_)) => Input::Connected,
+            (None, None) => Input::Null,
+        };
+        drop(rootfs);
+        prepare_process(&user, self.config)?;
+        if let Some(namespace) = self.user_namespace {
+            namespace.enter()?;
+        }
+        become_user(&user, spec, &input)?;
+        drop(terminal);
+        // Set again, because the kernel resets it when the user changes.
+        syscall::die_with_parent().during(Step::Clone, "parent death signal")?;
+        let keep = [stdin(), stdout(), stderr(), self.channel.as_fd()];
+        syscall::close_all_but(&keep).during(Step::Exec, "descriptors")?;
+        send(&self.channel, &Message::Ready, &[])?;
+        wait_for(&self.channel, GO)?;
+        if spec.init {
+            return pid1::run_as_child(&self.channel, &program);
+        }
+        Err(program.execute())
+    }
+
+    fn enter_namespaces(&self) -> Result<()> {
+        if let Namespace::Join(path) = &self.config.spec.ipc {
+            let entered = join(path, LinkNameSpaceType::InterProcessCommunication);
+            entered.during(Step::Clone, path.display())?;
+        }
+        match &self.config.spec.network {
+            Namespace::Own => {
+                // Without a user namespace, the process was created in a new network namespace.
+                let entered = self
+                    .user_namespace
+                    .map_or(Ok(()), UserNamespace::enter_network);
+                entered
+                    .and_then(|()| syscall::loopback_up())
+                    .during(Step::Network, "bring up lo")
+            }
+            Namespace::Host => Ok(()),
+            Namespace::Join(path) => {
+                join(path, LinkNameSpaceType::Network).during(Step::Network, path.display())
+            }
+        }
+    }
+
+    fn set_hostname(&self) -> Result<String> {
+        let (name, spec) = (hostname(self.config), &self.config.spec);
+        let is_of_host = spec.hostname.is_empty() && spec.network == Namespace::Host;
+        if is_of_host || spec.shares_hostname {
+            return Ok(name);
+        }
+        rustix::system::sethostname(name.as_bytes()).during(Step::Hostname, &name)?;
+        Ok(name)
+    }
+}
+
+/// Enters a namespace of another container.
+fn join(path: &Path, kind: LinkNameSpaceType) -> rustix::io::Result<()> {
+    let namespace = openat(CWD, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
+    move_into_link_name_space(namespace.as_fd(), Some(kind))
+}
+
+/// Sends a message to the shim.
+fn send(channel: &OwnedFd, message: &Message, descriptors: &[BorrowedFd<'_>]) -> Result<()> {
+    let bytes = serde_json::to_vec(message).expect("these types are always valid JSON");
+    fd_socket::send(channel, &bytes, descriptors)
+        .during(Step::Shim, "report to the shim")
+        .map(drop)
+}
+
+/// Reports why the program was not executed. Returns the corresponding exit code.
+fn report(channel: &OwnedFd, fault: RuntimeError) -> i32 {
+    let code = fault.exit_code();
+    // The shim may have exited.
+    let _ = send(channel, &Message::Failed(fault), &[]);
+    code
+}
+
+/// Connects the output and closes what else a copy of the shim has inherited, except the channel and
+/// the given mounts and namespaces. Comes before any lookup of a path that the container controls,
+/// because that path could lead through a descriptor of the host (CVE-2024-21626).
+fn close_inherited<'a>(
+    channel: &'a OwnedFd,
+    input: Option<&OwnedFd>,
+    [out, err]: [&OwnedFd; 2],
+    kept: impl Iterator<Item = &'a OwnedFd>,
+) -> Result<()> {
+    let close = || -> rustix::io::Result<()> {
+        // The output is used until the container's null device can be opened.
+        dup2_stdin(input.unwrap_or(out))?;
+        dup2_stdout(out)?;
+        dup2_stderr(err)?;
+        let mut keep = vec![stdin(), stdout(), stderr(), channel.as_fd()];
+        keep.extend(kept.map(AsFd::as_fd));
+        syscall::close_all_but(&keep)
+    };
+    close().during(Step::Stdio, "inherited descriptors")
+}
+
+/// Last steps of every process in a container that need privileges on the host: owner of the output,
+/// limits.
+fn prepare_process(user: &User, config: &ShimConfig) -> Result<()> {
+    let uid = Uid::from_raw(host_id(config.ids, user.uid)?);
+    let gid = Gid::from_raw(host_id(config.ids, user.gid)?);
+    // Standard input is a pipe until the null device or the terminal is connected.
+    for pipe in [stdin(), stdout(), stderr()] {
+        // Allows the user to reopen it, for example as `/dev/stdout`.
+        fchown(pipe, Some(uid), Some(gid)).during(Step::Stdio, "pipes")?;
+    }
+    syscall::new_session_keyring().during(Step::Privileges, "session keyring")?;
+    privilege::set_rlimits(&config.spec.rlimits)?;
+    syscall::reset_signals().during(Step::Exec, "signals")
+}
+
+/// Last steps of every process in its final namespaces: standard input, working directory, user.
+fn become_user(user: &User, spec: &RuntimeSpec, input: &Input<'_>) -> Result<()> {
+    let root = ContainerRoot::of_current_process().during(Step::Cwd, "open /")?;
+    match input {
+        Input::Null => {
+            let null = root.open_null(Step::Stdio)?;
+            dup2_stdin(&null).during(Step::Stdio, "/dev/null")?;
+        }
+        Input::Connected => {}
+        Input::Terminal(device) => {
+            let device = rootfs::open_terminal(&root, device)?;
+            let connect = || -> rustix::io::Result<()> {
+                let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
+                fchown(&device, Some(uid), Some(gid))?;
+                syscall::take_terminal(&device)?;
+                dup2_stdin(&device)?;
+                dup2_stdout(&device)?;
+                dup2_stderr(&device)
+            };
+            connect().during(Step::Stdio, "terminal")?;
+        }
+    }
+    // Root may enter directories that the user cannot. On a network file system it can be the other
+    // way round.
+    let entered = root.enter(working_directory(spec));
+    privilege::drop_to(user, spec)?;
+    match entered {
+        Err(fault) if fault.errno == Some(libc::EACCES) => root.enter(working_directory(spec)),
+        entered => entered,
+    }
+}
+
+fn working_directory(spec: &RuntimeSpec) -> &str {
+    if spec.cwd.is_empty() { "/" } else { &spec.cwd }
+}
+
+/// Waits for a message of the shim.
+fn wait_for(channel: &OwnedFd, expected: u8) -> Result<()> {
+    let mut word = [0];
+    loop {
+        match rustix::io::read(channel, &mut word) {
+            Ok(1) if word[0] == expected => return Ok(()),
+            Ok(_) => {
+                return Err(RuntimeError::refuse(
+                    Step::Shim,
+                    "wait",
+                    "the shim has exited",
+                ));
+            }
+            Err(Errno::INTR) => {}
+            Err(errno) => return Err(RuntimeError::errno(Step::Shim, "wait", errno)),
+        }
+    }
+}
+
+fn write_sysctls(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
+    for (name, value) in &spec.sysctls {
+        let invalid = |error| RuntimeError::refuse(Step::Sysctl, name, error);
+        let sysctl = name.parse::<Sysctl>().map_err(invalid)?;
+        let (is_own, reason) = match sysctl {
+            Sysctl::Network => (
+                spec.network != Namespace::Host,
+                "it belongs to the network of the host",
+            ),
+            Sysctl::Own => (
+                spec.ipc == Namespace::Own && !spec.shares_hostname,
+                "it belongs to the host or to another container",
+            ),
+        };
+        if !is_own {
+            return Err(RuntimeError::refuse(Step::Sysctl, name, reason));
+        }
+        let path = format!("sys/{}", name.replace('.', "/"));
+        write_proc(&rootfs.proc, &path, value).during(Step::Sysctl, name)?;
+    }
+    Ok(())
+}
+
+fn write_oom_score(rootfs: &Rootfs, spec: &RuntimeSpec) -> Result<()> {
+    write_proc(
+        &rootfs.proc,
+        "self/oom_score_adj",
+        &spec.oom_score_adj.to_string(),
+    )
+    .during(Step::OomScore, spec.oom_score_adj)
+}
+
+/// Writes to a file of the runtime's own procfs by descriptor, so the image's `/proc` does not
+/// matter (CVE-2019-19921, CVE-2025-52881).
+fn write_proc(proc: &OwnedFd, path: &str, value: &str) -> std::io::Result<()> {
+    let flags = OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+    let file = openat(proc, path, flags, Mode::empty())?;
+    std::fs::File::from(file).write_all(value.as_bytes())
+}

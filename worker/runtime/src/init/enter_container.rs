@@ -1,0 +1,160 @@
+//! Executes a program in a running container by entering its namespaces.
+//!
+//! The entering process drops all privileges before any process of the container can see it. In the
+//! container's PID namespace it only has a child that executes the program. A container that can
+//! trace processes therefore gains nothing (CVE-2016-9962).
+
+use std::os::fd::{AsFd, OwnedFd};
+
+use rustix::process::{
+    DumpableBehavior, Pid, PidfdFlags, pidfd_open, set_dumpable_behavior, setsid, umask,
+};
+use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout, stdin, stdout};
+use rustix::thread::{ThreadNameSpaceType, move_into_thread_name_spaces};
+
+use super::{
+    ADMITTED, Input, Message, become_user, close_inherited, environment, exec, hostname,
+    prepare_process, report, send, wait_for,
+};
+use crate::apparmor;
+use crate::container_root::ContainerRoot;
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::rootfs::Terminal;
+use crate::selinux;
+use crate::spec::{ExecSpec, TerminalSize};
+use crate::state::ShimConfig;
+use crate::syscall::{self, Forked};
+use crate::user;
+use crate::user_namespace;
+
+/// State of the entering process, a copy of the shim outside of the container.
+pub(crate) struct EnterContainer<'a> {
+    pub(crate) config: &'a ShimConfig,
+    pub(crate) program: &'a ExecSpec,
+    /// PID of the container's init process.
+    pub(crate) init: i32,
+    /// Socket to the shim: reports that this process has entered, receives the confirmation that it
+    /// is in the container's cgroups, and sends the PID of the program. Closes when the program is
+    /// executed.
+    pub(crate) channel: OwnedFd,
+    pub(crate) streams: Streams,
+}
+
+/// Standard streams of a program.
+pub(crate) struct Streams {
+    /// `None` for the null device, and with a terminal.
+    pub(crate) input: Option<OwnedFd>,
+    /// With a terminal, a socket that receives its controlling end.
+    pub(crate) output: OwnedFd,
+    /// `None` if errors are part of the output.
+    pub(crate) errors: Option<OwnedFd>,
+}
+
+impl EnterContainer<'_> {
+    /// Starts the program as a child of the shim, and exits.
+    pub(crate) fn run(self) -> ! {
+        let code = match self.enter() {
+            Ok(()) => 0,
+            Err(fault) => report(&self.channel, fault),
+        };
+        syscall::exit_now(code)
+    }
+
+    fn enter(&self) -> Result<()> {
+        let Streams {
+            input,
+            output,
+            errors,
+        } = &self.streams;
+        let outputs = [output, errors.as_ref().unwrap_or(output)];
+        close_inherited(&self.channel, input.as_ref(), outputs, std::iter::empty())?;
+        apparmor::confine_next_program(&self.config.spec)?;
+        selinux::confine_next_program(self.config.selinux.as_ref())?;
+        let init = enter_namespaces(self.init).during(Step::Exec, "enter the container")?;
+        let program = self.become_user(&init)?;
+        drop(init);
+        set_dumpable_behavior(DumpableBehavior::NotDumpable).during(Step::Exec, "protection")?;
+        send(&self.channel, &Message::Ready, &[])?;
+        wait_for(&self.channel, ADMITTED)?;
+        // The shim is also the parent of the program's process.
+        match syscall::fork_sibling().during(Step::Clone, "exec process")? {
+            Forked::Parent(pid) => send(&self.channel, &Message::Program { pid }, &[]),
+            Forked::Child => {
+                let fault = execute(&program, self.program.terminal.is_some());
+                syscall::exit_now(report(&self.channel, fault))
+            }
+        }
+    }
+
+    fn become_user(&self, init: &OwnedFd) -> Result<exec::Program> {
+        let spec = self.program.apply_to(&self.config.spec);
+        umask(rustix::fs::Mode::from_raw_mode(0o022));
+        let root = ContainerRoot::of_current_process().during(Step::Exec, "open /")?;
+        let user = user::find(&root, &spec)?;
+        // Secret variables are not stored, so only the container's program has them.
+        let env = environment::complete(&spec, &[], &hostname(self.config), &user.home);
+        let program = exec::Program::new(&spec, env)?;
+        let input = match self.program.terminal {
+            Some(size) => {
+                connect_terminal(&root, size)?;
+                Input::Connected
+            }
+            None if self.streams.input.is_some() => Input::Connected,
+            None => Input::Null,
+        };
+        drop(root);
+        prepare_process(&user, self.config)?;
+        if self.config.ids.is_some() {
+            user_namespace::join(init)?;
+        }
+        become_user(&user, &spec, &input)?;
+        Ok(program)
+    }
+}
+
+/// Enters the namespaces of a process, except its user namespace. The PID namespace only applies to
+/// children. Returns a descriptor of the process.
+fn enter_namespaces(init: i32) -> rustix::io::Result<OwnedFd> {
+    let init = Pid::from_raw(init).ok_or(rustix::io::Errno::SRCH)?;
+    let init = pidfd_open(init, PidfdFlags::empty())?;
+    let all = ThreadNameSpaceType::MOUNT
+        | ThreadNameSpaceType::PROCESS_ID
+        | ThreadNameSpaceType::INTER_PROCESS_COMMUNICATION
+        | ThreadNameSpaceType::HOST_NAME_AND_NIS_DOMAIN_NAME
+        | ThreadNameSpaceType::CONTROL_GROUP
+        | ThreadNameSpaceType::NETWORK;
+    move_into_thread_name_spaces(init.as_fd(), all)?;
+    Ok(init)
+}
+
+/// Creates a terminal in the container, sends its controlling end through the socket that is connected
+/// as output, and connects the standard streams to the other end.
+fn connect_terminal(root: &ContainerRoot, size: TerminalSize) -> Result<()> {
+    let terminals = root.open_terminals(Step::Stdio)?;
+    let connect = || -> std::io::Result<()> {
+        let Terminal { controller, device } = Terminal::open(&terminals)?;
+        size.set(&device)?;
+        fd_socket::send(stdout(), &[0], &[controller.as_fd()])?;
+        dup2_stdin(&device)?;
+        dup2_stdout(&device)?;
+        dup2_stderr(&device)?;
+        Ok(())
+    };
+    connect().during(Step::Stdio, "terminal")
+}
+
+/// Executes the program. Returns only on errors.
+fn execute(program: &exec::Program, has_terminal: bool) -> RuntimeError {
+    let prepare = || -> rustix::io::Result<()> {
+        // A separate process group, which can be killed as a whole.
+        setsid()?;
+        if has_terminal {
+            syscall::take_terminal(stdin())?;
+        }
+        syscall::die_with_parent()
+    };
+    match prepare() {
+        Ok(()) => program.execute(),
+        Err(errno) => RuntimeError::errno(Step::Clone, "session", errno),
+    }
+}

@@ -1,0 +1,45 @@
+//! Container runtime: namespaces, cgroups, overlayfs, seccomp, and shims.
+//!
+//! The daemon creates containers through [`client::Runtime`], which starts one [`shim`] per
+//! container. The shim creates the container, is its parent, records its output and exit status,
+//! and keeps running while the daemon restarts. Both are in this crate, so that their shared
+//! formats ([`state`], [`control`], [`log`]) are defined once. The shim is built without the
+//! `client` feature and without an async runtime.
+//!
+//! Requires Linux 5.12 and root. User namespaces require Linux 5.19.
+
+mod apparmor;
+mod capability;
+mod cgroup;
+pub mod client;
+mod container_root;
+pub mod control;
+mod error;
+pub mod files;
+pub mod fuzz;
+mod init;
+pub mod log;
+mod quota;
+mod rootfs;
+mod seccomp;
+pub mod secrets;
+mod selinux;
+pub mod shim;
+pub mod spec;
+pub mod state;
+mod syscall;
+mod user;
+pub mod user_namespace;
+pub mod volume;
+
+pub use cgroup::{Limits, Unsupported, Usage};
+pub use fd_socket::ProgramSource;
+pub use client::{
+    Container, ContainerNetwork, ContainerStatistics, Error, ExecEvent, ExecProcess, ExecResult,
+    FileTransfer, Runtime, RuntimeOptions,
+};
+pub use error::{RuntimeError, Step};
+pub use rootfs::{ContentFile, LayerMount};
+pub use selinux::SelinuxLabels;
+pub use spec::RuntimeSpec;
+pub use state::ExitStatus;

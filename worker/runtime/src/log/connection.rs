@@ -1,0 +1,160 @@
+//! Connections to log servers, and to the process that writes files.
+
+use super::tls::TlsSession;
+use crate::spec::LogAddress;
+use rustix::event::{PollFd, PollFlags};
+use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
+use rustix::io::Errno;
+use rustix::net::{
+    AddressFamily, SendFlags, Shutdown, SocketAddrUnix, SocketFlags, SocketType, connect, shutdown,
+    socket_with, sockopt,
+};
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::time::Duration;
+
+/// Time after which a server that accepts nothing counts as not reachable.
+const STALLED: Duration = Duration::from_secs(10);
+
+/// A connection that never waits.
+#[derive(Debug)]
+pub(super) struct Connection {
+    socket: OwnedFd,
+    /// TLS, with another handle of the socket.
+    tls: Option<Box<(TlsSession, TcpStream)>>,
+    /// Whether messages have no boundaries.
+    pub(super) is_stream: bool,
+    /// Whether it has accepted a message.
+    pub(super) is_proven: bool,
+}
+
+impl Connection {
+    /// Connects to a server. The connection may not be complete yet.
+    pub(super) fn open(address: &LogAddress) -> rustix::io::Result<Self> {
+        let mut tls = None;
+        let (socket, is_stream) = match address {
+            LogAddress::Unix(path) => {
+                let address = SocketAddrUnix::new(path)?;
+                let socket = new_socket(AddressFamily::UNIX, SocketType::DGRAM)?;
+                match connect(&socket, &address) {
+                    Ok(()) => (socket, false),
+                    Err(Errno::PROTOTYPE) => {
+                        let socket = new_socket(AddressFamily::UNIX, SocketType::STREAM)?;
+                        connect(&socket, &address)?;
+                        (socket, true)
+                    }
+                    Err(errno) => return Err(errno),
+                }
+            }
+            LogAddress::Udp(address) => {
+                let socket = new_socket(family(address), SocketType::DGRAM)?;
+                connect(&socket, address)?;
+                (socket, false)
+            }
+            LogAddress::Tcp(address) => (connect_tcp(address)?, true),
+            LogAddress::Tls {
+                address,
+                host,
+                options,
+            } => {
+                // The files were valid when the container was created, and may be again soon.
+                let session = TlsSession::new(host, options).map_err(|_| Errno::ACCESS)?;
+                let socket = connect_tcp(address)?;
+                let handle = rustix::io::fcntl_dupfd_cloexec(&socket, 3)?;
+                tls = Some(Box::new((session, handle.into())));
+                (socket, true)
+            }
+        };
+        Ok(Self {
+            socket,
+            tls,
+            is_stream,
+            is_proven: false,
+        })
+    }
+
+    /// The connection to a process of this container.
+    pub(super) fn to_process(socket: OwnedFd) -> Self {
+        Self {
+            socket,
+            tls: None,
+            is_stream: false,
+            is_proven: true,
+        }
+    }
+
+    /// The event after which more can be sent.
+    pub(super) fn event(&self) -> PollFd<'_> {
+        let event = match self.tls.as_deref() {
+            Some((tls, _)) => tls.event(),
+            None => PollFlags::OUT,
+        };
+        PollFd::new(&self.socket, event)
+    }
+
+    /// Sends the start of a message, and returns its size. With TLS, that is always the whole message.
+    pub(super) fn send(&mut self, message: &[u8]) -> rustix::io::Result<usize> {
+        let sent = match self.tls.as_deref_mut() {
+            None => rustix::net::send(&self.socket, message, SendFlags::NOSIGNAL)?,
+            Some((tls, socket)) => tls.send(socket, message).map_err(|error| {
+                let is_waiting = error.kind() == std::io::ErrorKind::WouldBlock;
+                if is_waiting {
+                    Errno::AGAIN
+                } else {
+                    Errno::PIPE
+                }
+            })?,
+        };
+        self.is_proven = true;
+        Ok(sent)
+    }
+
+    /// Sends a message as a file that no one can change, which only journald accepts.
+    pub(super) fn send_file(&self, message: &[u8]) -> rustix::io::Result<usize> {
+        let file = memfd_create("log", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
+        let mut rest = message;
+        while !rest.is_empty() {
+            rest = &rest[rustix::io::write(&file, rest)?..];
+        }
+        let seals = SealFlags::SEAL | SealFlags::SHRINK | SealFlags::GROW | SealFlags::WRITE;
+        fcntl_add_seals(&file, seals)?;
+        fd_socket::send(&self.socket, &[], &[file.as_fd()])
+            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+        Ok(message.len())
+    }
+
+    /// Announces the end. Returns an event that occurs when a process has handled everything.
+    pub(super) fn finish(&mut self) -> PollFd<'_> {
+        if let Some((tls, socket)) = self.tls.as_deref_mut() {
+            tls.close(socket);
+        }
+        let _ = shutdown(&self.socket, Shutdown::Write);
+        PollFd::new(&self.socket, PollFlags::IN)
+    }
+}
+
+fn new_socket(family: AddressFamily, kind: SocketType) -> rustix::io::Result<OwnedFd> {
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    socket_with(family, kind, flags, None)
+}
+
+fn family(address: &SocketAddr) -> AddressFamily {
+    match address {
+        SocketAddr::V4(_) => AddressFamily::INET,
+        SocketAddr::V6(_) => AddressFamily::INET6,
+    }
+}
+
+fn connect_tcp(address: &SocketAddr) -> rustix::io::Result<OwnedFd> {
+    let socket = new_socket(family(address), SocketType::STREAM)?;
+    let stalled_ms = u32::try_from(STALLED.as_millis()).unwrap_or(u32::MAX);
+    sockopt::set_tcp_user_timeout(&socket, stalled_ms)?;
+    // Detects a server that is lost while this side waits for it.
+    sockopt::set_socket_keepalive(&socket, true)?;
+    sockopt::set_tcp_keepidle(&socket, STALLED)?;
+    match connect(&socket, address) {
+        // Sending waits for the connection.
+        Ok(()) | Err(Errno::INPROGRESS) => Ok(socket),
+        Err(errno) => Err(errno),
+    }
+}

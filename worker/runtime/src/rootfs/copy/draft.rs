@@ -1,0 +1,142 @@
+//! Fills a volume completely or not at all, also if several nodes try at once or crash.
+//!
+//! Locks do not work on all network file systems, so the volume itself has the state:
+//!
+//! 1. Each container copies the files to a draft of its own, which does not count as content.
+//! 2. It renames the draft to [`COMPLETE`]. Only the first one succeeds.
+//! 3. Each container that finds this directory removes all drafts, so that none follows it, and then moves its
+//!    files to their places.
+
+use std::ffi::{CStr, CString};
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+
+use files::remove_tree_at;
+use rustix::fs::{AtFlags, Dir, Mode, fstat, futimens, mkdirat, openat, renameat, statat, syncfs};
+use rustix::io::Errno;
+use types::Timestamp;
+
+use super::{DIRECTORY, copy_attributes, copy_tree, is_child, times};
+
+/// Start of the names of drafts.
+pub(super) const DRAFT: &str = ".swarm-copying-";
+/// End of the names of drafts that are being removed.
+const DISCARDED: &[u8] = b"-discarded";
+/// The directory with a complete copy.
+pub(super) const COMPLETE: &str = ".swarm-copied";
+
+/// Copies the attributes and the content of `image` to `volume`, unless it has any content. `must_sync` writes the
+/// copy to disk before others can use it.
+pub(crate) fn fill_empty(image: &OwnedFd, volume: &OwnedFd, must_sync: bool) -> io::Result<()> {
+    let volume = openat(volume, c".", DIRECTORY, Mode::empty())?;
+    if is_empty(&volume)? {
+        if is_empty(image)? {
+            return copy_attributes(image, &volume);
+        }
+        if let Err(error) = write_draft(image, &volume, must_sync) {
+            // The drafts of containers that have crashed may fill the disk.
+            let discarded = discard_drafts(&volume);
+            // Otherwise another container was faster.
+            if is_empty(&volume)? {
+                return Err(error);
+            }
+            discarded?;
+        }
+    }
+    publish(image, &volume)
+}
+
+fn write_draft(image: &OwnedFd, volume: &OwnedFd, must_sync: bool) -> io::Result<()> {
+    let name = loop {
+        // Random numbers can need `/dev`, which is not mounted yet.
+        let name = format!("{DRAFT}{}", Timestamp::now().0);
+        match mkdirat(volume, &name, Mode::from_raw_mode(0o700)) {
+            Err(Errno::EXIST) => {}
+            created => break created.map(|()| name)?,
+        }
+    };
+    // A container that has finished in the meantime has not seen this draft.
+    if !is_empty(volume)? {
+        return Err(io::ErrorKind::DirectoryNotEmpty.into());
+    }
+    let draft = openat(volume, &name, DIRECTORY, Mode::empty())?;
+    copy_tree(image, &draft)?;
+    if must_sync {
+        syncfs(&draft)?;
+    }
+    Ok(renameat(volume, &name, volume, COMPLETE)?)
+}
+
+/// Moves the files of a complete copy to their places, if there is one. Existing files stay.
+fn publish(image: &OwnedFd, volume: &OwnedFd) -> io::Result<()> {
+    let complete = match openat(volume, COMPLETE, DIRECTORY, Mode::empty()) {
+        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(()),
+        opened => opened?,
+    };
+    discard_drafts(volume)?;
+    for name in names(&complete, |_| true)? {
+        let moved = match statat(volume, &name, AtFlags::SYMLINK_NOFOLLOW) {
+            Err(Errno::NOENT) => renameat(&complete, &name, volume, &name),
+            found => found.map(drop),
+        };
+        unless_gone(moved)?;
+    }
+    copy_attributes(image, volume)?;
+    match remove_tree_at(volume.as_fd(), COMPLETE) {
+        Err(error) if error.kind() != io::ErrorKind::StaleNetworkFileHandle => return Err(error),
+        Ok(()) | Err(_) => {}
+    }
+    Ok(futimens(volume, &times(&fstat(image)?))?)
+}
+
+/// Removes all drafts. They are renamed first, so that none is completed with a part of its files.
+fn discard_drafts(volume: &OwnedFd) -> io::Result<()> {
+    for name in names(volume, is_draft)? {
+        let name = name.to_bytes();
+        let stem = name.strip_suffix(DISCARDED).unwrap_or(name);
+        let discarded = [stem, DISCARDED].concat();
+        unless_gone(renameat(volume, name, volume, discarded.as_slice()))?;
+        // This fails while its container still writes to it, which then removes it.
+        drop(remove_tree_at(volume.as_fd(), discarded.as_slice()));
+    }
+    Ok(())
+}
+
+/// Ignores that another container has moved or removed a file first.
+fn unless_gone(result: rustix::io::Result<()>) -> rustix::io::Result<()> {
+    match result {
+        Err(Errno::NOENT | Errno::STALE) => Ok(()),
+        result => result,
+    }
+}
+
+fn is_draft(name: &CStr) -> bool {
+    name.to_bytes().starts_with(DRAFT.as_bytes())
+}
+
+/// Whether a directory contains nothing except drafts.
+fn is_empty(dir: &OwnedFd) -> rustix::io::Result<bool> {
+    for entry in Dir::read_from(dir)? {
+        let entry = entry?;
+        if is_child(entry.file_name()) && !is_draft(entry.file_name()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// The selected names in a directory. One that was removed has none.
+fn names(dir: &OwnedFd, is_selected: impl Fn(&CStr) -> bool) -> rustix::io::Result<Vec<CString>> {
+    let mut names = vec![];
+    let mut read = || {
+        for entry in Dir::read_from(dir)? {
+            let name = entry?.file_name().to_owned();
+            if is_child(&name) && is_selected(&name) {
+                names.push(name);
+            }
+        }
+        Ok(())
+    };
+    unless_gone(read())?;
+    Ok(names)
+}

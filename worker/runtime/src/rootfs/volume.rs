@@ -1,0 +1,306 @@
+//! Mounts volumes and fills empty ones with the files of the image.
+//!
+//! The shim mounts file systems, because the container's init process is in another network
+//! namespace, from which servers cannot be reached. The init process opens everything else while it
+//! still sees the host. Paths in a volume are resolved inside it: its content belongs to containers
+//! that may be running (CVE-2017-1002101, CVE-2021-25741).
+
+use super::copy::fill_empty;
+use super::mount::{Fresh, attach, check_target, detached_tree};
+use super::overlay;
+use crate::container_root::{ContainerRoot, Leaf, is_directory};
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::selinux::{self, SelinuxLabels};
+use crate::state::ROOTFS_DIR;
+use crate::syscall::{self, Forked, MountAttributes, mount_setattr};
+use crate::user_namespace::UserNamespace;
+use crate::volume::{FileSystem, VolumeData, VolumeMount};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{Dir, OFlags, fstat, stat};
+use rustix::io::Errno;
+use rustix::mount::{MountAttrFlags, UnmountFlags, unmount};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
+use rustix::process::{Pid, WaitOptions, chdir, fchdir, waitpid};
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+
+/// Time limit for mounting a file system. The server of a network file system may not respond.
+const MOUNT_MAX: Timespec = Timespec {
+    tv_sec: 60,
+    tv_nsec: 0,
+};
+
+/// A volume that is ready to be attached.
+pub(super) struct OpenVolume<'a> {
+    spec: &'a VolumeMount,
+    mount: OwnedFd,
+    leaf: Leaf,
+    /// Whether it is on another file system than the container, which other machines may mount.
+    is_external: bool,
+}
+
+impl<'a> OpenVolume<'a> {
+    /// Its target and mount.
+    pub(super) fn into_mount(self) -> (&'a str, OwnedFd, Leaf) {
+        (&self.spec.target, self.mount, self.leaf)
+    }
+}
+
+/// Mounts the file systems of volumes, in this order.
+pub(crate) fn mount_file_systems(volumes: &[VolumeMount]) -> Result<Vec<OwnedFd>> {
+    let mut mounts = vec![];
+    for volume in volumes {
+        if let VolumeData::FileSystem(file_system) = &volume.data {
+            let subject = format!("{} on {}", file_system.fs_type, volume.target);
+            mounts.push(mount_in_time(file_system, &subject)?);
+        }
+    }
+    Ok(mounts)
+}
+
+/// Mounts a file system in a process of its own, which can be killed.
+fn mount_in_time(file_system: &FileSystem, subject: &str) -> Result<OwnedFd> {
+    let flags = SocketFlags::CLOEXEC;
+    let pair = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None);
+    let (ours, theirs) = pair.during(Step::Mount, subject)?;
+    let pid = match syscall::fork().during(Step::Mount, subject)? {
+        Forked::Child => {
+            let _ = syscall::die_with_parent();
+            // The parent notices if nothing arrives.
+            let _ = match make(file_system) {
+                Ok(mount) => fd_socket::send(&theirs, &[0; 4], &[mount.as_fd()]),
+                Err(errno) => fd_socket::send(&theirs, &errno.raw_os_error().to_le_bytes(), &[]),
+            };
+            syscall::exit_now(0)
+        }
+        Forked::Parent(pid) => pid,
+    };
+    drop(theirs);
+    let mut ready = [PollFd::new(&ours, PollFlags::IN)];
+    let responds = poll(&mut ready, Some(&MOUNT_MAX)).is_ok_and(|count| count > 0);
+    let pid = Pid::from_raw(pid);
+    if !responds {
+        if let Some(pid) = pid {
+            let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
+        }
+        let reason = format!("no response within {} s", MOUNT_MAX.tv_sec);
+        return Err(RuntimeError::refuse(Step::Mount, subject, reason));
+    }
+    let (mut errno, mut mounts) = ([0; 4], vec![]);
+    let received = fd_socket::receive(&ours, &mut errno, &mut mounts);
+    let _ = waitpid(pid, WaitOptions::empty());
+    received.during(Step::Mount, subject)?;
+    match (mounts.pop(), i32::from_le_bytes(errno)) {
+        (Some(mount), _) => Ok(mount),
+        (None, 0) => Err(RuntimeError::errno(Step::Mount, subject, Errno::IO)),
+        (None, errno) => {
+            let errno = Errno::from_raw_os_error(errno);
+            Err(RuntimeError::errno(Step::Mount, subject, errno))
+        }
+    }
+}
+
+fn make(file_system: &FileSystem) -> rustix::io::Result<OwnedFd> {
+    let (attributes, mut options) = split_options(&file_system.options);
+    if !file_system.device.is_empty() {
+        options.push(("source", &file_system.device));
+    }
+    Fresh::new(&file_system.fs_type, attributes)
+        .with(&options)
+        .make()
+}
+
+/// Separates the options that apply to any mount from those of the file system.
+fn split_options(options: &str) -> (MountAttrFlags, Vec<(&str, &str)>) {
+    let mut attributes = MountAttrFlags::MOUNT_ATTR_NODEV;
+    let mut others = vec![];
+    for option in options.split(',').filter(|option| !option.is_empty()) {
+        match option {
+            "ro" => attributes |= MountAttrFlags::MOUNT_ATTR_RDONLY,
+            "nosuid" => attributes |= MountAttrFlags::MOUNT_ATTR_NOSUID,
+            "noexec" => attributes |= MountAttrFlags::MOUNT_ATTR_NOEXEC,
+            "noatime" => attributes |= MountAttrFlags::MOUNT_ATTR_NOATIME,
+            "nodiratime" => attributes |= MountAttrFlags::MOUNT_ATTR_NODIRATIME,
+            "strictatime" => attributes |= MountAttrFlags::MOUNT_ATTR_STRICTATIME,
+            // The defaults. Devices of another machine are never available.
+            "defaults" | "rw" | "suid" | "exec" | "dev" | "nodev" | "relatime" | "_netdev" => {}
+            option => others.push(option.split_once('=').unwrap_or((option, ""))),
+        }
+    }
+    (attributes, others)
+}
+
+/// Opens all volumes. Mounts of this process must no longer propagate to the host.
+pub(super) fn open<'a>(
+    volumes: &'a [VolumeMount],
+    file_systems: &[OwnedFd],
+    namespace: Option<&UserNamespace>,
+    labels: Option<&SelinuxLabels>,
+) -> Result<Vec<OpenVolume<'a>>> {
+    let mut file_systems = file_systems.iter();
+    let mut open = Vec::with_capacity(volumes.len());
+    for volume in volumes {
+        let target = &volume.target;
+        check_target(target)?;
+        let mount = match &volume.data {
+            VolumeData::Directory(path) | VolumeData::HostDirectory(path) => {
+                let subject = format!("{} on {target}", path.display());
+                if let (VolumeData::Directory(_), Some(labels)) = (&volume.data, labels) {
+                    selinux::share(path, &labels.shared).during(Step::Mount, &subject)?;
+                }
+                let whole = ContainerRoot::at(path).during(Step::Mount, subject)?;
+                part(&whole, volume)?
+            }
+            VolumeData::FileSystem(_) => {
+                let mount = file_systems.next().ok_or(Errno::BADF);
+                let mount = mount.during(Step::Mount, target)?;
+                aside(volume, || {
+                    let place = ContainerRoot::at(ROOTFS_DIR)?;
+                    attach(mount, &place)
+                })?
+            }
+            VolumeData::Image(layers) => match layers.as_slice() {
+                [only] => part(
+                    &ContainerRoot::at(only).during(Step::Mount, target)?,
+                    volume,
+                )?,
+                layers => {
+                    overlay::mount_read_only(layers)?;
+                    aside(volume, || Ok(()))?
+                }
+            },
+            VolumeData::Overlay { layers, scratch } => in_directory(scratch, || {
+                let label = labels.map(|labels| labels.files.as_str());
+                overlay::mount(layers, overlay::Upper::Image, label)?;
+                aside(volume, || Ok(()))
+            })?,
+        };
+        if let Some(namespace) = namespace
+            && matches!(
+                volume.data,
+                VolumeData::Directory(_) | VolumeData::FileSystem(_)
+            )
+        {
+            let mapped = namespace.map_owners_if_supported(&mount);
+            mapped.during(Step::Mount, format!("owners of {target}"))?;
+        }
+        let leaf = match is_directory(&mount).during(Step::Mount, target)? {
+            true => Leaf::Directory,
+            false => Leaf::File,
+        };
+        let own = stat(".").during(Step::Mount, ".")?;
+        open.push(OpenVolume {
+            is_external: fstat(&mount).during(Step::Mount, target)?.st_dev != own.st_dev,
+            spec: volume,
+            mount,
+            leaf,
+        });
+    }
+    Ok(open)
+}
+
+/// Runs `work` with another working directory.
+fn in_directory<T>(dir: &Path, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let home = ContainerRoot::at(".").during(Step::Mount, ".")?;
+    chdir(dir).during(Step::Mount, dir.display())?;
+    let result = work();
+    fchdir(&home).during(Step::Mount, ".")?;
+    result
+}
+
+/// Mounts a file system at a place that the container's root will cover, and returns the requested
+/// part of it: the kernel clones only from attached mounts.
+fn aside(volume: &VolumeMount, mount: impl Fn() -> rustix::io::Result<()>) -> Result<OwnedFd> {
+    mount().during(Step::Mount, &volume.target)?;
+    let whole = ContainerRoot::at(ROOTFS_DIR).during(Step::Mount, ROOTFS_DIR);
+    let taken = whole.and_then(|whole| part(&whole, volume));
+    unmount(ROOTFS_DIR, UnmountFlags::DETACH).during(Step::Mount, ROOTFS_DIR)?;
+    taken
+}
+
+/// Clones the requested part of a volume as a detached mount.
+fn part(whole: &ContainerRoot, volume: &VolumeMount) -> Result<OwnedFd> {
+    let (target, subpath) = (&volume.target, &volume.subpath);
+    if subpath.is_empty() {
+        return detached_tree(whole).during(Step::Mount, target);
+    }
+    let Some(found) = whole.find(Step::Mount, subpath)? else {
+        let reason = format!("the volume has no file or directory {subpath:?}");
+        return Err(RuntimeError::refuse(Step::Mount, target, reason));
+    };
+    detached_tree(found).during(Step::Mount, target)
+}
+
+/// Fills empty volumes with the files of the image, and write-protects volumes. The image must be the
+/// root of this process, with nothing mounted in it: otherwise a link in the image could lead to
+/// files of the kernel or of another volume.
+pub(super) fn fill(root: &ContainerRoot, volumes: &[OpenVolume<'_>]) -> Result<()> {
+    for volume in volumes {
+        let target = &volume.spec.target;
+        if volume.spec.copy && volume.leaf == Leaf::Directory {
+            match root.open(target.as_str(), OFlags::RDONLY | OFlags::DIRECTORY) {
+                Ok(files) if is_mount_point(root, &files) => {}
+                Ok(files) => fill_empty(&files, &volume.mount, volume.is_external).during(
+                    Step::Mount,
+                    format!("copy {target} of the image to its volume"),
+                )?,
+                Err(Errno::NOENT | Errno::NOTDIR) => {}
+                Err(errno) => return Err(RuntimeError::errno(Step::Mount, target, errno)),
+            }
+        }
+        if volume.spec.readonly || matches!(volume.spec.data, VolumeData::Image(_)) {
+            let attributes = MountAttributes {
+                set: u64::from(MountAttrFlags::MOUNT_ATTR_RDONLY.bits()),
+                ..MountAttributes::default()
+            };
+            mount_setattr(&volume.mount, attributes, true).during(Step::Mount, target)?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether a directory is like those that the runtime makes for mounts. It must not replace the owner that
+/// a user has given to an empty volume.
+fn is_mount_point(root: &ContainerRoot, dir: &OwnedFd) -> bool {
+    let check = || -> rustix::io::Result<bool> {
+        let (own, top) = (fstat(dir)?, fstat(root)?);
+        let has_same_owner = (own.st_uid, own.st_gid) == (top.st_uid, top.st_gid);
+        // Each directory contains `.` and `..`.
+        let is_empty = Dir::read_from(dir)?.nth(2).is_none();
+        Ok(has_same_owner && own.st_mode & 0o7777 == 0o755 && is_empty)
+    };
+    check().unwrap_or(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_of_mounts_and_file_systems_are_separated() {
+        use MountAttrFlags as Flags;
+        let nodev = Flags::MOUNT_ATTR_NODEV;
+        for (options, attributes, others) in [
+            ("", nodev, &[][..]),
+            (
+                "ro,nosuid,noatime",
+                nodev
+                    | Flags::MOUNT_ATTR_RDONLY
+                    | Flags::MOUNT_ATTR_NOSUID
+                    | Flags::MOUNT_ATTR_NOATIME,
+                &[],
+            ),
+            (
+                "rw,addr=10.0.0.1,nolock,vers=4.2,dev",
+                nodev,
+                &[("addr", "10.0.0.1"), ("nolock", ""), ("vers", "4.2")],
+            ),
+        ] {
+            assert_eq!(
+                split_options(options),
+                (attributes, others.to_vec()),
+                "{options}"
+            );
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Secrets of a container, which are never written to a file.
+//!
+//! The daemon sends them to the shim through the socket on its standard input: the length of a
+//! header (4 bytes, little-endian) with the descriptors of the mounts, the header as JSON, and the
+//! environment variables, each terminated by a NUL.
+
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, OwnedFd};
+
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+/// Maximum number of secret mounts per container.
+pub const MOUNTS_MAX: usize = 4;
+
+/// Maximum size of the header in bytes; it contains two paths per file.
+const HEADER_BYTES_MAX: u32 = 1 << 20;
+/// Maximum size of the variables in bytes; the kernel accepts some megabytes.
+const ENV_BYTES_MAX: u64 = 8 << 20;
+
+/// Secrets of a container.
+#[derive(Debug, Default)]
+pub struct ContainerSecrets {
+    /// `NAME=value` pairs, added to those of the specification.
+    pub env: Vec<Zeroizing<String>>,
+    /// In-memory file systems, attached in this order after all other mounts.
+    pub mounts: Vec<SecretMount>,
+}
+
+#[derive(Debug)]
+pub struct SecretMount {
+    pub mount: OwnedFd,
+    pub target: MountTarget,
+}
+
+/// Target of a mount.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MountTarget {
+    /// The whole file system at this directory.
+    Directory(String),
+    /// Some of its files: path in the file system, absolute path in the container.
+    Files(Vec<(String, String)>),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Header {
+    env_bytes: u64,
+    targets: Vec<MountTarget>,
+}
+
+impl ContainerSecrets {
+    /// Sends the secrets. Blocks until the receiver has read them.
+    pub fn send(&self, mut socket: impl AsFd + Write) -> io::Result<()> {
+        let env_bytes = self.env.iter().map(|one| one.len() as u64 + 1).sum();
+        let targets = self.mounts.iter().map(|it| it.target.clone()).collect();
+        let header = serde_json::to_vec(&Header { env_bytes, targets })?;
+        let length = u32::try_from(header.len()).ok();
+        let length = length.filter(|length| *length <= HEADER_BYTES_MAX);
+        let is_too_much = env_bytes > ENV_BYTES_MAX || self.mounts.len() > MOUNTS_MAX;
+        let (Some(length), false) = (length, is_too_much) else {
+            return Err(io::Error::other("too many secrets for one container"));
+        };
+        let fds: Vec<_> = self.mounts.iter().map(|it| it.mount.as_fd()).collect();
+        let length = length.to_le_bytes();
+        let sent = fd_socket::send(&socket, &length, &fds)?;
+        if sent != length.len() {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        socket.write_all(&header)?;
+        for one in &self.env {
+            socket.write_all(one.as_bytes())?;
+            socket.write_all(&[0])?;
+        }
+        Ok(())
+    }
+
+    /// Receives the secrets sent by [`Self::send`].
+    pub(crate) fn receive(mut socket: impl AsFd + Read) -> io::Result<Self> {
+        let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
+        let mut length = [0; 4];
+        let mut fds = vec![];
+        if fd_socket::receive(&socket, &mut length, &mut fds)? != length.len() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let length = u32::from_le_bytes(length);
+        if length > HEADER_BYTES_MAX {
+            return Err(invalid("the header is too long"));
+        }
+        let mut header = vec![0; length as usize];
+        socket.read_exact(&mut header)?;
+        let Header { env_bytes, targets } = serde_json::from_slice(&header)?;
+        if env_bytes > ENV_BYTES_MAX || targets.len() != fds.len() {
+            return Err(invalid("the header does not match the content"));
+        }
+        let length = usize::try_from(env_bytes).map_err(|_| invalid("too many variables"))?;
+        let mut bytes = Zeroizing::new(vec![0; length]);
+        socket.read_exact(&mut bytes)?;
+        let mut env = vec![];
+        for one in bytes.split(|byte| *byte == 0).filter(|one| !one.is_empty()) {
+            let text =
+                std::str::from_utf8(one).map_err(|_| invalid("a variable is not valid UTF-8"))?;
+            env.push(Zeroizing::new(text.to_owned()));
+        }
+        let mounts = fds.into_iter().zip(targets);
+        let mounts = mounts.map(|(mount, target)| SecretMount { mount, target });
+        Ok(Self {
+            env,
+            mounts: mounts.collect(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixStream;
+
+    use super::*;
+
+    #[test]
+    fn secrets_roundtrip() {
+        let (ours, theirs) = UnixStream::pair().unwrap();
+        let file = tempfile::tempfile().unwrap();
+        (&file).write_all(b"inside").unwrap();
+        let target = MountTarget::Files(vec![("0".into(), "/etc/x".into())]);
+        let sent = ContainerSecrets {
+            // More than the buffer of a socket.
+            env: vec![
+                Zeroizing::new("A=b".into()),
+                Zeroizing::new(format!("B={}", "x".repeat(1 << 20))),
+            ],
+            mounts: vec![SecretMount {
+                mount: file.into(),
+                target: target.clone(),
+            }],
+        };
+        let receiver = std::thread::spawn(move || ContainerSecrets::receive(theirs).unwrap());
+        sent.send(&ours).unwrap();
+        let mut got = receiver.join().unwrap();
+        assert_eq!(got.env, sent.env);
+        assert_eq!(got.mounts[0].target, target);
+        let mut file = std::fs::File::from(got.mounts.remove(0).mount);
+        let mut text = String::new();
+        io::Seek::rewind(&mut file).unwrap();
+        file.read_to_string(&mut text).unwrap();
+        assert_eq!(text, "inside");
+
+        let (ours, theirs) = UnixStream::pair().unwrap();
+        ContainerSecrets::default().send(&ours).unwrap();
+        assert!(
+            ContainerSecrets::receive(&theirs)
+                .unwrap()
+                .mounts
+                .is_empty()
+        );
+        drop(ours);
+        assert!(ContainerSecrets::receive(theirs).is_err(), "no server");
+    }
+}

@@ -1,0 +1,196 @@
+//! The shim: a small process per container that is its parent and records its output and exit
+//! status.
+//!
+//! It has one thread and sleeps until an event occurs. The daemon may exit, crash or be replaced
+//! meanwhile; the container's directory contains everything for the next one.
+
+mod attach;
+mod clients;
+mod exec;
+mod launch;
+mod output;
+mod supervise;
+
+use crate::control::{Phase, Reply, line};
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::files::{self, FileError};
+use crate::rootfs;
+use crate::secrets::ContainerSecrets;
+use crate::state::{CONFIG_BYTES_MAX, SHIM_LOG_FILE, ShimConfig};
+use crate::syscall::{self, Forked};
+use crate::user_namespace::UserNamespace;
+use launch::Launched;
+pub(crate) use launch::make_upper;
+use rustix::io::FdFlags;
+use rustix::process::{chdir, setsid};
+use rustix::stdio::dup2_stdin;
+use std::io::{BufRead as _, BufReader, Read as _, Write};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::process::ExitCode;
+
+/// Signals read through a descriptor. All except the first are ignored, because terminals and
+/// service managers send signals meant for the daemon. Only the daemon stops a container.
+const SIGNALS: [i32; 7] = [
+    libc::SIGCHLD,
+    libc::SIGHUP,
+    libc::SIGINT,
+    libc::SIGQUIT,
+    libc::SIGTERM,
+    libc::SIGUSR1,
+    libc::SIGUSR2,
+];
+
+/// One of the last processes that the OOM killer selects: without it the container is lost too.
+const OOM_SCORE_ADJ: &str = "-999";
+
+/// The argument that has the shim program remove a directory instead of running a container.
+pub const REMOVE: &str = "--remove";
+
+/// Removes the directory of a container in a process of its own. See [`removal`].
+#[must_use]
+pub fn remove(dir: &Path) -> ExitCode {
+    match files::remove_tree(dir) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// The argument that has the shim program check whether containers can have user namespaces.
+pub const CHECK_USER_NAMESPACES: &str = "--check-user-namespaces";
+
+/// Mounts a layer in a user namespace with these IDs, as a container would. `dir` is an empty
+/// directory on the file system of the containers.
+#[must_use]
+pub fn check_user_namespaces(dir: &Path, ids: &str) -> ExitCode {
+    let checked = ids
+        .parse()
+        .map_err(|error: String| RuntimeError::refuse(Step::ReadSpec, ids, error))
+        .and_then(|ids| UserNamespace::create(ids, true))
+        .and_then(|namespace| rootfs::check_user_namespace(dir, &namespace));
+    match checked {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// The argument that has the shim program serve a [`FileRequest`](crate::files::FileRequest).
+pub const FILES: &str = "--files";
+
+/// Reads or writes the files of the container in `dir`.
+#[must_use]
+pub fn serve_files(dir: &Path, request: &str) -> ExitCode {
+    // Rather this process than any other.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    let prepared = syscall::close_from(3).map_err(std::io::Error::from);
+    let prepared = prepared.and_then(|()| Ok(chdir(dir)?));
+    let served = prepared.map_err(FileError::from);
+    match served.and_then(|()| files::serve(request)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            // The daemon may no longer wait for it.
+            let _ = std::io::stderr().write_all(&line(&error));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Runs the shim of the container in `dir`. Standard input is a socket to the daemon, which
+/// receives the result of creating the container.
+///
+/// Returns immediately in the started process. Its child serves and is not waited for.
+pub fn run(dir: &Path) -> ExitCode {
+    // Descriptors of a careless parent must not reach the container.
+    if syscall::close_from(3).is_err() || chdir(dir).is_err() {
+        return ExitCode::FAILURE;
+    }
+    match syscall::fork() {
+        Err(_) => ExitCode::FAILURE,
+        Ok(Forked::Parent(_)) => ExitCode::SUCCESS,
+        Ok(Forked::Child) => {
+            log_panics();
+            match detach().and_then(serve) {
+                Ok(()) => ExitCode::SUCCESS,
+                Err(_) => ExitCode::FAILURE,
+            }
+        }
+    }
+}
+
+/// Detaches from the parent process. Returns its socket.
+fn detach() -> Result<OwnedFd> {
+    let detach = || -> rustix::io::Result<OwnedFd> {
+        setsid()?;
+        let socket = rustix::io::fcntl_dupfd_cloexec(syscall::take_stdin(), 3)?;
+        // Keep standard input open, so that no later descriptor takes its number.
+        dup2_stdin(rustix::stdio::stdout())?;
+        rustix::io::fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
+        syscall::become_subreaper()?;
+        syscall::block_signals(&SIGNALS)?;
+        Ok(socket)
+    };
+    let socket = detach().during(Step::Shim, "detach")?;
+    rustix::thread::set_name(c"swarm-shim").during(Step::Shim, "name")?;
+    // Requires a capability; without it the default score applies.
+    let _ = std::fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJ);
+    Ok(socket)
+}
+
+/// Creates the container, reports the result, and supervises it until it exits.
+fn serve(socket: OwnedFd) -> Result<()> {
+    let mut socket = std::fs::File::from(socket);
+    let (launched, config) = match launch(&socket) {
+        Ok(launched) => launched,
+        Err(fault) => {
+            // If the daemon has exited, the next one finds the error.
+            let _ = socket.write_all(&line(&Reply::Failed {
+                fault: fault.clone(),
+            }));
+            return Err(fault);
+        }
+    };
+    let pid = launched.pid;
+    let _ = socket.write_all(&line(&Reply::State {
+        phase: Phase::Created,
+        pid,
+    }));
+    drop(socket);
+    syscall::trim_heap();
+    supervise::supervise(launched, config)
+}
+
+/// Creates the container with the data from the daemon. Secrets are dropped after the container has
+/// received them.
+fn launch(socket: &std::fs::File) -> Result<(Launched, ShimConfig)> {
+    let private = ContainerSecrets::receive(socket).during(Step::ReadSpec, "secrets")?;
+    let config = receive_config(socket)?;
+    let launched = launch::launch(&config, &private)?;
+    Ok((launched, config))
+}
+
+/// Reads the configuration: one line from the daemon.
+fn receive_config(socket: &std::fs::File) -> Result<ShimConfig> {
+    let mut line = Vec::new();
+    BufReader::new(socket.take(CONFIG_BYTES_MAX))
+        .read_until(b'\n', &mut line)
+        .during(Step::ReadSpec, "the daemon")?;
+    serde_json::from_slice(&line)
+        .map_err(|error| RuntimeError::refuse(Step::ReadSpec, "the daemon", error))
+}
+
+/// Writes panics to a file for the daemon.
+fn log_panics() {
+    std::panic::set_hook(Box::new(|panic| {
+        // Only the location, because the message may contain a secret. There is no other place for
+        // reporting an error.
+        let place = panic.location().map(ToString::to_string);
+        let words = format!("panicked at {}", place.unwrap_or_default());
+        let _ = std::fs::write(SHIM_LOG_FILE, words);
+    }));
+}

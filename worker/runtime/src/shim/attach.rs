@@ -1,0 +1,197 @@
+//! Clients that are connected to the container's own program.
+
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::Errno;
+
+use super::clients::Clients;
+use crate::control::{ATTACHED_MAX, Reply};
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::log::Stream;
+use crate::syscall::{self, Forked};
+
+/// The connected clients. Each receives a copy of the output.
+#[derive(Default)]
+pub(super) struct AttachedClients(Vec<AttachedClient>);
+
+pub(super) struct AttachedClient {
+    id: u64,
+    output: OutputCopy,
+    errors: OutputCopy,
+    /// Socket that the client closes together with its input.
+    input: OwnedFd,
+    /// Whether the program's input ends with that of the client.
+    pub(super) ends_input: bool,
+    /// Whether the program waits while the client does not read. All others are disconnected.
+    pub(super) is_awaited: bool,
+}
+
+/// A copy of an output stream.
+struct OutputCopy {
+    pipe: OwnedFd,
+    /// Output for which the pipe has no room.
+    rest: Vec<u8>,
+}
+
+impl AttachedClients {
+    pub(super) fn add(&mut self, client: AttachedClient) -> Result<()> {
+        if self.0.len() >= ATTACHED_MAX {
+            let reason = format!("the limit of {ATTACHED_MAX} attached clients is reached");
+            return Err(RuntimeError::refuse(Step::Stdio, "attach", reason));
+        }
+        self.0.push(client);
+        Ok(())
+    }
+
+    pub(super) fn write(&mut self, stream: Stream, bytes: &[u8]) {
+        for client in &mut self.0 {
+            client.write(stream, bytes);
+        }
+    }
+
+    /// Whether the program may continue to write.
+    pub(super) fn has_room(&self) -> bool {
+        !self.0.iter().any(AttachedClient::has_rest)
+    }
+
+    /// The events before which [`Self::advance`] has no effect.
+    pub(super) fn events(&self) -> impl Iterator<Item = PollFd<'_>> {
+        let inputs = self.0.iter().filter(|client| client.ends_input);
+        let inputs = inputs.map(|client| PollFd::new(&client.input, PollFlags::IN));
+        inputs.chain(self.full_pipes())
+    }
+
+    fn full_pipes(&self) -> impl Iterator<Item = PollFd<'_>> {
+        let copies = self.0.iter().flat_map(|it| [&it.output, &it.errors]);
+        let full = copies.filter(|copy| !copy.rest.is_empty());
+        full.map(|copy| PollFd::new(&copy.pipe, PollFlags::OUT))
+    }
+
+    /// Writes waiting output, and removes clients that are too slow or have disconnected. Returns whether
+    /// one of them has ended the program's input.
+    pub(super) fn advance(&mut self, clients: &mut Clients) -> bool {
+        let mut has_ended_input = false;
+        self.0.retain_mut(|client| {
+            let is_behind = client.flush() && !client.is_awaited;
+            if is_behind {
+                clients.response(client.id, &Reply::Disconnected);
+            }
+            let is_connected = !is_behind && clients.is_connected(client.id);
+            if client.ends_input && !(is_connected && is_open(&client.input)) {
+                client.ends_input = false;
+                has_ended_input = true;
+            }
+            is_connected
+        });
+        has_ended_input
+    }
+
+    /// Writes the remaining output after the container has exited, and closes the pipes. Nothing waits for
+    /// clients that read slowly, so another process continues for them.
+    pub(super) fn finish(&mut self) {
+        self.0.retain_mut(AttachedClient::flush);
+        if !self.0.is_empty()
+            && let Ok(Forked::Child) = syscall::fork()
+        {
+            self.finish_slowly();
+            syscall::exit_now(0);
+        }
+        self.0.clear();
+    }
+
+    fn finish_slowly(&mut self) {
+        let own = self.0.iter();
+        let own = own.flat_map(|it| [&it.output.pipe, &it.errors.pipe, &it.input]);
+        let own: Vec<BorrowedFd<'_>> = own.map(AsFd::as_fd).collect();
+        // The other descriptors belong to the shim.
+        if syscall::close_all_but(&own).is_err() {
+            return;
+        }
+        while !self.0.is_empty() {
+            let mut full: Vec<_> = self.full_pipes().collect();
+            if poll(&mut full, None).is_err_and(|errno| errno != Errno::INTR) {
+                return;
+            }
+            self.0.retain_mut(AttachedClient::flush);
+        }
+    }
+}
+
+impl AttachedClient {
+    /// Creates a client from the descriptors of [`Request::Attach`](crate::control::Request::Attach), and
+    /// sends it the program's input.
+    pub(super) fn new(
+        id: u64,
+        descriptors: Vec<OwnedFd>,
+        program: Option<BorrowedFd<'_>>,
+    ) -> Result<Self> {
+        let descriptors = <[OwnedFd; 3]>::try_from(descriptors);
+        let [output, errors, input] = descriptors.map_err(|received| {
+            let reason = format!("{} descriptors instead of 3", received.len());
+            RuntimeError::refuse(Step::Stdio, "attach", reason)
+        })?;
+        if let Some(program) = program {
+            fd_socket::send(&input, &[0], &[program]).during(Step::Stdio, "attach")?;
+        }
+        Ok(Self {
+            id,
+            output: OutputCopy::new(output)?,
+            errors: OutputCopy::new(errors)?,
+            input,
+            ends_input: false,
+            is_awaited: false,
+        })
+    }
+
+    pub(super) fn write(&mut self, stream: Stream, bytes: &[u8]) {
+        match stream {
+            Stream::Stdout => self.output.write(bytes),
+            Stream::Stderr | Stream::Notice => self.errors.write(bytes),
+        }
+    }
+
+    fn has_rest(&self) -> bool {
+        !(self.output.rest.is_empty() && self.errors.rest.is_empty())
+    }
+
+    /// Writes waiting output. Returns whether some is left.
+    fn flush(&mut self) -> bool {
+        for copy in [&mut self.output, &mut self.errors] {
+            let rest = std::mem::take(&mut copy.rest);
+            copy.write(&rest);
+        }
+        self.has_rest()
+    }
+}
+
+impl OutputCopy {
+    fn new(pipe: OwnedFd) -> Result<Self> {
+        rustix::io::ioctl_fionbio(&pipe, true).during(Step::Stdio, "attach")?;
+        let rest = Vec::new();
+        Ok(Self { pipe, rest })
+    }
+
+    fn write(&mut self, mut bytes: &[u8]) {
+        while self.rest.is_empty() && !bytes.is_empty() {
+            match rustix::io::write(&self.pipe, bytes) {
+                Ok(count) => bytes = &bytes[count..],
+                Err(Errno::INTR) => {}
+                Err(Errno::AGAIN) => break,
+                // The client has closed it.
+                Err(_) => return,
+            }
+        }
+        self.rest.extend_from_slice(bytes);
+    }
+}
+
+/// Whether the other end of a socket is open. Nothing is ever sent to this one.
+fn is_open(socket: &OwnedFd) -> bool {
+    let no_wait = rustix::event::Timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    let mut closed = [PollFd::new(socket, PollFlags::IN)];
+    poll(&mut closed, Some(&no_wait)).is_ok_and(|count| count == 0)
+}

@@ -1,0 +1,151 @@
+//! Connections of daemons to a shim.
+
+use crate::control::{REQUEST_BYTES_MAX, Reply, Request, line};
+use rustix::io::Errno;
+use std::io::{ErrorKind, Write};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::{UnixListener, UnixStream};
+
+/// Maximum number of connections; a daemon needs a few. Further ones wait. Those with the streams of
+/// programs have their own limits, so that they never delay the others.
+const CLIENTS_MAX: usize = 64;
+
+#[derive(Default)]
+pub(super) struct Clients {
+    clients: Vec<Client>,
+    next_id: u64,
+}
+
+struct Client {
+    id: u64,
+    stream: UnixStream,
+    /// Start of an incomplete request.
+    begun: Vec<u8>,
+    /// Descriptors received with it.
+    descriptors: Vec<OwnedFd>,
+    /// Whether it has the streams of a program.
+    has_program: bool,
+    /// Number of requests that wait for the container's exit.
+    waits: usize,
+}
+
+/// A request of a connection.
+pub(super) struct ClientRequest {
+    pub(super) client: u64,
+    pub(super) request: Request,
+    pub(super) descriptors: Vec<OwnedFd>,
+}
+
+impl Clients {
+    pub(super) fn streams(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.clients.iter().map(|client| client.stream.as_fd())
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        let counted = self.clients.iter().filter(|client| !client.has_program);
+        counted.count() < CLIENTS_MAX
+    }
+
+    pub(super) fn is_connected(&self, id: u64) -> bool {
+        self.clients.iter().any(|client| client.id == id)
+    }
+
+    /// Notes that a client has the streams of a program.
+    pub(super) fn set_program(&mut self, id: u64) {
+        if let Some(client) = self.clients.iter_mut().find(|client| client.id == id) {
+            client.has_program = true;
+        }
+    }
+
+    /// Accepts waiting connections up to the limit.
+    pub(super) fn accept(&mut self, listener: &UnixListener) {
+        while self.has_room()
+            && let Ok((stream, _)) = listener.accept()
+        {
+            let own = rustix::process::geteuid();
+            let is_own = rustix::net::sockopt::socket_peercred(&stream)
+                .is_ok_and(|peer| peer.uid == own || peer.uid.is_root());
+            if is_own && stream.set_nonblocking(true).is_ok() {
+                let id = self.next_id;
+                self.next_id += 1;
+                self.clients.push(Client {
+                    id,
+                    stream,
+                    begun: Vec::new(),
+                    descriptors: Vec::new(),
+                    has_program: false,
+                    waits: 0,
+                });
+            }
+        }
+    }
+
+    pub(super) fn read(&mut self) -> Vec<ClientRequest> {
+        let mut requests = Vec::new();
+        self.clients
+            .retain_mut(|client| client.read(&mut requests).is_ok());
+        requests
+    }
+
+    /// Sends a response. A client that does not read is disconnected.
+    pub(super) fn response(&mut self, id: u64, reply: &Reply) {
+        let line = line(reply);
+        self.clients
+            .retain_mut(|client| client.id != id || client.stream.write_all(&line).is_ok());
+    }
+
+    /// Registers a client that waits for the container's exit.
+    pub(super) fn wait(&mut self, id: u64) {
+        if let Some(client) = self.clients.iter_mut().find(|client| client.id == id) {
+            client.waits += 1;
+        }
+    }
+
+    /// Notifies all waiting clients of the exit.
+    pub(super) fn report_exit(&mut self, reply: &Reply) {
+        let line = line(reply);
+        for client in &mut self.clients {
+            for _ in 0..client.waits {
+                // A disconnected client finds the exit status in the container's directory.
+                let _ = client.stream.write_all(&line);
+            }
+        }
+    }
+}
+
+impl Client {
+    /// An error means that the connection has closed, possibly after its last requests.
+    fn read(&mut self, requests: &mut Vec<ClientRequest>) -> std::io::Result<()> {
+        let mut buffer = [0; 4096];
+        let state = loop {
+            match fd_socket::receive(&self.stream, &mut buffer, &mut self.descriptors) {
+                Ok(0) => break Err(ErrorKind::UnexpectedEof.into()),
+                Ok(count) => self.begun.extend_from_slice(&buffer[..count]),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break Ok(()),
+                Err(error) if error.raw_os_error() == Some(Errno::INTR.raw_os_error()) => {}
+                Err(error) => break Err(error),
+            }
+            if self.begun.len() > REQUEST_BYTES_MAX
+                || self.descriptors.len() > fd_socket::DESCRIPTORS_MAX
+            {
+                return Err(ErrorKind::InvalidData.into());
+            }
+        };
+        let rest = match self.begun.iter().rposition(|byte| *byte == b'\n') {
+            Some(end) => self.begun.split_off(end + 1),
+            None => return state,
+        };
+        let lines = std::mem::replace(&mut self.begun, rest);
+        for line in lines
+            .split(|byte| *byte == b'\n')
+            .filter(|line| !line.is_empty())
+        {
+            requests.push(ClientRequest {
+                client: self.id,
+                request: serde_json::from_slice(line)?,
+                descriptors: std::mem::take(&mut self.descriptors),
+            });
+        }
+        state
+    }
+}

@@ -1,0 +1,357 @@
+//! Creates a container up to the execution of its program.
+
+use crate::cgroup::{Cgroup, Hierarchies};
+use crate::control::PROTOCOL;
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::files::lock_files;
+use crate::init::{self, ADMITTED, Init, MESSAGE_BYTES_MAX, Message};
+use crate::quota;
+use crate::rootfs;
+use crate::secrets::ContainerSecrets;
+use crate::selinux;
+use crate::spec::{Namespace, RuntimeSpec};
+use crate::state::{
+    self, ContainerProcesses, ETC_DIR, EXIT_FILE, FILES_FILE, LOG_DIR, Process, ROOTFS_DIR,
+    SOCKET_FILE, STATE_FILE, ShimConfig, StoredFiles, UPPER_DIR, WORK_DIR,
+};
+use crate::syscall::{self, Forked};
+use crate::user_namespace::{UserNamespace, host_id};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::FlockOperation;
+use rustix::fs::{Mode, OFlags, open};
+use rustix::io::Errno;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
+use rustix::pipe::{PipeFlags, pipe_with};
+use rustix::process::{Pid, WaitOptions, umask, waitpid};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use std::io::ErrorKind;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::net::UnixListener;
+use std::path::Path;
+
+/// A created container with the resources for supervising it.
+pub(super) struct Launched {
+    pub(super) pid: i32,
+    pub(super) cgroup: Cgroup,
+    /// Socket to the init process, until its program runs.
+    pub(super) channel: OwnedFd,
+    /// Keeps standard input open, if requested.
+    pub(super) stdin: Option<OwnedFd>,
+    pub(super) stdout: OwnedFd,
+    pub(super) stderr: OwnedFd,
+    pub(super) listener: UnixListener,
+}
+
+/// Creates the container whose directory is the working directory. On errors only that directory
+/// remains.
+pub(super) fn launch(config: &ShimConfig, private: &ContainerSecrets) -> Result<Launched> {
+    umask(rustix::fs::Mode::from_raw_mode(0o022));
+    make_dirs(config)?;
+    // Until the container is visible to processes that change its files.
+    let _files = lock_files(Path::new("."), FlockOperation::NonBlockingLockExclusive)?;
+    rootfs::write_etc(config, &init::hostname(config))?;
+    let hierarchies = Hierarchies::detect()?;
+    let (parent, id) = (&config.cgroup_parent, &config.id);
+    let cgroup = Cgroup::create(&hierarchies, parent, id, &config.spec.resources)?;
+    match launch_in(config, private, &hierarchies, &cgroup) {
+        Ok(Parts {
+            pid,
+            channel,
+            stdin,
+            stdout,
+            stderr,
+            listener,
+        }) => Ok(Launched {
+            pid,
+            cgroup,
+            channel,
+            stdin,
+            stdout,
+            stderr,
+            listener,
+        }),
+        Err(fault) => {
+            // The first error is the relevant one; the daemon cleans up the rest.
+            let _ = cgroup.kill();
+            let _ = cgroup.remove();
+            Err(fault)
+        }
+    }
+}
+
+struct Parts {
+    pid: i32,
+    channel: OwnedFd,
+    stdin: Option<OwnedFd>,
+    stdout: OwnedFd,
+    stderr: OwnedFd,
+    listener: UnixListener,
+}
+
+fn launch_in(
+    config: &ShimConfig,
+    private: &ContainerSecrets,
+    hierarchies: &Hierarchies,
+    cgroup: &Cgroup,
+) -> Result<Parts> {
+    let stdout = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
+    let stderr = pipe_with(PipeFlags::CLOEXEC).during(Step::Stdio, "pipe")?;
+    let file_systems = rootfs::mount_file_systems(&config.spec.volumes)?;
+    let keeps_input = config.spec.open_stdin && !config.spec.tty;
+    let stdin = keeps_input
+        .then(|| pipe_with(PipeFlags::CLOEXEC))
+        .transpose();
+    let (their_stdin, stdin) = stdin.during(Step::Stdio, "pipe")?.unzip();
+    let (channel, theirs) = socketpair(
+        AddressFamily::UNIX,
+        SocketType::SEQPACKET,
+        SocketFlags::CLOEXEC,
+        None,
+    )
+    .during(Step::Shim, "channel")?;
+    let has_network = config.spec.network == Namespace::Own;
+    let user_namespace = config
+        .ids
+        .map(|ids| UserNamespace::create(ids, has_network));
+    let user_namespace = user_namespace.transpose()?;
+    let flags = new_namespaces(&config.spec, user_namespace.is_some());
+    let clone = || syscall::clone3(flags, cgroup.initial_cgroup());
+    let forked = clone_in(&config.spec.pid, clone).during(Step::Clone, "init process")?;
+    let pid = match forked {
+        Forked::Child => Init {
+            config,
+            private,
+            hierarchies,
+            file_systems: &file_systems,
+            user_namespace: user_namespace.as_ref(),
+            channel: theirs,
+            stdin: their_stdin,
+            stdout: stdout.1,
+            stderr: stderr.1,
+        }
+        .run(),
+        Forked::Parent(pid) => pid,
+    };
+    drop((theirs, their_stdin, stdout.1, stderr.1, user_namespace));
+    // Meanwhile the process builds its file system, and waits for a message before it resolves
+    // paths of the container.
+    let published = cgroup
+        .admit(pid)
+        .and_then(|()| {
+            rustix::io::write(&channel, &[ADMITTED])
+                .during(Step::EnterCgroup, pid)
+                .map(drop)
+        })
+        .or_else(|fault| first_fault(&channel, fault))
+        .and_then(|()| wait_ready(&channel, pid))
+        .and_then(|terminal| Ok((terminal, publish(pid)?)));
+    match published {
+        Ok((terminal, listener)) => Ok(Parts {
+            pid,
+            channel,
+            stdin,
+            // The terminal receives all output.
+            stdout: terminal.unwrap_or(stdout.0),
+            stderr: stderr.0,
+            listener,
+        }),
+        Err(fault) => {
+            // It may have exited; in either case it is reaped.
+            let _ = syscall::kill(pid, libc::SIGKILL);
+            let _ = Pid::from_raw(pid).map(|pid| waitpid(Some(pid), WaitOptions::empty()));
+            Err(fault)
+        }
+    }
+}
+
+/// Flags for the namespaces that the init process has for itself. A user namespace has its own network.
+fn new_namespaces(spec: &RuntimeSpec, has_user_namespace: bool) -> i32 {
+    let has_network = spec.network == Namespace::Own && !has_user_namespace;
+    let flags = [
+        (true, libc::CLONE_NEWNS),
+        (has_network, libc::CLONE_NEWNET),
+        (spec.pid == Namespace::Own, libc::CLONE_NEWPID),
+        (spec.ipc == Namespace::Own, libc::CLONE_NEWIPC),
+        (!spec.shares_hostname, libc::CLONE_NEWUTS),
+    ];
+    let own = flags.into_iter().filter(|(is_own, _)| *is_own);
+    own.fold(0, |flags, (_, flag)| flags | flag)
+}
+
+/// Creates a process in a PID namespace, which only new processes enter. Later ones of the shim do not
+/// belong to it: they would end with the container that it is from.
+fn clone_in(
+    namespace: &Namespace,
+    clone: impl FnOnce() -> rustix::io::Result<Forked>,
+) -> rustix::io::Result<Forked> {
+    let Namespace::Join(path) = namespace else {
+        return clone();
+    };
+    let enter = |path: &Path| {
+        let namespace = open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::ProcessID))
+    };
+    enter(path)?;
+    let forked = clone()?;
+    if matches!(forked, Forked::Parent(_)) {
+        enter(Path::new("/proc/self/ns/pid"))?;
+    }
+    Ok(forked)
+}
+
+/// Adding a process that has failed returns an error, but its own error is more informative.
+fn first_fault(channel: &OwnedFd, fault: RuntimeError) -> Result<()> {
+    match read_available_message(channel) {
+        Some(Ok(Some(Message::Failed(earlier)))) => Err(earlier),
+        _ => Err(fault),
+    }
+}
+
+/// Waits until the init process is ready. Returns the terminal, if the container has one.
+fn wait_ready(channel: &OwnedFd, pid: i32) -> Result<Option<OwnedFd>> {
+    let mut descriptors = Vec::new();
+    loop {
+        let message = receive_message(channel, &mut descriptors);
+        match message.during(Step::Shim, "read from the init process")? {
+            Some(Message::Terminal | Message::Program { .. }) => {}
+            Some(Message::Ready) => return Ok(descriptors.pop()),
+            Some(Message::Failed(fault)) => return Err(fault),
+            None => {
+                return Err(RuntimeError::refuse(
+                    Step::InitDied,
+                    pid,
+                    "it exited during setup, possibly because it ran out of memory",
+                ));
+            }
+        }
+    }
+}
+
+/// Like [`read_message`], but returns `None` if it would have to wait.
+pub(super) fn read_available_message(
+    channel: &OwnedFd,
+) -> Option<rustix::io::Result<Option<Message>>> {
+    let no_wait = Timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    let mut ready = [PollFd::new(channel, PollFlags::IN)];
+    let is_ready = poll(&mut ready, Some(&no_wait)).is_ok_and(|count| count > 0);
+    is_ready.then(|| read_message(channel))
+}
+
+/// Returns the next message of a process that is about to execute a program; `None` after it has closed
+/// the socket.
+pub(super) fn read_message(channel: &OwnedFd) -> rustix::io::Result<Option<Message>> {
+    receive_message(channel, &mut Vec::new())
+}
+
+fn receive_message(
+    channel: &OwnedFd,
+    descriptors: &mut Vec<OwnedFd>,
+) -> rustix::io::Result<Option<Message>> {
+    let mut bytes = vec![0; MESSAGE_BYTES_MAX];
+    let mut was_reset = false;
+    loop {
+        let errno = match fd_socket::receive(channel, &mut bytes, descriptors) {
+            Ok(0) => return Ok(None),
+            Ok(count) => {
+                return serde_json::from_slice(&bytes[..count])
+                    .map(Some)
+                    .or(Err(Errno::PROTO));
+            }
+            Err(error) => Errno::from_io_error(&error).unwrap_or(Errno::IO),
+        };
+        match errno {
+            // The process exited with unread messages. The kernel reports this first, and its own
+            // messages only then.
+            Errno::CONNRESET if !was_reset => was_reset = true,
+            Errno::INTR => {}
+            errno => return Err(errno),
+        }
+    }
+}
+
+/// Makes the container visible to daemons. The socket is created last, so that clients find
+/// everything.
+fn publish(pid: i32) -> Result<UnixListener> {
+    let here = Path::new(".");
+    let own = rustix::process::getpid().as_raw_pid();
+    let process = |pid: i32| Process::of_pid(pid).during(Step::Shim, format!("process {pid}"));
+    let state = ContainerProcesses {
+        protocol: PROTOCOL,
+        shim: process(own)?,
+        init: process(pid)?,
+    };
+    state::write(here, STATE_FILE, &state)?;
+    let before = umask(rustix::fs::Mode::from_raw_mode(0o177));
+    let listener = UnixListener::bind(SOCKET_FILE).during(Step::Shim, SOCKET_FILE);
+    umask(before);
+    let listener = listener?;
+    listener
+        .set_nonblocking(true)
+        .during(Step::Shim, SOCKET_FILE)?;
+    // A daemon that considered this shim dead has already recorded an exit status.
+    if here.join(EXIT_FILE).exists() {
+        return Err(RuntimeError::refuse(
+            Step::Shim,
+            EXIT_FILE,
+            "the container was removed in the meantime",
+        ));
+    }
+    Ok(listener)
+}
+
+/// Creates the directories that do not exist from an earlier run.
+fn make_dirs(config: &ShimConfig) -> Result<()> {
+    for (name, mode) in [
+        (WORK_DIR, 0o700),
+        (ROOTFS_DIR, 0o700),
+        (ETC_DIR, 0o755),
+        (LOG_DIR, 0o700),
+    ] {
+        let made = std::fs::DirBuilder::new().mode(mode).create(name);
+        match made {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            made => made.during(Step::Shim, name)?,
+        }
+    }
+    make_upper(Path::new("."), config)?;
+    if config.spec.storage_bytes.is_some() {
+        // New files are made there first.
+        quota::share(Path::new(WORK_DIR), Path::new(UPPER_DIR))?;
+    }
+    Ok(())
+}
+
+/// Creates the writable layer in the directory of a container, if it does not exist.
+pub(crate) fn make_upper(dir: &Path, config: &ShimConfig) -> Result<()> {
+    state::write(dir, FILES_FILE, &StoredFiles::new(config))?;
+    let (upper, new) = (dir.join(UPPER_DIR), dir.join("upper.new"));
+    if upper.exists() {
+        return Ok(());
+    }
+    std::fs::create_dir_all(&new).during(Step::Overlay, UPPER_DIR)?;
+    if let Some(bytes) = config.spec.storage_bytes {
+        quota::limit(&new, bytes)?;
+    }
+    // New files in the writable layer get the label of its directory.
+    std::fs::File::open(&new)
+        .and_then(|upper| Ok(selinux::set_label(&upper, config.file_label())?))
+        .during(Step::Overlay, UPPER_DIR)?;
+    // The root directory belongs to the writable layer, and must have the same attributes as that
+    // of the image.
+    if let Some(layer) = config.spec.layers.first() {
+        let image = std::fs::metadata(layer).during(Step::Overlay, layer.display())?;
+        let (uid, gid) = (
+            host_id(config.ids, image.uid())?,
+            host_id(config.ids, image.gid())?,
+        );
+        let mode = std::fs::Permissions::from_mode(image.mode() & 0o7777);
+        std::os::unix::fs::chown(&new, Some(uid), Some(gid))
+            .and_then(|()| std::fs::set_permissions(&new, mode))
+            .during(Step::Overlay, layer.display())?;
+    }
+    std::fs::rename(&new, &upper).during(Step::Overlay, UPPER_DIR)
+}

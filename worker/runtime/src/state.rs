@@ -1,0 +1,303 @@
+//! Files in a container's directory.
+//!
+//! | file          | written by             | content                                           |
+//! |---------------|------------------------|---------------------------------------------------|
+//! | `made`        | daemon                 | empty; marks the directory of a container         |
+//! | `state.json`  | shim, after creation   | [`ContainerProcesses`]                            |
+//! | `exit.json`   | shim, or daemon if the shim died | [`ExitStatus`]                          |
+//! | `files.json`  | shim                   | [`StoredFiles`]                                   |
+//! | `cgroup`      | daemon                 | parent cgroup, unless it is that of the runtime   |
+//! | `shim.sock`   | shim, mode 0600        | accepts [`crate::control::Request`]s              |
+//! | `shim.log`    | shim, only on a panic  | location of the panic                             |
+//! | `log/`        | shim                   | the container's logs, see [`crate::log`]          |
+//! | `upper/`, `work/`, `rootfs/`, `etc/` | shim | writable layer and generated files        |
+
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::selinux::SelinuxLabels;
+use crate::spec::{MountSource, RuntimeMount, RuntimeSpec};
+use crate::user_namespace::IdRange;
+use crate::volume::{VolumeData, VolumeMount};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+/// File that marks the directory of a container.
+pub const MADE_FILE: &str = "made";
+/// File with the [`ContainerProcesses`].
+pub const STATE_FILE: &str = "state.json";
+/// File with the [`ExitStatus`].
+pub const EXIT_FILE: &str = "exit.json";
+/// File with the [`StoredFiles`].
+pub const FILES_FILE: &str = "files.json";
+/// File with the parent cgroup.
+pub const CGROUP_FILE: &str = "cgroup";
+/// Control socket of the shim.
+pub const SOCKET_FILE: &str = "shim.sock";
+/// Log of a shim that panicked.
+pub const SHIM_LOG_FILE: &str = "shim.log";
+/// Directory of the container's logs.
+pub const LOG_DIR: &str = "log";
+/// Directory of the writable layer.
+pub const UPPER_DIR: &str = "upper";
+/// Work directory of overlayfs.
+pub const WORK_DIR: &str = "work";
+/// Mount point of the root file system, visible only in the container's mount namespace.
+pub const ROOTFS_DIR: &str = "rootfs";
+/// Directory of the generated `/etc` files.
+pub const ETC_DIR: &str = "etc";
+
+/// Maximum size of these files in bytes; a specification has some kilobytes.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+/// Maximum size of a [`ShimConfig`] in bytes.
+pub const CONFIG_BYTES_MAX: u64 = 4 << 20;
+
+/// Configuration of a shim. Never written to disk, because it contains task data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShimConfig {
+    /// ID of the container, unique on the host within its parent cgroup.
+    pub id: String,
+    /// Parent cgroup, relative to the root of each hierarchy.
+    pub cgroup_parent: String,
+    /// Host IDs of the container's users, if it has a user namespace.
+    pub ids: Option<IdRange>,
+    /// SELinux labels, if the node uses them.
+    pub selinux: Option<SelinuxLabels>,
+    pub spec: RuntimeSpec,
+}
+
+impl ShimConfig {
+    /// SELinux label of the container's files.
+    pub(crate) fn file_label(&self) -> Option<&str> {
+        self.selinux.as_ref().map(|labels| labels.files.as_str())
+    }
+}
+
+/// The parts of a container's file system, for reading and writing its files while it does not run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredFiles {
+    pub ids: Option<IdRange>,
+    /// The layers of the image, the topmost first.
+    pub layers: Vec<PathBuf>,
+    /// Only of a container that can start again, because the disk must not reveal the data of tasks. File
+    /// systems that are mounted for each container are left out: their options can contain passwords.
+    pub volumes: Vec<VolumeMount>,
+    /// Its bind mounts.
+    pub mounts: Vec<RuntimeMount>,
+}
+
+impl StoredFiles {
+    pub(crate) fn new(config: &ShimConfig) -> Self {
+        let ShimConfig { ids, spec, .. } = config;
+        let volumes = spec.volumes.iter().filter(|_| spec.keeps_files);
+        let mounts = spec.mounts.iter().filter(|_| spec.keeps_files);
+        Self {
+            ids: *ids,
+            layers: spec.layers.clone(),
+            volumes: volumes
+                .filter(|volume| !matches!(volume.data, VolumeData::FileSystem(_)))
+                .cloned()
+                .collect(),
+            mounts: mounts
+                .filter(|mount| matches!(mount.source, MountSource::Bind { .. }))
+                .cloned()
+                .collect(),
+        }
+    }
+}
+
+/// Processes of a container, identified across PID reuse.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContainerProcesses {
+    /// Version of the shim's protocol, see [`crate::control::PROTOCOL`].
+    #[serde(default = "first_protocol")]
+    pub protocol: u32,
+    pub shim: Process,
+    /// The container's init process.
+    pub init: Process,
+}
+
+/// The first shims did not write their version.
+fn first_protocol() -> u32 {
+    1
+}
+
+/// A process, identified by PID and start time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Process {
+    /// PID on the host.
+    pub pid: i32,
+    /// Start time in clock ticks since boot (field 22 of `/proc/PID/stat`).
+    pub start_ticks: u64,
+}
+
+impl Process {
+    /// Returns the current process with this PID.
+    pub fn of_pid(pid: i32) -> std::io::Result<Self> {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
+        let start_ticks = start_ticks(&stat).ok_or_else(|| {
+            std::io::Error::other(format!("/proc/{pid}/stat has an unknown format"))
+        })?;
+        Ok(Self { pid, start_ticks })
+    }
+
+    /// Whether it still exists, possibly as a zombie.
+    pub fn exists(&self) -> bool {
+        Self::of_pid(self.pid).is_ok_and(|now| now == *self)
+    }
+}
+
+/// Parses the start time in `/proc/PID/stat`. The command name can contain spaces and parentheses,
+/// so fields are counted from the last `)`.
+fn start_ticks(stat: &str) -> Option<u64> {
+    stat.rsplit_once(')')?
+        .1
+        .split_ascii_whitespace()
+        .nth(19)?
+        .parse()
+        .ok()
+}
+
+/// Exit status of a container. The default is that of one that has not run yet.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExitStatus {
+    /// The exit code of a shell: the program's, or 128 + signal number.
+    pub code: i32,
+    /// The signal that ended the init process.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<i32>,
+    /// Whether the OOM killer killed a process of the container.
+    #[serde(default)]
+    pub oom_killed: bool,
+    /// Nanoseconds since the epoch.
+    pub finished_at_ns: u64,
+    /// The reason if the program never ran or its exit code is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<RuntimeError>,
+}
+
+impl ExitStatus {
+    /// Whether the shim died before the container, whose processes were killed then.
+    pub fn is_of_dead_shim(&self) -> bool {
+        self.error
+            .as_ref()
+            .is_some_and(|fault| fault.step == Step::ShimDied)
+    }
+
+    /// Creates the status of a container that failed because of the runtime.
+    #[must_use]
+    pub fn of_fault(fault: RuntimeError, finished_at_ns: u64) -> Self {
+        Self {
+            code: fault.exit_code(),
+            signal: None,
+            oom_killed: false,
+            finished_at_ns,
+            error: Some(fault),
+        }
+    }
+}
+
+/// Reads a file; `None` if it does not exist.
+pub fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>> {
+    let path = dir.join(name);
+    let file = match std::fs::File::open(&path) {
+        Ok(file) => file,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error).during(Step::Shim, path.display()),
+    };
+    let mut text = Vec::new();
+    file.take(FILE_BYTES_MAX)
+        .read_to_end(&mut text)
+        .during(Step::Shim, path.display())?;
+    serde_json::from_slice(&text)
+        .map(Some)
+        .map_err(|error| RuntimeError::refuse(Step::ReadSpec, path.display(), error))
+}
+
+/// Replaces a file atomically. A crash of the machine may undo it.
+pub fn write<T: Serialize>(dir: &Path, name: &str, value: &T) -> Result<()> {
+    let path = dir.join(name);
+    files::replace_volatile(&path, &encode(&path, value)?).during(Step::Shim, path.display())
+}
+
+/// Writes a file durably, but keeps an existing one: the daemon and a shim can write the exit
+/// status at the same time. Returns whether the file was written.
+pub fn write_first<T: Serialize>(dir: &Path, name: &str, value: &T) -> Result<bool> {
+    let path = dir.join(name);
+    match files::create(&path, &encode(&path, value)?) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(false),
+        Err(error) => Err(error).during(Step::Shim, path.display()),
+    }
+}
+
+fn encode<T: Serialize>(path: &Path, value: &T) -> Result<Vec<u8>> {
+    serde_json::to_vec(value)
+        .map_err(|error| RuntimeError::refuse(Step::Shim, path.display(), error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::{Reader, Start};
+
+    #[test]
+    fn containers_of_earlier_versions_are_known() {
+        for (version, dir) in stored::copies(&["manager/state/worker/containers"]) {
+            for entry in std::fs::read_dir(dir.path().join("containers")).unwrap() {
+                let dir = entry.unwrap().path();
+                if !dir.join(MADE_FILE).exists() {
+                    continue;
+                }
+                let state = read::<ContainerProcesses>(&dir, STATE_FILE).expect(&version);
+                assert!(state.is_some_and(|it| it.init.pid > 0), "{version}");
+                read::<ExitStatus>(&dir, EXIT_FILE).expect(&version);
+                let mut logs = Reader::open(&dir.join(LOG_DIR), Start::Oldest, 0).unwrap();
+                let line = logs.next().unwrap().expect(&version);
+                assert_eq!(line.text, b"hello started", "{version}");
+            }
+        }
+    }
+
+    #[test]
+    fn start_time_is_parsed_after_any_command_name() {
+        let fields = "S 1 2 3 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 4242 999";
+        for name in ["sh", "a b", "x) S 9 (y", ")"] {
+            assert_eq!(
+                start_ticks(&format!("17 ({name}) {fields}")),
+                Some(4242),
+                "{name}"
+            );
+        }
+        assert_eq!(start_ticks("17 sh"), None);
+    }
+
+    #[test]
+    fn process_is_identified_by_pid_and_start_time() {
+        let own = Process::of_pid(i32::try_from(std::process::id()).unwrap()).unwrap();
+        assert!(own.exists());
+        assert!(
+            !Process {
+                start_ticks: own.start_ticks + 1,
+                ..own
+            }
+            .exists()
+        );
+    }
+
+    #[test]
+    fn first_exit_status_wins() {
+        let dir = tempfile::tempdir().unwrap();
+        let status = |code| ExitStatus {
+            code,
+            signal: None,
+            oom_killed: false,
+            finished_at_ns: 1,
+            error: None,
+        };
+        assert!(write_first(dir.path(), EXIT_FILE, &status(3)).unwrap());
+        assert!(!write_first(dir.path(), EXIT_FILE, &status(137)).unwrap());
+        let read: ExitStatus = read(dir.path(), EXIT_FILE).unwrap().unwrap();
+        assert_eq!(read.code, 3);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+}

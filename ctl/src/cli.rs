@@ -6,12 +6,15 @@ pub(crate) mod hints;
 
 use clap::{Parser, Subcommand};
 
+use crate::commands::{
+    backup, build, client, compose, config, container, context, debug, docker_check, doctor,
+    events, image, info, inspect, job, manifest, network, node, port_forward, registry, search,
+    secret, service, stack, swarm, system, token, version, volume,
+};
 use crate::connection::connect::Host;
 use crate::connection::context::{ContextStore, DEFAULT};
 use crate::connection::daemon_address::HOST_DEFAULT;
 use crate::error::Error;
-use crate::commands::{backup, build, client, compose, config, container, debug, docker_check, doctor, events, image, info, inspect, job, manifest, network, node, port_forward, registry, search, secret, service, stack, swarm, system, token, version, volume};
-use crate::connection::context;
 
 /// Manage a swarm of container hosts
 #[derive(Debug, Parser)]
@@ -52,8 +55,8 @@ enum Command {
     JoinToken(swarm::join_token::JoinToken),
     Update(swarm::update::Update),
     Unlock(swarm::unlock::Unlock),
-    Backup(seal::backup::Backup),
-    Restore(seal::backup::restore::Restore),
+    Backup(backup::Backup),
+    Restore(backup::restore::Restore),
     UnlockKey(swarm::unlock_key::UnlockKey),
     /// Manage the swarm
     Swarm {

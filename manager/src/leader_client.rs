@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use control_api::{Error, LeaderRequests, LogStream};
 use dispatcher::Dispatcher;
 use failure::chain;
@@ -72,7 +71,7 @@ impl LeaderClient {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl LeaderRequests for LeaderClient {
     async fn logs(&self, selector: LogSelector, options: LogOptions) -> Result<LogStream, Error> {
         match self.log_broker.subscribe(selector.clone(), options) {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use background::TaskGroup;
 use control_api::ControlApi;
 use dispatcher::{Dispatcher, LeaderAddr};
@@ -60,7 +59,7 @@ impl Manager {
     /// joins its Raft group in the background, see [`Self::joined`].
     ///
     /// The caller must serve [`Self::routes`] at the advertised address.
-    #[boxed]
+    #[boxed::future]
     pub async fn start(parts: Parts, bootstrap: Bootstrap) -> Result<Self, Error> {
         let (bootstrap, snapshot) = bootstrap.prepare(&parts).await?;
         let (store, tasks, system) = (Store::new(), TaskGroup::default(), parts.system);
@@ -278,7 +277,7 @@ impl Manager {
     }
 
     /// Transfers leadership, then stops everything.
-    #[boxed]
+    #[boxed::future]
     pub async fn stop(&self) {
         self.events.end();
         if tokio::time::timeout(MEMBER_STOP_TIMEOUT, self.stop_member())

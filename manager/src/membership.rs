@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use control_api::{MembershipStatus, RaftMember};
 use raft::{Member, Raft, Status};
 use types::NodeId;
@@ -37,7 +36,7 @@ fn addrs(status: &Status, own: &str) -> Vec<String> {
     members.into_iter().map(addr).collect()
 }
 
-#[async_trait]
+#[boxed::future]
 impl MembershipStatus for LocalMembership {
     fn self_id(&self) -> NodeId {
         self.self_id

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use dispatcher::{Answers, SecretDrivers};
 use tonic::transport::Channel;
 use transport::Tls;
@@ -39,7 +38,7 @@ pub struct Parts {
 }
 
 /// Connects to nodes that do not have to be managers.
-#[async_trait]
+#[boxed::future]
 pub trait NodeDialer: Send + Sync + 'static {
     /// Connects to the services of a node for other nodes, and verifies its identity.
     async fn dial_node(&self, node: NodeId, addr: IpAddr) -> Result<Channel, raft::BoxError>;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use raft::{Committed, Error, Raft};
 use store::{
     Action, EventRecord, Propose, ProposeError, Refusal, RefusalReason, TRANSACTION_BYTES_MAX,
@@ -53,7 +52,7 @@ impl RaftProposer {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl Propose for RaftProposer {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
         let record = EventRecord::default();

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use manager::TaskGroup;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -40,7 +39,7 @@ pub struct Daemon {
 impl Daemon {
     /// Locks the directory, resumes the node of an earlier start, and serves the socket. The daemon
     /// also starts if the node fails.
-    #[boxed]
+    #[boxed::future]
     pub async fn start(options: Options) -> Result<Self, Error> {
         let (monitoring, docker) = listeners(&options).await?;
         let state_dir = StateDir::open(&options.state_dir, &options.run_dir)?;
@@ -120,7 +119,7 @@ impl Daemon {
     ///
     /// # Errors
     /// If the node is already in a swarm, an address is invalid or writing fails.
-    #[boxed]
+    #[boxed::future]
     pub async fn init(&self, request: Init) -> Result<Initialized, Error> {
         Box::pin(self.membership.init(request)).await
     }
@@ -130,13 +129,13 @@ impl Daemon {
     /// # Errors
     /// If the node is already in a swarm, the token or an address is invalid, or no manager accepts
     /// it.
-    #[boxed]
+    #[boxed::future]
     pub async fn join(&self, request: Join) -> Result<NodeId, Error> {
         Box::pin(self.membership.join(request, &CancellationToken::new())).await
     }
 
     /// Leaves the swarm. A manager requires `force`.
-    #[boxed]
+    #[boxed::future]
     pub async fn leave(&self, force: bool) -> Result<(), Error> {
         Box::pin(self.membership.leave(force)).await
     }
@@ -164,7 +163,7 @@ impl Daemon {
 
     /// Transfers leadership and stops everything except containers. The directory is unlocked
     /// afterwards.
-    #[boxed]
+    #[boxed::future]
     pub async fn shutdown(self) {
         // A join in progress is canceled: it has not started anything yet.
         let node = tokio::time::timeout(BUSY_TIMEOUT, self.membership.node.lock()).await;

@@ -22,7 +22,7 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub(crate) struct RaftDialer(pub(crate) Tls);
 
-#[async_trait::async_trait]
+#[boxed::future]
 impl manager::raft::Dialer for RaftDialer {
     async fn dial(&self, addr: &str) -> Result<Channel, BoxError> {
         Ok(self
@@ -78,7 +78,7 @@ impl AgentDialer {
     }
 }
 
-#[async_trait::async_trait]
+#[boxed::future]
 impl worker::ManagerDialer for AgentDialer {
     async fn dial(&self, addr: &str) -> Result<Channel, worker::DialError> {
         let options = DialOptions::default();

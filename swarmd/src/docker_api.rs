@@ -6,7 +6,6 @@ use std::sync::Arc;
 use api_docker::{
     AuditObject, AuditResult, Daemon, Error as ApiError, LocalNode, LocalState, NewSwarm, Parts,
 };
-use async_trait::async_trait;
 use futures::stream::SelectAll;
 use http::StatusCode;
 use manager::control_api::ControlApi;
@@ -83,7 +82,7 @@ pub(crate) fn serve(
 
 struct DockerDaemon(Arc<Membership>);
 
-#[async_trait]
+#[boxed::future]
 impl Daemon for DockerDaemon {
     fn node(&self) -> LocalNode {
         let view = self.0.view().borrow().clone();

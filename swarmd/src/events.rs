@@ -83,7 +83,7 @@ impl EventSource {
 
 type Responses = futures::stream::BoxStream<'static, Result<wire::WatchResponse, Status>>;
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Rpc for EventSource {
     type WatchStream = Responses;
     type WatchAuditStream = Responses;

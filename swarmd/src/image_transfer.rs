@@ -96,14 +96,14 @@ impl ImageTransfer {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl worker::PeerDialer for ImageTransfer {
     async fn dial(&self, node: NodeId, addr: IpAddr) -> Result<Channel, BoxError> {
         self.dial_with(node, addr, DialOptions::default()).await
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl manager::NodeDialer for ImageTransfer {
     async fn dial_node(&self, node: NodeId, addr: IpAddr) -> Result<Channel, BoxError> {
         worker::PeerDialer::dial(self, node, addr).await

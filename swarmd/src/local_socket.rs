@@ -133,7 +133,7 @@ struct DaemonService {
     membership: Arc<Membership>,
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Rpc for DaemonService {
     async fn get_status(
         &self,

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use failure::chain;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -49,7 +48,7 @@ impl Membership {
     /// # Errors
     /// If this node is not an unlocked manager, or the managers have a quorum. Nothing is changed
     /// then.
-    #[boxed]
+    #[boxed::future]
     pub(crate) async fn force_new_cluster(
         &self,
         request: ForceNewCluster,
@@ -145,7 +144,7 @@ impl Membership {
     }
 
     /// The state of the cluster, confirmed by a quorum, with a header that describes it.
-    #[boxed]
+    #[boxed::future]
     pub(crate) async fn backup(&self) -> Result<(wire::BackupHeader, Vec<u8>), Error> {
         let manager = match self.node.lock().await.as_ref() {
             Some(node) if !node.is_over() => node.manager().await,
@@ -183,7 +182,7 @@ impl Membership {
     /// # Errors
     /// If the node is already in a swarm, an address is invalid, or the state is unusable. Nothing is
     /// changed then.
-    #[boxed]
+    #[boxed::future]
     pub(crate) async fn restore(
         &self,
         addresses: Addresses,

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use async_trait::async_trait;
 use executor::testing::{NoNetworks, SimulatedExecutor};
 use executor::{Controller, Error, Exit, LogStream};
 use futures::StreamExt as _;
@@ -122,7 +121,7 @@ impl SimController {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl Controller for SimController {
     async fn update(&self, _: Arc<Task>) -> Result<(), Error> {
         Ok(())

@@ -56,7 +56,7 @@ impl BuildsService {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Builds for BuildsService {
     type BuildStream = Responses<wire::BuildResponse>;
     type ShellStream = Responses<ExecResponse>;

@@ -18,14 +18,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use agent::Files;
-use runtime::Runtime;
+use containers::ContainerExecutor;
 use failure::chain;
 use futures::Stream;
 use local::LocalContainers;
 use proto::CONTAINER_KEY;
 use proto::containers as wire;
 use proto::containers::containers_server::Containers;
-use containers::ContainerExecutor;
+use runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::TaskTracker;
@@ -124,7 +124,7 @@ where
     Box::pin(ReceiverStream::new(stream))
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Containers for ContainersService {
     type ExecStream = Responses<wire::ExecResponse>;
     type AttachStream = Responses<wire::ExecResponse>;

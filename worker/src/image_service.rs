@@ -90,7 +90,7 @@ async fn or_panicked<T>(work: impl Future<Output = Result<T, Status>>) -> Result
     caught(work).await.unwrap_or_else(|| Err(panicked()))
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Images for ImagesService {
     type PullStream = ReceiverStream<Result<PullResponse, Status>>;
     type PushStream = ReceiverStream<Result<PushResponse, Status>>;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use agent::{Files, recorded_tasks};
+use containers::ContainerExecutor;
 use image::{ImageId, ImageStore};
 use local::LocalContainers;
-use containers::ContainerExecutor;
 use types::container_spec::MountKind;
 use types::{Task, TaskId};
 

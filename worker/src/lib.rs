@@ -29,15 +29,13 @@ mod node_images;
 mod volume_service;
 mod worker;
 
+pub use ::containers::{NodeResources, inspect};
 pub use agent::{
     Announcement, AnnouncementService, ContainerPermissions, DialError, Files, ManagerDialer,
     NodeEvents, NodeNotice,
 };
 pub use build_service::BuildsService;
 pub use builder;
-pub use runtime::ProgramSource;
-pub use runtime::spec::{MASKED_PATHS, READONLY_PATHS};
-pub use runtime::user_namespace::IdRange;
 pub use containers::{ContainersService, ExitCode, FoundContainer, TasksOnly};
 pub use engine::{Engine, EngineOptions};
 pub use error::Error;
@@ -56,7 +54,9 @@ pub use network_services::{
 pub use networks_service::NetworksService;
 pub use node_images::{ImageList, ListedImage, NodeImages, PulledImage, PushedImage, PushedLayer};
 pub use registry;
-pub use containers::{NodeResources, inspect};
+pub use runtime::ProgramSource;
+pub use runtime::spec::{MASKED_PATHS, READONLY_PATHS};
+pub use runtime::user_namespace::IdRange;
 pub use volume::{self, PluginOptions, VolumeStore};
 pub use volume_service::VolumesService;
 pub use worker::{Parts, Worker};

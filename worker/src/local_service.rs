@@ -37,7 +37,7 @@ impl LocalContainersService {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Rpc for LocalContainersService {
     type ExportStream = Responses<wire::ExportResponse>;
 

@@ -38,7 +38,7 @@ impl NetworksService {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl LocalNetworks for NetworksService {
     async fn create(
         &self,

@@ -15,7 +15,7 @@ use volume::{Error, NewVolume, VolumeStore, VolumeSummary};
 /// Serves the volumes of this node.
 pub struct VolumesService(VolumeStore);
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Volumes for VolumesService {
     async fn create(
         &self,

@@ -6,8 +6,8 @@ use anyhow::{Context, Result};
 
 use crate::build::cargo;
 
-/// Has no code, see its manifest.
-const FEATURES: &str = "swarm-features";
+/// Crates that add no code to a program, so that each crate may use them.
+const EVERYWHERE: [&str; 2] = ["swarm-features", "swarm-boxed"];
 
 /// The crates of the workspace that a crate may use. Other crates are free to choose.
 const INTERNAL: &[(&str, &[&str])] = &[
@@ -231,7 +231,6 @@ const EXTERNAL: &[(&str, &[&str])] = &[
         "swarm-store",
         &[
             "arc-swap",
-            "async-trait",
             "imbl",
             "ipnet",
             "prost",
@@ -312,7 +311,7 @@ const BANS: &[Ban] = &[
     },
     Ban {
         reason: "the daemon never forks a container: the shim does",
-        expressions: &["container::shim", "libc::fork", "libc::clone", "SYS_clone"],
+        expressions: &["runtime::shim", "libc::fork", "libc::clone", "SYS_clone"],
         within: &[""],
         except: &["worker/runtime/src", "worker/shim"],
     },
@@ -418,7 +417,7 @@ pub(crate) fn packages(root: &Path) -> Result<Vec<Package>> {
                 continue;
             }
             match used["path"].as_str() {
-                Some(_) if name == FEATURES => {}
+                Some(_) if EVERYWHERE.contains(&name.as_str()) => {}
                 Some(path) => found.internal.push((relative(Path::new(path)), name)),
                 None => found.external.push(name),
             }

@@ -21,7 +21,8 @@ pub(crate) fn check(root: &Path, errors: &mut Vec<String>) -> Result<()> {
     }
     let mut fields = vec![];
     for (path, text) in files(&root.join("ctl/src"), "rs")? {
-        let list = path.trim_end_matches(".rs").replace('/', " ");
+        let (_folder, module) = path.split_once('/').unwrap_or_default();
+        let list = module.trim_end_matches(".rs").replace('/', " ");
         fields.extend(columns(&text).map(|name| format!("{list} {name}")));
     }
     errors.extend(compare::check("messages.txt", messages).err());

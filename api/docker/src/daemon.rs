@@ -1,6 +1,5 @@
 //! The membership of this machine in a swarm, which the daemon owns.
 
-use async_trait::async_trait;
 use control_api::ControlApi;
 use transport::authorize::Origin;
 use types::node::Availability;
@@ -81,7 +80,7 @@ pub struct AuditObject {
 pub type AuditResult = Box<dyn FnOnce(Option<&str>) + Send>;
 
 /// The daemon, as far as requests concern the membership of its machine and the audit log.
-#[async_trait]
+#[boxed::future]
 pub trait Daemon: Send + Sync + 'static {
     fn node(&self) -> LocalNode;
 

@@ -109,7 +109,7 @@ macro_rules! control_service {
             $($stream:ident($query:ident) -> $type:ident<$item:ident> = $source:path;)*
         }
     ) => {
-        #[tonic::async_trait]
+        #[boxed::future]
         impl Control for ControlService {
             $(
                 async fn $rpc(

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use control_api::{ControlApi, Error, LeaderRequests, LogStream, MembershipStatus, RaftMember};
 use futures::StreamExt as _;
 use hyper_util::rt::TokioIo;
@@ -25,7 +24,7 @@ use crate::ControlService;
 
 struct SingleManager;
 
-#[async_trait]
+#[boxed::future]
 impl MembershipStatus for SingleManager {
     fn self_id(&self) -> NodeId {
         NodeId::from_number(1)
@@ -47,7 +46,7 @@ impl MembershipStatus for SingleManager {
 /// Log source with one line and one missing node.
 struct FakeLogs;
 
-#[async_trait]
+#[boxed::future]
 impl LeaderRequests for FakeLogs {
     async fn permit_container(&self, _: NodeId, _: ContainerRequest) -> Result<String, Error> {
         Err(Error::Container("no nodes are connected here".to_owned()))

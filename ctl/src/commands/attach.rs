@@ -3,9 +3,9 @@
 use clap::Args;
 
 use crate::connection::connect::Host;
+use crate::connection::session::{DetachKeys, Session, SessionOptions};
 use crate::error::Error;
 use crate::output::object::container;
-use crate::connection::session::{DetachKeys, Session, SessionOptions};
 
 /// Attach local standard input, output, and error streams to a running container
 #[derive(Args, Debug)]

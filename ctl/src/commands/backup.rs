@@ -15,9 +15,9 @@ use zeroize::Zeroizing;
 
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output::human;
-use crate::output;
 use crate::flags::secret_input;
+use crate::output;
+use crate::output::human;
 
 /// Shortest interval between backups.
 const EVERY_MIN: Duration = Duration::from_secs(1);

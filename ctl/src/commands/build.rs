@@ -26,10 +26,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::connection::connect::{Builds, Connection, Host};
-use crate::error::Error;
-use crate::output;
-use crate::flags::prune::print_reclaimed;
 use crate::connection::session::{DetachKeys, Session, SessionOptions};
+use crate::error::Error;
+use crate::flags::prune::print_reclaimed;
+use crate::output;
 use agents::Agents;
 use answers::Answers;
 use context::BuildFiles;

@@ -12,12 +12,13 @@ use types::Timestamp;
 use types::access::{Client, ClientRole};
 use types::duration;
 
+use super::context::save;
 use crate::connection::connect::Host;
-use crate::connection::context::{Document, Endpoint, save, write_new};
+use crate::connection::context::{Document, Endpoint, write_new};
 use crate::error::Error;
+use crate::output;
 use crate::output::format::{Column, Format, print_list, row, shown};
 use crate::output::human;
-use crate::output;
 
 /// The subcommands of `swarmctl client`.
 #[derive(Debug, Subcommand)]

@@ -3,8 +3,8 @@
 use clap::Args;
 use proto::local::CommitRequest;
 
-use crate::connection::connect::Host;
 use crate::commands::container::task::not_here;
+use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::image_changes::ChangeFlags;
 use crate::output;

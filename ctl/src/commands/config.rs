@@ -6,12 +6,12 @@ use clap::{Args, Subcommand};
 use proto::control as wire;
 use types::{Config, ConfigId, ConfigSpec};
 
-use crate::connection::connect::{Connection, Host};
 use crate::commands::content::commands::{ContentKind, Inspect, Ls, Rm, Update};
 use crate::commands::content::{self, template_driver};
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output;
 use crate::flags::parse::key_value;
+use crate::output;
 
 /// The subcommands of `swarmctl config`.
 #[derive(Debug, Subcommand)]

@@ -26,9 +26,9 @@ use clap::Subcommand;
 
 pub(crate) use ls::is_running;
 
+use crate::commands::{attach, commit, cp, diff, exec, export, logs, stats, top, wait};
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::commands::{attach, commit, cp, diff, exec, export, logs, stats, top, wait};
 
 /// The subcommands of `swarmctl container`.
 #[derive(Debug, Subcommand)]

@@ -15,12 +15,12 @@ use types::secret::{Content, ContentId, ContentSpec};
 use types::{Labels, Service, Timestamp};
 
 use self::commands::ContentKind;
+use crate::commands::service::{Operation, WaitFlags};
 use crate::connection::connect::Connection;
 use crate::error::Error;
-use crate::output::format::{Column, Format, Row, hidden, json, labels, print_objects, row, shown};
-use crate::commands::service::{Operation, WaitFlags};
-use crate::output::{human, natural};
 use crate::output;
+use crate::output::format::{Column, Format, Row, hidden, json, labels, print_objects, row, shown};
+use crate::output::{human, natural};
 
 /// Maximum number of bytes to read from a file. Exceeds the limit of the cluster, which then
 /// reports the error.

@@ -6,12 +6,14 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::document::{Endpoint, LEN_MAX};
-use super::store::{read_bounded, write_new};
-use super::{ContextStore, DEFAULT, Document};
+use crate::connection::context::{
+    ContextStore, DEFAULT, Document, Endpoint, LEN_MAX, read_bounded, write_new,
+};
 use crate::error::Error;
-use crate::output::format::{Column, Format, hidden, print_list, print_objects, row, shown, table_only};
 use crate::output;
+use crate::output::format::{
+    Column, Format, hidden, print_list, print_objects, row, shown, table_only,
+};
 
 /// The subcommands of `swarmctl context`.
 #[derive(Debug, Subcommand)]

@@ -19,8 +19,8 @@ use tonic::Code;
 
 use crate::connection::connect::{Connection, Containers, Host};
 use crate::error::Error;
-use crate::output::human;
 use crate::output;
+use crate::output::human;
 use chunks::channel;
 use location::Location;
 use plan::{Copied, Destination, Existing};

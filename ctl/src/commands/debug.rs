@@ -9,8 +9,8 @@ use types::escape;
 
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output::format::{Format, print_objects};
 use crate::output;
+use crate::output::format::{Format, print_objects};
 use crate::output::table::table;
 
 /// The subcommands of `swarmctl debug`.

@@ -11,8 +11,8 @@ use clap::Args;
 use serde_json::Value;
 
 use crate::error::Error;
-use crate::output::format::{Column, Format, print_list, row, shown};
 use crate::output;
+use crate::output::format::{Column, Format, print_list, row, shown};
 use finding::{Finding, Verdict};
 
 const CONFIG_DEFAULT: &str = "/etc/docker/daemon.json";

@@ -16,8 +16,8 @@ use types::host_check::Finding;
 use crate::connection::connect::{Connection, Host};
 use crate::connection::daemon_address::DaemonAddress;
 use crate::error::Error;
-use crate::output::format::{Column, Format, print_list, row, shown};
 use crate::output;
+use crate::output::format::{Column, Format, print_list, row, shown};
 
 /// State directory of a daemon that does not run.
 const STATE_DIR_DEFAULT: &str = "/var/lib/swarmd";

@@ -7,11 +7,11 @@ use serde_json::Value;
 use types::filter::Filter;
 use types::{Event, EventFilter, EventIndex, EventKind, Timestamp, timestamp};
 
+use crate::commands::service::logs::fixed_width;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output::format::{Format, json, objects};
 use crate::output;
-use crate::commands::service::logs::fixed_width;
+use crate::output::format::{Format, json, objects};
 
 /// Show events of the swarm and its nodes as they happen
 #[derive(Args, Debug)]

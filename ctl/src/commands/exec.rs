@@ -7,9 +7,9 @@ use clap::Args;
 use proto::containers::StartExec;
 
 use crate::connection::connect::Host;
+use crate::connection::session::{DetachKeys, Session, SessionOptions, size};
 use crate::error::Error;
 use crate::flags::parse::env;
-use crate::connection::session::{DetachKeys, Session, SessionOptions, size};
 
 /// Execute a command in a running container
 #[derive(Args, Debug)]

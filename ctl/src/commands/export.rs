@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use clap::Args;
 use proto::local::ExportRequest;
 
-use crate::output::archive::ArchiveOutput;
-use crate::connection::connect::Host;
 use crate::commands::container::task::not_here;
+use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::output::archive::ArchiveOutput;
 
 /// Export a container's filesystem as a tar archive
 #[derive(Args, Debug)]

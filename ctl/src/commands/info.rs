@@ -14,8 +14,8 @@ use types::host_check::Finding;
 
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output::format::{Format, print_objects};
 use crate::output;
+use crate::output::format::{Format, print_objects};
 
 /// Display the swarm status of this node
 #[derive(Args, Debug)]
@@ -184,7 +184,10 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
             ("Replace After", summary.replace_after),
             ("Disconnect Grace", summary.disconnect_grace),
         ] {
-            lines.push(format!("  {name}: {}", crate::output::human::go_duration(time)));
+            lines.push(format!(
+                "  {name}: {}",
+                crate::output::human::go_duration(time)
+            ));
         }
         if !summary.trusted_keys.is_empty() {
             lines.push(" Trusted Keys:".to_owned());

@@ -6,11 +6,11 @@ use serde_json::Value;
 use tonic::Code;
 use types::{ConfigId, SecretId, Task};
 
+use crate::commands::{content, image, network, node, service, volume};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output::format::{Format, json};
 use crate::output::object::{container, print_each};
-use crate::commands::{content, image, network, node, service, volume};
 
 /// Label of a container with the name of its service.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.name";

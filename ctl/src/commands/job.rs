@@ -5,9 +5,9 @@ mod run;
 
 use clap::Subcommand;
 
+use crate::commands::service::{logs, ps};
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::commands::service::{logs, ps};
 
 /// The subcommands of `swarmctl job`.
 #[derive(Debug, Subcommand)]

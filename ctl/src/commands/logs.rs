@@ -5,9 +5,9 @@ use proto::containers::ReadLogsRequest;
 use proto::local::{Container, ListRequest};
 use proto::logs::LogOptions;
 
+use crate::commands::service::logs::Logs as ServiceLogs;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::commands::service::logs::Logs as ServiceLogs;
 use crate::output::task_list::truncate;
 
 /// Length of an ID in messages.

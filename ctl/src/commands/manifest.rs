@@ -7,9 +7,9 @@ use serde::Serialize as _;
 use serde_json::{Value, json};
 use types::image::Reference;
 
+use crate::commands::registry::{credentials, direct_client};
 use crate::error::Error;
 use crate::output;
-use crate::commands::registry::{credentials, direct_client};
 
 /// The subcommands of `swarmctl manifest`.
 #[derive(Debug, Subcommand)]

@@ -9,12 +9,12 @@ use registry::{Client, Credentials, DockerConfig, Options};
 use types::image::ImageName;
 use types::{ServiceSpec, Timestamp};
 
+use crate::commands::secret::seal;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
+use crate::output;
 use crate::output::format::{Column, Format, print_list, row, shown};
 use crate::output::human;
-use crate::output;
-use crate::commands::secret::seal;
 
 /// Registry of images without a registry in their name.
 pub(crate) const DOCKER_HUB: &str = "docker.io";

@@ -3,10 +3,10 @@
 use clap::Args;
 use registry::FoundRepository;
 
+use crate::commands::registry::{DOCKER_HUB, credentials, direct_client};
 use crate::error::Error;
 use crate::flags::filter::{Filter, Filters};
 use crate::output::format::{Column, Format, Row, print_list, row, shown};
-use crate::commands::registry::{DOCKER_HUB, credentials, direct_client};
 use crate::output::task_list::truncate;
 
 const COLUMNS: [Column; 4] = [

@@ -8,12 +8,12 @@ use seal::{Plain, SealKey};
 use types::secret::Driver;
 use types::{Secret, SecretId, SecretSpec};
 
-use crate::connection::connect::{Connection, Host};
 use crate::commands::content::commands::{ContentKind, Inspect, Ls, Rm, Update};
 use crate::commands::content::{self, template_driver};
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output;
 use crate::flags::parse::key_value;
+use crate::output;
 
 /// The subcommands of `swarmctl secret`.
 #[derive(Debug, Subcommand)]

@@ -7,13 +7,13 @@ use proto::builds::GetUsageRequest;
 use proto::daemon::{ListImagesRequest, ListVolumesRequest, Volume};
 use proto::local::{Container, ListRequest};
 
-use crate::connection::connect::Host;
 use crate::commands::container::is_running;
-use crate::connection::daemon_address::DaemonAddress;
-use crate::error::Error;
 use crate::commands::events::Events;
-use crate::output::format::{Column, Format, Row, print_list, row, shown};
+use crate::connection::connect::Host;
+use crate::connection::daemon_address::DaemonAddress;
 use crate::connection::{connect, ssh};
+use crate::error::Error;
+use crate::output::format::{Column, Format, Row, print_list, row, shown};
 use crate::output::human;
 
 const COLUMNS: [Column; 5] = [

@@ -12,12 +12,12 @@ use serde_json::Value;
 use types::Timestamp;
 use types::duration;
 
+use crate::commands::swarm::{RoleFlag, join_instructions};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output::format::{Column, Format, print_list, row, shown};
-use crate::commands::swarm::{RoleFlag, join_instructions};
-use crate::output::human;
 use crate::output;
+use crate::output::format::{Column, Format, print_list, row, shown};
+use crate::output::human;
 
 /// The subcommands of `swarmctl token`.
 #[derive(Debug, Subcommand)]

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output::format::{Format, print_objects};
 use crate::output;
+use crate::output::format::{Format, print_objects};
 
 /// Release of this program.
 pub(crate) const RELEASE: &str = env!("CARGO_PKG_VERSION");
@@ -42,7 +42,9 @@ impl Version {
 /// Release of the daemon, or of a remote manager.
 pub(crate) async fn of_server(connection: &Connection) -> Result<String, Error> {
     if connection.is_remote() {
-        return Ok(crate::commands::info::remote_status(connection).await?.version);
+        return Ok(crate::commands::info::remote_status(connection)
+            .await?
+            .version);
     }
     let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
     Ok(status.into_inner().version)

@@ -24,8 +24,8 @@ use tonic::{Request, Status};
 
 use crate::connection::context::{self, Document};
 use crate::connection::daemon_address::DaemonAddress;
-use crate::error::Error;
 use crate::connection::stale::ControlChannel;
+use crate::error::Error;
 
 /// Maximum size of a response, in bytes. A list of 100 000 tasks fits.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;

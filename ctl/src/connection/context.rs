@@ -3,5 +3,5 @@
 mod document;
 mod store;
 
-pub(crate) use document::{Document, Endpoint};
-pub(crate) use store::{ContextStore, DEFAULT, write_new};
+pub(crate) use document::{Document, Endpoint, LEN_MAX};
+pub(crate) use store::{ContextStore, DEFAULT, read_bounded, write_new};

@@ -11,8 +11,8 @@ use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::transport::{Channel, Error};
 use tower::Service;
 
-use crate::output::human;
 use crate::output;
+use crate::output::human;
 
 /// A channel for the control API.
 #[derive(Clone, Debug)]

@@ -4,8 +4,8 @@ use clap::{Arg, Args};
 
 use crate::error::Error;
 use crate::flags::filter::{Filter, Filters};
-use crate::output::human;
 use crate::output;
+use crate::output::human;
 
 /// `--filter` and `--force`. [`help`] describes the filters.
 #[derive(Args, Debug, Default)]

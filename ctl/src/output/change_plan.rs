@@ -6,8 +6,8 @@ use types::change_plan::{ObjectEffect, ObjectPlan, TaskEffect};
 
 use crate::error::Error;
 use crate::output::format::{Format, json, print_objects};
-use crate::output::{self, push_line};
 use crate::output::table::table;
+use crate::output::{self, push_line};
 
 /// Maximum number of tasks in the text output.
 const TASKS_SHOWN_MAX: usize = 50;

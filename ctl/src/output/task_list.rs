@@ -12,8 +12,8 @@ use types::{Node, NodeId, Task, Timestamp, filter};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::flags::filter::checked;
-use crate::output::format::{Column, Format, Row, row, shown};
 use crate::flags::list::{ListFlags, help};
+use crate::output::format::{Column, Format, Row, row, shown};
 use crate::output::{human, natural};
 
 const COLUMNS: [Column; 8] = [

@@ -9,7 +9,6 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
 use api_grpc::ControlService;
-use async_trait::async_trait;
 use control_api::{ControlApi, Error, LeaderRequests, LogStream, MembershipStatus, RaftMember};
 use futures::{Stream, StreamExt as _};
 use proto::daemon as wire;
@@ -308,7 +307,7 @@ fn task(service: &Service, slot: u64, shared: &Shared) -> Task {
 
 struct SingleManager;
 
-#[async_trait]
+#[boxed::future]
 impl MembershipStatus for SingleManager {
     fn self_id(&self) -> NodeId {
         NodeId::from_number(1)
@@ -333,7 +332,7 @@ impl MembershipStatus for SingleManager {
 /// Logs with one line per output stream, and a node that does not respond.
 struct FakeLogs(Store, Arc<Shared>);
 
-#[async_trait]
+#[boxed::future]
 impl LeaderRequests for FakeLogs {
     async fn permit_container(&self, _: NodeId, _: ContainerRequest) -> Result<String, Error> {
         Err(Error::Container("no nodes are connected here".to_owned()))
@@ -391,7 +390,7 @@ impl Recorder {
 
 type GrpcResult<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
+#[boxed::future]
 impl wire::daemon_server::Daemon for Recorder {
     async fn get_status(
         &self,

@@ -54,7 +54,6 @@ impl ControlApi {
 mod tests {
     use std::sync::Arc;
 
-    use async_trait::async_trait;
     use futures::FutureExt as _;
     use futures::future::join_all;
     use store::{Action, Propose, ProposeError};
@@ -67,7 +66,7 @@ mod tests {
     #[derive(Default)]
     struct SlowQuorum(AtomicU64);
 
-    #[async_trait]
+    #[boxed::future]
     impl Propose for SlowQuorum {
         async fn propose(&self, _: Vec<Action>) -> Result<Version, ProposeError> {
             Err(ProposeError::NoLeader)

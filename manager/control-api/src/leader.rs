@@ -2,7 +2,6 @@
 
 use std::pin::Pin;
 
-use async_trait::async_trait;
 use futures::Stream;
 use types::logs::{LogBatch, LogOptions, LogSelector};
 use types::network_check::NodeCheck;
@@ -14,7 +13,7 @@ use crate::Error;
 pub type LogStream = Pin<Box<dyn Stream<Item = Result<LogBatch, Error>> + Send>>;
 
 /// Answers requests from the nodes. If this manager does not lead, it forwards them to the leader.
-#[async_trait]
+#[boxed::future]
 pub trait LeaderRequests: Send + Sync + 'static {
     /// Requests logs from the nodes. The stream ends after the last line, unless `follow` is set.
     /// Dropping the stream cancels the request.

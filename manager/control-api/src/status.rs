@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
 use types::NodeId;
 
 /// Status of the Raft group from the perspective of this manager.
-#[async_trait]
+#[boxed::future]
 pub trait MembershipStatus: Send + Sync + 'static {
     /// ID of the current node.
     fn self_id(&self) -> NodeId;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
 use futures::StreamExt as _;
 use identity::RootCa;
 use store::testing::LocalProposer;
@@ -42,7 +41,7 @@ impl FakeMembership {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl MembershipStatus for FakeMembership {
     fn self_id(&self) -> NodeId {
         NodeId::from_number(1)
@@ -76,7 +75,7 @@ pub(crate) struct FakeLeader {
     pub(crate) checks: Mutex<Vec<NodeCheck>>,
 }
 
-#[async_trait]
+#[boxed::future]
 impl LeaderRequests for FakeLeader {
     async fn permit_container(&self, _: NodeId, _: ContainerRequest) -> Result<String, Error> {
         Err(Error::Container("no nodes are connected here".to_owned()))

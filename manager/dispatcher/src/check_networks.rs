@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use store::State;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -20,7 +19,7 @@ const RESPONSE_TIME_MAX: Duration = Duration::from_secs(20);
 impl Dispatcher {
     /// Checks the networks of all nodes, and their machines if requested. Unresponsive nodes are
     /// listed with the reason. `None` unless this manager is the leader until the end.
-    #[boxed]
+    #[boxed::future]
     pub async fn check_networks(&self, with_hosts: bool) -> Option<Vec<NodeCheck>> {
         let leadership = self.leadership()?;
         let until = Instant::now() + RESPONSE_TIME_MAX;

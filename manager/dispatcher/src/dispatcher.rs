@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use event_log::EventWriter;
 use failure::Backoff;
 use store::{Event, LoopMonitor, ProposeError};
@@ -49,7 +48,7 @@ impl Dispatcher {
     }
 
     /// Serves sessions until `shutdown`. Runs while this manager is the leader.
-    #[boxed]
+    #[boxed::future]
     pub async fn run(&self, shutdown: CancellationToken, monitor: LoopMonitor) {
         let (writer, queue) = Writer::new();
         let (event_writer, writing_events) = EventWriter::new(self.options.proposer.clone());

@@ -49,7 +49,7 @@ impl Dispatcher {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Rpc for Dispatcher {
     type SessionStream = ReceiverStream<Result<wire::ManagerMessage, Status>>;
 

@@ -27,7 +27,7 @@ impl PartialEq for Hold {
 
 impl Eq for Hold {}
 
-/// Whether clients may still be sent to a task whose node was not yet told to stop it.
+/// Whether clients may still be sent to a task whose node has not received its stop yet.
 pub(crate) fn must_wait(sent: &Task, now: &Task) -> bool {
     let mut attachments = now.attachments.iter();
     sent.is_runnable()

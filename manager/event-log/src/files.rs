@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
-use files::{FileError, failed_to};
 use events::{Batch, Recorded};
+use files::{FileError, failed_to};
 use prost::Message as _;
 use proto::convert::{decode_event, encode_event};
 use proto::events::WatchResponse;

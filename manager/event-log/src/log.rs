@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use background::blocking;
-use files::FileError;
 use events::{Deleted, EventStream, Follower, Journal};
+use files::FileError;
 use futures::StreamExt as _;
 use seal::Zeroizing;
 use store::{Change, EventRecord, State};

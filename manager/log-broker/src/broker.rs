@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use store::{Event, LoopMonitor, Object, Store};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -52,7 +51,7 @@ impl LogBroker {
     }
 
     /// Accepts streams and subscriptions until `shutdown`. Runs while this manager is the leader.
-    #[boxed]
+    #[boxed::future]
     pub async fn run(&self, shutdown: CancellationToken, monitor: LoopMonitor) {
         let Options { store, system } = &*self.options;
         let mut watch = store.watch();

@@ -54,7 +54,7 @@ impl LogBroker {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Rpc for LogBroker {
     type PublishStream = ReceiverStream<Result<wire::BrokerMessage, Status>>;
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use types::logs::LogBatch;
@@ -38,7 +37,7 @@ impl Subscription {
 
     /// Returns the next lines. The last batch lists missing output, then `None` follows. Cancel
     /// safe.
-    #[boxed]
+    #[boxed::future]
     pub async fn next(&mut self) -> Option<LogBatch> {
         let mut silent_until = Some(Instant::now() + SILENT_GRACE);
         loop {

@@ -39,7 +39,7 @@ impl StateMachine for Counter {
 
 struct Plain;
 
-#[async_trait::async_trait]
+#[boxed::future]
 impl Dialer for Plain {
     async fn dial(&self, addr: &str) -> Result<Channel, BoxError> {
         let endpoint = Endpoint::from_shared(format!("http://{addr}"))?.tcp_nodelay(true);

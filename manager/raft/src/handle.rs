@@ -7,7 +7,6 @@ mod transfer;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use files::failed_to;
 use proto::raft::raft_server::RaftServer;
 use tokio::sync::watch;
@@ -61,7 +60,7 @@ impl Raft {
     ///
     /// # Errors
     /// If the options, the keys or the files are unusable; see [`Error`].
-    #[boxed]
+    #[boxed::future]
     pub async fn start(
         options: Options,
         state_machine: Arc<dyn StateMachine>,
@@ -144,7 +143,7 @@ impl Raft {
     }
 
     /// Creates a group with this member, reachable at `addr`. It is the leader when this returns.
-    #[boxed]
+    #[boxed::future]
     pub async fn bootstrap(&self, addr: &str) -> Result<(), Error> {
         self.inner.core.initialize(addr).await?;
         let leads = self.inner.core.wait_for(ALONE_TIMEOUT, |o| {
@@ -162,7 +161,7 @@ impl Raft {
     }
 
     /// Whether the member belongs to a group, or was contacted by one.
-    #[boxed]
+    #[boxed::future]
     pub async fn is_initialized(&self) -> Result<bool, Error> {
         self.inner.core.is_initialized().await
     }
@@ -191,7 +190,7 @@ impl Raft {
     }
 
     /// Starts a snapshot unless one is in progress. The log is truncated afterwards.
-    #[boxed]
+    #[boxed::future]
     pub async fn snapshot_now(&self) -> Result<(), Error> {
         self.inner.core.snapshot().await
     }
@@ -203,14 +202,14 @@ impl Raft {
     ///
     /// # Errors
     /// On file errors; both keys are then still required.
-    #[boxed]
+    #[boxed::future]
     pub async fn rotate_key(&self, key: DataKey) -> Result<(), Error> {
         self.rotate_key_with_progress(key, Arc::new(|_| ())).await
     }
 
     /// Like [`rotate_key`](Self::rotate_key), and calls `progress` after each change on disk, so that
     /// tests can copy the directory as a crash would leave it.
-    #[boxed]
+    #[boxed::future]
     pub async fn rotate_key_with_progress(
         &self,
         key: DataKey,
@@ -254,7 +253,7 @@ impl Raft {
     /// A leader should [transfer leadership](Self::transfer_leadership) first, because the others
     /// then continue within milliseconds instead of an election timeout. Proposals that it has
     /// accepted before receive their result, because their senders could not repeat them safely.
-    #[boxed]
+    #[boxed::future]
     pub async fn shutdown(self) {
         let inner = &self.inner;
         inner.token.cancel();

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use proto::raft as pb;
 use tokio::time::Instant;
@@ -50,7 +49,7 @@ impl Raft {
     /// # Errors
     /// With [`Error::NoLeader`], nothing was written. With [`Error::Indeterminate`], the proposal
     /// may still be committed.
-    #[boxed]
+    #[boxed::future]
     pub async fn propose(&self, data: Vec<u8>) -> Result<Committed, Error> {
         let max_bytes = self.inner.options.proposal_bytes_max;
         if data.len() > max_bytes {
@@ -75,7 +74,7 @@ impl Raft {
     /// # Errors
     /// With [`Error::NoLeader`], this member is not the leader, and nothing was written. Otherwise
     /// as for [`propose`](Self::propose).
-    #[boxed]
+    #[boxed::future]
     pub async fn propose_leading(&self, data: Vec<u8>) -> Result<Committed, Error> {
         let inner = &self.inner;
         let max_bytes = inner.options.proposal_bytes_max;
@@ -109,7 +108,7 @@ impl Raft {
 
     /// Returns once this member has applied everything that was committed before the call, so that
     /// reading the local state is linearizable.
-    #[boxed]
+    #[boxed::future]
     pub async fn read_barrier(&self) -> Result<(), Error> {
         let inner = &self.inner;
         let timeout = Error::Timeout {

@@ -8,7 +8,6 @@
 
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use files::failed_to;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -42,7 +41,7 @@ pub struct Seed {
 /// # Errors
 /// [`Error::Empty`] if the member has never joined a group, or if its files are unusable. Nothing is
 /// changed then.
-#[boxed]
+#[boxed::future]
 pub async fn force_new_group(
     options: Options,
     addr: String,
@@ -70,7 +69,7 @@ pub async fn force_new_group(
 }
 
 /// Creates a group that starts with `seed`. Its only member is reachable at `addr`.
-#[boxed]
+#[boxed::future]
 pub async fn create_group(
     options: Options,
     addr: String,
@@ -106,7 +105,7 @@ pub async fn create_group(
 
 impl Raft {
     /// The other voters that respond now.
-    #[boxed]
+    #[boxed::future]
     pub async fn responding_voters(&self) -> Vec<Member> {
         let inner = &self.inner;
         let members = self.current_status().members.into_iter();

@@ -28,7 +28,7 @@ const REFUSAL: &str = "swarm-raft-refusal";
 const REMOVED: &str = "member-removed";
 
 /// Opens connections to other managers. The daemon's implementation uses mutual TLS.
-#[async_trait::async_trait]
+#[boxed::future]
 pub trait Dialer: Send + Sync + 'static {
     /// Connects to the manager at `addr`. The channel may reconnect automatically. If calls fail,
     /// it is dropped and opened again.
@@ -42,7 +42,7 @@ pub trait Dialer: Send + Sync + 'static {
 }
 
 /// Decides on requests of new members to join the group.
-#[async_trait::async_trait]
+#[boxed::future]
 pub trait Admission: Send + Sync + 'static {
     /// Handles the request of member `id`, reachable at `addr`. `caller` are the extensions of the
     /// request, which identify its sender. The member does not belong to the group yet when this
@@ -295,7 +295,7 @@ mod tests {
     /// Connects after a while, and counts.
     struct Slow(Duration, AtomicUsize);
 
-    #[async_trait::async_trait]
+    #[boxed::future]
     impl Dialer for Slow {
         async fn dial(&self, _: &str) -> Result<Channel, BoxError> {
             self.1.fetch_add(1, Ordering::Relaxed);

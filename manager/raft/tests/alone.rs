@@ -55,7 +55,7 @@ impl StateMachine for Numbers {
 /// A dialer without peers.
 struct NoPeers;
 
-#[async_trait::async_trait]
+#[boxed::future]
 impl Dialer for NoPeers {
     async fn dial(&self, addr: &str) -> Result<Channel, BoxError> {
         Err(format!("connection to {addr} refused").into())

@@ -4,7 +4,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use identity::effective_validity;
 use proto::ca::ca_server::Ca;
 use proto::ca::{
@@ -206,7 +205,7 @@ impl Signer {
 
     /// Issues a certificate to this manager itself, which has the signing key. Needs no quorum, so
     /// that managers can form one again after all their certificates have expired.
-    #[boxed]
+    #[boxed::future]
     pub async fn reissue_own(&self, node_id: NodeId, csr_pem: &str) -> Result<Issued, Status> {
         self.reissue(node_id, csr_pem, Basis::OwnCopy).await
     }
@@ -274,7 +273,7 @@ impl Signer {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Ca for Signer {
     async fn get_root_certificate(
         &self,

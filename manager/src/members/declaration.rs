@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use raft::{Admission, Raft};
 use store::{Action, Propose, ProposeError, Store};
 use transport::authorize::Origin;
@@ -51,7 +50,7 @@ impl Declarations {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl Admission for Declarations {
     async fn admit(
         &self,

@@ -1,12 +1,11 @@
 //! Interface for proposing transactions to the Raft group.
 
-use async_trait::async_trait;
 use types::Version;
 
 use crate::{Action, EventRecord, Refusal};
 
 /// Proposes transactions. Works on any manager; the leader commits them.
-#[async_trait]
+#[boxed::future]
 pub trait Propose: Send + Sync + 'static {
     /// Commits the actions as a transaction. Returns after this manager's own store has applied it.
     ///

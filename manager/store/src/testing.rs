@@ -2,7 +2,6 @@
 
 use std::sync::Mutex;
 
-use async_trait::async_trait;
 use types::{Timestamp, Version};
 
 use crate::{Action, Propose, ProposeError, Store, Transaction};
@@ -26,7 +25,7 @@ impl LocalProposer {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl Propose for LocalProposer {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
         let mut version = self.version.lock().expect("no test panics while proposing");

@@ -79,6 +79,11 @@ fn generate(directory: &Path) -> Result<()> {
         .out_dir(directory)
         .include_file("packages.rs")
         .compile_fds(descriptors)?;
+    for entry in std::fs::read_dir(directory)? {
+        let path = entry?.path();
+        let code = std::fs::read_to_string(&path)?;
+        std::fs::write(&path, code.replace("#[async_trait]", "#[boxed::future]"))?;
+    }
     Ok(())
 }
 

@@ -701,7 +701,7 @@ pub mod builds_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BuildsServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait Builds: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Build method.
         type BuildStream: tonic::codegen::tokio_stream::Stream<

@@ -229,7 +229,7 @@ pub mod ca_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with CaServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait Ca: std::marker::Send + std::marker::Sync + 'static {
         /// The root bundle. Join tokens contain the digest of exactly these bytes.
         async fn get_root_certificate(

@@ -792,7 +792,7 @@ pub mod containers_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ContainersServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait Containers: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Exec method.
         type ExecStream: tonic::codegen::tokio_stream::Stream<

@@ -2511,7 +2511,7 @@ pub mod control_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ControlServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait Control: std::marker::Send + std::marker::Sync + 'static {
         async fn get_cluster(
             &self,

@@ -1049,7 +1049,7 @@ pub mod daemon_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with DaemonServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait Daemon: std::marker::Send + std::marker::Sync + 'static {
         async fn get_status(
             &self,
@@ -2139,7 +2139,7 @@ pub mod images_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ImagesServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait Images: std::marker::Send + std::marker::Sync + 'static {
         /// The first message contains only the format, the following ones the archive in chunks.
         async fn load(
@@ -3290,7 +3290,7 @@ pub mod volumes_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with VolumesServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait Volumes: std::marker::Send + std::marker::Sync + 'static {
         /// Returns the existing volume if there is one with the same name and driver.
         async fn create(

@@ -736,7 +736,7 @@ pub mod dispatcher_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with DispatcherServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait Dispatcher: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Session method.
         type SessionStream: tonic::codegen::tokio_stream::Stream<

@@ -222,7 +222,7 @@ pub mod events_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with EventsServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait Events: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<

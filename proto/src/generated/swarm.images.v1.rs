@@ -184,7 +184,7 @@ pub mod image_transfer_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ImageTransferServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait ImageTransfer: std::marker::Send + std::marker::Sync + 'static {
         /// Returns the documents of an image. Waits for an image that the node is about to download. Returns
         /// PERMISSION_DENIED unless the managers allowed the caller to read this image.

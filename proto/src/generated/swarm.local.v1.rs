@@ -868,7 +868,7 @@ pub mod local_containers_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LocalContainersServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait LocalContainers: std::marker::Send + std::marker::Sync + 'static {
         async fn create(
             &self,
@@ -1890,7 +1890,7 @@ pub mod local_networks_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LocalNetworksServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait LocalNetworks: std::marker::Send + std::marker::Sync + 'static {
         async fn create(
             &self,

@@ -264,7 +264,7 @@ pub mod log_broker_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LogBrokerServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait LogBroker: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Publish method.
         type PublishStream: tonic::codegen::tokio_stream::Stream<

@@ -147,7 +147,7 @@ pub mod node_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NodeServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait Node: std::marker::Send + std::marker::Sync + 'static {
         /// Announces the managers to a node that cannot find them, because all managers that it knows were
         /// replaced. The node then opens a session.

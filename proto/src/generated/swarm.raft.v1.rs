@@ -755,7 +755,7 @@ pub mod raft_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RaftServer.
-    #[async_trait]
+    #[boxed::future]
     pub trait Raft: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the AppendEntries method.
         type AppendEntriesStream: tonic::codegen::tokio_stream::Stream<

@@ -88,7 +88,7 @@ impl manager::raft::StateMachine for Bytes {
 
 struct Unreachable;
 
-#[async_trait::async_trait]
+#[boxed::future]
 impl manager::raft::Dialer for Unreachable {
     async fn dial(&self, _: &str) -> Result<Channel, manager::raft::BoxError> {
         Err("unreachable".into())

@@ -7,11 +7,11 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use runtime::log::{Reader, Start, Stream};
-use runtime::state::{EXIT_FILE, STATE_FILE};
 use harness::busybox::PROGRAM as BUSYBOX;
 use harness::image::ImageRecipe;
 use harness::{Lab, LabOptions, Node, Programs, wait_for};
+use runtime::log::{Reader, Start, Stream};
+use runtime::state::{EXIT_FILE, STATE_FILE};
 
 use crate::images::memory_kib;
 use crate::results::Results;

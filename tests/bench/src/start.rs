@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result};
+use harness::{Programs, busybox};
 use runtime::spec::{MountSource, Propagation, RuntimeMount};
 use runtime::{ProgramSource, Runtime, RuntimeOptions, RuntimeSpec};
-use harness::{Programs, busybox};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::json;
 use tokio::sync::Semaphore;

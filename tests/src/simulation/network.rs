@@ -273,7 +273,7 @@ async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin
     tokio::join!(send, deliver);
 }
 
-#[async_trait::async_trait]
+#[boxed::future]
 impl raft::Dialer for Port {
     async fn dial(&self, addr: &str) -> Result<Channel, BoxError> {
         let (port, addr) = (self.clone(), addr.to_owned());
@@ -290,7 +290,7 @@ impl raft::Dialer for Port {
 }
 
 /// Workers accept connections at their node ID.
-#[async_trait::async_trait]
+#[boxed::future]
 impl manager::NodeDialer for Port {
     async fn dial_node(&self, node: NodeId, _: IpAddr) -> Result<Channel, BoxError> {
         raft::Dialer::dial(self, node.as_str()).await

@@ -22,7 +22,7 @@ pub struct WorkerMachine {
     running: Option<Worker>,
 }
 
-#[async_trait::async_trait]
+#[boxed::future]
 impl ManagerDialer for Port {
     async fn dial(&self, addr: &str) -> Result<Channel, DialError> {
         raft::Dialer::dial(self, addr).await

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use async_recursion::async_recursion as boxed;
 use files::{FileError, failed_to};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -39,7 +38,7 @@ impl Agent {
 
     /// Runs the node's tasks until `shutdown`, with or without managers. Containers keep running
     /// afterwards.
-    #[boxed]
+    #[boxed::future]
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), FileError> {
         let Options {
             node_id,

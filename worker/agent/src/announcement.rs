@@ -60,7 +60,7 @@ impl AnnouncementService {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Node for AnnouncementService {
     async fn announce_managers(
         &self,

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use executor::{Contents, ImageSource, ImageSources, SignatureSources};
 use proto::dispatcher as wire;
 use seal::Plain;
@@ -60,7 +59,7 @@ pub(crate) fn channel(
     (sources, requests)
 }
 
-#[async_trait]
+#[boxed::future]
 impl ImageSources for SessionSources {
     async fn select(&self, task: TaskId, failed: &BTreeSet<NodeId>) -> ImageSource {
         let request = wire::ImageRequest {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use executor::{Executor, NodeNetworks};
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -46,7 +45,7 @@ pub struct Options {
 }
 
 /// Connects to managers with the node's identity.
-#[async_trait]
+#[boxed::future]
 pub trait ManagerDialer: Send + Sync + 'static {
     /// Opens a channel to the manager at `addr`. Broken channels are opened again.
     async fn dial(&self, addr: &str) -> Result<Channel, DialError>;

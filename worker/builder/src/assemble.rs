@@ -9,27 +9,27 @@ use crate::error::Error;
 use crate::exchange;
 use crate::plan::Plan;
 use crate::request::{BuildRequest, Built, CacheTarget};
+use crate::resources::BuildResources;
 use crate::solve::Solved;
 use crate::squash::squash;
 use crate::step::{ImageRequest, Source};
 use crate::view::digests;
-use crate::workshop::Workshop;
 
 /// Comment of the entries in the image history, as BuildKit writes it.
 const COMMENT: &str = "buildkit.dockerfile.v0";
 
 /// Adds the image to the store. Blocks.
 pub(crate) fn assemble(
-    workshop: &Workshop,
+    resources: &BuildResources,
     request: BuildRequest,
     plan: &Plan,
     mut image: ImageParts,
     solved: &Solved,
 ) -> Result<Built, Error> {
-    let images = workshop.images();
+    let images = resources.images();
     let new = plan.history.iter().filter(|it| it.step.is_some()).count();
     let (base, new) = solved.layers.split_at(solved.layers.len() - new);
-    let squashed = (request.squashes && new.len() > 1).then(|| squash(workshop, new));
+    let squashed = (request.squashes && new.len() > 1).then(|| squash(resources, new));
     let squashed = squashed.transpose()?;
     if let Some(squashed) = &squashed {
         image.layers = digests(base);

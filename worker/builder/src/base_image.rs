@@ -23,7 +23,7 @@ pub(crate) async fn find(
     let name = image.name.parse::<Reference>();
     let name = name.map_err(|error| Error::Refused(format!("{}: {error}", image.name)))?;
     let platform = parse_platform(&image.platform).map_err(Error::Refused)?;
-    let images = job.workshop.images();
+    let images = job.resources.images();
     let read = |id| {
         let images = images.clone();
         blocking(move || images.parts(id))
@@ -53,7 +53,7 @@ pub(crate) async fn find(
 
 /// Downloads an image. That of another platform gets no name, so that no container of this node uses it.
 async fn pull(job: &Job<'_>, name: &Reference, platform: &Platform) -> Result<ImageId, Error> {
-    let (puller, own) = (&job.workshop.puller, Platform::current());
+    let (puller, own) = (&job.resources.puller, Platform::current());
     if !own.can_run(platform) || !platform.can_run(&own) {
         return Box::pin(pull_unnamed(job, puller.registry(), name, platform)).await;
     }
@@ -85,7 +85,7 @@ pub(crate) async fn pull_unnamed(
         Document::Manifest(_) => descriptor.digest,
     };
     let name = name.with_digest(&digest.to_string()).map_err(refused)?;
-    let images = job.workshop.images().for_platform(platform.clone());
+    let images = job.resources.images().for_platform(platform.clone());
     let puller = ImagePuller::new(images, client.clone(), None);
     puller
         .pull(&name, credentials, Arc::new(|_| {}))

@@ -21,16 +21,16 @@ use crate::job::Job;
 use crate::plan::{EPOCH, Plan, Planned, plan};
 use crate::program::{self, ProgramOptions};
 use crate::request::{BuildRequest, Built};
+use crate::resources::{BuildResources, CacheUsage, KeptCache};
 use crate::solve::{Inputs, Solver};
 use crate::step::{ImageRequest, Operation, PlanOptions};
 use crate::view::Files;
-use crate::workshop::{CacheUsage, KeptCache, Workshop};
 use crate::{assemble, base_image, exchange, fetch};
 
 /// Builds images. Clones share all state.
 #[derive(Clone)]
 pub struct Builder {
-    workshop: Arc<Workshop>,
+    resources: Arc<BuildResources>,
 }
 
 impl Builder {
@@ -44,8 +44,8 @@ impl Builder {
         puller: ImagePuller,
         programs: ProgramOptions,
     ) -> Result<Self, Error> {
-        let workshop = Workshop::open(directory, images, puller, programs)?;
-        Ok(Self { workshop })
+        let resources = BuildResources::open(directory, images, puller, programs)?;
+        Ok(Self { resources })
     }
 
     /// Builds an image. Dropping the future cancels the build.
@@ -53,15 +53,15 @@ impl Builder {
     /// # Errors
     /// If the Dockerfile is invalid, a step fails, or the disk is nearly full. No image is created then.
     pub async fn build(&self, request: BuildRequest, client: &dyn Client) -> Result<Built, Error> {
-        let job = Job::new(&self.workshop, client, request);
+        let job = Job::new(&self.resources, client, request);
         let built = tokio::select! {
             biased;
-            error = self.workshop.full_disk() => Err(error),
+            error = self.resources.full_disk() => Err(error),
             built = Box::pin(build(job)) => built,
         };
         // The steps before a failure are kept too.
-        let workshop = Arc::clone(&self.workshop);
-        if let Err(error) = blocking(move || workshop.cache.save()).await {
+        let resources = Arc::clone(&self.resources);
+        if let Err(error) = blocking(move || resources.cache.save()).await {
             tracing::warn!(
                 error = failure::chain(&error),
                 "failed to save the build cache"
@@ -73,7 +73,7 @@ impl Builder {
     /// The size of the cache. Blocks.
     #[must_use]
     pub fn usage(&self) -> CacheUsage {
-        self.workshop.usage()
+        self.resources.usage()
     }
 
     /// Removes all of the cache that no build uses. Returns the number of bytes that became free. Blocks.
@@ -84,25 +84,25 @@ impl Builder {
     /// Like [`Self::prune`], starting with the oldest parts, until only `kept` is left. Blocks.
     pub fn prune_except(&self, kept: KeptCache) -> Result<u64, Error> {
         let before = self.usage().bytes;
-        self.workshop.prune(kept)?;
+        self.resources.prune(kept)?;
         Ok(before.saturating_sub(self.usage().bytes))
     }
 
     /// Writes the result of a step for [`Client::find_step`] of a build on another node. Blocks.
     pub fn write_step(&self, key: Digest, out: &mut dyn Write) -> Result<(), Error> {
-        exchange::write_step(&self.workshop, key, out)
+        exchange::write_step(&self.resources, key, out)
     }
 
     /// Writes the files of an image as a tar archive. Blocks.
     pub fn write_files(&self, image: ImageId, out: &mut dyn Write) -> Result<(), Error> {
-        let images = self.workshop.images();
+        let images = self.resources.images();
         let pins = images.parts(image)?.layers.into_iter().map(|layer| {
             images
                 .pin_layer(layer)
                 .ok_or(image::Error::LostLayer { layer })
         });
         let files = Files::Layers(pins.collect::<Result<_, _>>()?);
-        let root = files.open(&self.workshop)?;
+        let root = files.open(&self.resources)?;
         let write = || -> std::io::Result<()> {
             let mut packer = Packer::new(out, Descriptors::open()?, Ids::default());
             packer.content(&Node::new(root.open("", OFlags::PATH)?)?)?;
@@ -126,13 +126,13 @@ async fn build(mut job: Job<'_>) -> Result<Built, Error> {
     let epoch = epoch(&plan)?;
     inputs.epoch = epoch;
     match job.request.ignores_cache {
-        true => empty_caches(job.workshop, &plan).await?,
+        true => empty_caches(job.resources, &plan).await?,
         false => inputs.imported = exchange::import(&job).await,
     }
     let solved = Solver::new(&job, &plan, inputs).run().await?;
     let image = assemble::parts(&plan, &images, &solved, epoch, job.request.platform.clone());
-    let (workshop, request) = (Arc::clone(job.workshop), job.request);
-    blocking(move || assemble::assemble(&workshop, request, &plan, image, &solved)).await
+    let (resources, request) = (Arc::clone(job.resources), job.request);
+    blocking(move || assemble::assemble(&resources, request, &plan, image, &solved)).await
 }
 
 /// Plans the build, and gets the images that it needs.
@@ -168,15 +168,15 @@ async fn complete_plan(
 }
 
 /// Removes the content of all cache mounts of a plan.
-async fn empty_caches(workshop: &Arc<Workshop>, plan: &Plan) -> Result<(), Error> {
+async fn empty_caches(resources: &Arc<BuildResources>, plan: &Plan) -> Result<(), Error> {
     for step in &plan.steps {
         let Operation::Run(run) = &step.operation else {
             continue;
         };
         for mount in &run.mounts {
             if mount.kind == "cache" {
-                let (workshop, id) = (Arc::clone(workshop), mount.id.clone());
-                blocking(move || workshop.caches.remove(&id)).await?;
+                let (resources, id) = (Arc::clone(resources), mount.id.clone());
+                blocking(move || resources.caches.remove(&id)).await?;
             }
         }
     }

@@ -2,12 +2,11 @@
 
 use std::io;
 
-use async_trait::async_trait;
 use bytes::Bytes;
-use runtime::ExecProcess;
 use dockerfile::Warning;
 use oci::Digest;
 use registry::Credentials;
+use runtime::ExecProcess;
 use serde::{Deserialize, Serialize};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -15,7 +14,7 @@ use zeroize::Zeroizing;
 
 /// The user of a build: provides files and secrets, and receives the progress. A build ends when its future
 /// is dropped.
-#[async_trait]
+#[boxed::future]
 pub trait Client: Send + Sync + 'static {
     /// Lists the files of a context. That of the build has no name.
     async fn list(&self, context: &str) -> Result<Listing, String>;

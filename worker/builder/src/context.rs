@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use background::blocking;
-use oci::{Digest, Hasher};
 use files::{RemoveOnDrop, remove_tree};
+use oci::{Digest, Hasher};
 use tokio::sync::mpsc;
 
 use crate::client::{Client, ContextFile, FileChunk, FileKind, Listing};

@@ -8,8 +8,8 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use archive::{Descriptors, Entry, Ids, Kind, ModifiedAt, Node, Replaced, Tree};
-use runtime::LayerMount;
 use dockerfile::{PathPattern, is_pattern};
+use runtime::LayerMount;
 use rustix::fs::{FileType, OFlags, major, minor, readlinkat};
 
 use crate::error::Error;

@@ -21,8 +21,8 @@ use crate::client::FileReader;
 use crate::error::Error;
 use crate::job::Job;
 use crate::request::CacheSource;
+use crate::resources::BuildResources;
 use crate::step::CACHE_LABEL;
-use crate::workshop::Workshop;
 
 /// A result in the label of an image, by its key.
 #[derive(Serialize, Deserialize)]
@@ -89,11 +89,16 @@ pub(crate) async fn import(job: &Job<'_>) -> BTreeMap<Digest, StepResult> {
 }
 
 async fn read(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepResult)>, Error> {
-    let images = job.workshop.images().clone();
+    let images = job.resources.images().clone();
     match source {
         CacheSource::Image(name) => {
             // The registry comes first, because other nodes add their results there.
-            let client = job.workshop.puller.registry().clone().with_single_attempt();
+            let client = job
+                .resources
+                .puller
+                .registry()
+                .clone()
+                .with_single_attempt();
             let platform = Platform::current();
             let pulled = pull_unnamed(job, &client, name, &platform).await;
             entries(
@@ -143,14 +148,14 @@ fn entries(images: &ImageStore, id: ImageId) -> Result<Vec<(Digest, StepResult)>
 
 /// Writes the result of a step for another node, or nothing. Blocks.
 pub(crate) fn write_step(
-    workshop: &Workshop,
+    resources: &BuildResources,
     key: Digest,
     out: &mut dyn Write,
 ) -> Result<(), Error> {
-    let Some(result) = workshop.cache.get(key) else {
+    let Some(result) = resources.cache.get(key) else {
         return Ok(());
     };
-    let archive = workshop
+    let archive = resources
         .images()
         .open_layer(result.layer.digest(), Duration::ZERO)?;
     let Some(archive) = archive else {
@@ -165,17 +170,17 @@ pub(crate) fn write_step(
 /// Asks the client for the result of a step on another node. After an error, the step runs here.
 pub(crate) async fn receive_step(job: &Job<'_>, key: Digest) -> Option<StepResult> {
     let mut content = FileReader::new(job.client.find_step(key).await?);
-    let workshop = Arc::clone(job.workshop);
+    let resources = Arc::clone(job.resources);
     let receiving = on_thread(move || {
         let mut time = [0; 8];
         content.read_exact(&mut time).ok()?;
-        let layer = workshop.images().add_layer_archive(content);
+        let layer = resources.images().add_layer_archive(content);
         let layer = layer.inspect_err(|error| tracing::info!(%error, "failed to receive a step"));
         let result = StepResult {
             layer: layer.ok()?,
             created: Timestamp(u64::from_be_bytes(time)),
         };
-        workshop.cache.put(key, result.clone());
+        resources.cache.put(key, result.clone());
         Some(result)
     });
     receiving.await

@@ -12,10 +12,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use background::on_thread;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use runtime::LayerMount;
+use files::RemoveOnDrop;
 use image::LayerPin;
 use oci::{Digest, Hasher};
-use files::RemoveOnDrop;
+use runtime::LayerMount;
 use types::Timestamp;
 use zeroize::Zeroizing;
 
@@ -24,7 +24,7 @@ use crate::error::Error;
 use crate::job::Job;
 use crate::layer::Completion;
 use crate::remote::{Remote, RemoteKind};
-use crate::workshop::Workshop;
+use crate::resources::BuildResources;
 pub(crate) use context::context;
 
 /// Mode of a download, as in Docker.
@@ -41,8 +41,8 @@ pub(crate) struct Fetched {
 }
 
 impl Fetched {
-    fn new(workshop: &Workshop) -> Result<Self, Error> {
-        let work = workshop.work()?;
+    fn new(resources: &BuildResources) -> Result<Self, Error> {
+        let work = resources.work()?;
         let files = work.path().join(FILES);
         let made = std::fs::create_dir(&files)
             .and_then(|()| std::fs::set_permissions(&files, Permissions::from_mode(0o755)));
@@ -55,19 +55,19 @@ impl Fetched {
     }
 
     /// Blocks.
-    pub(crate) fn into_layer(self, workshop: &Workshop) -> Result<LayerPin, Error> {
-        self.complete(workshop)?;
-        Ok(workshop.images().add_layer(&self.files)?)
+    pub(crate) fn into_layer(self, resources: &BuildResources) -> Result<LayerPin, Error> {
+        self.complete(resources)?;
+        Ok(resources.images().add_layer(&self.files)?)
     }
 
-    fn complete(&self, workshop: &Workshop) -> Result<(), Error> {
+    fn complete(&self, resources: &BuildResources) -> Result<(), Error> {
         let completion = Completion {
             epoch: self.latest,
             ..Completion::default()
         };
         completion.run(
             &self.files,
-            &LayerMount::directory(workshop.work()?.path())?,
+            &LayerMount::directory(resources.work()?.path())?,
         )
     }
 
@@ -87,7 +87,7 @@ impl Fetched {
 
 /// Gets remote files. `number` is the step that shows the progress.
 pub(crate) async fn fetch(job: &Job<'_>, remote: &Remote, number: u32) -> Result<Fetched, Error> {
-    let fetched = Fetched::new(job.workshop)?;
+    let fetched = Fetched::new(job.resources)?;
     let fetched = match &remote.kind {
         RemoteKind::Git(checkout) => {
             Box::pin(git::check_out(job, remote, checkout, fetched, number)).await
@@ -110,7 +110,7 @@ async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fe
         }
     };
     let (client, allows_host) = (
-        job.workshop.puller.registry(),
+        job.resources.puller.registry(),
         job.request.network == "host",
     );
     let file = client.file(

@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 use crate::client::{Client, Event, StepState};
 use crate::error::Error;
 use crate::request::BuildRequest;
-use crate::workshop::Workshop;
+use crate::resources::BuildResources;
 
 /// Number of the first step that is not in the plan.
 const FIRST_INTERNAL: u32 = 100_000;
@@ -16,7 +16,7 @@ const FIRST_INTERNAL: u32 = 100_000;
 const SECRET_BYTES_MAX: usize = 500 << 10;
 
 pub(crate) struct Job<'a> {
-    pub(crate) workshop: &'a Arc<Workshop>,
+    pub(crate) resources: &'a Arc<BuildResources>,
     pub(crate) client: &'a dyn Client,
     pub(crate) request: BuildRequest,
     next_internal: AtomicU32,
@@ -24,12 +24,12 @@ pub(crate) struct Job<'a> {
 
 impl<'a> Job<'a> {
     pub(crate) fn new(
-        workshop: &'a Arc<Workshop>,
+        resources: &'a Arc<BuildResources>,
         client: &'a dyn Client,
         request: BuildRequest,
     ) -> Self {
         Self {
-            workshop,
+            resources,
             client,
             request,
             next_internal: AtomicU32::new(FIRST_INTERNAL),

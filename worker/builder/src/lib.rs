@@ -13,7 +13,7 @@
 //! | `program` | `RUN`, as a container of a runtime of its own |
 //! | `cache`, `exchange` | results of earlier steps, by their content, and those of other nodes |
 //! | `assemble`, `squash` | the new image |
-//! | `workshop` | what all builds share, and its disk space |
+//! | `resources` | what all builds share, and its disk space |
 //!
 //! The result of a step is a layer of the image store, so that a complete image needs no export. Files in the
 //! directory of [`Builder::open`]:
@@ -45,21 +45,21 @@ mod platform;
 mod program;
 mod remote;
 mod request;
+mod resources;
 mod selection;
 mod solve;
 mod squash;
 mod step;
 mod sync;
 mod view;
-mod workshop;
 
 pub use builder::Builder;
 pub use client::{Client, ContextFile, Event, FileChunk, FileKind, Listing, StepState};
-pub use runtime::spec::CpuQuota;
 pub use error::Error;
 pub use platform::parse_platform;
 pub use program::ProgramOptions;
 pub use request::{BuildRequest, Built, CacheSource, CacheTarget, ContextSource, ShellOptions};
+pub use resources::{CacheUsage, KeptCache};
+pub use runtime::spec::CpuQuota;
 pub use step::NamedContext;
 pub use sync::FILES_MAX;
-pub use workshop::{CacheUsage, KeptCache};

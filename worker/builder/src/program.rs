@@ -11,12 +11,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use background::blocking;
+use network_services::{ContainerNetworks, Networks, reachable_resolv_conf};
 use runtime::spec::Dns;
 use runtime::user_namespace::IdRange;
 use runtime::{
     Container, ExecEvent, ExecProcess, ProgramSource, Runtime, RuntimeOptions, RuntimeSpec,
 };
-use network_services::{ContainerNetworks, Networks, reachable_resolv_conf};
 use tokio::sync::OnceCell;
 use tokio_util::task::TaskTracker;
 use types::container_spec::DnsConfig;
@@ -164,7 +164,7 @@ impl Mounts {
     ) -> Result<(), Error> {
         let id = &mount.id;
         if job.client.has_agent(id).await {
-            let ids = job.workshop.programs.options.userns_remap;
+            let ids = job.resources.programs.options.userns_remap;
             let socket = AgentSocket::open(self.scratch(), self.agents.len(), mount, ids)?;
             self.agents.push(socket);
         } else if mount.is_required {
@@ -197,7 +197,7 @@ impl Program {
         Ok(Ended {
             layer,
             failure,
-            ids: job.workshop.programs.options.userns_remap,
+            ids: job.resources.programs.options.userns_remap,
             _running: running,
         })
     }
@@ -222,7 +222,7 @@ impl Program {
         job: &Job<'_>,
         mut spec: RuntimeSpec,
     ) -> Result<(Running, Container, ExecProcess), Error> {
-        let (programs, step) = (&job.workshop.programs, self.step);
+        let (programs, step) = (&job.resources.programs, self.step);
         if step.is_insecure && programs.has_user_namespace() {
             let problem = "--security=insecure is not possible on a node with --userns-remap";
             return Err(Error::Refused(problem.to_owned()));

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use runtime::spec::Resources;
 use image::ImageId;
 use registry::Credentials;
+use runtime::spec::Resources;
 use types::Platform;
 use types::container_spec::Ulimit;
 use types::image::Reference;

@@ -5,9 +5,9 @@ use std::fs::File;
 use std::io;
 
 use archive::{Descriptors, Node};
-use runtime::LayerMount;
 use dockerfile::{PathPattern, is_pattern};
 use oci::{Digest, Hasher};
+use runtime::LayerMount;
 use rustix::fs::{FileType, OFlags, fgetxattr, readlinkat};
 use rustix::io::Errno;
 

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use background::blocking;
-use runtime::LayerMount;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use image::LayerPin;
 use oci::Digest;
+use runtime::LayerMount;
 use tokio::sync::OnceCell;
 use types::Timestamp;
 
@@ -120,7 +120,7 @@ impl<'a> Solver<'a> {
 
     /// Runs a step, or uses an earlier result.
     async fn step(&self, number: usize) -> Result<(Digest, StepResult), Error> {
-        let (step, cache) = (&self.plan.steps[number], &self.job.workshop.cache);
+        let (step, cache) = (&self.plan.steps[number], &self.job.resources.cache);
         let number = u32::try_from(number).unwrap_or(u32::MAX);
         let base = self.layers(&step.base).await?;
         let mut inputs = Vec::new();
@@ -160,7 +160,7 @@ impl<'a> Solver<'a> {
 
     /// The result of an earlier build, here or elsewhere.
     async fn known(&self, key: Digest) -> Option<StepResult> {
-        let own = self.job.workshop.cache.get(key);
+        let own = self.job.resources.cache.get(key);
         match own.or_else(|| self.inputs.imported.get(&key).cloned()) {
             Some(known) => Some(known),
             None => exchange::receive_step(self.job, key).await,
@@ -202,7 +202,7 @@ impl<'a> Solver<'a> {
         let cell = self.contexts.get(name);
         let cell = cell.ok_or_else(|| Error::Refused(format!("there is no context {name:?}")))?;
         let receive = || async {
-            let directory = self.job.workshop.contexts();
+            let directory = self.job.resources.contexts();
             let paths = context::needed(self.plan, name).unwrap_or_default();
             let received = context::receive(&directory, self.job.client, name, &paths).await;
             received.map(Arc::new)
@@ -212,7 +212,7 @@ impl<'a> Solver<'a> {
 
     /// A layer with all files of a context, for a stage that starts with it.
     async fn context_layer(&self, name: &str) -> Result<LayerPin, Error> {
-        let (context, cache) = (self.context(name).await?, &self.job.workshop.cache);
+        let (context, cache) = (self.context(name).await?, &self.job.resources.cache);
         let key = crate::view::digest(&("context", context.identity, self.inputs.epoch));
         let _turn = cache.turn(key).await;
         if let Some(known) = cache.get(key) {
@@ -243,8 +243,8 @@ impl<'a> Solver<'a> {
             Operation::Run(run) => self.run_program(run, base, inputs, number).await,
             Operation::Fetch(remote) => {
                 let fetched = fetch::fetch(self.job, remote, number).await?;
-                let workshop = Arc::clone(self.job.workshop);
-                blocking(move || fetched.into_layer(&workshop)).await
+                let resources = Arc::clone(self.job.resources);
+                blocking(move || fetched.into_layer(&resources)).await
             }
             operation @ (Operation::Copy(_) | Operation::WorkDir { .. }) => {
                 let (layer, flattens) = self.change_files(operation.clone(), base, inputs).await?;
@@ -265,20 +265,20 @@ impl<'a> Solver<'a> {
         base: Vec<LayerPin>,
         inputs: Vec<Files>,
     ) -> Result<(LayerPin, bool), Error> {
-        let (workshop, base) = (Arc::clone(self.job.workshop), Files::Layers(base));
+        let (resources, base) = (Arc::clone(self.job.resources), Files::Layers(base));
         let completion = Completion {
             keeps_times: true,
             ..self.completion()
         };
         let created = blocking(move || {
-            let work = workshop.work()?;
+            let work = resources.work()?;
             make_work_directories(work.path())?;
-            let merged = LayerMount::writable(&base.directories(&workshop)?, work.path())?;
+            let merged = LayerMount::writable(&base.directories(&resources)?, work.path())?;
             let mut flattens = false;
             match &operation {
                 Operation::Copy(copies) => {
                     for (step, source) in copies.iter().zip(&inputs) {
-                        let source = source.open(&workshop)?;
+                        let source = source.open(&resources)?;
                         copy::copy(step, &source, &merged)?;
                         flattens |= copy::flattens(step, &source);
                     }
@@ -288,8 +288,8 @@ impl<'a> Solver<'a> {
             }
             drop(merged);
             let upper = work.path().join("upper");
-            completion.run(&upper, &base.open(&workshop)?)?;
-            Ok((workshop.images().add_layer(&upper)?, flattens))
+            completion.run(&upper, &base.open(&resources)?)?;
+            Ok((resources.images().add_layer(&upper)?, flattens))
         });
         created.await
     }

@@ -9,14 +9,14 @@ use image::LayerPin;
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use crate::error::Error;
-use crate::workshop::Workshop;
+use crate::resources::BuildResources;
 
 /// Marks a directory that hides those of lower layers.
 const OPAQUE: &str = "trusted.overlay.opaque";
 
 /// Returns a layer with the effect of these, which start with the lowest one. Blocks.
-pub(crate) fn squash(workshop: &Workshop, layers: &[LayerPin]) -> Result<LayerPin, Error> {
-    let (images, work) = (workshop.images(), workshop.work()?);
+pub(crate) fn squash(resources: &BuildResources, layers: &[LayerPin]) -> Result<LayerPin, Error> {
+    let (images, work) = (resources.images(), resources.work()?);
     let merged = work.path().join("merged");
     for directory in images.layer_directories(&crate::view::digests(layers))? {
         add_below(&directory, &merged).map_err(|error| Error::file("merge", &directory, error))?;

@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use runtime::LayerMount;
 use image::LayerPin;
 use oci::Digest;
+use runtime::LayerMount;
 use serde::Serialize;
 
 use crate::context::Context;
 use crate::error::Error;
 use crate::program::make_work_directories;
-use crate::workshop::Workshop;
+use crate::resources::BuildResources;
 
 /// Files that stay as they are while this exists.
 #[derive(Clone)]
@@ -38,20 +38,20 @@ impl Files {
     }
 
     /// Directories of the layers, topmost first.
-    pub(crate) fn directories(&self, workshop: &Workshop) -> Result<Vec<PathBuf>, Error> {
+    pub(crate) fn directories(&self, resources: &BuildResources) -> Result<Vec<PathBuf>, Error> {
         match self {
-            Self::Layers(layers) => Ok(workshop.images().layer_directories(&digests(layers))?),
+            Self::Layers(layers) => Ok(resources.images().layer_directories(&digests(layers))?),
             Self::Context(context) => Ok(vec![context.files.clone()]),
         }
     }
 
     /// Blocks.
-    pub(crate) fn open(&self, workshop: &Workshop) -> Result<LayerMount, Error> {
-        let directories = self.directories(workshop)?;
+    pub(crate) fn open(&self, resources: &BuildResources) -> Result<LayerMount, Error> {
+        let directories = self.directories(resources)?;
         if let [only] = &directories[..] {
             return Ok(LayerMount::directory(only)?);
         }
-        let work = workshop.work()?;
+        let work = resources.work()?;
         make_work_directories(work.path())?;
         Ok(LayerMount::read_only(&directories, work.path())?)
     }

@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
 use background::blocking;
-use runtime::{Container, Runtime, RuntimeOptions};
-use files::failed_to;
 use executor::{ContainerStatistics, Contents, Controller, Executor, ImageSources, LogStream};
+use files::failed_to;
 use futures::{StreamExt as _, stream};
 use image::{ImageConfig, ImageId, ImageStore};
 use image_transfer::node_image;
 use network_services::Networks;
+use runtime::{Container, Runtime, RuntimeOptions};
 use tokio_util::task::TaskTracker;
 use types::container_spec::ContainerSpec;
 use types::host_check::Finding;
@@ -182,7 +181,7 @@ impl ContainerExecutor {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl Executor for ContainerExecutor {
     async fn describe(&self) -> Result<NodeDescription, executor::Error> {
         // First, so that an error below does not cause an immediate retry.

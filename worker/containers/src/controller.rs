@@ -7,12 +7,11 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use background::blocking;
-use runtime::control::Phase;
-use runtime::{Container, ExitStatus, Step};
 use executor::{Controller, Error, Exit, LogStream};
 use futures::{StreamExt as _, stream};
+use runtime::control::Phase;
+use runtime::{Container, ExitStatus, Step};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -110,7 +109,7 @@ impl ContainerController {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl Controller for ContainerController {
     async fn update(&self, task: Arc<Task>) -> Result<(), Error> {
         // Only the stop grace period and the networks of an existing container can change; `wait`

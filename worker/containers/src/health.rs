@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use runtime::{Container, ExecResult};
 use image::ImageConfig;
+use runtime::{Container, ExecResult};
 use tokio::time::Instant;
 use types::Timestamp;
 use types::container_spec::Healthcheck;

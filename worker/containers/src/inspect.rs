@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use background::blocking;
-use runtime::spec::{MountSource, Propagation};
-use runtime::state::{ETC_DIR, UPPER_DIR};
-use runtime::{Container, ExitStatus};
 use executor::Error;
 use image::{ImageConfig, ImageId};
 use network::Sandbox;
+use runtime::spec::{MountSource, Propagation};
+use runtime::state::{ETC_DIR, UPPER_DIR};
+use runtime::{Container, ExitStatus};
 use types::{Task, Timestamp};
 
 pub use document::*;

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use background::blocking;
-use runtime::spec::{IoKind, Resources};
-use runtime::{Container, RuntimeSpec, Unsupported};
 use executor::{Controller, Error, Executor as _};
 use image::ImageId;
+use runtime::spec::{IoKind, Resources};
+use runtime::{Container, RuntimeSpec, Unsupported};
 use types::container_spec::MountKind;
 use types::{Task, TaskId};
 

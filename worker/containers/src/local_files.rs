@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use background::blocking;
+use executor::Error;
+use image::ImageId;
 use runtime::Container;
 use runtime::files::{FileMounts, FileRequest};
 use runtime::spec::MountSource;
-use executor::Error;
-use image::ImageId;
 use types::id::OsRandom;
 use types::{Task, TaskId};
 use volume::VolumeRequest;

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
+use image::ImageId;
 use runtime::RuntimeSpec;
 use runtime::spec::{
     CapabilityChanges, MountSource, Namespace, Propagation, Relabel, RuntimeMount, Seccomp,
 };
-use image::ImageId;
 use types::container_spec::{AppArmorMode, SeccompMode};
 use types::{Labels, Task};
 

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use background::blocking;
-use runtime::log::{Follower, Reader, Record, Start, Stream};
-use runtime::{Container, ExitStatus};
 use executor::{Error, LogStream};
 use futures::future::BoxFuture;
 use futures::stream;
+use runtime::log::{Follower, Reader, Record, Start, Stream};
+use runtime::{Container, ExitStatus};
 use types::logs::{LogLine, LogOptions, LogStreamName};
 use types::{Labels, TaskId, Timestamp};
 

@@ -3,11 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use runtime::spec::{Dns, HostEntry};
 use datapath_client::DNS_ADDRESS;
 use datapath_client::resolv_conf::ResolvConf;
 use network::Sandbox;
 use network_services::{host_resolv_conf, reachable_resolv_conf, user_resolv_conf};
+use runtime::spec::{Dns, HostEntry};
 use types::Task;
 use types::container_spec::HostAddress;
 use types::network::NetworkTarget;

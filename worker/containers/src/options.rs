@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use runtime::ProgramSource;
-use runtime::user_namespace::IdRange;
 use events::Journal;
 use image::ImageStore;
 use image_transfer::{ImagePermissions, ImagePuller};
 use network_services::Networks;
+use runtime::ProgramSource;
+use runtime::user_namespace::IdRange;
 use types::{Labels, LogDriver};
 use volume::VolumeStore;
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::PathBuf;
 
+use image::ImageConfig;
+use network_services::attachments;
 use runtime::RuntimeSpec;
 use runtime::spec::{
     CapabilityChanges, CpuQuota, Namespace, Resources, Rlimit, SHM_SIZE_BYTES, Seccomp,
 };
-use image::ImageConfig;
-use network_services::attachments;
 use types::container_spec::{
     AppArmorMode, Capability, MountKind, SeccompMode, SeccompOptions, Signal, Sysctl, Ulimit,
     Variable, WorkingDirectory,

@@ -7,11 +7,10 @@
 use std::sync::Arc;
 
 use ::image::ImageConfig;
-use async_trait::async_trait;
-use runtime::Container;
-use runtime::secrets::ContainerSecrets;
 use executor::Error;
 use network::Sandbox;
+use runtime::Container;
+use runtime::secrets::ContainerSecrets;
 use tokio_util::sync::CancellationToken;
 use types::{Task, TaskId};
 
@@ -49,7 +48,7 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
 ///
 /// The daemon can crash at any point, and the next one begins again. Repeating a request therefore has no
 /// further effect, and a release includes what earlier daemons and failed requests have left.
-#[async_trait]
+#[boxed::future]
 pub(crate) trait Resource: Sync {
     /// Acquires the resource for a container that is about to be created.
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error>;

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use runtime::Runtime;
 use events::Journal;
 use executor::Contents;
 use image::{ImageId, ImageStore};
 use image_transfer::{ImagePermissions, ImagePuller};
 use network_services::Networks;
+use runtime::Runtime;
 use template::task::TaskNode;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use background::blocking;
-use runtime::Usage;
 use executor::ContainerStatistics;
+use runtime::Usage;
 use types::TaskId;
 
 use crate::records::ServiceSlot;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use runtime::Runtime;
 use executor::Error;
+use runtime::Runtime;
 use tokio::sync::watch;
 use types::container_spec::MountKind;
 use types::{Task, TaskId, TaskState};

@@ -3,7 +3,6 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use futures::Stream;
 use tokio::sync::watch;
 use types::Task;
@@ -29,7 +28,7 @@ pub struct Exit {
 /// All requests are idempotent: the work may already have been done, even by another controller
 /// before a crash. When a task is shut down, the future of a request can be dropped at any await
 /// point. `shutdown` and `remove` must then clean up whatever exists.
-#[async_trait]
+#[boxed::future]
 pub trait Controller: Send + Sync + 'static {
     /// Applies changes to a running task.
     async fn update(&self, task: Arc<Task>) -> Result<(), Error>;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use types::host_check::Finding;
 use types::node::NodeDescription;
 use types::{NodeId, Task, TaskId};
@@ -13,7 +12,7 @@ use crate::{ContainerStatistics, Contents, Controller, Error, ImageSources};
 /// Creates controllers, describes the machine and cleans up.
 ///
 /// There are no default implementations, so that no executor ignores a request by mistake.
-#[async_trait]
+#[boxed::future]
 pub trait Executor: Send + Sync + 'static {
     /// Returns the description of this node for the cluster, except for its networks.
     ///

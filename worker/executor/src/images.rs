@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use async_trait::async_trait;
 use seal::Plain;
 use types::node::NodeImage;
 use types::trust::TrustedKey;
@@ -31,7 +30,7 @@ pub struct SignatureSources {
 }
 
 /// Selects the sources of images, and knows which signatures they need.
-#[async_trait]
+#[boxed::future]
 pub trait ImageSources: Send + Sync + 'static {
     /// Returns a source for the image of a task. `failed` nodes could not provide it.
     async fn select(&self, task: TaskId, failed: &BTreeSet<NodeId>) -> ImageSource;

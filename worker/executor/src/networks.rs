@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use tokio::sync::watch;
 use types::endpoint_table::EndpointTable;
 use types::host_check::{BlockedPath, Finding, HostCheckOrder};
@@ -22,7 +21,7 @@ pub type DeadPeers = Option<Arc<BTreeSet<NodeId>>>;
 pub type ConnectedContainers = Option<Arc<BTreeMap<TaskId, ConnectedContainer>>>;
 
 /// Networks of a node, to which its executor attaches tasks.
-#[async_trait]
+#[boxed::future]
 pub trait NodeNetworks: Send + Sync + 'static {
     /// Addresses and keys of this node for other nodes.
     fn describe(&self) -> NodeNetwork;

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use tokio::sync::watch;
 use types::endpoint_table::EndpointTable;
 use types::host_check::{BlockedPath, Finding, HostCheckOrder};
@@ -27,7 +26,7 @@ pub trait SimulatedExecutor: Send + Sync + 'static {
     fn retain(&self, known: &BTreeSet<TaskId>);
 }
 
-#[async_trait]
+#[boxed::future]
 impl<T: SimulatedExecutor> Executor for T {
     async fn describe(&self) -> Result<NodeDescription, Error> {
         Ok(SimulatedExecutor::describe(self))
@@ -70,7 +69,7 @@ pub struct NoNetworks {
     pub endpoints: watch::Sender<Option<Arc<EndpointTable>>>,
 }
 
-#[async_trait]
+#[boxed::future]
 impl NodeNetworks for NoNetworks {
     fn describe(&self) -> NodeNetwork {
         NodeNetwork::default()

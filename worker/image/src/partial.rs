@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use oci::Digest;
 use files::remove_tree;
+use oci::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::Error;

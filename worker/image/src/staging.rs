@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use archive::TarReader;
+use files::RemoveOnDrop;
 use flate2::read::GzEncoder;
 use oci::Digest;
 use oci::manifest::Descriptor;
-use files::RemoveOnDrop;
 
 use crate::Error;
 use crate::compression::decompress;

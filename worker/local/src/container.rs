@@ -5,9 +5,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use containers::container_id;
 use image::ImageId;
 use serde::{Deserialize, Serialize};
-use containers::container_id;
 use types::container_spec::Signal;
 use types::local::{LocalSpec, RestartPolicy};
 use types::network::PublishedPort;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use background::TaskGroup;
-use files::failed_to;
 use containers::{ContainerExecutor, container_id};
+use files::failed_to;
 use tokio::sync::{Notify, oneshot};
 use types::{Event, TaskId};
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use background::blocking;
+use containers::container_id;
 use image::{Digest, ImageConfig};
 use network_services::ContainerNetworks;
-use containers::container_id;
 use types::container_spec::{Mount, MountKind, Signal, plain_path};
 use types::id::OsRandom;
 use types::image::ImageName;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use runtime::Container;
 use containers::ContainerFiles;
+use runtime::Container;
 
 use crate::run::repeated;
 use crate::{Error, LocalContainers};

@@ -33,6 +33,7 @@ mod supervise;
 #[cfg(test)]
 mod tests;
 
+pub use ::containers::container_id;
 pub use change::StopOptions;
 pub use container::{Exit, LocalContainer, State, Status};
 pub use containers::LocalContainers;
@@ -40,4 +41,3 @@ pub use create::Created;
 pub use error::Error;
 pub use query::WaitCondition;
 pub use run::PreparedRun;
-pub use containers::container_id;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use runtime::Container;
-use executor::Controller;
 use containers::LocalOptions;
+use executor::Controller;
+use runtime::Container;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use types::Timestamp;

@@ -1,7 +1,7 @@
 //! Namespaces that containers share with the node or with each other.
 
-use runtime::spec::Namespace;
 use containers::{LocalOptions, SharedNetwork};
+use runtime::spec::Namespace;
 use types::TaskSpec;
 use types::local::LocalSpec;
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use containers::LocalOptions;
+use executor::Controller;
 use runtime::ExitStatus;
 use runtime::control::Phase;
-use executor::Controller;
-use containers::LocalOptions;
 use types::Timestamp;
 
 use crate::container::{Activity, Exit, Goal, LocalContainer, State};

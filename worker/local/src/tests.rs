@@ -19,7 +19,7 @@ use crate::{Error, LocalContainers, State, StopOptions, WaitCondition};
 mod files;
 mod limits;
 
-#[path = "../../tasks/tests/tasks/machine.rs"]
+#[path = "../../containers/tests/tasks/machine.rs"]
 #[expect(dead_code, reason = "other tests use the rest")]
 mod machine;
 

@@ -33,12 +33,12 @@ pub mod user_namespace;
 pub mod volume;
 
 pub use cgroup::{Limits, Unsupported, Usage};
-pub use fd_socket::ProgramSource;
 pub use client::{
     Container, ContainerNetwork, ContainerStatistics, Error, ExecEvent, ExecProcess, ExecResult,
     FileTransfer, Runtime, RuntimeOptions,
 };
 pub use error::{RuntimeError, Step};
+pub use fd_socket::ProgramSource;
 pub use rootfs::{ContentFile, LayerMount};
 pub use selinux::SelinuxLabels;
 pub use spec::RuntimeSpec;

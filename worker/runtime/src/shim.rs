@@ -50,7 +50,7 @@ pub const REMOVE: &str = "--remove";
 /// Removes the directory of a container in a process of its own. See [`removal`].
 #[must_use]
 pub fn remove(dir: &Path) -> ExitCode {
-    match files::remove_tree(dir) {
+    match ::files::remove_tree(dir) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error}");

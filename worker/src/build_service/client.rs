@@ -3,11 +3,11 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use builder::{Client, Event, FILES_MAX, FileChunk, Listing};
-use runtime::ExecProcess;
 use image::Digest;
 use proto::builds as wire;
 use proto::builds::build_request::Request as Part;
 use proto::builds::build_response::Response;
+use runtime::ExecProcess;
 use tokio::net::UnixStream;
 use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
 use tonic::{Status, Streaming};
@@ -172,7 +172,7 @@ impl Waiting {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Client for RemoteClient {
     async fn list(&self, context: &str) -> Result<Listing, String> {
         let (done, listing) = oneshot::channel();

@@ -4,10 +4,10 @@ use builder::{
     BuildRequest, Built, CacheSource, CacheTarget, ContextFile, ContextSource, Error, Event,
     FileKind, NamedContext, ShellOptions, StepState,
 };
-use runtime::spec::Resources;
 use proto::builds as wire;
 use proto::builds::build_response::Response;
 use proto::builds::start::{CacheTo, Source};
+use runtime::spec::Resources;
 use types::container_spec::Ulimit;
 use types::image::Reference;
 

@@ -3,11 +3,11 @@
 use std::io;
 
 use background::blocking;
-use runtime::log::{Reader, Start, Stream};
-use runtime::{Container, ExecProcess};
 use proto::containers::exec_request::Request as Part;
 use proto::containers::exec_response::Response as Event;
 use proto::containers::{ExecRequest, ExecResponse, StartAttach};
+use runtime::log::{Reader, Start, Stream};
+use runtime::{Container, ExecProcess};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 

@@ -2,13 +2,13 @@
 
 use std::io;
 
-use runtime::spec::{ExecSpec, TerminalSize};
-use runtime::{Container, ExecEvent, ExecProcess};
 use local::State;
 use proto::EXEC_INPUT_BYTES_MAX;
 use proto::containers::exec_request::Request as Part;
 use proto::containers::exec_response::Response as Event;
 use proto::containers::{self as wire, ExecRequest, ExecResponse, ExecResult, StartExec};
+use runtime::spec::{ExecSpec, TerminalSize};
+use runtime::{Container, ExecEvent, ExecProcess};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 

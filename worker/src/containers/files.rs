@@ -4,8 +4,7 @@ use std::io::{self, Read, Write as _};
 
 use background::blocking;
 use bytes::Bytes;
-use runtime::files::{FileError, FileRequest};
-use runtime::{Container, Error, FileTransfer};
+use containers::ContainerFiles;
 use image::{CommitChanges, ImageId, ImageStore, Reference};
 use image_transfer::{ChunkReader, chunk_channel};
 use proto::containers::write_files_request::Part;
@@ -14,7 +13,8 @@ use proto::containers::{
     WriteFilesRequest, WriteFilesResponse,
 };
 use proto::local::ExportResponse;
-use containers::ContainerFiles;
+use runtime::files::{FileError, FileRequest};
+use runtime::{Container, Error, FileTransfer};
 use tokio_util::task::TaskTracker;
 use tonic::{Status, Streaming};
 

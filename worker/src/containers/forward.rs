@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use background::blocking;
-use runtime::ContainerNetwork;
 use proto::containers::forward_request::Request as Part;
 use proto::containers::{ForwardRequest, ForwardResponse, StartForward};
+use runtime::ContainerNetwork;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::tcp::{ReadHalf, WriteHalf};

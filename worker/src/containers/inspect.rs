@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use failure::chain;
-use local::LocalContainer;
 use containers::inspect::{
     ContainerDocument, Empty, NetworkSettings, PortBinding, PortMap, RestartPolicy, State,
 };
+use failure::chain;
+use local::LocalContainer;
 use tonic::Status;
 use types::Timestamp;
 use types::local::{LocalSpec, PortRange, RestartCondition};

@@ -2,8 +2,8 @@
 
 use agent::{recorded_task, recorded_tasks};
 use background::blocking;
-use runtime::Container;
 use local::{LocalContainers, container_id};
+use runtime::Container;
 use tonic::Status;
 use types::task_key::{self, has_container};
 use types::{Event, Task, TaskId};

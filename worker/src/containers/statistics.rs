@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::blocking;
-use runtime::{ContainerStatistics, Limits};
 use proto::containers::{self as wire, WatchStatisticsRequest, WatchStatisticsResponse};
+use runtime::{ContainerStatistics, Limits};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tonic::Status;

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use background::blocking;
+use containers::ContainerExecutor;
 use image::{ImageConfig, ImageId};
 use local::{LocalContainer, LocalContainers, State, container_id};
 use network_services::exposed_ports;
 use proto::local as wire;
-use containers::ContainerExecutor;
 use tonic::Status;
 use types::container_spec::ContainerSpec;
 use types::network::PublishedPort;

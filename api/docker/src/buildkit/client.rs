@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -51,7 +50,7 @@ impl Caller {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl Client for Caller {
     async fn list(&self, context: &str) -> Result<Listing, String> {
         self.list_paths(context, &[]).await

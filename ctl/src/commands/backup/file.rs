@@ -4,10 +4,10 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use seal::backup::Header;
 use prost::Message as _;
 use proto::daemon::BackupHeader;
 use proto::store::{Object, Snapshot, object};
+use seal::backup::Header;
 use types::{FEATURE_LEVEL, Timestamp};
 use zeroize::Zeroizing;
 

@@ -9,8 +9,8 @@ use proto::daemon::{GetStatusRequest, RestoreOptions, RestoreRequest, restore_re
 use super::{file, summary};
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::secret_input;
+use crate::output;
 
 /// Size of the messages to the daemon.
 const CHUNK_BYTES: usize = 1 << 20;

@@ -9,9 +9,9 @@ use types::Timestamp;
 use super::{file, summary};
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output::human;
-use crate::output;
 use crate::flags::secret_input;
+use crate::output;
+use crate::output::human;
 
 /// Check that a backup file is complete and can be restored
 #[derive(Args, Debug)]

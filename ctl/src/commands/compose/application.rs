@@ -12,8 +12,8 @@ use proto::local::{
 };
 
 use super::{network, volumes};
-use crate::connection::connect::Connection;
 use crate::commands::container::new::{Image, PullPolicy};
+use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
 

@@ -4,10 +4,10 @@ use clap::Args;
 
 use super::application::number_of;
 use super::project::ProjectFlags;
-use crate::connection::connect::Host;
 use crate::commands::container::ls::is_running;
-use crate::error::Error;
 use crate::commands::exec::ExecOptions;
+use crate::connection::connect::Host;
+use crate::error::Error;
 
 /// Execute a command in a running container of a service
 #[derive(Args, Debug)]

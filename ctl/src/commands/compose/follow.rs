@@ -11,11 +11,11 @@ use types::Timestamp;
 
 use super::application::Application;
 use super::interrupts::Interrupts;
-use crate::connection::connect::Connection;
 use crate::commands::container::ls::is_running;
+use crate::commands::service::logs::Logs;
+use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
-use crate::commands::service::logs::Logs;
 
 /// Time between the end of a container and the next look at it.
 const RESTART_EVERY: Duration = Duration::from_millis(200);

@@ -4,9 +4,9 @@ use clap::Args;
 
 use super::follow;
 use super::project::ProjectFlags;
+use crate::commands::service::logs::Logs as ServiceLogs;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::commands::service::logs::Logs as ServiceLogs;
 
 /// Fetch the logs of an application
 #[derive(Args, Debug)]

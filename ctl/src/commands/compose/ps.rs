@@ -4,8 +4,8 @@ use clap::Args;
 use compose::{PROJECT_LABEL, SERVICE_LABEL};
 
 use super::project::ProjectFlags;
-use crate::connection::connect::Host;
 use crate::commands::container::ls::Ls;
+use crate::connection::connect::Host;
 use crate::error::Error;
 
 /// List the containers of an application

@@ -3,8 +3,8 @@
 use clap::Args;
 
 use super::project::ProjectFlags;
-use crate::connection::connect::Host;
 use crate::commands::container::ls::is_running;
+use crate::connection::connect::Host;
 use crate::error::Error;
 
 /// Restart the containers of an application, without changes of its files

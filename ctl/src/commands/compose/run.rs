@@ -14,12 +14,12 @@ use super::interrupts::Interrupts;
 use super::plan::UpOptions;
 use super::project::{ProjectFlags, select};
 use crate::commands::build::project::build;
-use crate::connection::connect::Host;
 use crate::commands::container::foreground;
-use crate::error::Error;
-use crate::output;
-use crate::flags::parse::env;
+use crate::connection::connect::Host;
 use crate::connection::session::{DetachKeys, SessionOptions};
+use crate::error::Error;
+use crate::flags::parse::env;
+use crate::output;
 
 /// Length of the random part of a name.
 const SUFFIX_LEN: usize = 12;

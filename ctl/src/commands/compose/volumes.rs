@@ -9,11 +9,11 @@ use types::local::LocalSpec;
 use types::volume::ANONYMOUS_LABEL;
 
 use super::application::is_of;
-use crate::connection::connect::Connection;
 use crate::commands::container::new::Image;
+use crate::connection::connect::Connection;
 use crate::error::Error;
-use crate::output::object;
 use crate::output;
+use crate::output::object;
 
 /// All volumes of this node.
 pub(super) async fn list(connection: &Connection) -> Result<Vec<Volume>, Error> {

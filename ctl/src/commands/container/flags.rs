@@ -12,12 +12,12 @@ use types::{LogDriver, TaskSpec};
 
 use super::limits::LimitFlags;
 use super::network::NetworkFlags;
+use crate::error::Error;
 use crate::flags::container::ContainerFlags;
 use crate::flags::container::dns::DnsFlags;
 use crate::flags::container::health::HealthFlags;
 use crate::flags::container::limits::RateFlags;
 use crate::flags::container::lists::ContainerLists;
-use crate::error::Error;
 use crate::flags::parse::amount::bytes;
 use crate::flags::parse::restart::restart_policy;
 use crate::flags::parse::tmpfs::tmpfs;

@@ -6,9 +6,9 @@ use proto::local::StartRequest;
 use tonic::{Code, Status};
 
 use crate::connection::connect::Connection;
+use crate::connection::session::{Session, SessionEnd, SessionOptions};
 use crate::error::{Error, NOT_EXECUTED};
 use crate::output::Stream;
-use crate::connection::session::{Session, SessionEnd, SessionOptions};
 
 /// Starts a container, and waits until its program ends or the user detaches from it. The user does not see
 /// the `hidden` streams. `end` is the state of the container to wait for after its program.

@@ -4,9 +4,9 @@ use clap::Args;
 use proto::local::UpdateRequest;
 use types::resources::ResourceRequirements;
 
+use crate::error::Error;
 use crate::flags::container::limits::WeightFlags;
 use crate::flags::edit::set;
-use crate::error::Error;
 use crate::flags::parse::amount::{bytes, nano_cpus};
 use crate::flags::parse::count;
 

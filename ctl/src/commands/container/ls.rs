@@ -10,9 +10,9 @@ use super::ports;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::Filter;
+use crate::flags::list::{ListFlags, help};
 use crate::output::format::{Column, Row, hidden, labels, row, shown, table_only};
 use crate::output::human;
-use crate::flags::list::{ListFlags, help};
 use crate::output::task_list::{truncate, without_digest};
 
 /// The column `Size` follows with `--size`.

@@ -13,12 +13,12 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::flags::SpecFlags;
+use crate::commands::image;
+use crate::commands::network::scopes::Scopes;
 use crate::connection::connect::Connection;
 use crate::error::Error;
-use crate::commands::network::scopes::Scopes;
-use crate::output::object::parse;
-use crate::commands::image;
 use crate::output;
+use crate::output::object::parse;
 
 /// Flags that `container create` and `container run` share.
 #[derive(Args, Clone, Debug)]

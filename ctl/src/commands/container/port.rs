@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output::object::container;
 use crate::output;
+use crate::output::object::container;
 
 /// List the published ports of a container, or a task of any node
 #[derive(Args, Debug)]

@@ -5,9 +5,9 @@ use clap::{Args, ValueEnum};
 use super::foreground;
 use super::new::NewFlags;
 use crate::connection::connect::Host;
+use crate::connection::session::{DetachKeys, SessionOptions};
 use crate::error::{Error, NOT_EXECUTED};
 use crate::output::{self, Stream};
-use crate::connection::session::{DetachKeys, SessionOptions};
 
 /// Create and run a new container from an image
 #[derive(Args, Clone, Debug)]

@@ -6,9 +6,9 @@ use proto::local::StartRequest;
 use super::each::{Otherwise, each};
 use super::foreground;
 use crate::connection::connect::Host;
+use crate::connection::session::{DetachKeys, SessionOptions};
 use crate::error::Error;
 use crate::output::object::container;
-use crate::connection::session::{DetachKeys, SessionOptions};
 
 /// Start one or more stopped containers
 #[derive(Args, Debug)]

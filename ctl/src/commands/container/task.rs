@@ -10,9 +10,9 @@ use types::ContainerSpec;
 use types::container_spec::Signal;
 
 use crate::connection::connect::{Connection, Containers};
+use crate::connection::session::message;
 use crate::error::Error;
 use crate::output::object::container;
-use crate::connection::session::message;
 
 /// The container of a task, on any node.
 pub(crate) struct TaskContainer {

@@ -9,14 +9,14 @@ use types::secret::{Content, ContentId};
 use types::{Timestamp, filter};
 
 use super::{COLUMNS, RestartFlags, change_labels, read, rows, show, wait};
+use crate::commands::service::WaitFlags;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::filter::checked;
-use crate::output::format::Format;
 use crate::flags::list::{ListFlags, help};
-use crate::output;
 use crate::flags::parse::key_value;
-use crate::commands::service::WaitFlags;
+use crate::output;
+use crate::output::format::Format;
 
 /// Maximum number of retries after concurrent changes to the object.
 const STALE_RETRIES_MAX: usize = 10;

@@ -15,10 +15,10 @@ use proto::daemon::get_status_response::State;
 use serde_json::{Value, json};
 use types::{Node, Service, Task, Timestamp};
 
+use crate::commands::version::RELEASE;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
-use crate::commands::version::RELEASE;
 
 /// Write information for a bug report to a file, without secrets
 #[derive(Args, Debug)]

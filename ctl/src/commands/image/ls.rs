@@ -8,9 +8,9 @@ use super::filter::{self, matches};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::Filters;
+use crate::flags::list::{ListFlags, help};
 use crate::output::format::{Column, Row, hidden, row, shown};
 use crate::output::human;
-use crate::flags::list::{ListFlags, help};
 use crate::output::task_list::truncate;
 
 const COLUMNS: [Column; 7] = [

@@ -8,8 +8,8 @@ use super::filter;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::{Filter, Filters};
-use crate::output;
 use crate::flags::prune::{PruneFlags, help, print_reclaimed, selects_all};
+use crate::output;
 
 /// Remove unused images
 #[derive(Args, Debug)]

@@ -9,11 +9,11 @@ use proto::daemon::{ListTagsRequest, PullRequest, PulledImage, pull_response};
 use tonic::transport::Channel;
 use types::image::Reference;
 
+use crate::commands::registry as credentials;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output::human;
 use crate::output;
-use crate::commands::registry as credentials;
+use crate::output::human;
 
 /// Length of a layer's digest in the progress.
 const LAYER_LEN: usize = 12;

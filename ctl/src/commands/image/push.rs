@@ -13,8 +13,8 @@ use super::pull::{reference, user_credentials};
 use super::sign::sign;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::signing_keys;
+use crate::output;
 
 /// Upload an image to a registry
 #[derive(Args, Debug)]

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::Args;
 use proto::daemon::SaveRequest;
 
-use crate::output::archive::ArchiveOutput;
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::output::archive::ArchiveOutput;
 
 /// Save images to an archive
 #[derive(Args, Debug)]

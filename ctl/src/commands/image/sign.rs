@@ -12,8 +12,8 @@ use types::image::Reference;
 use super::pull::reference;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::signing_keys;
+use crate::output;
 
 /// Sign an image of this node, without a registry
 #[derive(Args, Debug)]

@@ -10,8 +10,8 @@ use types::ClusterSpec;
 use super::pull::{reference, user_credentials};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output;
 use crate::flags::signing_keys;
+use crate::output;
 
 /// Check the signature of an image
 #[derive(Args, Debug)]

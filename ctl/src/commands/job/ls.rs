@@ -8,8 +8,8 @@ use types::{Service, Timestamp, filter};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::checked;
-use crate::output::format::{Column, Row, hidden, row, shown};
 use crate::flags::list::{ListFlags, help};
+use crate::output::format::{Column, Row, hidden, row, shown};
 use crate::output::{human, natural};
 
 const COLUMNS: [Column; 6] = [

@@ -4,10 +4,10 @@ use clap::Args;
 use proto::control::RunJobRequest;
 use types::Service;
 
+use crate::commands::service::{Operation, WaitFlags};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output;
-use crate::commands::service::{Operation, WaitFlags};
 
 /// Run a job now, and wait until it has completed
 #[derive(Args, Debug)]

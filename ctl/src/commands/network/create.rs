@@ -12,9 +12,9 @@ use types::network::NetworkDriver;
 use super::scopes::Scopes;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::parse::key_value;
 use crate::flags::parse::network::{PoolFlags, aux, pools, subnet};
+use crate::output;
 
 /// Create a network
 #[derive(Args, Clone, Debug)]

@@ -11,9 +11,9 @@ use super::scope;
 use super::scopes::{Found, Scopes};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
+use crate::flags::parse::port::shown;
 use crate::output::format::{Format, json};
 use crate::output::object::print_each;
-use crate::flags::parse::port::shown;
 
 /// Display detailed information on one or more networks
 #[derive(Args, Debug)]

@@ -11,8 +11,8 @@ use super::scopes::{Scopes, network};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::{Filters, checked};
-use crate::output::format::{Column, Row, hidden, labels, row, shown};
 use crate::flags::list::{ListFlags, help};
+use crate::output::format::{Column, Row, hidden, labels, row, shown};
 use crate::output::natural;
 use crate::output::task_list::truncate;
 

@@ -9,8 +9,8 @@ use super::scopes::Scopes;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::checked;
-use crate::output;
 use crate::flags::prune::{PruneFlags, help};
+use crate::output;
 
 /// Remove all unused networks
 #[derive(Args, Debug)]

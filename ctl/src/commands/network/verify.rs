@@ -7,8 +7,8 @@ use types::network_check::NodeCheck;
 
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output::format::{Column, Format, Row, hidden, json, print_list, row, shown};
 use crate::output;
+use crate::output::format::{Column, Format, Row, hidden, json, print_list, row, shown};
 
 const COLUMNS: [Column; 14] = [
     shown("Node", "NODE"),

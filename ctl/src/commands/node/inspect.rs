@@ -9,10 +9,10 @@ use types::Node;
 use super::ls::manager_status;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output::format::{Format, json, print_objects};
-use crate::output::task_list::capital;
-use crate::output::human;
 use crate::output;
+use crate::output::format::{Format, json, print_objects};
+use crate::output::human;
+use crate::output::task_list::capital;
 
 /// Display detailed information on one or more nodes
 #[derive(Args, Debug)]

@@ -8,8 +8,8 @@ use types::{Node, filter};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::checked;
-use crate::output::format::{Column, Row, hidden, row, shown, table_only};
 use crate::flags::list::{ListFlags, help};
+use crate::output::format::{Column, Row, hidden, row, shown, table_only};
 use crate::output::natural;
 use crate::output::task_list::capital;
 

@@ -5,13 +5,13 @@ use types::NodeSpec;
 
 use super::drain;
 use super::update_spec::{change, plan};
-use crate::output::change_plan::PlanFlags;
+use crate::commands::swarm::{AvailabilityFlag, RoleFlag};
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::parse::key_value;
-use crate::commands::swarm::{AvailabilityFlag, RoleFlag};
 use crate::flags::wait_timeout::WaitTimeout;
+use crate::output;
+use crate::output::change_plan::PlanFlags;
 
 /// Update a node
 #[derive(Args, Debug)]

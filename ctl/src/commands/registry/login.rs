@@ -7,8 +7,8 @@ use registry::{Client, Credentials, DockerConfig, Options};
 use super::{DOCKER_HUB, failed};
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::secret_input;
+use crate::output;
 
 /// Log in to a registry
 #[derive(Args, Debug)]

@@ -15,18 +15,18 @@ use types::{Service, ServiceSpec};
 use super::flags::SpecFlags;
 use super::local_ports;
 use super::wait::{Operation, WaitFlags};
-use crate::output::change_plan::PlanFlags;
+use crate::commands::content::reference::{Changes, Reference, reference};
+use crate::commands::registry::ImageFlags;
 use crate::connection::connect::Host;
+use crate::error::Error;
 use crate::flags::container::dns::DnsFlags;
 use crate::flags::container::lists::ContainerLists;
-use crate::commands::content::reference::{Changes, Reference, reference};
-use crate::error::Error;
-use crate::output;
 use crate::flags::parse::device::generic_resource;
 use crate::flags::parse::network::attachment;
 use crate::flags::parse::port::ports;
 use crate::flags::parse::{env, key_value, placement_preference};
-use crate::commands::registry::ImageFlags;
+use crate::output;
+use crate::output::change_plan::PlanFlags;
 
 /// Create a service
 #[derive(Args, Debug)]

@@ -9,11 +9,11 @@ use proto::containers::exec_response::Response;
 use proto::control::{GetServiceRequest, ListTasksRequest};
 use types::{Task, task_key};
 
-use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
 use crate::commands::exec::ExecOptions;
-use crate::output::{self, Stream};
+use crate::connection::connect::{Connection, Host};
 use crate::connection::session::{SessionEnd, message};
+use crate::error::Error;
+use crate::output::{self, Stream};
 
 /// Maximum number of tasks in which the command runs at the same time.
 const TASKS_MAX: usize = 32;

@@ -13,10 +13,10 @@ use types::{LogDriver, ServiceSpec, TaskSpec};
 
 use super::resources::ResourceFlags;
 use super::schedule::ScheduleFlags;
+use crate::error::Error;
 use crate::flags::container::ContainerFlags;
 use crate::flags::container::health::HealthFlags;
 use crate::flags::edit::set;
-use crate::error::Error;
 use crate::flags::parse::{count, key_value, words};
 
 /// Flags with a single value. A flag that is not given does not change the spec.

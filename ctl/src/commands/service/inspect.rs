@@ -8,8 +8,8 @@ use types::{Service, Timestamp};
 use super::pretty::{NetworkNames, pretty};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output::format::{Format, json, print_objects};
 use crate::output;
+use crate::output::format::{Format, json, print_objects};
 
 /// Display detailed information on one or more services
 #[derive(Args, Debug)]

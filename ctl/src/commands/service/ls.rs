@@ -9,10 +9,10 @@ use types::{Service, filter};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::checked;
-use crate::output::format::{Column, Row, row, shown};
 use crate::flags::list::{ListFlags, help};
-use crate::output::natural;
 use crate::flags::parse::port;
+use crate::output::format::{Column, Row, row, shown};
+use crate::output::natural;
 use crate::output::task_list::{truncate, without_digest};
 
 const COLUMNS: [Column; 6] = [

@@ -9,8 +9,8 @@ use types::service::ServiceMode;
 use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
 use types::{ContainerSpec, Service, TaskSpec, Timestamp};
 
-use crate::output::human::{self, go_duration};
 use crate::output;
+use crate::output::human::{self, go_duration};
 
 /// Names of networks by ID.
 pub(super) type NetworkNames = BTreeMap<String, String>;

@@ -4,10 +4,10 @@ use clap::Args;
 
 use super::update_spec::{SpecUpdate, write};
 use super::wait::{Operation, WaitFlags};
+use crate::commands::registry::ImageFlags;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output;
-use crate::commands::registry::ImageFlags;
 
 /// Revert changes to a service's configuration
 #[derive(Args, Debug)]

@@ -6,11 +6,11 @@ use types::service::ServiceMode;
 
 use super::update_spec::{SpecUpdate, write};
 use super::wait::{Operation, WaitFlags};
+use crate::commands::registry::ImageFlags;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::parse::count;
-use crate::commands::registry::ImageFlags;
+use crate::output;
 
 /// Scale one or more replicated services
 #[derive(Args, Debug)]

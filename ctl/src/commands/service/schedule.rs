@@ -6,8 +6,8 @@ use clap::{Args, ValueEnum};
 use types::schedule::Overlap;
 use types::{Schedule, ServiceSpec, duration};
 
-use crate::flags::edit::set;
 use crate::error::Error;
+use crate::flags::edit::set;
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Schedule")]

@@ -18,19 +18,19 @@ use super::dns::DnsUpdateFlags;
 use super::flags::{SpecFlags, command};
 use super::update_spec::{SpecUpdate, request, write};
 use super::wait::{Operation, WaitFlags};
-use crate::output::change_plan::PlanFlags;
-use crate::connection::connect::{Connection, Host};
 use crate::commands::content::reference::{Changes, Reference, reference};
-use crate::flags::edit::{change, replace};
+use crate::commands::registry::ImageFlags;
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output;
+use crate::flags::edit::{change, replace};
 use crate::flags::parse::mount::mount;
 use crate::flags::parse::network::attachment;
 use crate::flags::parse::port::ports;
 use crate::flags::parse::ulimit::ulimit;
 use crate::flags::parse::volume::volume;
 use crate::flags::parse::{env, key_value, placement_preference};
-use crate::commands::registry::ImageFlags;
+use crate::output;
+use crate::output::change_plan::PlanFlags;
 
 /// Update a service
 #[derive(Args, Clone, Debug)]

@@ -4,10 +4,10 @@ use proto::control::{GetServiceRequest, UpdateServiceRequest};
 use types::{Service, ServiceSpec};
 
 use super::local_ports;
+use crate::commands::registry::ImageFlags;
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
-use crate::commands::registry::ImageFlags;
 
 /// Maximum number of retries after concurrent changes to the service.
 const STALE_RETRIES_MAX: usize = 10;

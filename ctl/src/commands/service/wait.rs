@@ -13,9 +13,9 @@ use types::Service;
 use super::progress::{Convergence, Progress, Slot, SlotState};
 use crate::connection::connect::Connection;
 use crate::error::Error;
-use crate::output::human::go_duration;
-use crate::output;
 use crate::flags::wait_timeout::WaitTimeout;
+use crate::output;
+use crate::output::human::go_duration;
 
 /// Maximum number of slots that are shown individually.
 const SLOTS_SHOWN_MAX: usize = 20;

@@ -6,9 +6,9 @@ use super::progress::WaitFlags;
 use super::report;
 use super::request::{DeployFlags, outcome};
 use crate::commands::build::project::build;
+use crate::commands::service::Operation;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::commands::service::Operation;
 
 /// Deploy a new stack or update an existing stack
 #[derive(Args, Debug)]

@@ -3,9 +3,9 @@
 use clap::Args;
 
 use super::service_ids;
+use crate::commands::service::logs;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::commands::service::logs;
 
 /// Fetch the logs of all services in the stack
 #[derive(Args, Debug)]

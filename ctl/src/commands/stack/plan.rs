@@ -9,9 +9,9 @@ use types::ChangePlan;
 use types::change_plan::{FieldChange, ObjectEffect};
 
 use super::request::{DeployFlags, outcome};
-use crate::output::change_plan;
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::output::change_plan;
 use crate::output::format::Format;
 
 /// A label that stands for the digest of an image that is not built yet, so that managers plan new tasks.

@@ -12,11 +12,11 @@ use types::{ChangePlan, Service};
 
 use super::rm::DetachFlags;
 use super::services;
-use crate::connection::connect::Connection;
-use crate::error::Error;
 use crate::commands::service::Operation;
 use crate::commands::service::progress::Progress;
 use crate::commands::service::wait::{Display, ProgressOutput, watch};
+use crate::connection::connect::Connection;
+use crate::error::Error;
 
 /// Maximum number of services that are shown individually.
 const SERVICES_SHOWN_MAX: usize = 20;

@@ -12,10 +12,10 @@ use types::stack::STACK_IMAGE_LABEL;
 use types::{ChangePlan, ServiceSpec, StackSpec};
 
 use super::files::FileFlags;
-use crate::connection::connect::Connection;
-use crate::error::Error;
 use crate::commands::registry::{credentials, json, required_credentials};
 use crate::commands::secret::{seal_key, seal_with};
+use crate::connection::connect::Connection;
+use crate::error::Error;
 
 /// Maximum size of a request that managers accept, in bytes.
 const REQUEST_BYTES_MAX: usize = 3 << 20;

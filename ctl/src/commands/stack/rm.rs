@@ -7,8 +7,8 @@ use types::ChangePlan;
 use super::report;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::wait_timeout::WaitTimeout;
+use crate::output;
 
 /// Remove one or more stacks
 #[derive(Args, Debug)]

@@ -5,9 +5,9 @@ use proto::control::RollbackStackRequest;
 
 use super::progress::WaitFlags;
 use super::report;
+use crate::commands::service::Operation;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::commands::service::Operation;
 
 /// Return a stack to the state before its last deployment
 #[derive(Args, Debug)]

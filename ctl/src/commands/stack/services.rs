@@ -4,12 +4,12 @@ use clap::Args;
 use types::filter;
 
 use super::services;
+use crate::commands::service::ls;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::checked;
 use crate::flags::list::{ListFlags, help};
 use crate::output;
-use crate::commands::service::ls;
 
 /// List the services in the stack
 #[derive(Args, Debug)]

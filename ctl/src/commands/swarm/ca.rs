@@ -12,9 +12,9 @@ use types::duration;
 
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output;
 use crate::flags::parse::csv;
 use crate::flags::wait_timeout::WaitTimeout;
+use crate::output;
 
 /// Time between status requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

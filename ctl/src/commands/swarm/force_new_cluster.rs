@@ -5,8 +5,8 @@ use types::Timestamp;
 
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output::human;
 use crate::output;
+use crate::output::human;
 
 /// Describes the consequences, asks for confirmation and replaces the lost managers.
 pub(super) async fn run(

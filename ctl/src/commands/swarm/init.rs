@@ -12,8 +12,8 @@ use types::duration;
 use super::{AvailabilityFlag, force_new_cluster, join_instructions, unlock_instructions};
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::parse::network::subnet;
+use crate::output;
 
 /// Default listen address.
 const LISTEN_ADDR: &str = "0.0.0.0:2377";

@@ -9,8 +9,8 @@ use proto::objects::NodeRole;
 use super::AvailabilityFlag;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::secret_input;
+use crate::output;
 
 /// Default port of managers.
 const PORT: &str = "2377";

@@ -6,8 +6,8 @@ use proto::daemon::{GetStatusRequest, UnlockRequest};
 
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::secret_input;
+use crate::output;
 
 /// Unlock a locked manager
 #[derive(Args, Debug)]

@@ -11,9 +11,9 @@ use super::trusted_keys::TrustedKeyFlags;
 use super::unlock_instructions;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output::human::go_duration;
-use crate::output;
 use crate::flags::signing_keys;
+use crate::output;
+use crate::output::human::go_duration;
 
 /// Update the swarm
 #[derive(Args, Debug)]

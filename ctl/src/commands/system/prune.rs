@@ -14,14 +14,14 @@ use proto::local::{
 };
 use types::{Labels, Timestamp};
 
+use crate::commands::volume;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::filter::Filters;
 use crate::flags::prune::{PruneFlags, help, print_deleted, print_reclaimed};
-use crate::output::task_list::truncate;
-use crate::output::human;
 use crate::output;
-use crate::commands::volume;
+use crate::output::human;
+use crate::output::task_list::truncate;
 
 /// Maximum number of names of each kind before the confirmation.
 const NAMES_MAX: usize = 20;

@@ -5,8 +5,8 @@ use proto::daemon::CreateVolumeRequest;
 
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::parse::key_value;
+use crate::output;
 
 /// Create a volume
 #[derive(Args, Debug)]

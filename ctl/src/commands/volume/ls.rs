@@ -7,8 +7,8 @@ use super::{matches, scope};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::Filters;
-use crate::output::format::{Column, Format, Row, hidden, labels, row, shown};
 use crate::flags::list::{ListFlags, help};
+use crate::output::format::{Column, Format, Row, hidden, labels, row, shown};
 use crate::output::{human, natural};
 
 const COLUMNS: [Column; 7] = [

@@ -6,8 +6,8 @@ use proto::daemon::PruneVolumesRequest;
 use super::unused;
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::output;
 use crate::flags::prune::{PruneFlags, help, print_reclaimed, selects_all};
+use crate::output;
 
 /// Remove unused local volumes
 #[derive(Args, Debug)]

@@ -8,7 +8,7 @@ use crate::connection::daemon_address::DaemonAddress;
 use crate::error::Error;
 
 /// Maximum size of a document, in bytes.
-pub(super) const LEN_MAX: u64 = 256 * 1024;
+pub(crate) const LEN_MAX: u64 = 256 * 1024;
 
 /// Version of the format.
 const VERSION: u32 = 1;

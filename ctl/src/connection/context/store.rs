@@ -197,7 +197,7 @@ pub(crate) fn write_new(path: &Path, content: &[u8]) -> std::io::Result<()> {
 }
 
 /// Reads a file up to the maximum size of a document.
-pub(super) fn read_bounded(path: &Path) -> std::io::Result<String> {
+pub(crate) fn read_bounded(path: &Path) -> std::io::Result<String> {
     let mut text = String::new();
     let file = std::fs::File::open(path)?;
     file.take(LEN_MAX).read_to_string(&mut text)?;

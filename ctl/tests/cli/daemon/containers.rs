@@ -35,7 +35,7 @@ fn container(name: &str, state: wire::State) -> wire::Container {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl wire::local_containers_server::LocalContainers for Recorder {
     async fn create(
         &self,

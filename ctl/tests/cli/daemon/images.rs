@@ -21,7 +21,7 @@ impl Recorder {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl wire::images_server::Images for Recorder {
     async fn load(
         &self,

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use proto::dispatcher::dispatcher_client::DispatcherClient;
 use proto::dispatcher::{self as wire, agent_message, manager_message};
 use store::testing::LocalProposer;
@@ -250,7 +249,7 @@ pub(super) struct Slow {
     pub(super) sizes: std::sync::Mutex<Vec<usize>>,
 }
 
-#[async_trait]
+#[boxed::future]
 impl Propose for Slow {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
         self.sizes.lock().unwrap().push(actions.len());

@@ -68,7 +68,7 @@ async fn stop(fixture: &Fixture, number: u128) {
     fixture.propose(vec![stop]).await;
 }
 
-/// Returns the time until the node is told to stop a task.
+/// Returns the time until the node receives the stop of a task.
 async fn time_until_stop(owner: &mut Agent) -> Duration {
     let start = Instant::now();
     let is_task =

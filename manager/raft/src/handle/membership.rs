@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use proto::raft as pb;
@@ -29,19 +28,19 @@ impl Raft {
     /// # Errors
     /// [`Error::Unreachable`] or [`Error::WrongMember`] if the member does not respond at `addr`,
     /// [`Error::MemberRemoved`] for a removed ID, [`Error::Timeout`] if it does not catch up.
-    #[boxed]
+    #[boxed::future]
     pub async fn add_member(&self, id: u64, addr: &str) -> Result<(), Error> {
         self.inner.add_member(id, addr, false).await
     }
 
     /// Removes member `id`. A leader that removes itself transfers leadership first.
-    #[boxed]
+    #[boxed::future]
     pub async fn remove_member(&self, id: u64) -> Result<(), Error> {
         self.inner.remove_member(id, false).await
     }
 
     /// Completes a change of the voters that a previous leader began. Only on the leader.
-    #[boxed]
+    #[boxed::future]
     pub async fn complete_change(&self) -> Result<(), Error> {
         let timeout = Duration::from_millis(self.inner.options.proposal_timeout_ms);
         let deadline = Instant::now() + timeout;
@@ -63,7 +62,7 @@ impl Raft {
     /// Requests that the manager at `remote` adds this new member, reachable at `own_addr`.
     ///
     /// The service of this member must be running, because the leader checks it.
-    #[boxed]
+    #[boxed::future]
     pub async fn join(&self, remote: &str, own_addr: &str) -> Result<(), Error> {
         let id = self.member_id();
         let joined = self.inner.forward_add(remote, id, own_addr, false).await;
@@ -80,7 +79,7 @@ impl Raft {
     /// # Errors
     /// [`Error::NoLeader`] if this member is not the leader, [`Error::UnknownMember`] without
     /// another voter, [`Error::Timeout`] if the transfer fails.
-    #[boxed]
+    #[boxed::future]
     pub async fn transfer_leadership(&self, to: Option<u64>) -> Result<(), Error> {
         self.inner.transfer_leadership(to, None).await
     }

@@ -35,7 +35,7 @@ impl GrpcService {
 
 type GrpcResult<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
+#[boxed::future]
 impl raft_server::Raft for GrpcService {
     type AppendEntriesStream = crate::core::AppendResponses;
 

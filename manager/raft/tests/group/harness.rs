@@ -136,7 +136,7 @@ struct Wire {
     own: SocketAddr,
 }
 
-#[async_trait::async_trait]
+#[boxed::future]
 impl Dialer for Wire {
     async fn dial(&self, addr: &str) -> Result<Channel, BoxError> {
         let to: SocketAddr = addr.parse()?;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
 use executor::testing::SimulatedExecutor;
 use executor::{Controller, Error, Exit, LogStream};
 use futures::StreamExt;
@@ -120,7 +119,7 @@ impl SimController {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl Controller for SimController {
     async fn update(&self, _: Arc<Task>) -> Result<(), Error> {
         Ok(())

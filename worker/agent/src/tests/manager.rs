@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use executor::testing::NoNetworks;
 use hyper_util::rt::TokioIo;
 use proto::dispatcher::assignment_change::Change;
@@ -34,7 +33,7 @@ pub(super) struct Network {
     addrs: Arc<Mutex<BTreeMap<String, mpsc::Sender<DuplexStream>>>>,
 }
 
-#[async_trait]
+#[boxed::future]
 impl ManagerDialer for Network {
     async fn dial(&self, addr: &str) -> Result<Channel, DialError> {
         let manager = self.addrs.lock().unwrap().get(addr).cloned();
@@ -161,7 +160,7 @@ impl Manager {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl Dispatcher for Service {
     async fn permit_container(
         &self,
@@ -202,7 +201,7 @@ impl Dispatcher for Service {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl LogBroker for Service {
     type PublishStream = ReceiverStream<Result<proto::logs::BrokerMessage, Status>>;
 

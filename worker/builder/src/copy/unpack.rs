@@ -6,8 +6,8 @@ use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 use archive::{Ids, Kind, Replaced, TarReader, Tree, confined};
-use runtime::LayerMount;
 use image::decompress;
+use runtime::LayerMount;
 use rustix::fs::OFlags;
 
 use crate::error::Error;

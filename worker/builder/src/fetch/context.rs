@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use archive::{Descriptors, Node};
 use background::{blocking, on_thread};
-use runtime::LayerMount;
 use dockerfile::Ignore;
+use runtime::LayerMount;
 use rustix::fs::{FileType, OFlags};
 
 use super::{Fetched, fetch};
@@ -18,8 +18,8 @@ use crate::error::Error;
 use crate::job::Job;
 use crate::remote::{Remote, RemoteKind};
 use crate::request::ContextSource;
+use crate::resources::BuildResources;
 use crate::selection::{self, walk};
-use crate::workshop::Workshop;
 
 pub(super) const DOCKERFILE: &str = "Dockerfile";
 const IGNORE: &str = ".dockerignore";
@@ -32,12 +32,12 @@ pub(crate) async fn context(job: &mut Job<'_>) -> Result<Option<Arc<Context>>, E
     let Some(fetched) = receive(job).await? else {
         return Ok(None);
     };
-    let (workshop, path) = (
-        Arc::clone(job.workshop),
+    let (resources, path) = (
+        Arc::clone(job.resources),
         job.request.dockerfile_path.clone(),
     );
     let needs_file = job.request.dockerfile.is_empty();
-    let opened = blocking(move || open(fetched, &workshop, &path, needs_file));
+    let opened = blocking(move || open(fetched, &resources, &path, needs_file));
     let (context, dockerfile, ignore) = opened.await?;
     if let Some(dockerfile) = dockerfile {
         job.client.dockerfile(&dockerfile).await;
@@ -54,7 +54,7 @@ async fn receive(job: &Job<'_>) -> Result<Option<Fetched>, Error> {
         ContextSource::Archive => {
             let unpacking = async {
                 let chunks = job.client.read("", vec![0]).await.map_err(Error::Client)?;
-                let fetched = Fetched::new(job.workshop)?;
+                let fetched = Fetched::new(job.resources)?;
                 on_thread(move || fetched.unpack(FileReader::new(chunks)).map(|()| fetched)).await
             };
             job.step(number, "[internal] unpack the context", unpacking)
@@ -76,7 +76,7 @@ async fn receive(job: &Job<'_>) -> Result<Option<Fetched>, Error> {
 /// Returns the context without its ignored files, the Dockerfile if it is needed, and the patterns.
 fn open(
     fetched: Fetched,
-    workshop: &Workshop,
+    resources: &BuildResources,
     path: &str,
     needs_file: bool,
 ) -> Result<(Context, Option<Vec<u8>>, String), Error> {
@@ -93,7 +93,7 @@ fn open(
     let ignore = Ignore::parse(&text).map_err(|it| Error::Refused(format!("{IGNORE}: {it}")))?;
     let removed = remove_ignored(&fetched, &ignore);
     removed.map_err(|error| Error::file("remove ignored files in", &fetched.files, error))?;
-    fetched.complete(workshop)?;
+    fetched.complete(resources)?;
     let all = selection::select(&root, ".", false)?;
     let identity = selection::digest(&root, &all, &[], &|_| None)?;
     Ok((

@@ -95,7 +95,7 @@ async fn program(
         platform: Platform::current(),
         ..RunStep::default()
     };
-    let mut mounts = Mounts::new(job.workshop.work()?);
+    let mut mounts = Mounts::new(job.resources.work()?);
     mounts
         .of_node
         .extend(OF_NODE.into_iter().filter(|path| Path::new(path).exists()));
@@ -126,7 +126,7 @@ async fn program(
         }
         Some(_) | None => mounts.add_agent(job, &at("")).await?,
     }
-    let layers = job.workshop.images().layer_directories(&[])?;
+    let layers = job.resources.images().layer_directories(&[])?;
     Ok(Program {
         step,
         layers,

@@ -6,10 +6,10 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use runtime::user_namespace::{IdRange, host_id};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use runtime::user_namespace::{IdRange, host_id};
 use tokio::net::UnixListener;
 
 use crate::client::Client;

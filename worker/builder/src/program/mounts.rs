@@ -3,11 +3,11 @@
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
+use files::RemoveOnDrop;
 use runtime::secrets::{ContainerSecrets, MountTarget, SecretMount};
 use runtime::spec::{MountSource, Propagation, Relabel, RuntimeMount};
 use runtime::volume::{VolumeData, VolumeMount};
 use runtime::{ContentFile, Runtime};
-use files::RemoveOnDrop;
 use zeroize::Zeroizing;
 
 use super::agent::AgentSocket;

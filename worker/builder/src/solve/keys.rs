@@ -44,15 +44,16 @@ impl Solver<'_> {
 
     /// Digest of the files that a copy selects. Others in the same place do not matter.
     async fn selection(&self, copy: &CopyStep, files: &Files) -> Result<Digest, Error> {
-        let cache = &self.job.workshop.cache;
+        let cache = &self.job.resources.cache;
         let selectors = (&copy.sources, &copy.excluded, copy.keeps_parents);
         let key = digest(&(files.identity(), selectors));
         if let Some(known) = cache.selection(key) {
             return Ok(known);
         }
-        let (copy, files, workshop) = (copy.clone(), files.clone(), Arc::clone(self.job.workshop));
+        let (copy, files, resources) =
+            (copy.clone(), files.clone(), Arc::clone(self.job.resources));
         let selected = blocking(move || {
-            let view = files.open(&workshop)?;
+            let view = files.open(&resources)?;
             let mut selected = Vec::new();
             for text in &copy.sources {
                 selected.extend(selection::select(&view, text, copy.keeps_parents)?);
@@ -93,7 +94,7 @@ impl Solver<'_> {
         for mount in &run.mounts {
             if mount.kind == "secret" && self.job.request.keyed_secrets.contains(&mount.id) {
                 let mut hasher = Hasher::default();
-                hasher.update(&self.job.workshop.salt);
+                hasher.update(&self.job.resources.salt);
                 hasher.update(&self.job.secret(&mount.id).await?.unwrap_or_default());
                 digests.push(hasher.finish().0);
             }

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use background::blocking;
-use runtime::LayerMount;
 use image::LayerPin;
+use runtime::LayerMount;
 
 use super::Solver;
 use crate::copy;
@@ -38,11 +38,11 @@ impl Solver<'_> {
             Some(error) if self.job.request.shell.is_none() => return Err(error),
             failure => failure,
         };
-        let workshop = Arc::clone(self.job.workshop);
+        let resources = Arc::clone(self.job.resources);
         let added = blocking(move || {
             ended.restore_owners()?;
-            completion.run(&ended.layer, &base.open(&workshop)?)?;
-            let layer = workshop.images().add_layer(&ended.layer)?;
+            completion.run(&ended.layer, &base.open(&resources)?)?;
+            let layer = resources.images().add_layer(&ended.layer)?;
             // Its container is removed by a task of the runtime.
             Ok::<_, Error>((layer, ended))
         });
@@ -84,22 +84,22 @@ impl Solver<'_> {
         base: &Files,
         inputs: &[Files],
     ) -> Result<Program, Error> {
-        let workshop = self.job.workshop;
-        let mut mounts = Mounts::new(workshop.work()?);
+        let resources = self.job.resources;
+        let mut mounts = Mounts::new(resources.work()?);
         mounts.script.clone_from(&step.script);
-        mounts.locks = workshop.caches.lock(&step.mounts).await;
+        mounts.locks = resources.caches.lock(&step.mounts).await;
         let mut inputs = inputs.iter();
         for mount in &step.mounts {
             let files = mount.from.as_ref().and_then(|_| inputs.next());
             match (mount.kind, files) {
                 ("bind", Some(files))
-                    if !mount.is_read_only && workshop.programs.has_user_namespace() =>
+                    if !mount.is_read_only && resources.programs.has_user_namespace() =>
                 {
                     self.add_copy(&mut mounts, mount, files).await?;
                 }
                 ("bind", Some(files)) => mounts
                     .files
-                    .push((mount.clone(), files.directories(workshop)?)),
+                    .push((mount.clone(), files.directories(resources)?)),
                 ("cache", files) => self.add_cache(&mut mounts, mount, files).await?,
                 ("tmpfs", _) => mounts.memory.push(mount.clone()),
                 ("ssh", _) => mounts.add_agent(self.job, mount).await?,
@@ -114,7 +114,7 @@ impl Solver<'_> {
         }
         Ok(Program {
             step: step.clone(),
-            layers: base.directories(workshop)?,
+            layers: base.directories(resources)?,
             mounts,
         })
     }
@@ -126,8 +126,11 @@ impl Solver<'_> {
         mount: &StepMount,
         files: Option<&Files>,
     ) -> Result<(), Error> {
-        let (workshop, files, mut mount) =
-            (Arc::clone(self.job.workshop), files.cloned(), mount.clone());
+        let (resources, files, mut mount) = (
+            Arc::clone(self.job.resources),
+            files.cloned(),
+            mount.clone(),
+        );
         let created = blocking(move || {
             let source = std::mem::take(&mut mount.path);
             let fill = |directory: &Path| {
@@ -135,13 +138,13 @@ impl Solver<'_> {
                 let target = LayerMount::directory(directory)?;
                 copy::copy(
                     &CopyStep::content_of(&source),
-                    &files.open(&workshop)?,
+                    &files.open(&resources)?,
                     &target,
                 )
             };
-            let path = workshop
+            let path = resources
                 .caches
-                .create(&mount, workshop.work()?.path(), &fill)?;
+                .create(&mount, resources.work()?.path(), &fill)?;
             Ok::<_, Error>((mount, path))
         });
         mounts.directories.push(created.await?);
@@ -156,7 +159,7 @@ impl Solver<'_> {
         files: &Files,
     ) -> Result<(), Error> {
         const NAME: &str = "copy";
-        let (workshop, files) = (Arc::clone(self.job.workshop), files.clone());
+        let (resources, files) = (Arc::clone(self.job.resources), files.clone());
         let directory = mounts
             .scratch()
             .join(format!("{NAME}-{}", mounts.directories.len()));
@@ -168,7 +171,7 @@ impl Solver<'_> {
             std::fs::create_dir(&directory).map_err(|e| Error::file("create", &directory, e))?;
             copy::copy(
                 &step,
-                &files.open(&workshop)?,
+                &files.open(&resources)?,
                 &LayerMount::directory(&directory)?,
             )?;
             Ok::<_, Error>(directory)

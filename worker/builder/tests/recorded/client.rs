@@ -86,7 +86,7 @@ fn add(directory: &Path, parent: &str, ignore: &Ignore, files: &mut Vec<ContextF
     }
 }
 
-#[async_trait::async_trait]
+#[boxed::future]
 impl Client for CaseClient {
     async fn list(&self, context: &str) -> Result<Listing, String> {
         Ok(Listing {

@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use runtime::ProgramSource;
-use runtime::user_namespace::IdRange;
 use image::{ImageStore, ImportChanges};
 use image_transfer::ImagePuller;
+use runtime::ProgramSource;
+use runtime::user_namespace::IdRange;
 use swarm_builder::{Builder, ProgramOptions};
 use test_machine::has_containers;
 

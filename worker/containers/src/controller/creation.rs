@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use background::blocking;
+use executor::Error;
 use runtime::control::Phase;
 use runtime::{Container, ExitStatus, Step};
-use executor::Error;
 use trace::Span;
 use types::Timestamp;
 

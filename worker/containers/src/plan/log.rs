@@ -3,9 +3,9 @@
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::Path;
 
+use image::ImageConfig;
 use runtime::log::check_tls;
 use runtime::spec::{LogAddress, LogFormat, LogOptions, LogReceiver};
-use image::ImageConfig;
 use template::task::{self, SHORT_ID, TaskNode};
 use types::log_driver::{self, LogSettings, SyslogAddress};
 use types::{Labels, LogDriver, Task};

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use background::blocking;
 use executor::Error;
 use types::TaskId;
@@ -14,7 +13,7 @@ use crate::shared::Shared;
 
 pub(super) struct Devices;
 
-#[async_trait]
+#[boxed::future]
 impl Resource for Devices {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
         let (shared, task) = (Arc::clone(&new.shared), Arc::clone(&new.task));

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use background::blocking;
-use runtime::volume::{VolumeData, VolumeMount};
 use executor::Error;
 use image::{ImageConfig, ImageStore};
+use runtime::volume::{VolumeData, VolumeMount};
 use types::{Task, TaskId};
 
 use super::{Preparation, Resource};
@@ -17,7 +16,7 @@ use crate::shared::Shared;
 
 pub(super) struct Image;
 
-#[async_trait]
+#[boxed::future]
 impl Resource for Image {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
         let (shared, task) = (Arc::clone(&new.shared), Arc::clone(&new.task));

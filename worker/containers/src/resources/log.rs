@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use background::blocking;
 use executor::Error;
 
@@ -11,7 +10,7 @@ use crate::plan;
 
 pub(super) struct Log;
 
-#[async_trait]
+#[boxed::future]
 impl Resource for Log {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
         let (shared, task) = (Arc::clone(&new.shared), Arc::clone(&new.task));

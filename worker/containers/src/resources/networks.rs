@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use background::blocking;
-use runtime::Container;
 use executor::Error;
 use network::Sandbox;
 use network_services::{host_resolv_conf, reachable_resolv_conf};
+use runtime::Container;
 use trace::Span;
 use types::{Event, EventKind, Task, TaskId, Timestamp};
 
@@ -33,7 +32,7 @@ impl Shared {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl Resource for Networks {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
         new.sandbox = new.shared.networks.reserve(&new.task).await?;

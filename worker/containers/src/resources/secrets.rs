@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use background::blocking;
+use executor::{ContentError, Contents};
 use runtime::secrets::{ContainerSecrets, MountTarget, SecretMount};
 use runtime::{ContentFile, Runtime};
-use executor::{ContentError, Contents};
 use template::task::{self, TaskNode};
 use template::{Placeholder, Template, TemplateError};
 use types::Task;
@@ -22,7 +21,7 @@ const VARIABLE_BYTES_MAX: usize = 128 << 10;
 
 pub(super) struct Secrets;
 
-#[async_trait]
+#[boxed::future]
 impl Resource for Secrets {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), executor::Error> {
         let (shared, task) = (Arc::clone(&new.shared), Arc::clone(&new.task));

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use background::blocking;
-use runtime::Container;
 use executor::Error;
+use runtime::Container;
 use types::{Event, EventKind, TaskId, Timestamp};
 
 use super::{Preparation, Resource};
@@ -15,7 +14,7 @@ use crate::turns::Turn;
 
 pub(super) struct Volumes;
 
-#[async_trait]
+#[boxed::future]
 impl Resource for Volumes {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
         let requests = &new.plan.volumes;

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use background::TaskGroup;
-use runtime::ProgramSource;
-use runtime::user_namespace::IdRange;
 use executor::{Controller, Executor as _, Outcome, step};
 use futures::StreamExt as _;
 use image::{ImageId, ImageStore, ImportChanges};
 use network_services::{KeyTiming, Networks};
+use runtime::ProgramSource;
+use runtime::user_namespace::IdRange;
 use swarm_containers::{ContainerExecutor, NodeResources, Options};
 use test_machine::{Namespace, busybox, has_containers, leftovers, with_timeout};
 use types::logs::{LogLine, LogOptions};

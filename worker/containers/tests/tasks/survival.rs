@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use runtime::state::{self, EXIT_FILE, STATE_FILE};
 use executor::Executor as _;
+use runtime::state::{self, EXIT_FILE, STATE_FILE};
 use rustix::process::{Pid, Signal, kill_process};
 use test_machine::{until, with_timeout};
 use types::container_spec::Mount;

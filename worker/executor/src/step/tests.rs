@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
 use tokio::sync::watch;
 use types::TaskStatus;
 use types::logs::LogOptions;
@@ -33,7 +32,7 @@ impl Scripted {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl Controller for Scripted {
     async fn update(&self, _: Arc<Task>) -> Result<(), Error> {
         self.note("update")

@@ -5,7 +5,6 @@ use std::io::Read as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use background::on_thread;
 use bytes::Bytes;
 use image::{Documents, ImageStore, LayerReader, SIGNATURES_MAX};
@@ -46,7 +45,7 @@ const CHUNKS_MAX: usize = 16;
 const DOCUMENTS_BYTES_MAX: usize = 24 << 20;
 
 /// Connects to other nodes of the cluster.
-#[async_trait]
+#[boxed::future]
 pub trait PeerDialer: Send + Sync + 'static {
     /// Connects to the image service of a node, and verifies its identity.
     async fn dial(
@@ -145,7 +144,7 @@ impl ImageTransferService {
     }
 }
 
-#[tonic::async_trait]
+#[boxed::future]
 impl ImageTransfer for ImageTransferService {
     type GetLayerStream = ReceiverStream<Result<GetLayerResponse, Status>>;
 

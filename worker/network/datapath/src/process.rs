@@ -7,8 +7,8 @@ mod take_over;
 
 use crate::dns;
 use anyhow::{Context, Result, bail};
-use fd_socket::Channel;
 use datapath_client::message::{Request, Response, ResponseKind};
+use fd_socket::Channel;
 use rustix::fs::{FlockOperation, flock};
 use state::ProcessState;
 use std::ffi::OsString;

@@ -5,7 +5,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use async_trait::async_trait;
 use background::TaskGroup;
 use datapath_client::resolv_conf::ResolvConf;
 use datapath_client::{DNS_ADDRESS, Datapath, ProgramSource};
@@ -300,7 +299,7 @@ impl Networks {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl NodeNetworks for Networks {
     fn describe(&self) -> NodeNetwork {
         let encryption = self.process.as_ref().map(|process| &process.encryption);

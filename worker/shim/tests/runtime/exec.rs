@@ -49,8 +49,7 @@ async fn exec_has_the_containers_restrictions() {
 async fn until_logged(container: &Container, end: &str) -> String {
     let reading = async {
         loop {
-            let text =
-                crate::harness::read_log(&container.log_dir(), runtime::log::Stream::Stdout);
+            let text = crate::harness::read_log(&container.log_dir(), runtime::log::Stream::Stdout);
             if text.ends_with(end) {
                 return text;
             }

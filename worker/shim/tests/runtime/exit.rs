@@ -200,7 +200,7 @@ async fn large_output_is_rotated_and_never_blocks() {
     spec.log = runtime::spec::LogOptions {
         file_bytes_max: 64 << 10,
         files_max: 3,
-        ..container::spec::LogOptions::default()
+        ..runtime::spec::LogOptions::default()
     };
     let run = host.run(&spec).await;
     assert_eq!(run.status.code, 0);

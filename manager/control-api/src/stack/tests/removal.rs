@@ -3,7 +3,6 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use async_trait::async_trait;
 use store::{Object, Propose, ProposeError};
 use types::Version;
 
@@ -51,7 +50,7 @@ fn counts(fixture: &Fixture) -> (usize, usize) {
 /// Loses its leader after a number of transactions.
 struct Interrupting(Arc<dyn Propose>, AtomicUsize);
 
-#[async_trait]
+#[boxed::future]
 impl Propose for Interrupting {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
         assert!(write::fits(&actions));

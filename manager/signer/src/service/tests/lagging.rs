@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use async_trait::async_trait;
 use tonic::Code;
 use types::Version;
 
@@ -29,7 +28,7 @@ impl Lagging {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl Propose for Lagging {
     async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
         self.catch_up().await?;

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
-use runtime::Container;
 use executor::{Content, Contents, Data, Error, Executor as _, NodeNetworks as _};
 use image::ImportChanges;
 use machine::{Machine, drive, lines, sh, texts, with};
+use runtime::Container;
 use test_machine::{busybox, until};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -75,7 +74,7 @@ impl Observed {
     }
 }
 
-#[async_trait]
+#[boxed::future]
 impl Resource for Observed {
     async fn acquire(&self, new: &mut Preparation) -> Result<(), Error> {
         self.pass("acquire", self.resource.acquire(new)).await

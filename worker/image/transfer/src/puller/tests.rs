@@ -15,7 +15,7 @@ struct Disconnected;
 #[error("failed to connect")]
 struct ConnectError(#[source] io::Error);
 
-#[tonic::async_trait]
+#[boxed::future]
 impl PeerDialer for Disconnected {
     async fn dial(
         &self,
@@ -107,7 +107,7 @@ fn limits_apply_to_progress_and_not_to_the_whole_layer() {
 /// Selects the registry for all tasks.
 struct FromRegistry;
 
-#[tonic::async_trait]
+#[boxed::future]
 impl ImageSources for FromRegistry {
     async fn select(&self, _: TaskId, _: &BTreeSet<NodeId>) -> ImageSource {
         ImageSource::Registry { credentials: None }

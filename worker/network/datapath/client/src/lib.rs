@@ -18,9 +18,9 @@ mod service;
 mod socket;
 mod status;
 
-pub use fd_socket::ProgramSource;
 pub use client::{Datapath, Options};
 pub use error::Error;
+pub use fd_socket::ProgramSource;
 pub use gossip::{GossipKey, GossipView, Liveness, Peer, PeerStates};
 pub use message::TunnelStatus;
 pub use record::{NetworkRecords, RecordSet, TaskRecord};

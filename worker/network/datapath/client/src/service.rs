@@ -8,8 +8,8 @@ use crate::{
     BoundPorts, Error, GossipView, NetworkRecords, Options, PROTOCOL, PeerStates, RecordSet,
     SandboxId, SandboxView, Status, socket,
 };
-use fd_socket::Channel;
 use failure::Backoff;
+use fd_socket::Channel;
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};

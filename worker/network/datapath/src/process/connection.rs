@@ -2,9 +2,9 @@
 
 use super::state::ProcessState;
 use super::take_over;
-use fd_socket::{Channel, Frame};
 use datapath_client::PROTOCOL;
 use datapath_client::message::{Hello, Peers, Request, RequestKind, Response, ResponseKind};
+use fd_socket::{Channel, Frame};
 use std::io;
 use std::rc::Rc;
 

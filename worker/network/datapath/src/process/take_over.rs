@@ -2,8 +2,8 @@
 
 use super::state::ProcessState;
 use anyhow::{Context, Result, bail};
-use fd_socket::Channel;
 use datapath_client::message::{Empty, Request, RequestKind, Response, ResponseKind};
+use fd_socket::Channel;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;

@@ -1,17 +1,22 @@
-//! Async functions in traits, which return a boxed future.
+//! Async functions that return a boxed future: in traits, and large ones that other crates call, whose
+//! body is then compiled only once.
 //!
-//! The original gives each reference its own lifetime with a bound. Because of these bounds, the compiler
-//! proves for every function again that everything behind `self` can be sent to other threads. Here, all
-//! references of a function share the lifetime of its future, which needs no bound.
+//! The crate async-trait gives each reference its own lifetime with a bound. Because of these bounds, the
+//! compiler proves for every function again that everything behind `self` can be sent to other threads,
+//! which took a third of the build of some crates. Here, all references of a function share the lifetime
+//! of its future, which needs no bound.
 
 use proc_macro::{Delimiter, Group, Ident, Span, TokenStream, TokenTree};
 
-/// Changes each `async fn` of a trait or an implementation to a function that returns a boxed future.
+/// Changes an `async fn`, or each one of a trait or an implementation, to return a boxed future.
 ///
-/// The functions take `&self` or `&mut self`, and have no type parameters.
+/// The functions have no type parameters.
 #[proc_macro_attribute]
-pub fn async_trait(_: TokenStream, item: TokenStream) -> TokenStream {
+pub fn future(_: TokenStream, item: TokenStream) -> TokenStream {
     let mut tokens: Vec<TokenTree> = item.into_iter().collect();
+    if tokens.iter().any(|token| is_word(token, "async")) {
+        return functions(tokens.into_iter().collect());
+    }
     if let Some(TokenTree::Group(body)) = tokens.last_mut() {
         *body = regroup(body, functions(body.stream()));
     }
@@ -28,8 +33,8 @@ fn functions(items: TokenStream) -> TokenStream {
         }
         // `fn`, the name, and the parameters.
         changed.extend(items.by_ref().take(2));
-        changed.extend(parse("<'async_trait>"));
-        changed.extend(items.next().map(|it| with_lifetime(it.into())));
+        changed.extend(parse("<'future>"));
+        changed.extend(items.next().map(|list| with_lifetime(list.into())));
         let mut output = TokenStream::new();
         let end = loop {
             match items.next() {
@@ -50,7 +55,7 @@ fn functions(items: TokenStream) -> TokenStream {
             "-> ::core::pin::Pin<Box<dyn ::core::future::Future<Output =",
         ));
         changed.extend(output);
-        changed.extend(parse("> + ::core::marker::Send + 'async_trait>>"));
+        changed.extend(parse("> + ::core::marker::Send + 'future>>"));
         changed.extend([end]);
     }
     changed
@@ -80,13 +85,13 @@ fn with_lifetime(types: TokenStream) -> TokenStream {
                 let has_lifetime =
                     matches!(types.peek(), Some(TokenTree::Punct(next)) if next.as_char() == '\'');
                 if !has_lifetime {
-                    changed.extend(parse("'async_trait"));
+                    changed.extend(parse("'future"));
                 }
             }
             TokenTree::Punct(mark) if mark.as_char() == '\'' => {
                 changed.extend([TokenTree::from(mark)]);
                 if types.next_if(|next| is_word(next, "_")).is_some() {
-                    let name = Ident::new("async_trait", Span::call_site());
+                    let name = Ident::new("future", Span::call_site());
                     changed.extend([TokenTree::from(name)]);
                 }
             }

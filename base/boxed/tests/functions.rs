@@ -5,9 +5,7 @@ use std::future::Future;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use async_trait::async_trait;
-
-#[async_trait]
+#[swarm_boxed::future]
 trait Greeter: Sync {
     /// Documentation stays.
     async fn greet(&self, name: &str, pair: (u8, u8)) -> Result<String, std::num::ParseIntError>;
@@ -26,7 +24,7 @@ trait Greeter: Sync {
 
 struct Polite(String, usize);
 
-#[async_trait]
+#[swarm_boxed::future]
 impl Greeter for Polite {
     async fn greet(
         &self,

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::blocking;
+use files::RemoveOnDrop;
 use host_check::disk::shortage;
 use image::ImageStore;
 use image_transfer::ImagePuller;
-use files::RemoveOnDrop;
 use types::Timestamp;
 use types::id::{OsRandom, RandomSource as _};
 
@@ -25,7 +25,7 @@ const FORMAT: u32 = 1;
 const CACHES: &str = "caches";
 
 /// Resources that all builds of a node share.
-pub(crate) struct Workshop {
+pub(crate) struct BuildResources {
     directory: PathBuf,
     pub(crate) cache: StepCache,
     pub(crate) programs: Programs,
@@ -53,7 +53,7 @@ pub struct KeptCache {
     pub bytes: Option<u64>,
 }
 
-impl Workshop {
+impl BuildResources {
     pub(crate) fn open(
         directory: &Path,
         images: ImageStore,
@@ -70,7 +70,7 @@ impl Workshop {
         for directory in [&work, &directory.join("contexts")] {
             files::create_private_dir(directory).map_err(failed)?;
         }
-        let workshop = Arc::new(Self {
+        let resources = Arc::new(Self {
             cache: StepCache::open(directory, images),
             programs: Programs::new(&directory.join("containers"), programs),
             caches: Caches::new(directory.join(CACHES)),
@@ -78,13 +78,13 @@ impl Workshop {
             salt: salt(&directory.join("salt")),
             directory: directory.to_owned(),
         });
-        let weak = Arc::downgrade(&workshop);
-        workshop.images().set_cache(move |is_enough| {
+        let weak = Arc::downgrade(&resources);
+        resources.images().set_cache(move |is_enough| {
             if let Some(Err(error)) = weak.upgrade().map(|it| it.reclaim(is_enough)) {
                 tracing::warn!(%error, "failed to remove the build cache from a full disk");
             }
         });
-        Ok(workshop)
+        Ok(resources)
     }
 
     pub(crate) fn images(&self) -> &ImageStore {
@@ -148,11 +148,11 @@ impl Workshop {
     pub(crate) async fn full_disk(self: &Arc<Self>) -> Error {
         loop {
             if shortage(&self.directory).is_some() {
-                let workshop = Arc::clone(self);
+                let resources = Arc::clone(self);
                 let left = blocking(move || {
                     // The shortage is the error for the user.
-                    drop(workshop.reclaim(&|| shortage(&workshop.directory).is_none()));
-                    shortage(&workshop.directory)
+                    drop(resources.reclaim(&|| shortage(&resources.directory).is_none()));
+                    shortage(&resources.directory)
                 });
                 if let Some(what) = left.await {
                     return Error::Refused(format!(

@@ -1,25 +1,23 @@
 //! The page that compares this API with Docker's, from the tables of the calls and refused fields.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use crate::refused::{SERVICE, SWARM};
-use crate::route::Action;
+use crate::route::{Action, Route};
 use crate::routes::ROUTES;
+use crate::version::Version;
 
 /// The tables in `docs/reference/docker-api.md`.
 #[must_use]
 pub fn rendered() -> String {
-    let mut text = String::from("| call | since | answer |\n|---|---|---|\n");
+    let mut text = supported_calls();
     let mut line = |line: String| writeln!(text, "{line}").expect("a string takes everything");
+    line("\n| call | refused, because |\n|---|---|".to_owned());
     for route in ROUTES {
-        let answer = match route.action {
-            Action::Handle(_) => "yes".to_owned(),
-            Action::Refuse(reason) => format!("refused: {reason}"),
-        };
-        line(format!(
-            "| `{}` | {} | {answer} |",
-            route.operation, route.since
-        ));
+        if let Action::Refuse(reason) = route.action {
+            line(format!("| `{}` | {reason} |", route.operation));
+        }
     }
     line("\n| field | refused, because |\n|---|---|".to_owned());
     for (call, fields) in [
@@ -35,6 +33,45 @@ pub fn rendered() -> String {
         }
     }
     text + &crate::parameters::rendered()
+}
+
+/// A list with one line for each kind of object.
+fn supported_calls() -> String {
+    let mut objects: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for route in ROUTES {
+        if matches!(route.action, Action::Handle(_)) {
+            let calls = objects.entry(object(route)).or_default();
+            calls.push(described(route));
+        }
+    }
+    let mut text = String::new();
+    for (object, calls) in objects {
+        writeln!(text, "- **{object}**: {}", calls.join(", ")).expect("a string takes everything");
+    }
+    text
+}
+
+/// The kind of object under which the page lists a call.
+fn object(route: &Route) -> &'static str {
+    match route.operation.split('/').nth(1).unwrap_or_default() {
+        "_ping" | "version" | "info" | "events" | "auth" => "system",
+        "commit" | "distribution" => "images",
+        "session" | "grpc" => "build",
+        other => other,
+    }
+}
+
+/// A call with the parameters that work as in Docker, and its first version if that is a later one.
+fn described(route: &Route) -> String {
+    let mut notes = crate::parameters::supported(route.operation);
+    if route.since != Version::MIN {
+        notes.push(format!("since {}", route.since));
+    }
+    if notes.is_empty() {
+        format!("`{}`", route.operation)
+    } else {
+        format!("`{}` ({})", route.operation, notes.join(", "))
+    }
 }
 
 #[cfg(test)]

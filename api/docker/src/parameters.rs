@@ -129,12 +129,21 @@ fn is_empty(value: &str) -> bool {
     ["", "0", "false", "False", "null", "[]", "{}"].contains(&value)
 }
 
-/// The table for the compatibility page.
+/// The names of the parameters of a call that work as in Docker.
+pub(crate) fn supported(call: &str) -> Vec<String> {
+    PARAMETERS
+        .iter()
+        .filter(|(operation, _, treatment)| *operation == call && matches!(treatment, Yes))
+        .flat_map(|(_, names, _)| names.split(' ').map(str::to_owned))
+        .collect()
+}
+
+/// The table of the other parameters, for the compatibility page.
 pub(crate) fn rendered() -> String {
     let mut text = String::from("\n| call | parameters | answer |\n|---|---|---|\n");
     for (operation, names, treatment) in PARAMETERS {
         let answer = match treatment {
-            Yes => "yes".to_owned(),
+            Yes => continue,
             Different(how) => format!("different: {how}"),
             Refused(reason) => format!("refused: {reason}"),
         };

@@ -8,6 +8,11 @@
 //! - [`StoreKey`] encrypts for the managers' store, log and snapshots.
 //!
 //! Content is encrypted and decrypted in place.
+//!
+//! Buffers with plaintext have their final size from the start, because growing leaves a copy, and
+//! the daemon locks its memory. Locking single buffers would miss those of HTTP/2 and TLS, and an
+//! allocator that wipes freed memory is slow and misses open connections. The envelopes cost two
+//! X25519 operations for each delivery.
 
 pub mod backup;
 mod receiver;

@@ -3,6 +3,11 @@
 //! Like the log, the spans of a process have one destination, so that components need no handle. While
 //! [`start`] has not set one, nothing is recorded. Spans never contain names, arguments, environment
 //! variables or errors, because these can contain secrets: their attributes are IDs and numbers.
+//!
+//! The libraries of OpenTelemetry implement its variables, and a queue that neither blocks nor
+//! grows. Only gRPC is supported, which shares `tonic` and `prost` with our services; HTTP would
+//! need another client. `tracing-opentelemetry` is not used because it exports log messages, which
+//! can contain names, and cannot follow a request into the leader loops.
 
 mod export;
 

@@ -3,6 +3,9 @@
 //! A [`Draft`] applies each change to a copy of the state, where the next ones see its result. So the
 //! methods for single objects also validate those of a stack, which can refer to each other. The actions
 //! are then written against the versions that were read. After a concurrent change, a new draft starts.
+//!
+//! All objects are written in one transaction. If that is too large, networks, secrets and configs
+//! are written earlier and removals later, which is safe because they start nothing.
 
 mod contents;
 mod deploy;

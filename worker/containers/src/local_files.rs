@@ -1,4 +1,7 @@
 //! The volumes and bind mounts of a container without a service while it does not run.
+//!
+//! A copy attaches the volumes as a separate user, so that plugins count it apart from a run. The
+//! mounts exist only in the process that copies.
 
 use std::sync::Arc;
 

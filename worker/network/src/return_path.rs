@@ -1,4 +1,9 @@
 //! Selects how replies of a task return to the node that has forwarded their request.
+//!
+//! Replies get the MAC address of their node at the egress hook of the task's interface. Before
+//! Linux 5.16, which has no such hook, they take a detour through the loopback interface and use
+//! its ingress hook. Masquerading would not do, because all nodes have the same address on the
+//! ingress network, and each would have to know the kernels of the others.
 
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixDatagram;

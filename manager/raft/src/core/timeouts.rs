@@ -3,6 +3,11 @@
 //! The leader derives the factor from the round-trip times of its heartbeats, and sends it with them. Members
 //! without a leader can only raise it, after slow responses to their requests for votes. Different factors
 //! on two members can cause an election, but no wrong result: neither reads nor writes rely on a lease.
+//!
+//! The heartbeat interval is 1.5 times the round trip to the slowest member, without the three
+//! slowest of the last 64. Lost packets count as slow ones. Heartbeats carry the factor because the
+//! log cannot advance while the timeouts are too short. After 5 s, the leader also stores it, for
+//! managers that restart.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,8 @@
 //! Transfer of the leadership, on the leader and on its successor.
+//!
+//! The leader first completes a membership change. It responds to the proposals that it has
+//! accepted, and rejects new ones, which their senders repeat with the successor. The successor
+//! connects to the others before it requests votes.
 
 use std::sync::Arc;
 

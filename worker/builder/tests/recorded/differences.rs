@@ -90,7 +90,7 @@ pub(crate) fn is_intended(case: &str, part: &str) -> bool {
 
 #[test]
 fn documentation_names_every_difference() {
-    let path = crate::cases().join("../../docs/design/builds.md");
+    let path = crate::cases().join("../../docs/reference/compatibility.md");
     let page = std::fs::read_to_string(path).unwrap();
     for (case, _, _) in DIFFERENCES {
         assert!(page.contains(&format!("`{case}`")), "{case}");

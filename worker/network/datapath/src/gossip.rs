@@ -4,6 +4,14 @@
 //! through helpers, it is suspected; unless it objects in time, all nodes consider it dead.
 //! [`swim`] decides, [`service`] handles packets and timers, [`seal`] encrypts. Gossip only carries
 //! liveness: addresses come from the managers.
+//!
+//! An idle node sends ten packets per second, and probes dead peers twice a second. A peer that
+//! returns continues in a new generation, which starts at the clock and increases after each
+//! rejection, so a clock that was set back does no harm. Gossip only removes tasks from load
+//! balancing, and a process that has just started removes none.
+//!
+//! Packets are encrypted with XChaCha20-Poly1305. The first key encrypts and all keys decrypt, so
+//! nodes can be one rotation apart.
 
 mod alarms;
 pub mod codec;

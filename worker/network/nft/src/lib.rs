@@ -11,6 +11,19 @@
 //!
 //! All calls block, from a fraction of a millisecond to some tenths of a second. Each namespace has
 //! its own socket.
+//!
+//! The layout of the rules has these reasons:
+//!
+//! - A virtual IP leads to a number, the number to a chain, and the chain to the backends. With
+//!   chains in the large map, the kernel would process all of them for each change: loading 10,000
+//!   services with three tasks each would take 17 s instead of 0.14 s.
+//! - Round robins have their counters in 256 chains for each number of backends.
+//! - Sticky sessions use Maglev hashing with the same seed on all nodes, so that few clients move
+//!   after a change.
+//! - Each NAT chain exists twice. A packet that is in the first when a transaction takes effect
+//!   combines old rules with new maps, and finds no backend.
+//! - Connections are rejected in the filter hook, because the kernel discards rejections from NAT
+//!   hooks.
 
 pub mod arp_guard;
 mod attribute;

@@ -20,6 +20,11 @@
 //!   table has a default route too, because it routes the reply to a handshake before the mark is
 //!   set; local routes for [`NODE_ADDRESSES`].
 //! - A socket that reserves a published port must be bound but not listen.
+//!
+//! Ports are not published at `::1`. The reply would arrive through a bridge, which
+//! `route_localnet` permits only for IPv4 (RFC 4291, 2.5.3), and with a second local route,
+//! connections time out if Docker or Kubernetes enable `br_netfilter`. They are therefore refused,
+//! and clients continue with 127.0.0.1.
 
 mod node_nat;
 mod return_path;

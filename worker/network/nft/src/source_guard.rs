@@ -6,6 +6,11 @@
 //!
 //! The ingress network connects tasks of unrelated services, so its bridge only forwards frames from
 //! and to nodes. Isolated bridge ports cannot express this: a tunnel leads to both nodes and tasks.
+//!
+//! The addresses are in one set per family, which grows with the networks of the node. Adding a
+//! container takes 0.1 ms. Locked bridge ports (Linux 5.18) would check only MAC addresses,
+//! `netdev` hooks need a slow new chain for each container after its interface exists, and a
+//! container with `NET_ADMIN` could remove a filter in its own namespace.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

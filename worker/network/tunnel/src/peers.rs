@@ -1,4 +1,8 @@
 //! WireGuard keys and sessions.
+//!
+//! Each pair of keys has a session, and packets use the first one that is ready. Handshakes start
+//! on both sides, because a restarted node could otherwise wait 15 s until its peer gives up the
+//! old session.
 
 use std::fmt;
 use std::net::SocketAddr;

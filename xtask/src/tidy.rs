@@ -12,6 +12,9 @@ use crate::{architecture, circles, features, released, wording};
 /// Maximum number of lines in a source file.
 const FILE_LINES_MAX: usize = 600;
 
+/// Maximum size of a file. Every clone keeps it forever, also after its removal.
+const FILE_BYTES_MAX: u64 = 2_000_000;
+
 /// File names that do not describe their content.
 const GENERIC_NAMES: [&str; 4] = ["utils.rs", "helpers.rs", "common.rs", "misc.rs"];
 
@@ -59,12 +62,24 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         let text = std::fs::read_to_string(&file)?;
         wording::check(&name(&file), &text, &mut errors);
     }
+    for file in files(root, &[])? {
+        check_size(&name(&file), file.metadata()?.len(), &mut errors);
+    }
     released::check(root, &mut errors)?;
     features::check(&mut errors)?;
     if !errors.is_empty() {
         bail!("tidy:\n  {}", errors.join("\n  "));
     }
     Ok(())
+}
+
+fn check_size(name: &str, bytes: u64, errors: &mut Vec<String>) {
+    if bytes > FILE_BYTES_MAX {
+        errors.push(format!(
+            "{name}: {bytes} bytes exceed the limit of {FILE_BYTES_MAX}: build or download the \
+             file where it is needed"
+        ));
+    }
 }
 
 fn check_source(name: &str, text: &str, errors: &mut Vec<String>) {
@@ -219,6 +234,15 @@ mod tests {
         let text = "//! Lock.\nScrape {\n    node: view.borrow().clone(),\n}";
         check_source("a/lock.rs", text, &mut errors);
         assert_eq!(errors.len(), 7, "{errors:#?}");
+    }
+
+    #[test]
+    fn large_files_are_reported() {
+        let mut errors = Vec::new();
+        check_size("small.xz", FILE_BYTES_MAX, &mut errors);
+        check_size("large.xz", FILE_BYTES_MAX + 1, &mut errors);
+        assert_eq!(errors.len(), 1, "{errors:#?}");
+        assert!(errors[0].starts_with("large.xz: 2000001 bytes"));
     }
 
     #[test]

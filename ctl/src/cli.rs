@@ -2,6 +2,7 @@
 
 pub(crate) mod command_line;
 pub(crate) mod completion;
+mod groups;
 pub(crate) mod hints;
 
 use clap::{Parser, Subcommand};

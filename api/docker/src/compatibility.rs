@@ -85,7 +85,7 @@ mod tests {
     const END: &str = "<!-- end of the tables -->\n";
 
     #[test]
-    fn documentation_contains_the_tables() {
+    fn reference_page_contains_the_tables() {
         let text = std::fs::read_to_string(DOC).unwrap();
         let (before, rest) = text.split_once(BEGIN).expect("the beginning of the tables");
         let (shown, after) = rest.split_once(END).expect("the end of the tables");

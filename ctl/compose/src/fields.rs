@@ -181,6 +181,8 @@ pub(crate) struct Fields<'a> {
 impl<'a> Fields<'a> {
     /// The value of a key; `None` if it has none.
     pub(crate) fn get(&mut self, key: &'static str) -> Option<Item<'a>> {
+        #[cfg(test)]
+        crate::tests::reference::record(&self.item.path, key);
         self.known.push(key);
         let node = self.map.get(key)?;
         let item = self.item.child(key, node);

@@ -4,6 +4,7 @@ mod errors;
 mod generated;
 mod hostile;
 mod merging;
+pub(crate) mod reference;
 mod samples;
 mod selection;
 mod spellings;

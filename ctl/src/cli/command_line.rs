@@ -7,6 +7,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _, Error};
 
 use crate::cli::Cli;
+use crate::cli::groups::with_groups;
 use crate::cli::hints;
 use crate::error::NOT_EXECUTED;
 use crate::flags::parse::boolean;
@@ -29,9 +30,10 @@ fn parse_from(arguments: &[OsString]) -> Result<ArgMatches, Error> {
     parsed.map_err(|error| match error.kind() {
         // Help texts show boolean flags without their optional value.
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            let plain = Cli::command().try_get_matches_from(arguments).err();
-            plain
-                .filter(|it| it.kind() == error.kind())
+            with_groups(Cli::command())
+                .try_get_matches_from(arguments)
+                .err()
+                .filter(|plain| plain.kind() == error.kind())
                 .unwrap_or(error)
         }
         _ => explain(error, arguments),
@@ -237,6 +239,18 @@ mod tests {
             command.get_subcommands().for_each(check);
         }
         check(&Cli::command());
+    }
+
+    #[test]
+    fn help_starts_with_the_common_commands() {
+        for line in ["swarmctl", "swarmctl -h", "swarmctl --help"] {
+            let words: Vec<_> = line.split(' ').map(OsString::from).collect();
+            let help = parse_from(&words).unwrap_err().to_string();
+            assert!(
+                help.contains("<COMMAND>\n\nCommon Commands:\n  run "),
+                "{line}: {help}"
+            );
+        }
     }
 
     #[test]

@@ -70,7 +70,7 @@ fn callers_with_write_access_can_read() {
 }
 
 #[test]
-fn documentation_contains_the_rpc_table() {
+fn reference_page_contains_the_rpc_table() {
     let text = std::fs::read_to_string(DOC).unwrap();
     let (before, rest) = text.split_once(BEGIN).expect("the table's beginning");
     let (shown, after) = rest.split_once(END).expect("the table's end");

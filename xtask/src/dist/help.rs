@@ -1,9 +1,14 @@
-//! Converts the help texts of the programs to man pages and to the daemon's configuration file.
+//! Converts the help texts of the programs to man pages, to the daemon's configuration file and to the
+//! reference of the commands.
 //!
 //! The programs are built with clap, but do not contain code that only packaging needs.
 
+#[cfg(test)]
+mod reference;
+
 use std::fmt::Write as _;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result};
 
@@ -35,11 +40,26 @@ pub(super) struct Section {
 
 impl Help {
     /// Runs a program to get the help text of one of its commands.
-    pub(super) fn of(release: &Release, program: &Path, command: &[String]) -> Result<Self> {
+    fn of(mut program: Command, command: &[String]) -> Result<Self> {
         // Only programs have a longer text, and `swarmctl run -h` sets the hostname.
         let flag = if command.is_empty() { "-h" } else { "--help" };
-        let output = super::output(release.run(program).args(command).arg(flag));
-        Self::parse(&output?).with_context(|| format!("{} {command:?} {flag}", program.display()))
+        let output = super::output(program.args(command).arg(flag))?;
+        Self::parse(&output).with_context(|| format!("{program:?}"))
+    }
+
+    /// The help texts of a command and of all commands below it, each with the words that select it.
+    fn all(
+        program: &impl Fn() -> Command,
+        command: Vec<String>,
+    ) -> Result<Vec<(Vec<String>, Self)>> {
+        let help = Self::of(program(), &command)?;
+        let mut all = Vec::new();
+        for name in help.commands() {
+            let subcommand = [&command[..], &[name.to_owned()]].concat();
+            all.extend(Self::all(program, subcommand)?);
+        }
+        all.insert(0, (command, help));
+        Ok(all)
     }
 
     fn parse(text: &str) -> Result<Self> {
@@ -86,7 +106,7 @@ impl Help {
     /// The names of the subcommands.
     fn commands(&self) -> impl Iterator<Item = &str> {
         let sections = self.sections.iter();
-        let lists = sections.filter(|section| section.heading == "Commands");
+        let lists = sections.filter(|section| section.has_commands());
         lists.flat_map(|section| section.entries.iter().map(|(name, _)| name.as_str()))
     }
 
@@ -129,6 +149,10 @@ impl Help {
 }
 
 impl Section {
+    fn has_commands(&self) -> bool {
+        self.heading.ends_with("Commands")
+    }
+
     fn add(&mut self, line: &str, indent: usize) {
         let content = line.trim();
         if matches!(self.heading.as_str(), "Examples" | NOTES) {
@@ -172,12 +196,7 @@ pub(super) fn man_pages(
 ) -> Result<Vec<(String, String)>> {
     let name = program.file_name().context("a program has a name")?;
     let mut pages = Vec::new();
-    let mut commands = vec![Vec::new()];
-    while let Some(command) = commands.pop() {
-        let help = Help::of(release, program, &command)?;
-        for subcommand in help.commands() {
-            commands.push([&command[..], &[subcommand.to_owned()]].concat());
-        }
+    for (command, help) in Help::all(&|| release.run(program), Vec::new())? {
         let name = [&[name.display().to_string()][..], &command].concat();
         let name = name.join("-");
         let page = help.man_page(&name, manual, date);
@@ -188,7 +207,7 @@ pub(super) fn man_pages(
 
 /// Creates the configuration file of the daemon, which lists all its options.
 pub(super) fn daemon_options(release: &Release, program: &Path) -> Result<String> {
-    let help = Help::of(release, program, &[])?;
+    let help = Help::of(release.run(program), &[])?;
     let mut file = String::from(
         "# Options of the swarm daemon. Restart the service after a change: containers keep running.\n\
          SWARMD_OPTIONS=\"\"\n\n# Available options:\n",
@@ -251,6 +270,14 @@ Use a file instead.
         ] {
             assert!(page.contains(part), "{part:?} is missing:\n{page}");
         }
+    }
+
+    #[test]
+    fn commands_are_found_under_all_headings() {
+        let text = "Usage: x <COMMAND>\n\nCommon Commands:\n  run  Run\n\nCommands:\n  rm  Remove\n\n\
+                    Options:\n  -h  Print help\n";
+        let help = Help::parse(text).unwrap();
+        assert_eq!(help.commands().collect::<Vec<_>>(), ["run", "rm"]);
     }
 
     #[test]

@@ -1,0 +1,236 @@
+//! Writes and checks `docs/reference/compose.md`: converts a file with and without each key, for
+//! `compose up` and for a stack, and compares the results.
+
+mod outcome;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::iter::Peekable;
+
+use serde_json::{Value, json};
+
+use crate::Dialect;
+use outcome::Outcome;
+
+const PAGE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../docs/reference/compose.md"
+);
+
+/// The page up to its tables.
+const INTRODUCTION: &str = include_str!("reference/introduction.txt");
+
+/// A sample for each key. The file describes its format.
+const SAMPLES: &str = include_str!("reference/samples.txt");
+
+/// The keys in the samples that stand for a name that users choose.
+const NAMES: [&str; 3] = ["NAME", "other", "nofile"];
+
+thread_local! {
+    /// The paths of the keys that the reader has looked for; `None` in other tests.
+    static KNOWN: RefCell<Option<BTreeSet<String>>> = const { RefCell::new(None) };
+}
+
+/// Notes that the reader knows a key of the map at this path.
+pub(crate) fn record(path: &str, key: &str) {
+    KNOWN.with_borrow_mut(|known| {
+        if let Some(known) = known {
+            known.insert(format!("{path}.{key}").trim_start_matches('.').to_owned());
+        }
+    });
+}
+
+#[test]
+fn reference_page_contains_all_keys() {
+    let page = page(&all_rows());
+    if std::env::var_os("SWARM_WRITE_DOCS").is_some() {
+        std::fs::write(PAGE, &page).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(PAGE).unwrap() == page,
+        "docs/reference/compose.md is outdated: run `SWARM_WRITE_DOCS=1 cargo test -p \
+         swarm-compose reference_page` and commit the change"
+    );
+}
+
+#[test]
+fn every_key_of_the_reader_has_a_sample() {
+    KNOWN.set(Some(BTreeSet::new()));
+    let rows = all_rows();
+    let mut missing = KNOWN.take().unwrap();
+    assert!(missing.contains("services.NAME.deploy.replicas"));
+    // The samples need further services and networks, which have the same keys.
+    missing.retain(|path| !path.starts_with("services.") || path.starts_with("services.NAME."));
+    missing.retain(|path| !path.contains(".networks.default."));
+    missing.retain(|path| rows.iter().all(|row| row.path != *path));
+    assert!(
+        missing.is_empty(),
+        "add to ctl/compose/src/tests/reference/samples.txt: {missing:#?}"
+    );
+}
+
+/// A line of the samples.
+struct Sample {
+    indent: usize,
+    key: &'static str,
+    value: Value,
+    /// Changes of the map around the key that the value needs.
+    context: Value,
+    /// The reason if the key has no effect.
+    note: Option<&'static str>,
+}
+
+impl Sample {
+    fn parse(line: &'static str) -> Self {
+        let json = |text: &str| {
+            let text = text.replace("ARCH", &types::Platform::current().architecture);
+            serde_json::from_str(&text).unwrap_or_else(|error| panic!("{line}: {error}"))
+        };
+        let (rest, note) = match line.split_once(" # ") {
+            Some((rest, note)) => (rest, Some(note)),
+            None => (line, None),
+        };
+        let (rest, context) = rest.split_once(" with ").unwrap_or((rest, "{}"));
+        let (key, value) = rest
+            .trim_start()
+            .split_once(' ')
+            .expect("a key has a value");
+        Self {
+            indent: line.len() - line.trim_start().len(),
+            key,
+            value: json(value),
+            context: json(context),
+            note,
+        }
+    }
+}
+
+/// A key with the results of its sample.
+struct Row {
+    /// The path as in errors, such as `services.NAME.ports.0.target`.
+    path: String,
+    value: Value,
+    /// For `compose up`, and for a stack.
+    outcomes: [Outcome; 2],
+    note: Option<&'static str>,
+}
+
+fn all_rows() -> Vec<Row> {
+    let mut samples = SAMPLES
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .map(Sample::parse)
+        .peekable();
+    let file = json!({
+        "services": {"NAME": {"image": "web"}, "other": {"image": "db"}},
+        "networks": {"NAME": {}},
+        "volumes": {"NAME": {}},
+        "secrets": {"NAME": {"file": "a.env"}},
+        "configs": {"NAME": {"file": "a.env"}},
+    });
+    rows(&mut samples, 0, &file, "")
+}
+
+/// The rows of the samples with this indentation and of those below them. They belong into the map of
+/// `file` to which `pointer` leads.
+fn rows(
+    samples: &mut Peekable<impl Iterator<Item = Sample>>,
+    indent: usize,
+    file: &Value,
+    pointer: &str,
+) -> Vec<Row> {
+    let mut all = Vec::new();
+    while let Some(sample) = samples.next_if(|sample| sample.indent == indent) {
+        let mut without = file.clone();
+        patch(without.pointer_mut(pointer).unwrap(), &sample.context);
+        let mut with = without.clone();
+        with.pointer_mut(pointer).unwrap()[sample.key] = sample.value.clone();
+        let own = format!("{pointer}/{}", sample.key);
+        let path = own[1..].replace('/', ".");
+        let mut outcomes = [Dialect::Compose, Dialect::Stack]
+            .map(|dialect| Outcome::of(&path, &with, &without, dialect));
+        let inner = format!("{own}{}", first_entry(&sample.value));
+        let mut children = rows(samples, indent + 2, &with, &inner);
+        for child in &mut children {
+            child.note = child.note.or(sample.note);
+            for (outcome, of_child) in outcomes.iter_mut().zip(&child.outcomes) {
+                if *outcome == Outcome::NoEffect && *of_child == Outcome::Supported {
+                    *outcome = Outcome::Supported;
+                }
+            }
+        }
+        all.push(Row {
+            path,
+            value: sample.value,
+            outcomes,
+            note: sample.note,
+        });
+        all.extend(children);
+    }
+    all
+}
+
+/// The pointer from a list to its first item, or from a map of names to its first entry.
+fn first_entry(value: &Value) -> String {
+    if value.is_array() {
+        return "/0".to_owned();
+    }
+    let name = NAMES.iter().find(|name| value.get(name).is_some());
+    name.map_or_else(String::new, |name| format!("/{name}"))
+}
+
+/// Merges maps. `null` removes a key.
+fn patch(target: &mut Value, changes: &Value) {
+    let (Some(map), Some(changes)) = (target.as_object_mut(), changes.as_object()) else {
+        return target.clone_from(changes);
+    };
+    for (key, change) in changes {
+        if change.is_null() {
+            map.remove(key);
+        } else {
+            patch(map.entry(key).or_insert(Value::Null), change);
+        }
+    }
+}
+
+fn page(rows: &[Row]) -> String {
+    let mut page = INTRODUCTION.to_owned();
+    for section in ["", "services", "networks", "volumes", "secrets", "configs"] {
+        let heading = match section {
+            "" => "Top level".to_owned(),
+            section => format!("Keys of `{section}.NAME`"),
+        };
+        page += &format!("\n## {heading}\n\n| key | `compose up` | stacks | reason |\n");
+        page += "|---|---|---|---|\n";
+        for row in rows {
+            let (own, key) = row.path.split_once(".NAME.").unwrap_or(("", &row.path));
+            if own == section {
+                let is_repeated = rows.iter().filter(|other| other.path == row.path).count() > 1;
+                page += &line(row, key, is_repeated);
+            }
+        }
+    }
+    page.replace(&types::Platform::current().architecture, "ARCH")
+}
+
+fn line(row: &Row, key: &str, shows_value: bool) -> String {
+    let mut key = NAMES.iter().fold(key.replace(".0.", "[]."), |key, name| {
+        key.replace(&format!(".{name}."), ".NAME.")
+    });
+    if shows_value {
+        key += &format!(
+            ": {}",
+            row.value.as_str().expect("repeated keys have texts")
+        );
+    }
+    let reasons = row.outcomes.iter().filter_map(|outcome| match outcome {
+        Outcome::Supported => None,
+        Outcome::NoEffect => row.note,
+        Outcome::Warning(reason) | Outcome::Refused(reason) => Some(reason),
+    });
+    let mut reasons: Vec<&str> = reasons.collect();
+    reasons.dedup();
+    let reasons = reasons.join("; ").replace('"', "`");
+    let [local, stack] = row.outcomes.each_ref().map(Outcome::name);
+    format!("| `{key}` | {local} | {stack} | {reasons} |\n")
+}

@@ -1,0 +1,103 @@
+//! The effect of a key on the result of `compose up` or of `stack deploy`.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use types::network::PublishMode;
+
+use crate::tests::Machine;
+use crate::{Container, Dialect, Errors, Problem, Project};
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Supported,
+    NoEffect,
+    Warning(String),
+    Refused(String),
+}
+
+impl Outcome {
+    /// Compares a file that has the key at `path` with one that lacks it or has another value.
+    pub(super) fn of(path: &str, with: &Value, without: &Value, dialect: Dialect) -> Self {
+        let project = match load(with, dialect) {
+            Ok(project) => project,
+            Err(Errors(errors)) => return Self::Refused(reason(path, &errors)),
+        };
+        if !project.warnings.is_empty() {
+            return Self::Warning(reason(path, &project.warnings));
+        }
+        match load(without, dialect) {
+            Ok(other) if result(&other, dialect) == result(&project, dialect) => Self::NoEffect,
+            Ok(_) | Err(_) => Self::Supported,
+        }
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::Supported => "yes",
+            Self::NoEffect => "no effect",
+            Self::Warning(_) => "warning",
+            Self::Refused(_) => "refused",
+        }
+    }
+}
+
+fn load(file: &Value, dialect: Dialect) -> Result<Project, Errors> {
+    let included = "services: {third: {image: 'cache:${A:-0}', volumes: [./data:/data]}}";
+    Machine::new(&file.to_string())
+        .file("a.env", "A='1'\n")
+        .file("b.env", "A=2\n")
+        .file("included.yaml", included)
+        .file("base.yaml", "services: {other: {user: base}}")
+        .variable("VARIABLE", "value")
+        .load(dialect)
+}
+
+/// The message about the key, or else about the keys around it.
+fn reason(path: &str, problems: &[Problem]) -> String {
+    let own = problems.iter().find(|problem| problem.path == path);
+    let message = &own.unwrap_or(&problems[0]).message;
+    assert!(
+        !message.contains("it must be") && !message.contains("is required"),
+        "the sample of {path} is not valid: {message}"
+    );
+    if message.starts_with("unknown key") {
+        return "not implemented".to_owned();
+    }
+    let text = message.split(" (--ignore ").next();
+    text.unwrap_or(message).to_owned()
+}
+
+/// All parts of a project that the command uses.
+fn result(project: &Project, dialect: Dialect) -> String {
+    let mut text = match dialect {
+        Dialect::Stack => format!("{:?}", project.stack()),
+        Dialect::Compose => format!("{:?}", (project.local_networks(), project.local_volumes())),
+    };
+    for service in &project.services {
+        if let Some(build) = &service.build {
+            let secrets = project.build_secrets(build);
+            let parts = (&build.context, &build.flags, &build.dockerfile, secrets);
+            text += &format!("{parts:?}");
+        }
+        if dialect == Dialect::Compose {
+            let container = without_cluster_settings(project.container(service, 1));
+            let start = (service.pull, service.is_attached, service.dependencies());
+            text += &format!("{:?}", (container, service.scale(), start));
+        }
+    }
+    text
+}
+
+/// Removes the settings that a local container carries, but that only managers read.
+fn without_cluster_settings(mut container: Container) -> Container {
+    let task = Arc::make_mut(&mut container.spec.task);
+    task.placement = Default::default();
+    task.restart_policy = Default::default();
+    task.resources.reservations.nano_cpus = 0;
+    for port in &mut container.spec.ports {
+        port.name.clear();
+        port.mode = PublishMode::Host;
+    }
+    container
+}

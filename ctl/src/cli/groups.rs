@@ -1,0 +1,79 @@
+//! The headings under which `swarmctl --help` lists the commands.
+
+use clap::Command;
+
+/// Each heading with its commands. The man pages recognize these headings by their last word.
+const GROUPS: [(&str, &str); 6] = [
+    (
+        "Common Commands",
+        "run exec ps logs build pull push images compose init join node service stack info",
+    ),
+    (
+        "Management Commands",
+        "builder config container context image job manifest network registry secret system volume",
+    ),
+    (
+        "Swarm Commands",
+        "backup client join-token leave restore swarm token unlock unlock-key update",
+    ),
+    (
+        "Container Commands",
+        "attach commit cp create diff export kill pause port port-forward rename restart rm start \
+         stats stop top unpause wait",
+    ),
+    (
+        "Image Commands",
+        "history import load login logout rmi save search tag",
+    ),
+    (
+        "Diagnostic Commands",
+        "debug docker-check doctor events inspect version",
+    ),
+];
+
+/// Replaces the help text of the program, because clap lists all commands under one heading.
+pub(crate) fn with_groups(program: Command) -> Command {
+    let style = *program.get_styles().get_header();
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
+    for (heading, names) in GROUPS {
+        let list = list(&program, names);
+        template += &format!("{style}{heading}:{style:#}\n{list}\n");
+    }
+    template += &format!("{style}Options:{style:#}\n{{options}}{{after-help}}");
+    program.help_template(template)
+}
+
+/// Some commands with their descriptions, which clap aligns and wraps for the terminal.
+fn list(program: &Command, names: &'static str) -> String {
+    let commands = names.split(' ').filter_map(|name| {
+        let about = program.find_subcommand(name)?.get_about()?;
+        Some(Command::new(name).about(about.clone()))
+    });
+    let mut group = Command::new("group")
+        .subcommands(commands)
+        .disable_help_subcommand(true)
+        .help_template("{subcommands}");
+    group.render_help().ansi().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+    use crate::cli::Cli;
+
+    #[test]
+    fn every_command_is_in_one_group() {
+        let program = Cli::command();
+        let visible = program
+            .get_subcommands()
+            .filter(|command| !command.is_hide_set());
+        let mut commands: Vec<&str> = visible.map(Command::get_name).collect();
+        let grouped = GROUPS.iter().flat_map(|(_, names)| names.split(' '));
+        let mut grouped: Vec<&str> = grouped.collect();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, commands, "GROUPS must name each command once");
+    }
+}

@@ -55,7 +55,6 @@ pub use networks_service::NetworksService;
 pub use node_images::{ImageList, ListedImage, NodeImages, PulledImage, PushedImage, PushedLayer};
 pub use registry;
 pub use runtime::ProgramSource;
-pub use runtime::spec::{MASKED_PATHS, READONLY_PATHS};
 pub use runtime::user_namespace::IdRange;
 pub use volume::{self, PluginOptions, VolumeStore};
 pub use volume_service::VolumesService;

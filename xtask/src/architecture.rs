@@ -26,6 +26,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-trace", &["swarm-types"]),
     ("swarm-syntax", &["swarm-types"]),
     ("swarm-compose", &["swarm-types", "swarm-syntax"]),
+    ("swarm-docker-wire", &["swarm-types", "swarm-syntax"]),
     (
         "swarm-container-list",
         &["swarm-types", "swarm-proto", "swarm-syntax"],
@@ -143,6 +144,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
             "swarm-background",
             "swarm-container-list",
             "swarm-control-api",
+            "swarm-docker-wire",
             "swarm-dockerfile",
             "swarm-failure",
             "swarm-oci",
@@ -161,6 +163,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
             "swarm-types",
             "swarm-oci",
             "swarm-archive",
+            "swarm-docker-wire",
             "swarm-dockerfile",
             "swarm-proto",
             "swarm-seal",
@@ -198,6 +201,10 @@ const EXTERNAL: &[(&str, &[&str])] = &[
     // Nothing for I/O.
     ("swarm-oci", &["serde", "serde_json", "sha2", "thiserror"]),
     ("swarm-syntax", &["serde_json"]),
+    (
+        "swarm-docker-wire",
+        &["base64", "ipnet", "serde", "serde_json", "thiserror"],
+    ),
     (
         "swarm-compose",
         &["granit-parser", "indexmap", "ipnet", "strsim"],

@@ -13,7 +13,7 @@ use crate::images::Sizes;
 use crate::request::Request;
 use crate::response::{Answer, ok};
 use crate::wire::image::Summary;
-use crate::wire::volume::Volume;
+use crate::wire::volume::with_usage;
 use crate::{Error, parameters};
 
 /// Clients see the cache of builds as one record.
@@ -52,7 +52,7 @@ pub(crate) async fn usage(request: Request) -> Answer {
         let volumes = blocking(move || {
             let volumes = store.list().into_iter().map(|summary| {
                 let size = store.size(&summary.volume);
-                json!(Volume::with_usage(summary, size))
+                json!(with_usage(summary, size))
             });
             volumes.collect::<Value>()
         });

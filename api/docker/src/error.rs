@@ -80,6 +80,21 @@ impl Kind {
     }
 }
 
+impl From<docker_wire::Error> for Error {
+    fn from(error: docker_wire::Error) -> Self {
+        match error {
+            docker_wire::Error::Invalid(message) => Self::invalid(message),
+            docker_wire::Error::NotFound(message) => Self::not_found(message),
+        }
+    }
+}
+
+impl From<control_api::validate::Invalid> for Error {
+    fn from(error: control_api::validate::Invalid) -> Self {
+        Self::invalid(error.to_string())
+    }
+}
+
 impl From<control_api::Unconfirmed> for Error {
     fn from(_: control_api::Unconfirmed) -> Self {
         Kind::Unavailable.error(NO_LEADER)

@@ -4,7 +4,7 @@ use http::Method;
 
 use crate::request::{Query, decode, parse_object};
 use crate::version::Version;
-use crate::wire::{container, container_resources, content, network, node, service, swarm};
+use crate::wire::{container, content, host_config, network, node, service, swarm};
 use crate::{Error, filters, logs, refused, server};
 
 /// Parses the target of a request, such as `/v1.41/tasks?filters={}`, as any call would.
@@ -37,16 +37,16 @@ pub fn parse_body(body: &[u8]) {
     if let Ok(spec) = apply(object.clone()) {
         drop(serde_json::to_vec(&service::ServiceSpec::from(&spec)));
     }
-    drop(decode::<swarm::Init>(object.clone()).and_then(|it| it.spec()));
-    drop(decode(object.clone()).and_then(container::NewContainer::into_spec));
-    if let Ok(resources) = decode::<container_resources::Resources>(object.clone()) {
+    drop(decode::<swarm::Init>(object.clone()).map(|init| init.spec()));
+    drop(decode(object.clone()).map(container::NewContainer::into_spec));
+    if let Ok(resources) = decode::<host_config::HostConfig>(object.clone()) {
         drop((
-            resources.restart_policy(),
-            resources.apply(&mut Default::default()),
+            resources.restart(),
+            resources.apply_resources(&mut Default::default()),
         ));
     }
     drop(decode::<swarm::Join>(object.clone()));
-    drop(decode::<node::NodeSpec>(object.clone()).and_then(types::NodeSpec::try_from));
-    drop(decode::<content::Spec>(object.clone()).and_then(content::Spec::into_parts));
-    drop(decode::<network::NewNetwork>(object).and_then(network::NewNetwork::into_spec));
+    drop(decode::<node::NodeSpec>(object.clone()).map(types::NodeSpec::try_from));
+    drop(decode::<content::Spec>(object.clone()).map(content::Spec::into_parts));
+    drop(decode::<network::NewNetwork>(object).map(network::NewNetwork::into_spec));
 }

@@ -2,9 +2,9 @@
 //!
 //! Each call is one line in the table of [`routes`] and one function in the module of its object. The
 //! router, the authorization rules and the compatibility page are derived from this table. Everything that
-//! clients depend on is in this crate: the structs in [`wire`], the texts of errors, and the formats of
-//! streams. The rules are elsewhere: [`control_api::ControlApi`] answers for the cluster, and `worker` for
-//! this machine.
+//! clients depend on is in this crate and in [`docker_wire`]: the structs, the texts of errors, and the
+//! formats of streams. The rules are elsewhere: [`control_api::ControlApi`] answers for the
+//! cluster, and `worker` for this machine.
 //!
 //! | spawned task | ends |
 //! |---|---|
@@ -31,7 +31,6 @@ pub mod fuzzing;
 mod half_close;
 mod hijack;
 mod images;
-mod json;
 mod logs;
 mod networks;
 mod nodes;
@@ -57,6 +56,8 @@ mod upload;
 mod version;
 mod volumes;
 mod wire;
+
+use docker_wire::json;
 
 pub use api::Parts;
 pub use buildkit::builds::Builds;

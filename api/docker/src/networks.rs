@@ -20,6 +20,7 @@ use crate::Error;
 use crate::api::Parts;
 use crate::request::{Request, no_manager};
 use crate::response::{Answer, empty, json as json_response, ok};
+use crate::wire::cluster::with_details;
 use crate::wire::network::{Endpoint, EndpointSettings, Network, NewNetwork};
 
 /// How long the removal of a network waits for tasks that stop.
@@ -226,9 +227,11 @@ pub(crate) async fn inspect(request: Request) -> Answer {
         return ok(&found.wire);
     };
     let details = cluster.get_network(id.as_str())?;
-    ok(&found
-        .wire
-        .with_details(&details, request.query.flag("verbose")))
+    ok(&with_details(
+        found.wire,
+        &details,
+        request.query.flag("verbose"),
+    ))
 }
 
 async fn hide_local_containers(api: &Parts, network: &mut Network) {

@@ -5,7 +5,8 @@ use http::StatusCode;
 use crate::filters::is_selected;
 use crate::request::Request;
 use crate::response::{Answer, empty, ok};
-use crate::wire::node::{Node, NodeSpec};
+use crate::wire::cluster::node;
+use crate::wire::node::NodeSpec;
 
 pub(crate) async fn list(request: Request) -> Answer {
     let api = request.cluster().await?;
@@ -24,7 +25,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         true => api.list_nodes(filters.as_slice())?.nodes,
         false => vec![],
     };
-    let nodes = nodes.iter().map(|view| Node::new(view, &cluster));
+    let nodes = nodes.iter().map(|view| node(view, &cluster));
     ok(&nodes.collect::<Vec<_>>())
 }
 
@@ -34,7 +35,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
         // Clients replace it by the ID in `GET /info`.
         return Err(crate::Error::not_found("node self not found"));
     }
-    ok(&Node::new(&api.get_node(request.key())?, &api.cluster()?))
+    ok(&node(&api.get_node(request.key())?, &api.cluster()?))
 }
 
 pub(crate) async fn update(mut request: Request) -> Answer {

@@ -11,7 +11,8 @@ use crate::filters::is_selected;
 use crate::request::Request;
 use crate::response::{Answer, empty, json as json_response, ok, ok_list};
 use crate::version::Version;
-use crate::wire::service::{Service, ServiceSpec};
+use crate::wire::cluster;
+use crate::wire::service::ServiceSpec;
 use crate::{Error, refused};
 
 /// The first version whose clients pin images themselves, unless their users refuse it.
@@ -26,12 +27,16 @@ pub(crate) async fn list(request: Request) -> Answer {
         false => vec![],
     };
     let with_status = request.query.strict_flag("status")?;
-    ok_list(services.iter().map(|view| Service::new(view, with_status)))
+    ok_list(
+        services
+            .iter()
+            .map(|view| cluster::service(view, with_status)),
+    )
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let view = request.cluster().await?.get_service(request.key())?;
-    ok(&Service::new(&view, false))
+    ok(&cluster::service(&view, false))
 }
 
 pub(crate) async fn create(mut request: Request) -> Answer {

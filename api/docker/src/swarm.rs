@@ -9,8 +9,9 @@ use types::node::Availability;
 use crate::daemon::{Join, LocalState, NewSwarm};
 use crate::request::Request;
 use crate::response::{Answer, empty, ok};
+use crate::wire::cluster::swarm;
 use crate::wire::node::availability;
-use crate::wire::swarm::{Init, Join as WireJoin, Swarm, SwarmSpec};
+use crate::wire::swarm::{Init, Join as WireJoin, SwarmSpec};
 use crate::{Error, refused};
 
 pub(crate) async fn init(mut request: Request) -> Answer {
@@ -29,7 +30,7 @@ pub(crate) async fn init(mut request: Request) -> Answer {
 fn availability_or_default(text: &str) -> Result<Availability, Error> {
     match text {
         "" => Ok(Availability::default()),
-        text => availability(text),
+        text => Ok(availability(text)?),
     }
 }
 
@@ -71,7 +72,7 @@ pub(crate) async fn unlock(mut request: Request) -> Answer {
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let cluster = request.cluster().await?.cluster()?;
-    ok(&Swarm::new(&cluster, true))
+    ok(&swarm(&cluster, true))
 }
 
 pub(crate) async fn unlock_key(request: Request) -> Answer {

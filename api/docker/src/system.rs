@@ -9,7 +9,7 @@ use crate::daemon::LocalState;
 use crate::request::Request;
 use crate::response::{Answer, ok, with_body};
 use crate::version::Version;
-use crate::wire::swarm::Swarm;
+use crate::wire::cluster::swarm;
 use crate::wire::system::{Info, Plugins, RemoteManager, SwarmInfo};
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
@@ -173,7 +173,7 @@ async fn swarm_info(request: &Request) -> SwarmInfo {
         info.remote_managers = addresses.collect();
         info.nodes = Some(list.nodes.len());
         info.managers = Some(info.remote_managers.len());
-        info.cluster = Some(Swarm::new(&cluster, false));
+        info.cluster = Some(swarm(&cluster, false));
         if info.managers == Some(2) {
             info.warnings.push(
                 "WARNING: Running Swarm in a two-manager configuration. This configuration provides\n \

@@ -11,7 +11,8 @@ use crate::Error;
 use crate::filters::is_selected;
 use crate::request::Request;
 use crate::response::{Answer, ok, ok_list};
-use crate::wire::task::{Networks, Task};
+use crate::wire::cluster;
+use crate::wire::task::Networks;
 
 pub(crate) async fn list(request: Request) -> Answer {
     let api = request.cluster().await?;
@@ -38,14 +39,14 @@ pub(crate) async fn list(request: Request) -> Answer {
         tasks.retain(|task| api.is_up_to_date(task) == Some(wanted));
     }
     let networks = networks(&api, &tasks)?;
-    let tasks = tasks.iter().map(|task| Task::new(task, &networks));
+    let tasks = tasks.iter().map(|task| cluster::task(task, &networks));
     ok_list(tasks)
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let api = request.cluster().await?;
     let tasks = [api.get_task(request.key())?];
-    ok(&Task::new(&tasks[0], &networks(&api, &tasks)?))
+    ok(&cluster::task(&tasks[0], &networks(&api, &tasks)?))
 }
 
 /// The networks of these tasks.

@@ -12,7 +12,7 @@ use crate::refused::{self, Refused};
 use crate::request::Request;
 use crate::response::{Answer, empty, json as json_response, ok};
 use crate::version::Version;
-use crate::wire::volume::{Create, Volume};
+use crate::wire::volume::{Create, Volume, described, requested};
 
 pub(crate) const NO_CLUSTER_VOLUMES: &str = "there are no cluster volumes: use a volume driver";
 pub(crate) const REFUSED: &[Refused] = &[("ClusterVolumeSpec", NO_CLUSTER_VOLUMES)];
@@ -20,7 +20,7 @@ pub(crate) const REFUSED: &[Refused] = &[("ClusterVolumeSpec", NO_CLUSTER_VOLUME
 pub(crate) async fn list(request: Request) -> Answer {
     let known = ["dangling", "driver", "label", "name"];
     let volumes = selected(&request, &request.query.filters()?, &known).await?;
-    let volumes: Vec<Volume> = volumes.into_iter().map(Volume::new).collect();
+    let volumes: Vec<Volume> = volumes.into_iter().map(described).collect();
     ok(&json!({"Volumes": volumes, "Warnings": null}))
 }
 
@@ -46,7 +46,7 @@ async fn selected(
 async fn get(request: &Request, name: String) -> Result<Volume, Error> {
     let store = request.api.volumes.clone();
     let found = blocking(move || store.get(&name)).await;
-    found.map(Volume::new).map_err(error)
+    found.map(described).map_err(error)
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
@@ -55,7 +55,7 @@ pub(crate) async fn inspect(request: Request) -> Answer {
 
 pub(crate) async fn create(mut request: Request) -> Answer {
     let new: Create = refused::decode(request.object().await?, REFUSED)?;
-    let created = request.api.volumes.create(new.into()).await;
+    let created = request.api.volumes.create(requested(new)).await;
     let volume = get(&request, created.map_err(error)?.name).await?;
     Ok(json_response(StatusCode::CREATED, &volume))
 }

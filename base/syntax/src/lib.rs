@@ -26,6 +26,12 @@ pub fn key_value(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
+/// Parses `size=BYTES`, the only storage option of a container.
+pub fn storage_size(text: &str) -> Result<u64, String> {
+    let size = text.strip_prefix("size=");
+    amount::bytes(size.ok_or("the only option is size, such as size=10g")?)
+}
+
 /// Parses the value of a boolean flag.
 pub fn boolean(text: &str) -> Result<bool, String> {
     match text {

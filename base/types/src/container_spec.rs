@@ -15,6 +15,7 @@ mod capability;
 mod device;
 mod environment;
 mod hosts;
+mod kernel_paths;
 mod mount;
 mod path;
 mod privileges;
@@ -26,6 +27,7 @@ pub use capability::{Capability, CapabilityError};
 pub use device::{Device, DeviceError, DeviceKind, DeviceRule};
 pub use environment::{Variable, VariableError};
 pub use hosts::{HostAddress, HostAlias};
+pub use kernel_paths::{MASKED_PATHS, READONLY_PATHS};
 pub use mount::{BindOptions, BindRecursive, Mount, MountKind, Propagation, Relabel};
 pub use path::{MountTarget, PathError, WorkingDirectory, check_bind_source, plain_path};
 pub use privileges::{
@@ -37,6 +39,9 @@ pub use ulimit::{Ulimit, UlimitError, UlimitName, UlimitNameError};
 
 /// Time between stop signal and kill if the spec does not set one, as in Docker.
 pub const STOP_GRACE_DEFAULT: Duration = Duration::from_secs(10);
+
+/// The kernel parameter in which specs have the NIS domain name.
+pub const DOMAIN_NAME: &str = "kernel.domainname";
 
 /// Command, environment, mounts and restrictions of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -112,7 +112,41 @@ pub fn cluster_level(spec: &ClusterSpec) -> u32 {
 /// The feature level that managers and nodes need for this task.
 #[must_use]
 pub fn task_level(spec: &TaskSpec) -> u32 {
-    let mut hosts = spec.container.hosts.iter();
+    // The complete pattern makes sure that a new option gets its level below.
+    let ContainerSpec {
+        hosts,
+        image: _,
+        labels: _,
+        command: _,
+        args: _,
+        hostname: _,
+        env: _,
+        dir: _,
+        user: _,
+        groups: _,
+        stop_signal: _,
+        stop_grace_period: _,
+        stop_delay: _,
+        mounts: _,
+        read_only: _,
+        capability_add: _,
+        capability_drop: _,
+        privileges: _,
+        ulimits: _,
+        healthcheck: _,
+        secrets: _,
+        configs: _,
+        dns: _,
+        init: _,
+        tty: _,
+        open_stdin: _,
+        sysctls: _,
+        oom_score_adj: _,
+        shm_size_bytes: _,
+        devices: _,
+        device_cgroup_rules: _,
+    } = &spec.container;
+    let mut hosts = hosts.iter();
     let mut limits = spec.resources.block_io.limits.iter();
     highest([
         (2, !has_only_first_options(spec)),

@@ -5,8 +5,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::network::{NetworkAttachment, PublishedPort};
+use crate::network::{NetworkAttachment, PublishMode, PublishedPort};
 use crate::{Labels, TaskId, TaskSpec};
+
+mod mode;
+
+pub use mode::{HostMode, IpcMode, ModeError, NetworkMode, PidMode};
 
 /// Settings of a local container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,8 +18,7 @@ use crate::{Labels, TaskId, TaskSpec};
 pub struct LocalSpec {
     /// Container, resources and log driver. The rest has no effect.
     pub task: Arc<TaskSpec>,
-    /// `bridge`, `host`, `none`, or `container:KEY`. Empty if `networks` has the networks.
-    pub network_mode: String,
+    pub network_mode: NetworkMode,
     pub networks: Vec<NetworkEndpoint>,
     /// A published port of 0 is a free one, which can be another one for each run.
     pub ports: Vec<PublishedPort>,
@@ -29,14 +32,12 @@ pub struct LocalSpec {
     pub auto_remove: bool,
     /// Whether its programs can control the node.
     pub privileged: bool,
-    /// `host`, `container:KEY`, or empty for an own namespace. The same for the two below.
-    pub pid_mode: String,
-    pub ipc_mode: String,
-    pub uts_mode: String,
+    pub pid_mode: PidMode,
+    pub ipc_mode: IpcMode,
+    pub uts_mode: HostMode,
     /// Containers whose mounts it receives when it is created, with `:ro` or `:rw`.
     pub volumes_from: Vec<String>,
-    /// `host`, or empty for that of the node's containers.
-    pub userns_mode: String,
+    pub userns_mode: HostMode,
     /// `CONTAINER[:ALIAS]`.
     pub links: Vec<String>,
     /// Parent cgroup; empty for that of the node's containers.
@@ -47,6 +48,35 @@ pub struct LocalSpec {
     pub annotations: Labels,
 }
 
+impl LocalSpec {
+    /// The keys of the containers whose namespaces it joins.
+    pub fn namespace_owners(&mut self) -> impl Iterator<Item = &mut String> {
+        let mut keys = vec![];
+        if let NetworkMode::Container(key) = &mut self.network_mode {
+            keys.push(key);
+        }
+        if let PidMode::Container(key) = &mut self.pid_mode {
+            keys.push(key);
+        }
+        if let IpcMode::Container(key) = &mut self.ipc_mode {
+            keys.push(key);
+        }
+        keys.into_iter()
+    }
+
+    /// Publishes the ports of one request on this node. Several ports of the node for the same port of
+    /// the container mean the first free one.
+    pub fn publish(&mut self, mut ports: Vec<PublishedPort>) {
+        for port in &mut ports {
+            port.mode = PublishMode::Host;
+        }
+        match PortRange::of(&ports) {
+            Some(range) => self.port_ranges.push(range),
+            None => self.ports.extend(ports),
+        }
+    }
+}
+
 /// A container port that is published on the first free port of a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -55,6 +85,19 @@ pub struct PortRange {
     pub port: PublishedPort,
     /// The last published port.
     pub last: u16,
+}
+
+impl PortRange {
+    /// The range, if these are several ports of the node for the same port of the container.
+    pub fn of(ports: &[PublishedPort]) -> Option<Self> {
+        let [first, .., last] = ports else {
+            return None;
+        };
+        (first.target_port == last.target_port).then(|| Self {
+            port: first.clone(),
+            last: last.published_port,
+        })
+    }
 }
 
 /// A network of a local container.

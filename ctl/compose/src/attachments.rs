@@ -7,6 +7,7 @@ use types::secret::FileTarget;
 
 use crate::fields::{Fields, Item};
 use crate::mounts::mode;
+use crate::source::Dialect;
 
 /// The network of services that name none.
 pub(crate) const DEFAULT_NETWORK: &str = "default";
@@ -18,6 +19,7 @@ pub(crate) struct Attachment {
     pub(crate) network: String,
     pub(crate) aliases: Vec<String>,
     pub(crate) ips: Vec<IpAddr>,
+    pub(crate) link_local_ips: Vec<IpAddr>,
     pub(crate) mac_address: String,
     pub(crate) driver_options: Labels,
     /// The network with the highest one has the default route of a local container.
@@ -25,9 +27,9 @@ pub(crate) struct Attachment {
 }
 
 /// The networks of a service; none if it uses that of the host or of another container.
-pub(crate) fn networks(fields: &mut Fields, network_mode: &str) -> Vec<Attachment> {
+pub(crate) fn networks(fields: &mut Fields, has_networks: bool) -> Vec<Attachment> {
     let item = fields.get("networks");
-    if !matches!(network_mode, "" | "default") {
+    if !has_networks {
         if let Some(item) = item {
             item.error("\"networks\" and \"network_mode\" exclude each other");
         }
@@ -73,6 +75,13 @@ fn attachment(name: &str, item: &Item) -> Attachment {
     let address = |text: &str| text.parse().map_err(|_| "it must be an IP address");
     let ips = ["ipv4_address", "ipv6_address"].map(|key| fields.parse(key, address));
     attachment.ips = ips.into_iter().flatten().collect();
+    if item.context.input.dialect == Dialect::Compose {
+        let items = fields.items("link_local_ips");
+        attachment.link_local_ips = items
+            .iter()
+            .filter_map(|item| item.parse(address))
+            .collect();
+    }
     attachment.mac_address = fields.text("mac_address");
     attachment.driver_options = fields.labels("driver_opts");
     let [of_gateway, priority] = ["gw_priority", "priority"].map(|key| fields.number(key));

@@ -1,8 +1,13 @@
 //! The container of a service: program, environment and restrictions.
 
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
 use types::ContainerSpec;
-use types::container_spec::{Capability, Device, Healthcheck, HostAlias, Sysctl, Ulimit};
-use types::text::Text;
+use types::container_spec::{
+    DOMAIN_NAME, Device, DnsConfig, Healthcheck, HostAlias, Privileges, Sysctl, Ulimit,
+};
+use types::text::{Text, Value};
 
 use crate::environment;
 use crate::fields::{Fields, Item};
@@ -32,13 +37,31 @@ pub(crate) fn container(fields: &mut Fields) -> ContainerSpec {
         devices: devices(fields),
         ulimits: ulimits(fields),
         hosts: hosts(fields),
-        ..ContainerSpec::default()
+        device_cgroup_rules: each_valid(fields, "device_cgroup_rules").collect(),
+        dns: resolver(fields),
+        capability_add: each_valid(fields, "cap_add").collect(),
+        capability_drop: each_valid(fields, "cap_drop").collect(),
+        sysctls: sysctls(fields),
+        privileges: privileges(fields),
+        // The converters add these, because they refer to other objects.
+        secrets: vec![],
+        configs: vec![],
+        // Compose files have no key for it.
+        stop_delay: None,
     };
-    let rules = fields.items("device_cgroup_rules");
-    spec.device_cgroup_rules = rules.iter().filter_map(Item::valid).collect();
-    resolver(fields, &mut spec);
-    restrictions(fields, &mut spec);
+    spec.capability_drop
+        .retain(|dropped| !spec.capability_add.contains(dropped));
     spec
+}
+
+fn each_valid<T: Value<Err: Display>>(
+    fields: &mut Fields,
+    key: &'static str,
+) -> impl Iterator<Item = Text<T>> {
+    fields
+        .items(key)
+        .into_iter()
+        .filter_map(|item| item.valid())
 }
 
 /// Splits a text like a shell, and returns a list as it is. `None` if there is no value.
@@ -209,36 +232,37 @@ fn hosts(fields: &mut Fields) -> Vec<HostAlias> {
     hosts.collect()
 }
 
-fn resolver(fields: &mut Fields, spec: &mut ContainerSpec) {
+fn resolver(fields: &mut Fields) -> DnsConfig {
     let servers = fields.items("dns");
     let address =
         |item: &Item| item.parse(|text| text.parse().map_err(|_| "it must be an IP address"));
-    spec.dns.nameservers = servers.iter().filter_map(address).collect();
-    spec.dns.search = fields.texts("dns_search");
-    spec.dns.options = fields.texts("dns_opt");
+    DnsConfig {
+        nameservers: servers.iter().filter_map(address).collect(),
+        search: fields.texts("dns_search"),
+        options: fields.texts("dns_opt"),
+    }
 }
 
-fn restrictions(fields: &mut Fields, spec: &mut ContainerSpec) {
-    let capabilities =
-        |items: Vec<Item>| items.iter().filter_map(Item::valid::<Capability>).collect();
-    spec.capability_add = capabilities(fields.items("cap_add"));
-    spec.capability_drop = capabilities(fields.items("cap_drop"));
-    let added = &spec.capability_add;
-    spec.capability_drop
-        .retain(|dropped| !added.contains(dropped));
+fn sysctls(fields: &mut Fields) -> BTreeMap<Text<Sysctl>, String> {
+    let mut sysctls = BTreeMap::new();
     if let Some(item) = fields.get("sysctls") {
         for (name, value) in item.pairs() {
             let name = Text::<Sysctl>::from(name);
             if let Err(error) = name.value() {
                 item.error(format_args!("{name} {error}"));
             }
-            spec.sysctls.insert(name, value.unwrap_or_default());
+            sysctls.insert(name, value.unwrap_or_default());
         }
     }
     let domain = fields.text("domainname");
     if !domain.is_empty() {
-        spec.sysctls.insert("kernel.domainname".into(), domain);
+        sysctls.insert(DOMAIN_NAME.into(), domain);
     }
+    sysctls
+}
+
+fn privileges(fields: &mut Fields) -> Privileges {
+    let mut privileges = Privileges::default();
     for item in fields.items("security_opt") {
         let read = |path: &str| {
             let path = item.context.resolve(&item.node.position.file, path);
@@ -247,7 +271,8 @@ fn restrictions(fields: &mut Fields, spec: &mut ContainerSpec) {
         };
         let option = item.parse(|text| syntax::security::security_option(text, read));
         if let Some(option) = option {
-            option.apply(&mut spec.privileges);
+            option.apply(&mut privileges);
         }
     }
+    privileges
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use types::container_spec::{Mount, MountKind};
-use types::local::{LocalSpec, NetworkEndpoint};
+use types::local::{IpcMode, LocalSpec, NetworkEndpoint, NetworkMode, PidMode};
 use types::network::NetworkDriver;
 use types::secret::{FileTarget, SECRETS_DIR};
 use types::{Labels, NetworkSpec, SecretBytes};
@@ -103,12 +103,22 @@ impl Project {
             "" => self.container_name(&service.name, number),
             name => name.to_owned(),
         };
-        let mut spec = service.local.clone();
+        let local = &service.local;
+        let mut spec = local.spec.clone();
         let mut task = (*service.spec.task).clone();
         let (binds, files) = self.contents(service);
         let container = &mut task.container;
         container.mounts.extend(binds);
         self.complete_volumes(container, |own| self.project_labels(own));
+        for mount in &mut container.mounts {
+            if mount.kind == MountKind::Volume && mount.source.is_empty() {
+                mount
+                    .volume
+                    .driver_config
+                    .name
+                    .clone_from(&local.volume_driver);
+            }
+        }
         container.labels = self.project_labels(&container.labels);
         let labels = [
             (SERVICE_LABEL, service.name.clone()),
@@ -118,17 +128,12 @@ impl Project {
         let labels = labels.map(|(label, value)| (label.to_owned(), value));
         container.labels.extend(labels);
         spec.task = Arc::new(task);
-        spec.ports.clone_from(&service.spec.endpoint.ports);
-        spec.networks = self.endpoints(service);
-        for mode in [
-            &mut spec.network_mode,
-            &mut spec.pid_mode,
-            &mut spec.ipc_mode,
-        ] {
-            if let Some(service) = mode.strip_prefix("service:") {
-                *mode = format!("container:{}", self.first_container(service));
-            }
-        }
+        spec.networks.extend(self.endpoints(service));
+        let owner = |name: &Option<String>| name.as_ref().map(|name| self.first_container(name));
+        spec.network_mode =
+            owner(&local.network_of).map_or(spec.network_mode, NetworkMode::Container);
+        spec.pid_mode = owner(&local.pid_of).map_or(spec.pid_mode, PidMode::Container);
+        spec.ipc_mode = owner(&local.ipc_of).map_or(spec.ipc_mode, IpcMode::Container);
         for volumes in &mut spec.volumes_from {
             *volumes = match volumes.strip_prefix("container:") {
                 Some(container) => container.to_owned(),
@@ -139,6 +144,7 @@ impl Project {
             let name = link.clone();
             *link = self.with_container(link, &name);
         }
+        spec.links.extend_from_slice(&local.external_links);
         Container { name, spec, files }
     }
 
@@ -181,7 +187,7 @@ impl Project {
                 aliases,
                 ips: attachment.ips.clone(),
                 mac_address: attachment.mac_address.clone(),
-                link_local_ips: vec![],
+                link_local_ips: attachment.link_local_ips.clone(),
             }
         });
         endpoints.collect()

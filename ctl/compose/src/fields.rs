@@ -189,19 +189,21 @@ impl<'a> Fields<'a> {
         (!matches!(node.value, Value::Null)).then_some(item)
     }
 
+    /// The value of a key, unless it asks for nothing.
+    pub(crate) fn requested(&mut self, key: &'static str) -> Option<Item<'a>> {
+        self.get(key).filter(|item| match &item.node.value {
+            Value::Null => false,
+            Value::Text(text) => !matches!(text.as_str(), "" | "false" | "no" | "default"),
+            Value::List(items) => !items.is_empty(),
+            Value::Map(map) => !map.is_empty(),
+        })
+    }
+
     /// Reports a key without effect, unless its value asks for nothing.
     pub(crate) fn unsupported(&mut self, key: &'static str, usual: &[&str], instead: &str) {
-        let Some(item) = self.get(key) else { return };
-        let asks_for_nothing = match &item.node.value {
-            Value::Null => true,
-            Value::Text(text) => {
-                matches!(text.as_str(), "" | "false" | "no" | "default")
-                    || usual.contains(&text.as_str())
-            }
-            Value::List(items) => items.is_empty(),
-            Value::Map(map) => map.is_empty(),
-        };
-        if !asks_for_nothing {
+        if let Some(item) = self.requested(key)
+            && item.node.text().is_none_or(|text| !usual.contains(&text))
+        {
             item.unsupported(instead);
         }
     }

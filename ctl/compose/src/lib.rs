@@ -20,6 +20,7 @@ mod fields;
 mod files;
 mod interpolate;
 mod limits;
+mod local;
 mod merge;
 mod mounts;
 mod node;

@@ -23,7 +23,7 @@ pub(crate) fn of_deploy(fields: &mut Fields) -> (ResourceRequirements, Vec<Devic
         let set = &mut resources.limits;
         set.nano_cpus = limits.parse("cpus", nano_cpus).unwrap_or_default();
         set.memory_bytes = limits.bytes("memory").unwrap_or_default();
-        set.pids = limits.parse("pids", pids).unwrap_or_default();
+        set.pids = limits.parse("pids", limit).unwrap_or_default();
         limits.finish();
     }
     if let Some(mut reserved) = both.get("reservations").and_then(|item| item.fields()) {
@@ -52,7 +52,7 @@ fn generic(item: &Item) -> Option<(String, u64)> {
 }
 
 /// Unlimited is -1 for containers, and 0 in a spec.
-fn pids(text: &str) -> Result<u64, String> {
+fn limit(text: &str) -> Result<u64, String> {
     match text {
         "-1" => Ok(0),
         text => syntax::count(text),
@@ -63,7 +63,7 @@ fn pids(text: &str) -> Result<u64, String> {
 pub(crate) fn of_container(fields: &mut Fields, resources: &mut ResourceRequirements) {
     let cpus = fields.parse("cpus", nano_cpus);
     let period = fields.number("cpu_period").filter(|period| *period > 0);
-    let quota = fields.number::<u64>("cpu_quota").map(|quota| {
+    let quota = fields.parse("cpu_quota", limit).map(|quota| {
         let nanos = u128::from(quota) * 1_000_000_000;
         let period = period.unwrap_or(CPU_PERIOD_DEFAULT);
         u64::try_from(nanos / u128::from(period)).unwrap_or(u64::MAX)
@@ -74,7 +74,7 @@ pub(crate) fn of_container(fields: &mut Fields, resources: &mut ResourceRequirem
     }
     let memory = fields.bytes("mem_limit");
     let reservation = fields.bytes("mem_reservation");
-    let pids = fields.parse("pids_limit", pids);
+    let pids = fields.parse("pids_limit", limit);
     let limits = &mut resources.limits;
     let reserved = &mut resources.reservations.memory_bytes;
     same(
@@ -105,29 +105,39 @@ pub(crate) fn of_container(fields: &mut Fields, resources: &mut ResourceRequirem
     resources.memory_swappiness = fields.number("mem_swappiness");
     resources.cpu.shares = fields.number("cpu_shares").unwrap_or_default();
     resources.cpu.cpuset_cpus = fields.text("cpuset");
-    if let Some(mut block_io) = fields.get("blkio_config").and_then(|item| item.fields()) {
-        resources.block_io.weight = block_io.number("weight").unwrap_or_default();
-        for (key, kind) in [
-            ("device_read_bps", BlockIoKind::ReadBytes),
-            ("device_write_bps", BlockIoKind::WriteBytes),
-            ("device_read_iops", BlockIoKind::ReadOperations),
-            ("device_write_iops", BlockIoKind::WriteOperations),
-        ] {
-            for item in block_io.items(key) {
-                let Some(mut limit) = item.fields() else {
-                    continue;
-                };
-                let path = limit.text("path");
-                let rate = limit.bytes("rate").unwrap_or_default();
-                limit.finish();
-                resources
-                    .block_io
-                    .limits
-                    .push(BlockIoLimit { path, kind, rate });
-            }
-        }
-        block_io.finish();
+    if let Some(block_io) = fields.get("blkio_config").and_then(|item| item.fields()) {
+        of_block_devices(block_io, resources);
     }
+}
+
+fn of_block_devices(mut block_io: Fields, resources: &mut ResourceRequirements) {
+    resources.block_io.weight = block_io.number("weight").unwrap_or_default();
+    for (key, kind) in [
+        ("device_read_bps", BlockIoKind::ReadBytes),
+        ("device_write_bps", BlockIoKind::WriteBytes),
+        ("device_read_iops", BlockIoKind::ReadOperations),
+        ("device_write_iops", BlockIoKind::WriteOperations),
+        ("weight_device", BlockIoKind::Weight),
+    ] {
+        for item in block_io.items(key) {
+            let Some(mut device) = item.fields() else {
+                continue;
+            };
+            let path = device.text("path");
+            let rate = if kind == BlockIoKind::Weight {
+                device.number("weight")
+            } else {
+                device.bytes("rate")
+            };
+            let rate = rate.unwrap_or_default();
+            device.finish();
+            resources
+                .block_io
+                .limits
+                .push(BlockIoLimit { path, kind, rate });
+        }
+    }
+    block_io.finish();
 }
 
 /// Sets a value for which there are two keys.

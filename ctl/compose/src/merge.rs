@@ -140,7 +140,10 @@ fn merge_maps(mut earlier: Map, later: Map, path: &mut Vec<String>, dialect: Dia
 fn merge_lists(earlier: Vec<Node>, later: Vec<Node>, rule: Rule, dialect: Dialect) -> Vec<Node> {
     let split = |items: Vec<Node>| -> Vec<Node> {
         match rule {
-            Rule::Ports => items.into_iter().flat_map(crate::ports::separate).collect(),
+            Rule::Ports => items
+                .into_iter()
+                .flat_map(|item| crate::ports::separate(item, dialect))
+                .collect(),
             _ => items,
         }
     };

@@ -92,13 +92,19 @@ impl Service {
     /// Names of the services in whose namespaces it runs.
     pub fn namespace_owners(&self) -> impl Iterator<Item = &str> {
         let local = &self.local;
-        let modes = [&local.network_mode, &local.pid_mode, &local.ipc_mode].into_iter();
-        modes.filter_map(|mode| mode.strip_prefix("service:"))
+        [&local.network_of, &local.pid_of, &local.ipc_of]
+            .into_iter()
+            .filter_map(Option::as_deref)
     }
 
     /// Names of the services to whose containers its own ones refer, so that they are replaced together.
     pub fn references(&self) -> impl Iterator<Item = &str> {
-        let named = self.local.links.iter().chain(&self.local.volumes_from);
+        let named = self
+            .local
+            .spec
+            .links
+            .iter()
+            .chain(&self.local.spec.volumes_from);
         let named = named.filter_map(|text| text.split(':').next());
         self.namespace_owners().chain(named)
     }
@@ -110,7 +116,7 @@ impl Service {
             .iter()
             .filter(|dependency| dependency.restart);
         let explicit = explicit.map(|dependency| dependency.service.as_str());
-        let linked = self.local.links.iter();
+        let linked = self.local.spec.links.iter();
         let linked = linked.filter_map(|link| link.split(':').next());
         let mut all = explicit.chain(linked).chain(self.namespace_owners());
         all.any(|name| name == other)

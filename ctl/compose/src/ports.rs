@@ -1,13 +1,38 @@
 //! Published ports of a service.
 
+use types::local::PortRange;
 use types::network::{PublishMode, PublishedPort};
 
-use crate::fields::Item;
+use crate::fields::{Fields, Item};
 use crate::node::{Node, Value};
 use crate::source::Dialect;
 
+/// The ports that a service publishes in a cluster.
+pub(crate) fn of_cluster(fields: &mut Fields) -> Vec<PublishedPort> {
+    entries(fields, PublishMode::Ingress).concat()
+}
+
+/// The ports that a container publishes on its node, and those that take the first free one of a range.
+pub(crate) fn of_node(fields: &mut Fields) -> (Vec<PublishedPort>, Vec<PortRange>) {
+    let (mut ports, mut ranges) = (vec![], vec![]);
+    for entry in entries(fields, PublishMode::Host) {
+        match PortRange::of(&entry) {
+            Some(range) => ranges.push(range),
+            None => ports.extend(entry),
+        }
+    }
+    (ports, ranges)
+}
+
+fn entries(fields: &mut Fields, mode: PublishMode) -> Vec<Vec<PublishedPort>> {
+    let items = fields
+        .get("ports")
+        .map_or_else(Vec::new, |item| item.items(false));
+    items.iter().map(|item| ports(item, mode)).collect()
+}
+
 /// The ports of an entry: `8080:80`, or a map with `target` and `published`. `mode` is the default.
-pub(crate) fn ports(item: &Item, mode: PublishMode) -> Vec<PublishedPort> {
+fn ports(item: &Item, mode: PublishMode) -> Vec<PublishedPort> {
     if item.node.map().is_none() {
         let ports = item.parse(syntax::port::ports).unwrap_or_default();
         let with_mode = |port| PublishedPort { mode, ..port };
@@ -52,12 +77,16 @@ fn short(node: &Node) -> Option<String> {
 }
 
 /// Replaces a range by its ports, so that a later file can change one of them.
-pub(crate) fn separate(node: Node) -> Vec<Node> {
+pub(crate) fn separate(node: Node, dialect: Dialect) -> Vec<Node> {
     let ports = node.text().map(syntax::port::ports);
     let Some(Ok(ports)) = ports.filter(|ports| ports.as_ref().is_ok_and(|all| all.len() > 1))
     else {
         return vec![node];
     };
+    // A container only has one of these ports.
+    if dialect == Dialect::Compose && PortRange::of(&ports).is_some() {
+        return vec![node];
+    }
     let text = |port: PublishedPort| {
         let address = port
             .host_ip

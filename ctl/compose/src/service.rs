@@ -3,14 +3,13 @@
 use std::sync::Arc;
 
 use types::dependency::{Dependency, DependencyCondition};
-use types::local::LocalSpec;
-use types::network::PublishMode;
 use types::{ServiceSpec, TaskSpec};
 
 use crate::attachments::{self, Attachment, ContentUse};
 use crate::build::{self, Build};
 use crate::context::PROJECT_NAME;
 use crate::fields::{Fields, Item};
+use crate::local::{self, Local};
 use crate::source::Dialect;
 use crate::{container, deploy, ports, unsupported};
 
@@ -27,8 +26,7 @@ pub struct Service {
     pub is_attached: bool,
     /// Settings in a cluster, without those that refer to other objects.
     pub(crate) spec: ServiceSpec,
-    /// Settings of a local container, in addition to those of the task.
-    pub(crate) local: LocalSpec,
+    pub(crate) local: Local,
     /// Name of its container; can be empty.
     pub(crate) container_name: String,
     pub(crate) networks: Vec<Attachment>,
@@ -81,45 +79,18 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
     let build = image(name, &mut fields, &mut task);
     task.log_driver = logging(&mut fields);
     let restart = deploy::deploy(&mut fields, &mut spec, &mut task);
-    let mode = match is_stack {
-        true => PublishMode::Ingress,
-        false => PublishMode::Host,
-    };
-    let ports = fields
-        .get("ports")
-        .map_or_else(Vec::new, |item| item.items(false));
-    spec.endpoint.ports = ports
-        .iter()
-        .flat_map(|item| ports::ports(item, mode))
-        .collect();
+    if is_stack {
+        spec.endpoint.ports = ports::of_cluster(&mut fields);
+    }
     spec.depends_on = depends_on(&mut fields);
-    let exposed = fields.items("expose");
-    let exposed = exposed
-        .iter()
-        .filter_map(|item| item.parse(syntax::port::exposed));
-    let mut local = LocalSpec {
-        restart,
-        network_mode: fields.text("network_mode"),
-        exposed_ports: exposed.flatten().collect(),
-        privileged: fields.flag("privileged").unwrap_or_default(),
-        pid_mode: fields.text("pid"),
-        ipc_mode: fields.text("ipc"),
-        uts_mode: fields.text("uts"),
-        volumes_from: fields.texts("volumes_from"),
-        links: fields.texts("links"),
-        ..LocalSpec::default()
-    };
-    if local.ipc_mode == "private" {
-        local.ipc_mode.clear();
-    }
-    if is_stack && !matches!(local.network_mode.as_str(), "host" | "bridge" | "none") {
-        // Other modes are errors. If the user ignores them, the service is on its networks.
-        local.network_mode.clear();
-    }
-    let mut networks = attachments::networks(&mut fields, &local.network_mode);
+    let mut local = local::local(&mut fields, restart);
+    let mut networks = attachments::networks(&mut fields, local.has_networks());
     let mac_address = fields.text("mac_address");
-    if let Some(first) = networks.first_mut().filter(|_| !mac_address.is_empty()) {
-        first.mac_address = mac_address;
+    match networks.first_mut() {
+        _ if mac_address.is_empty() => {}
+        Some(first) => first.mac_address = mac_address,
+        None if is_stack => {}
+        None => local.set_mac_address(mac_address),
     }
     spec.task = Arc::new(task);
     let service = Service {

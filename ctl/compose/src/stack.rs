@@ -155,10 +155,10 @@ impl Project {
     }
 
     fn cluster_attachments(&self, service: &Service) -> Vec<NetworkAttachmentSpec> {
-        let mode = service.local.network_mode.as_str();
-        if matches!(mode, "host" | "none" | "bridge") {
+        let mode = &service.local.spec.network_mode;
+        if !service.local.has_networks() {
             return vec![NetworkAttachmentSpec {
-                target: mode.into(),
+                target: mode.to_string().into(),
                 ..NetworkAttachmentSpec::default()
             }];
         }

@@ -6,7 +6,6 @@ use crate::fields::Fields;
 type Key = (&'static str, &'static [&'static str], &'static str);
 
 const EVERYWHERE: &[Key] = &[
-    ("annotations", &[], "use \"labels\""),
     (
         "cgroup",
         &["private"],
@@ -17,7 +16,6 @@ const EVERYWHERE: &[Key] = &[
         &["private"],
         "containers have their own cgroup namespace: remove it",
     ),
-    ("cgroup_parent", &[], "set limits in \"deploy.resources\""),
     ("cpu_count", &[], "use \"cpus\""),
     ("cpu_percent", &[], "use \"cpus\""),
     (
@@ -32,11 +30,6 @@ const EVERYWHERE: &[Key] = &[
     ),
     ("credential_spec", &[], "only Windows has it: remove it"),
     ("isolation", &[], "only Windows has it: remove it"),
-    (
-        "external_links",
-        &[],
-        "connect both applications to the same external network",
-    ),
     (
         "models",
         &[],
@@ -72,6 +65,22 @@ const EVERYWHERE: &[Key] = &[
         &["runc", "io.containerd.runc.v2"],
         "containers have a single runtime: remove it",
     ),
+    (
+        "use_api_socket",
+        &[],
+        "mount the socket of the daemon if the container may control the node",
+    ),
+    ("pull_refresh_after", &[], "use \"pull_policy: always\""),
+];
+
+const IN_SWARM: &[Key] = &[
+    ("annotations", &[], "use \"labels\""),
+    ("cgroup_parent", &[], "set limits in \"deploy.resources\""),
+    (
+        "external_links",
+        &[],
+        "connect both applications to the same external network",
+    ),
     ("storage_opt", &[], "use a volume with a size limit"),
     (
         "userns_mode",
@@ -79,19 +88,10 @@ const EVERYWHERE: &[Key] = &[
         "user namespaces are a setting of the node: remove it",
     ),
     (
-        "use_api_socket",
-        &[],
-        "mount the socket of the daemon if the container may control the node",
-    ),
-    (
         "volume_driver",
         &["local"],
         "set \"driver\" in the top-level \"volumes\"",
     ),
-    ("pull_refresh_after", &[], "use \"pull_policy: always\""),
-];
-
-const IN_SWARM: &[Key] = &[
     (
         "container_name",
         &[],

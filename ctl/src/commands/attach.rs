@@ -1,11 +1,12 @@
 //! `swarmctl attach`: the program of a running container.
 
 use clap::Args;
+use docker_wire::inspect::Status;
 
 use crate::connection::connect::Host;
 use crate::connection::session::{DetachKeys, Session, SessionOptions};
 use crate::error::Error;
-use crate::output::object::container;
+use crate::output::object::described;
 
 /// Attach local standard input, output, and error streams to a running container
 #[derive(Args, Debug)]
@@ -32,20 +33,19 @@ pub(crate) struct Attach {
 impl Attach {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let mut containers = host.connect().await?.container(&self.task)?;
-        let document = container(&mut containers, false).await?;
+        let document = described(&mut containers).await?;
         // The daemon would wait for the next start.
-        let problem = match document["State"]["Status"].as_str() {
-            Some("running") => None,
-            Some("paused") => Some("is paused: unpause it first"),
+        let problem = match document.state.status {
+            Status::Running => None,
+            Status::Paused => Some("is paused: unpause it first"),
             _ => Some("is not running"),
         };
         if let Some(problem) = problem {
             return Err(Error::Failed(format!("container {} {problem}", self.task)));
         }
-        let config = &document["Config"];
-        let has_terminal = config["Tty"] == true;
+        let has_terminal = document.config.tty;
         let options = SessionOptions {
-            has_input: config["OpenStdin"] == true && !self.no_stdin,
+            has_input: document.config.open_stdin && !self.no_stdin,
             has_terminal,
             detach_keys: self.detach_keys,
             // With a terminal, the program receives the keys instead.

@@ -65,17 +65,54 @@ impl ContainerFlags {
 
     /// Applies the given flags to the spec.
     pub(crate) fn apply(self, container: &mut ContainerSpec) {
-        set(&mut container.user, self.user);
-        set(&mut container.dir, self.workdir);
-        set(&mut container.read_only, self.read_only);
+        // The complete pattern makes sure that a new option gets a flag.
+        let ContainerSpec {
+            user,
+            dir,
+            read_only,
+            privileges,
+            init,
+            tty,
+            open_stdin,
+            oom_score_adj,
+            shm_size_bytes,
+            stop_signal,
+            // The flags in `dns`, `health` and `lists` set these.
+            dns: _,
+            hosts: _,
+            healthcheck: _,
+            env: _,
+            mounts: _,
+            ulimits: _,
+            capability_add: _,
+            capability_drop: _,
+            devices: _,
+            device_cgroup_rules: _,
+            sysctls: _,
+            // Services and containers have different flags for these.
+            image: _,
+            labels: _,
+            command: _,
+            args: _,
+            hostname: _,
+            groups: _,
+            stop_grace_period: _,
+            // Only services have these.
+            stop_delay: _,
+            secrets: _,
+            configs: _,
+        } = container;
+        set(user, self.user);
+        set(dir, self.workdir);
+        set(read_only, self.read_only);
         for option in self.security_opt {
-            option.apply(&mut container.privileges);
+            option.apply(privileges);
         }
-        set(&mut container.init, self.init);
-        set(&mut container.tty, self.tty);
-        set(&mut container.open_stdin, self.interactive);
-        set(&mut container.oom_score_adj, self.oom_score_adj);
-        set(&mut container.shm_size_bytes, self.shm_size);
-        set(&mut container.stop_signal, self.stop_signal);
+        set(init, self.init);
+        set(tty, self.tty);
+        set(open_stdin, self.interactive);
+        set(oom_score_adj, self.oom_score_adj);
+        set(shm_size_bytes, self.shm_size);
+        set(stop_signal, self.stop_signal);
     }
 }

@@ -1,5 +1,6 @@
 //! Reads and prints objects in the format of Docker's API.
 
+use docker_wire::inspect::ContainerDocument;
 use proto::containers::InspectRequest;
 use serde_json::Value;
 
@@ -24,7 +25,16 @@ pub(crate) async fn print_each(
     Error::join(errors)
 }
 
-/// Describes the program of a container, wherever it runs.
+/// Describes a container, wherever it runs.
+pub(crate) async fn described(containers: &mut Containers) -> Result<ContainerDocument, Error> {
+    docker_wire::json::convert(container(containers, false).await?).map_err(|error| {
+        Error::Failed(format!(
+            "invalid description of a container in the daemon's response: {error}"
+        ))
+    })
+}
+
+/// The description of a container for output, also with the fields that only a newer daemon knows.
 pub(crate) async fn container(
     containers: &mut Containers,
     with_size: bool,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use types::cluster::ExternalCaProtocol;
 use types::container_spec::HostAlias;
+use types::local::{HostMode, IpcMode, NetworkMode, PidMode};
 use types::network::NetworkTarget;
 use types::node::KeyDigest;
 use types::resources::GenericResources;
@@ -126,6 +127,22 @@ macro_rules! kept_texts {
     )+};
 }
 kept_texts!(NetworkTarget, HostAlias);
+
+/// Modes of namespaces, whose errors do not repeat the text.
+macro_rules! modes {
+    ($($type:ty),+) => {$(
+        impl Field<String> for $type {
+            fn encode(&self) -> String {
+                self.to_string()
+            }
+
+            fn decode(wire: String) -> Result<Self, ConvertError> {
+                wire.parse().map_err(|error| invalid(format!("invalid mode {wire:?}: {error}")))
+            }
+        }
+    )+};
+}
+modes!(NetworkMode, PidMode, IpcMode, HostMode);
 
 impl<T: Value> Field<String> for Text<T> {
     fn encode(&self) -> String {

@@ -19,9 +19,10 @@ use types::node::{NODE_IMAGES_MAX, NodeDescription, NodeImage};
 use types::{Event, NodeId, Task, TaskId, Timestamp};
 use volume::VolumeStore;
 
+use crate::HealthStatus;
 use crate::controller::ContainerController;
 use crate::health::Probe;
-use crate::health_log::{HealthLogs, HealthStatus};
+use crate::health_log::HealthLogs;
 use crate::inspect::ContainerDocument;
 use crate::records::Records;
 use crate::resources::RESOURCES;

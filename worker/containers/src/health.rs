@@ -3,13 +3,14 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use docker_wire::health::{HealthResult, HealthStatus};
 use image::ImageConfig;
 use runtime::{Container, ExecResult};
 use tokio::time::Instant;
 use types::Timestamp;
 use types::container_spec::Healthcheck;
 
-use crate::health_log::{HealthLog, HealthResult, HealthStatus};
+use crate::health_log::HealthLog;
 use crate::problem::Problem;
 
 const INTERVAL_DEFAULT: Duration = Duration::from_secs(30);

@@ -1,54 +1,13 @@
 //! The latest results of health checks, for users of the node.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use serde::Serialize;
-use types::{TaskId, Timestamp};
+use docker_wire::health::{Health, HealthResult, HealthStatus};
+use types::TaskId;
 
 /// Number of results, as in Docker.
 const RESULTS_MAX: usize = 5;
-
-/// Health of a container. The daemon does not keep it across restarts.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Health {
-    pub status: HealthStatus,
-    /// Number of consecutive failures.
-    pub failing_streak: u32,
-    pub log: VecDeque<HealthResult>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum HealthStatus {
-    #[default]
-    Starting,
-    Healthy,
-    Unhealthy,
-}
-
-impl fmt::Display for HealthStatus {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Starting => "starting",
-            Self::Healthy => "healthy",
-            Self::Unhealthy => "unhealthy",
-        })
-    }
-}
-
-/// Result of a health check.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct HealthResult {
-    pub start: Timestamp,
-    pub end: Timestamp,
-    /// -1 if the check did not end by itself.
-    pub exit_code: i32,
-    pub output: String,
-}
 
 /// Reports an event of a container with this action.
 type Report = Box<dyn Fn(&str) + Send + Sync>;

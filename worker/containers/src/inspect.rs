@@ -1,6 +1,5 @@
 //! Describes containers in the format of Docker's API.
 
-mod document;
 mod host;
 mod networks;
 
@@ -8,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use background::blocking;
+use docker_wire::Empty;
 use executor::Error;
 use image::{ImageConfig, ImageId};
 use network::Sandbox;
@@ -16,7 +16,7 @@ use runtime::state::{ETC_DIR, UPPER_DIR};
 use runtime::{Container, ExitStatus};
 use types::{Task, Timestamp};
 
-pub use document::*;
+pub use docker_wire::inspect::*;
 
 use crate::health::Probe;
 use crate::names;
@@ -114,8 +114,8 @@ impl Facts {
             resolv_conf_path: file("resolv.conf"),
             hostname_path: file("hostname"),
             hosts_path: file("hosts"),
-            driver: "overlayfs",
-            platform: "linux",
+            driver: "overlayfs".to_owned(),
+            platform: "linux".to_owned(),
             host_config: self.host_config(shared),
             mounts: self.mounts(shared),
             config: self.config(),
@@ -133,9 +133,9 @@ impl Facts {
         let has_check = Probe::new(spec.healthcheck.as_ref(), &self.image).is_some();
         let running = State {
             status: match (&self.exit, self.record.is_started) {
-                (Some(_), _) => "exited",
-                (None, true) => "running",
-                (None, false) => "created",
+                (Some(_), _) => Status::Exited,
+                (None, true) => Status::Running,
+                (None, false) => Status::Created,
             },
             running: self.is_running(),
             pid: match self.is_running() {
@@ -174,19 +174,15 @@ impl Facts {
             hostname: names::own_name(&self.task, &self.plan.spec.hostname),
             user: self.plan.spec.user.clone(),
             exposed_ports: keys(&self.image.exposed_ports),
-            tty: spec.tty,
-            open_stdin: spec.open_stdin,
             env: self.plan.spec.env.clone(),
             cmd: some(cmd),
             healthcheck: (spec.healthcheck.clone()).or_else(|| self.image.healthcheck.clone()),
-            image: spec.image.to_string(),
             volumes: some(&self.image.volumes).map(|volumes| keys(&volumes)),
             working_dir: self.plan.spec.cwd.clone(),
             entrypoint: some(entrypoint),
             labels,
             stop_signal,
-            stop_timeout: spec.stop_grace_period.map(|period| period.as_secs()),
-            ..Config::default()
+            ..Config::from(spec)
         }
     }
 

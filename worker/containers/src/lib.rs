@@ -46,8 +46,8 @@ mod volume_tasks;
 
 pub use container_event::container_id;
 pub use container_executor::ContainerExecutor;
+pub use docker_wire::health::HealthStatus;
 pub use error::Error;
-pub use health_log::HealthStatus;
 pub use local_files::ContainerFiles;
 pub use local_options::{LocalOptions, SharedNetwork};
 pub use node_resources::NodeResources;

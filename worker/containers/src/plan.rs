@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::num::NonZero;
 use std::path::PathBuf;
 
 use image::ImageConfig;
@@ -11,12 +12,12 @@ use runtime::spec::{
     CapabilityChanges, CpuQuota, Namespace, Resources, Rlimit, SHM_SIZE_BYTES, Seccomp,
 };
 use types::container_spec::{
-    AppArmorMode, Capability, MountKind, SeccompMode, SeccompOptions, Signal, Sysctl, Ulimit,
-    Variable, WorkingDirectory,
+    AppArmorMode, Capability, MountKind, Privileges, SeccompMode, SeccompOptions, Signal, Sysctl,
+    Ulimit, Variable, WorkingDirectory,
 };
 use types::network::{NetworkAttachmentSpec, NetworkTarget};
 use types::resources::ResourceRequirements;
-use types::{Labels, Platform, Task, Text};
+use types::{ContainerSpec, Labels, Platform, Task, Text};
 use volume::VolumeRequest;
 
 use template::task::{self, HostnameError, TaskNode, expand};
@@ -85,51 +86,93 @@ pub(crate) fn plan(
     image: &ImageConfig,
     layers: Vec<PathBuf>,
 ) -> Result<Plan, Error> {
-    let container = &task.spec.container;
-    let network = network(task)?;
     let spec = RuntimeSpec {
         layers,
-        args: args(&container.command, &container.args, image)?,
-        env: env(&container.env, &image.env, task, node)?,
-        cwd: cwd(either(&container.dir, &image.working_dir))?,
-        user: either(&container.user, &image.user).to_owned(),
-        additional_groups: container.groups.clone(),
-        // The runtime's default is the start of the task ID, or the node's hostname on the host
-        // network.
-        hostname: task::hostname(task, node)?,
-        readonly_rootfs: container.read_only,
-        mounts: mounts::plan(&container.mounts, task, node)?,
-        capabilities: CapabilityChanges {
-            add: capabilities(&container.capability_add)?,
-            drop: capabilities(&container.capability_drop)?,
-        },
-        no_new_privileges: container.privileges.no_new_privileges,
-        seccomp: seccomp(&container.privileges.seccomp)?,
-        without_apparmor: container.privileges.apparmor.mode == AppArmorMode::Disabled,
-        selinux: container.privileges.selinux.clone(),
-        rlimits: container
-            .ulimits
-            .iter()
-            .map(rlimit)
-            .collect::<Result<_, _>>()?,
-        resources: resources(&task.spec.resources),
-        oom_score_adj: container.oom_score_adj,
-        sysctls: sysctls(&container.sysctls, &network)?,
-        network,
-        shm_size_bytes: match container.shm_size_bytes {
-            0 => SHM_SIZE_BYTES,
-            bytes => bytes,
-        },
-        init: container.init,
-        tty: container.tty,
-        open_stdin: container.open_stdin,
-        ..RuntimeSpec::default()
+        ..runtime_spec(task, node, image)?
     };
     Ok(Plan {
         spec,
-        stop_signal: stop_signal(&container.stop_signal, &image.stop_signal)?,
+        stop_signal: stop_signal(&task.spec.container.stop_signal, &image.stop_signal)?,
         labels: labels(task),
         volumes: volumes::plan(task, node, &image.volumes)?,
+    })
+}
+
+/// The complete pattern makes sure that a new option has an effect.
+fn runtime_spec(task: &Task, node: TaskNode<'_>, of: &ImageConfig) -> Result<RuntimeSpec, Error> {
+    let ContainerSpec {
+        command,
+        args,
+        env,
+        dir,
+        user,
+        groups,
+        mounts,
+        read_only,
+        capability_add,
+        capability_drop,
+        privileges,
+        ulimits,
+        init,
+        tty,
+        open_stdin,
+        sysctls,
+        oom_score_adj,
+        shm_size_bytes,
+        // The other steps of the plan, and the controller, use these.
+        image: _,
+        labels: _,
+        hostname: _,
+        stop_signal: _,
+        stop_grace_period: _,
+        stop_delay: _,
+        healthcheck: _,
+        secrets: _,
+        configs: _,
+        dns: _,
+        hosts: _,
+        devices: _,
+        device_cgroup_rules: _,
+    } = &task.spec.container;
+    let network = network(task)?;
+    Ok(RuntimeSpec {
+        args: self::args(command, args, of)?,
+        env: self::env(env, &of.env, task, node)?,
+        cwd: cwd(either(dir, &of.working_dir))?,
+        user: either(user, &of.user).to_owned(),
+        additional_groups: groups.clone(),
+        // The runtime's default is the start of the task ID, or the node's name on its network.
+        hostname: task::hostname(task, node)?,
+        readonly_rootfs: *read_only,
+        mounts: mounts::plan(mounts, task, node)?,
+        capabilities: capability_changes(capability_add, capability_drop)?,
+        rlimits: ulimits.iter().map(rlimit).collect::<Result<_, _>>()?,
+        resources: resources(&task.spec.resources),
+        oom_score_adj: *oom_score_adj,
+        sysctls: self::sysctls(sysctls, &network)?,
+        network,
+        shm_size_bytes: NonZero::new(*shm_size_bytes).map_or(SHM_SIZE_BYTES, NonZero::get),
+        init: *init,
+        tty: *tty,
+        open_stdin: *open_stdin,
+        ..confined(privileges)?
+    })
+}
+
+/// The defaults of the runtime, with these privileges.
+fn confined(privileges: &Privileges) -> Result<RuntimeSpec, Error> {
+    let Privileges {
+        no_new_privileges,
+        seccomp,
+        apparmor,
+        selinux,
+    } = privileges;
+    Ok(RuntimeSpec {
+        no_new_privileges: *no_new_privileges,
+        seccomp: self::seccomp(seccomp)?,
+        without_apparmor: apparmor.mode == AppArmorMode::Disabled,
+        selinux: selinux.clone(),
+        ..RuntimeSpec::default()
     })
 }
 
@@ -151,7 +194,7 @@ pub fn try_plan(task: &Task) -> Result<(), String> {
 
 /// The program of a container with its arguments; empty if there is none.
 #[must_use]
-pub fn whole_command(spec: &types::ContainerSpec, image: &ImageConfig) -> Vec<String> {
+pub fn whole_command(spec: &ContainerSpec, image: &ImageConfig) -> Vec<String> {
     args(&spec.command, &spec.args, image).unwrap_or_default()
 }
 
@@ -221,6 +264,16 @@ fn cwd(dir: &str) -> Result<String, Error> {
         return Ok(String::new());
     }
     valid("Dir", dir.parse::<WorkingDirectory>()).map(Into::into)
+}
+
+fn capability_changes(
+    add: &BTreeSet<Text<Capability>>,
+    drop: &BTreeSet<Text<Capability>>,
+) -> Result<CapabilityChanges, Error> {
+    Ok(CapabilityChanges {
+        add: capabilities(add)?,
+        drop: capabilities(drop)?,
+    })
 }
 
 fn capabilities(names: &BTreeSet<Text<Capability>>) -> Result<Vec<String>, Error> {

@@ -10,7 +10,7 @@ use network_services::ContainerNetworks;
 use types::container_spec::{Mount, MountKind, Signal, plain_path};
 use types::id::OsRandom;
 use types::image::ImageName;
-use types::local::{LocalSpec, RestartCondition};
+use types::local::{HostMode, LocalSpec, NetworkMode, RestartCondition};
 use types::volume::ANONYMOUS_LABEL;
 use types::{TaskId, TaskSpec, Text};
 use volume::NewVolume;
@@ -217,7 +217,7 @@ fn check(spec: &LocalSpec) -> Result<(), Error> {
             "invalid restart policy: maximum retry count can only be used with 'on-failure'",
         );
     }
-    let shares_network = spec.network_mode.starts_with("container:");
+    let shares_network = matches!(spec.network_mode, NetworkMode::Container(_));
     let publishes = !(spec.ports.is_empty() && spec.port_ranges.is_empty());
     let container = &spec.task.container;
     let problem = match () {
@@ -226,10 +226,10 @@ fn check(spec: &LocalSpec) -> Result<(), Error> {
         () if shares_network && !container.hosts.is_empty() => "custom host-to-IP mapping",
         () if shares_network && (publishes || spec.publish_all) => "port publishing",
         () if shares_network && !container.dns.nameservers.is_empty() => "dns",
-        () if spec.network_mode == "host" && !spec.links.is_empty() => {
+        () if spec.network_mode == NetworkMode::Host && !spec.links.is_empty() => {
             return invalid("conflicting options: host type networking can't be used with links");
         }
-        () if spec.uts_mode == "host" && !container.hostname.is_empty() => {
+        () if spec.uts_mode == HostMode::Host && !container.hostname.is_empty() => {
             return invalid("conflicting options: hostname and the UTS mode");
         }
         () => return Ok(()),
@@ -283,7 +283,7 @@ fn complete(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherited: Ve
 /// Docker's warnings about settings without an effect.
 fn warnings(spec: &LocalSpec) -> Vec<String> {
     let mut warnings = vec![];
-    if spec.network_mode == "host" && !spec.ports.is_empty() {
+    if spec.network_mode == NetworkMode::Host && !spec.ports.is_empty() {
         let text = "Published ports are discarded when using host network mode";
         warnings.push(text.to_owned());
     }
@@ -347,14 +347,14 @@ mod tests {
             max_retries: 3,
         };
         let shared = LocalSpec {
-            network_mode: "container:db".to_owned(),
+            network_mode: NetworkMode::Container("db".to_owned()),
             ..LocalSpec::default()
         };
         let mut with_dns = shared.clone();
         let dns = &mut Arc::make_mut(&mut with_dns.task).container.dns;
         dns.nameservers = vec![[10, 0, 0, 53].into()];
         let linked_on_host = LocalSpec {
-            network_mode: "host".to_owned(),
+            network_mode: NetworkMode::Host,
             links: vec!["db".to_owned()],
             ..LocalSpec::default()
         };

@@ -1,18 +1,15 @@
 //! Networks of containers.
 
 use network_services::{ContainerNetworks, LocalNetworkError, Networks};
-use types::local::{LocalSpec, NetworkEndpoint};
+use types::local::{LocalSpec, NetworkEndpoint, NetworkMode};
 
 use crate::container::LocalContainer;
 use crate::{Error, LocalContainers};
 
-/// The network mode of a container without networks.
-const NONE: &str = "none";
-
 impl LocalContainer {
     /// Whether its user has chosen `--network none`.
     fn is_on_none(&self) -> bool {
-        self.spec.network_mode == NONE && !self.status.is_disconnected
+        self.spec.network_mode == NetworkMode::None && !self.status.is_disconnected
     }
 
     /// Its networks and published ports.
@@ -47,7 +44,7 @@ impl LocalContainers {
     pub async fn disconnect(&self, key: &str, network: &str) -> Result<(), Error> {
         let network = network.to_owned();
         let change = move |networks: &Networks, container: &LocalContainer| {
-            if network == NONE && container.is_on_none() {
+            if NetworkMode::new(&network) == NetworkMode::None && container.is_on_none() {
                 return Ok(container.spec.clone());
             }
             networks.disconnected(&container.spec, &network)
@@ -72,7 +69,7 @@ impl LocalContainers {
             let mut changed = this.adjust(&after).await;
             if changed.is_ok() {
                 let save = |container: &mut LocalContainer| {
-                    container.status.is_disconnected = spec.network_mode == NONE;
+                    container.status.is_disconnected = spec.network_mode == NetworkMode::None;
                     container.spec = spec;
                     Ok(())
                 };

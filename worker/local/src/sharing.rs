@@ -2,47 +2,20 @@
 
 use containers::{LocalOptions, SharedNetwork};
 use runtime::spec::Namespace;
-use types::TaskSpec;
-use types::local::LocalSpec;
+use types::local::{HostMode, IpcMode, LocalSpec, NetworkMode, PidMode};
 
 use crate::container::LocalContainer;
 use crate::{Error, LocalContainers};
 
-/// Prefix of the modes that select another container.
-const CONTAINER: &str = "container:";
-
-/// The mode of an IPC namespace that no other container can join.
-const PRIVATE: &str = "private";
-
 impl LocalContainers {
     /// Checks the modes, and replaces names in them by IDs, so that they remain valid.
     pub(crate) fn resolve_sharing(&self, spec: &mut LocalSpec) -> Result<(), Error> {
-        for (kind, mode) in [("UTS", &spec.uts_mode), ("USER", &spec.userns_mode)] {
-            if !["", "host"].contains(&mode.as_str()) {
-                return Err(Error::Invalid(format!("invalid {kind} mode: {mode}")));
-            }
-        }
-        for (mode, own) in [
-            (&mut spec.network_mode, None),
-            (&mut spec.pid_mode, Some((&["", "host"][..], "PID"))),
-            (
-                &mut spec.ipc_mode,
-                Some((&["", "host", "private", "shareable"][..], "IPC")),
-            ),
-        ] {
-            match (mode.strip_prefix(CONTAINER), own) {
-                (Some(key), _) => {
-                    *mode = format!("{CONTAINER}{}", self.entry(key)?.get().container_id())
-                }
-                (None, Some((known, kind))) if !known.contains(&mode.as_str()) => {
-                    return Err(Error::Invalid(format!("invalid {kind} mode: {mode}")));
-                }
-                (None, _) => {}
-            }
+        for key in spec.namespace_owners() {
+            *key = self.entry(key)?.get().container_id();
         }
         self.resolve_ipc(spec)?;
         let has_user_namespaces = self.shared.executor.runtime().ids().is_some();
-        if has_user_namespaces && spec.privileged && spec.userns_mode.is_empty() {
+        if has_user_namespaces && spec.privileged && spec.userns_mode != HostMode::Host {
             let problem = "privileged mode is incompatible with user namespaces (--userns-remap): you \
                            must run the container in the host namespace with --userns=host";
             return Err(Error::Invalid(problem.to_owned()));
@@ -51,16 +24,15 @@ impl LocalContainers {
     }
 
     /// Makes the namespace of a new container private by default, and refuses one that is private to another.
-    /// Containers of earlier versions have no mode, and remain shareable.
     fn resolve_ipc(&self, spec: &mut LocalSpec) -> Result<(), Error> {
-        if spec.ipc_mode.is_empty() {
-            PRIVATE.clone_into(&mut spec.ipc_mode);
+        if spec.ipc_mode == IpcMode::Unset {
+            spec.ipc_mode = IpcMode::Private;
         }
-        let Some(key) = spec.ipc_mode.strip_prefix(CONTAINER) else {
+        let IpcMode::Container(key) = &spec.ipc_mode else {
             return Ok(());
         };
         let other = self.entry(key)?.get();
-        if other.spec.ipc_mode == PRIVATE {
+        if other.spec.ipc_mode == IpcMode::Private {
             return Err(Error::Invalid(format!(
                 "container {} has a non-shareable IPC namespace: create it with --ipc shareable",
                 other.name
@@ -72,45 +44,46 @@ impl LocalContainers {
     /// The properties of the next run that a service cannot have.
     pub(crate) async fn options(&self, container: &LocalContainer) -> Result<LocalOptions, Error> {
         let spec = &container.spec;
-        let network = match spec.network_mode.strip_prefix(CONTAINER) {
-            Some(key) => {
-                let other = self.running(key).await?;
-                Some(SharedNetwork {
-                    namespace: namespace(&other, "net"),
-                    etc: other.etc_dir(),
-                })
-            }
-            None => None,
-        };
+        let mut network = None;
+        if let NetworkMode::Container(key) = &spec.network_mode {
+            let other = self.running(key).await?;
+            network = Some(SharedNetwork {
+                namespace: namespace(&other, "net"),
+                etc: other.etc_dir(),
+            });
+        }
         Ok(LocalOptions {
             network,
-            pid: self.namespace(&spec.pid_mode, "pid").await?,
-            ipc: self.namespace(&spec.ipc_mode, "ipc").await?,
+            pid: match &spec.pid_mode {
+                PidMode::Own => Namespace::Own,
+                PidMode::Host => Namespace::Host,
+                PidMode::Container(key) => self.join(key, "pid").await?,
+            },
+            ipc: match &spec.ipc_mode {
+                IpcMode::Unset | IpcMode::Private | IpcMode::Shareable => Namespace::Own,
+                IpcMode::Host => Namespace::Host,
+                IpcMode::Container(key) => self.join(key, "ipc").await?,
+            },
             ..own_options(container)
         })
     }
 
-    async fn namespace(&self, mode: &str, kind: &str) -> Result<Namespace, Error> {
-        Ok(match mode.strip_prefix(CONTAINER) {
-            Some(key) => Namespace::Join(namespace(&self.running(key).await?, kind)),
-            None if mode == "host" => Namespace::Host,
-            None => Namespace::Own,
-        })
+    async fn join(&self, key: &str, kind: &str) -> Result<Namespace, Error> {
+        Ok(Namespace::Join(namespace(&self.running(key).await?, kind)))
     }
 
     /// The hostname of a container, unless it is that of the node.
     pub(crate) fn hostname(&self, container: &LocalContainer) -> String {
         let spec = &container.spec;
-        match spec.network_mode.strip_prefix(CONTAINER) {
-            _ if spec.uts_mode == "host" || spec.network_mode == "host" => {
-                TaskSpec::clone(&spec.task).container.hostname
-            }
-            Some(key) => match self.entry(key) {
-                Ok(other) => other.get().hostname(),
-                Err(_) => container.hostname(),
-            },
-            None => container.hostname(),
+        if spec.uts_mode == HostMode::Host || spec.network_mode == NetworkMode::Host {
+            return spec.task.container.hostname.clone();
         }
+        if let NetworkMode::Container(key) = &spec.network_mode
+            && let Ok(other) = self.entry(key)
+        {
+            return other.get().hostname();
+        }
+        container.hostname()
     }
 
     /// The runtime's handle of a running container.
@@ -130,15 +103,40 @@ impl LocalContainers {
 
 /// The properties that do not depend on other containers.
 pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
-    let spec = &container.spec;
+    // The complete pattern makes sure that a new option has an effect.
+    let LocalSpec {
+        auto_remove,
+        privileged,
+        uts_mode,
+        userns_mode,
+        cgroup_parent,
+        storage_bytes,
+        annotations,
+        // The plan of the container has these.
+        task: _,
+        volumes_from: _,
+        // These can depend on other containers.
+        network_mode: _,
+        pid_mode: _,
+        ipc_mode: _,
+        // These belong to its networks.
+        networks: _,
+        ports: _,
+        port_ranges: _,
+        publish_all: _,
+        exposed_ports: _,
+        links: _,
+        // The supervisor applies it.
+        restart: _,
+    } = &container.spec;
     LocalOptions {
-        keeps_files: !spec.auto_remove,
-        storage_bytes: (spec.storage_bytes > 0).then_some(spec.storage_bytes),
-        cgroup_parent: spec.cgroup_parent.trim_matches('/').to_owned(),
-        annotations: spec.annotations.clone(),
-        without_user_namespace: spec.userns_mode == "host",
-        is_privileged: spec.privileged,
-        shares_hostname: spec.uts_mode == "host",
+        keeps_files: !auto_remove,
+        storage_bytes: (*storage_bytes > 0).then_some(*storage_bytes),
+        cgroup_parent: cgroup_parent.trim_matches('/').to_owned(),
+        annotations: annotations.clone(),
+        without_user_namespace: *userns_mode == HostMode::Host,
+        is_privileged: *privileged,
+        shares_hostname: *uts_mode == HostMode::Host,
         ..LocalOptions::new(container.image)
     }
 }

@@ -11,7 +11,7 @@ use machine::{Machine, sh};
 use test_machine::{until, with_timeout};
 use types::TaskSpec;
 use types::container_spec::Signal;
-use types::local::{LocalSpec, RestartCondition, RestartPolicy};
+use types::local::{LocalSpec, NetworkMode, RestartCondition, RestartPolicy};
 
 use crate::container::{Goal, LocalContainer};
 use crate::{Error, LocalContainers, State, StopOptions, WaitCondition};
@@ -123,7 +123,7 @@ fn spec(script: &str) -> LocalSpec {
     LocalSpec {
         task: sh(1, script).spec,
         // The default bridge would be created on this machine.
-        network_mode: "none".to_owned(),
+        network_mode: NetworkMode::None,
         ..LocalSpec::default()
     }
 }

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 pub use types::container_spec::{DeviceKind, Relabel, SelinuxContext};
+use types::container_spec::{MASKED_PATHS, READONLY_PATHS};
 use types::seccomp::SeccompProfile;
 
 use crate::volume::VolumeMount;
@@ -174,34 +175,6 @@ pub struct Hook {
 
 /// Docker's default size of `/dev/shm`: 64 MiB.
 pub const SHM_SIZE_BYTES: u64 = 64 << 20;
-
-/// Kernel paths that reveal or permit too much about the host: Docker's list, and the power
-/// readings of GHSA-7ww5-4wqc-m92c. `*` stands for each directory in its place.
-pub const MASKED_PATHS: [&str; 14] = [
-    "/proc/acpi",
-    "/proc/asound",
-    "/proc/interrupts",
-    "/proc/kcore",
-    "/proc/keys",
-    "/proc/latency_stats",
-    "/proc/sched_debug",
-    "/proc/scsi",
-    "/proc/timer_list",
-    "/proc/timer_stats",
-    "/sys/devices/system/cpu/*/thermal_throttle",
-    "/sys/devices/virtual/powercap",
-    "/sys/firmware",
-    "/sys/kernel/debug",
-];
-
-/// Kernel paths that are read-only: Docker's list.
-pub const READONLY_PATHS: [&str; 5] = [
-    "/proc/bus",
-    "/proc/fs",
-    "/proc/irq",
-    "/proc/sys",
-    "/proc/sysrq-trigger",
-];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuntimeMount {

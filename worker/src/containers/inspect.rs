@@ -2,15 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use containers::inspect::{
-    ContainerDocument, Empty, NetworkSettings, PortBinding, PortMap, RestartPolicy, State,
-};
+use containers::inspect::{self, ContainerDocument, State};
 use failure::chain;
 use local::LocalContainer;
 use tonic::Status;
 use types::Timestamp;
-use types::local::{LocalSpec, PortRange, RestartCondition};
-use types::volume::ANONYMOUS_LABEL;
 
 use super::ContainersService;
 use super::lookup::NodeContainer;
@@ -70,102 +66,26 @@ impl ContainersService {
 }
 
 /// Adds what only exists without a service.
-fn describe_local(document: ContainerDocument, container: &LocalContainer) -> ContainerDocument {
-    let (spec, state) = (&container.spec, document.state);
-    let mut config = document.config;
-    config.hostname = container.hostname();
-    let ports = spec.exposed_ports.iter();
-    let ports = ports.map(|port| (port.clone(), Empty {}));
-    config.exposed_ports.extend(ports);
-    let mounts = spec.task.container.mounts.iter();
-    for mount in mounts.filter(|it| it.volume.labels.contains_key(ANONYMOUS_LABEL)) {
-        config
-            .volumes
-            .get_or_insert_default()
-            .insert(mount.target.to_string(), Empty {});
-    }
-    let mut host = document.host_config;
-    host.network_mode = match spec.networks.first() {
-        _ if !spec.network_mode.is_empty() => spec.network_mode.clone(),
-        Some(network) => network.network.clone(),
-        None => "bridge".to_owned(),
-    };
-    host.restart_policy = RestartPolicy {
-        name: match spec.restart.condition {
-            RestartCondition::No => "no",
-            RestartCondition::OnFailure => "on-failure",
-            RestartCondition::Always => "always",
-            RestartCondition::UnlessStopped => "unless-stopped",
+fn describe_local(
+    mut document: ContainerDocument,
+    container: &LocalContainer,
+) -> ContainerDocument {
+    document.add_local(&container.spec);
+    document.config.hostname = container.hostname();
+    if container.is_running() {
+        for port in &container.spec.exposed_ports {
+            document
+                .network_settings
+                .ports
+                .entry(port.clone())
+                .or_default();
         }
-        .to_owned(),
-        maximum_retry_count: spec.restart.max_retries,
-    };
-    host.auto_remove = spec.auto_remove;
-    host.privileged = spec.privileged;
-    host.publish_all_ports = spec.publish_all;
-    host.pid_mode.clone_from(&spec.pid_mode);
-    if !spec.ipc_mode.is_empty() {
-        host.ipc_mode.clone_from(&spec.ipc_mode);
     }
-    host.uts_mode.clone_from(&spec.uts_mode);
-    host.userns_mode.clone_from(&spec.userns_mode);
-    host.cgroup_parent.clone_from(&spec.cgroup_parent);
-    host.annotations.clone_from(&spec.annotations);
-    if spec.storage_bytes > 0 {
-        let size = ("size".to_owned(), spec.storage_bytes.to_string());
-        host.storage_opt.extend([size]);
-    }
-    add_ranges(&mut host.port_bindings, spec);
-    host.volumes_from = (!spec.volumes_from.is_empty()).then(|| spec.volumes_from.clone());
-    host.links = (!spec.links.is_empty()).then(|| spec.links.clone());
     ContainerDocument {
         created: Timestamp(container.created_at),
-        state: local_state(state, container),
+        state: local_state(document.state, container),
         restart_count: container.status.restart_count,
-        network_settings: with_requested(document.network_settings, container),
-        host_config: host,
-        config,
         ..document
-    }
-}
-
-/// Adds the networks and ports that have no addresses at the moment.
-fn with_requested(mut settings: NetworkSettings, container: &LocalContainer) -> NetworkSettings {
-    let spec = &container.spec;
-    if container.is_running() {
-        for port in &spec.exposed_ports {
-            settings.ports.entry(port.clone()).or_default();
-        }
-    }
-    if !settings.networks.is_empty() || spec.network_mode.starts_with("container:") {
-        return settings;
-    }
-    if !spec.network_mode.is_empty() {
-        settings
-            .networks
-            .entry(spec.network_mode.clone())
-            .or_default();
-    }
-    for endpoint in &spec.networks {
-        let requested = settings
-            .networks
-            .entry(endpoint.network.clone())
-            .or_default();
-        requested.aliases = (!endpoint.aliases.is_empty()).then(|| endpoint.aliases.clone());
-    }
-    settings
-}
-
-/// Adds the ports that are published on one of a range.
-fn add_ranges(ports: &mut PortMap, spec: &LocalSpec) {
-    for PortRange { port, last } in &spec.port_ranges {
-        let binding = PortBinding {
-            host_ip: port.host_ip.map_or_else(String::new, |ip| ip.to_string()),
-            host_port: format!("{}-{last}", port.published_port),
-        };
-        let key = format!("{}/{}", port.target_port, port.protocol);
-        let bindings = ports.entry(key).or_default();
-        bindings.get_or_insert_default().push(binding);
     }
 }
 
@@ -177,13 +97,13 @@ fn local_state(state: State, container: &LocalContainer) -> State {
     };
     State {
         status: match found {
-            local::State::Created => "created",
-            local::State::Running => "running",
-            local::State::Paused => "paused",
-            local::State::Restarting => "restarting",
-            local::State::Exited => "exited",
-            local::State::Removing => "removing",
-            local::State::Dead => "dead",
+            local::State::Created => inspect::Status::Created,
+            local::State::Running => inspect::Status::Running,
+            local::State::Paused => inspect::Status::Paused,
+            local::State::Restarting => inspect::Status::Restarting,
+            local::State::Exited => inspect::Status::Exited,
+            local::State::Removing => inspect::Status::Removing,
+            local::State::Dead => inspect::Status::Dead,
         },
         // Docker counts the pause before a restart too.
         running: container.is_running() || found == local::State::Restarting,

@@ -11,6 +11,7 @@ use network_services::exposed_ports;
 use proto::local as wire;
 use tonic::Status;
 use types::container_spec::ContainerSpec;
+use types::local::NetworkMode;
 use types::network::PublishedPort;
 use types::{Task, TaskId, TaskState};
 
@@ -93,11 +94,11 @@ fn container(
         0
     };
     let networks = spec.networks.iter().map(|one| one.network.clone());
-    let mode = match spec.network_mode.as_str() {
-        "" if spec.networks.is_empty() => "bridge",
-        mode => mode,
+    let mode = match spec.network_mode {
+        NetworkMode::Listed => spec.networks.is_empty().then_some(&NetworkMode::Bridge),
+        _ => Some(&spec.network_mode),
     };
-    let mode = (!mode.is_empty()).then(|| mode.to_owned());
+    let mode = mode.map(ToString::to_string);
     wire::Container {
         id: container.container_id(),
         name: container.name.clone(),

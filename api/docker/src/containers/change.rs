@@ -10,7 +10,7 @@ use super::lookup::Target;
 use super::session;
 use crate::request::{Query, Request};
 use crate::response::{Answer, empty, ok};
-use crate::wire::container_resources::Resources;
+use crate::wire::host_config::HostConfig;
 use crate::{Error, parameters, refused};
 
 fn done(has_changed: bool) -> Answer {
@@ -99,12 +99,13 @@ pub(crate) async fn rename(mut request: Request) -> Answer {
 }
 
 pub(crate) async fn update(mut request: Request) -> Answer {
-    let new: Resources = refused::decode(request.object().await?, refused::CONTAINER_UPDATE)?;
-    let restart = new.restart_policy()?;
+    let new: HostConfig = refused::decode(request.object().await?, refused::CONTAINER_UPDATE)?;
+    let restart = new.restart()?;
     let target = Target::of(&mut request).await?;
     let (local, key) = (target.api.local()?, target.own_key()?);
     let mut resources = local.get(key)?.spec.task.resources.clone();
-    new.apply(&mut resources)?;
+    new.apply_resources(&mut resources)?;
+    control_api::validate::resources(&resources)?;
     local
         .update(key, restart, |stored| *stored = resources)
         .await?;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use background::blocking;
 use http::StatusCode;
-use serde::Deserialize;
 use serde_json::json;
 use types::local::LocalSpec;
 use types::{Platform, platform};
@@ -12,18 +11,10 @@ use worker::{ExecutorError, local, volume};
 
 use super::session::console_size;
 use crate::api::Parts;
-use crate::request::{self, Request};
+use crate::request::Request;
 use crate::response::{Answer, json as json_response};
 use crate::wire::container::NewContainer;
-use crate::wire::container_resources::Resources;
 use crate::{Error, refused};
-
-/// Docker's `HostConfig` contains the fields of an update.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct WithResources {
-    host_config: Resources,
-}
 
 pub(crate) async fn create(mut request: Request) -> Answer {
     let object = request.object().await?;
@@ -32,13 +23,14 @@ pub(crate) async fn create(mut request: Request) -> Answer {
             "Config cannot be empty in order to create a container",
         ));
     }
-    let new: NewContainer = refused::decode(object.clone(), refused::CONTAINER)?;
-    let resources = request::decode::<WithResources>(object)?.host_config;
+    let new: NewContainer = refused::decode(object, refused::CONTAINER)?;
     let size = console_size(new.host_config.console_size).filter(|_| new.tty);
     let keeps_cmd = new.only_clears_entrypoint();
     let mut spec = new.into_spec()?;
-    spec.restart = resources.restart_policy()?.unwrap_or_default();
-    resources.apply(&mut Arc::make_mut(&mut spec.task).resources)?;
+    if let Some(check) = &spec.task.container.healthcheck {
+        control_api::validate::healthcheck(check)?;
+    }
+    control_api::validate::resources(&spec.task.resources)?;
     let (api, platform) = (&request.api, request.query.get("platform"));
     if keeps_cmd || !platform.is_empty() {
         compare_with_image(api, &mut spec, platform, keeps_cmd).await?;

@@ -107,7 +107,7 @@ fn local_containers_publish_ports_on_their_host() {
     let web = &project.services[1];
     let container = project.container(web, 2);
     assert_eq!(container.name, "app-web-2");
-    assert_eq!(container.spec.network_mode, "container:main");
+    assert_eq!(container.spec.network_mode.to_string(), "container:main");
     assert_eq!(container.spec.links, ["main:database"]);
     assert_eq!(container.spec.ports[0].mode, PublishMode::Host);
     let mounts = &container.spec.task.container.mounts;

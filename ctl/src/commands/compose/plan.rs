@@ -7,7 +7,7 @@ use compose::{Container, Service};
 use prost::Message as _;
 use proto::local;
 use types::container_spec::{Mount, MountKind};
-use types::local::LocalSpec;
+use types::local::{LocalSpec, NetworkMode};
 
 use super::application::{Application, REPLACEMENT, all_containers, number_of};
 use super::{contents, volumes};
@@ -18,8 +18,6 @@ use crate::output::object;
 
 /// Label with a digest of the settings of a container, as in Docker Compose.
 const HASH_LABEL: &str = "com.docker.compose.config-hash";
-/// Prefix of the modes that select the namespace of another container.
-const SHARED: &str = "container:";
 
 /// Options of `up`.
 #[derive(Debug, Default)]
@@ -246,40 +244,33 @@ impl<'a> Plan<'a> {
         if !is_same || image["Id"] != old.image_id.as_str() {
             return Ok(false);
         }
-        let spec = self.with_ids(wanted.spec.clone());
+        let mut spec = self.with_ids(wanted.spec.clone());
         if spec == wanted.spec {
             return Ok(true);
         }
         let mut container = self.application.connection.container(&old.id)?;
-        let host = &object::container(&mut container, false).await?["HostConfig"];
-        let modes = [
-            ("NetworkMode", &spec.network_mode),
-            ("PidMode", &spec.pid_mode),
-            ("IpcMode", &spec.ipc_mode),
-        ];
-        let mut shared = modes.iter().filter(|(_, mode)| mode.starts_with(SHARED));
+        let host = object::described(&mut container).await?.host_config;
+        let mut found = LocalSpec {
+            network_mode: NetworkMode::new(&host.network_mode),
+            pid_mode: host.pid_mode.parse().unwrap_or_default(),
+            ipc_mode: host.ipc_mode.parse().unwrap_or_default(),
+            ..LocalSpec::default()
+        };
+        let mut ids = found.namespace_owners();
         // A key that is no name is the ID of a container, or its beginning.
-        let has_namespaces = shared.all(|(key, mode)| {
-            let found = host[key].as_str();
-            found.is_some_and(|found| found.starts_with(mode.as_str()))
-        });
+        let has_namespaces = spec
+            .namespace_owners()
+            .all(|key| ids.next().is_some_and(|id| id.starts_with(key.as_str())));
         // Earlier releases have stored names.
-        let sources = host["VolumesFrom"].as_array().into_iter().flatten();
-        let sources = sources.filter_map(|source| Some(self.with_id(source.as_str()?)));
-        Ok(has_namespaces && sources.eq(spec.volumes_from.iter().cloned()))
+        let sources = host.volumes_from.iter().map(|source| self.with_id(source));
+        Ok(has_namespaces && sources.eq(spec.volumes_from))
     }
 
     /// Refers to other containers by ID, because their names can still belong to the old ones. Links follow
     /// the name.
     fn with_ids(&self, mut spec: LocalSpec) -> LocalSpec {
-        for mode in [
-            &mut spec.network_mode,
-            &mut spec.pid_mode,
-            &mut spec.ipc_mode,
-        ] {
-            if let Some(name) = mode.strip_prefix(SHARED) {
-                *mode = format!("{SHARED}{}", self.with_id(name));
-            }
+        for key in spec.namespace_owners() {
+            *key = self.with_id(key);
         }
         for source in &mut spec.volumes_from {
             *source = self.with_id(source);

@@ -143,11 +143,13 @@ impl Run {
         spec.auto_remove = self.rm;
         if !self.service_ports {
             spec.ports.clear();
+            spec.port_ranges.clear();
         }
         for network in &mut spec.networks {
             // Other containers must not find this one under the name or address of the service.
             network.aliases.clear();
             network.ips.clear();
+            network.link_local_ips.clear();
             network.mac_address.clear();
         }
         let task = &mut Arc::make_mut(&mut spec.task).container;

@@ -84,12 +84,11 @@ pub(super) async fn inherit(
 
 /// The paths of the mounts in a container, with the names of those that are volumes.
 async fn mounts_of(connection: &Connection, key: &str) -> Result<Vec<(String, String)>, Error> {
-    let document = object::container(&mut connection.container(key)?, false).await?;
-    let mounts = document["Mounts"].as_array().into_iter().flatten();
-    let mounts = mounts.map(|mount| {
-        let text = |key: &str| mount[key].as_str().unwrap_or_default();
-        (plain_path(text("Destination")), text("Name").to_owned())
-    });
+    let document = object::described(&mut connection.container(key)?).await?;
+    let mounts = document
+        .mounts
+        .into_iter()
+        .map(|mount| (plain_path(&mount.destination), mount.name));
     Ok(mounts.collect())
 }
 

@@ -1,13 +1,14 @@
 //! Flags that describe a new container.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, Args};
-use proto::local::ContainerSpec;
 use syntax::duration::grace_period;
-use types::container_spec::Mount;
-use types::local::{RestartCondition, RestartPolicy};
+use types::container_spec::{DOMAIN_NAME, Mount};
+use types::local::{HostMode, IpcMode, LocalSpec, PidMode, RestartCondition, RestartPolicy};
 use types::{LogDriver, TaskSpec};
 
 use super::limits::LimitFlags;
@@ -18,7 +19,6 @@ use crate::flags::container::dns::DnsFlags;
 use crate::flags::container::health::HealthFlags;
 use crate::flags::container::limits::RateFlags;
 use crate::flags::container::lists::ContainerLists;
-use crate::flags::parse::amount::bytes;
 use crate::flags::parse::restart::restart_policy;
 use crate::flags::parse::tmpfs::tmpfs;
 use crate::flags::parse::{env, key_value};
@@ -63,7 +63,7 @@ pub(super) struct SpecFlags {
     #[arg(long)]
     pub(super) rm: bool,
     /// Limit the size of the files that the container writes, such as size=10g
-    #[arg(long, value_name = "KEY=VALUE", value_parser = storage_size)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = syntax::storage_size)]
     storage_opt: Option<u64>,
     /// Add an annotation for programs that prepare the container, such as those of GPU vendors
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
@@ -101,17 +101,17 @@ pub(super) struct SpecFlags {
     #[arg(long, value_name = "DRIVER")]
     volume_driver: Option<String>,
     /// Process namespace: host, or container:CONTAINER
-    #[arg(long, value_name = "NAMESPACE", value_parser = pid_mode)]
-    pid: Option<String>,
+    #[arg(long, value_name = "NAMESPACE")]
+    pid: Option<PidMode>,
     /// IPC namespace: private, shareable, host, or container:CONTAINER
-    #[arg(long, value_name = "NAMESPACE", value_parser = ipc_mode)]
-    ipc: Option<String>,
+    #[arg(long, value_name = "NAMESPACE")]
+    ipc: Option<IpcMode>,
     /// Namespace of the hostname: host
-    #[arg(long, value_name = "NAMESPACE", value_parser = ["host"])]
-    uts: Option<String>,
+    #[arg(long, value_name = "NAMESPACE", value_parser = host_mode())]
+    uts: Option<HostMode>,
     /// User namespace: host, on a node with --userns-remap
-    #[arg(long, value_name = "NAMESPACE", value_parser = ["host"])]
-    userns: Option<String>,
+    #[arg(long, value_name = "NAMESPACE", value_parser = host_mode())]
+    userns: Option<HostMode>,
     /// No effect; accepted for compatibility with Docker
     #[arg(long, hide = true, value_parser = ["private"])]
     cgroupns: Option<String>,
@@ -140,10 +140,9 @@ pub(super) struct SpecFlags {
     rates: RateFlags,
 }
 
-/// Parses `size=BYTES`.
-fn storage_size(text: &str) -> Result<u64, String> {
-    let size = text.strip_prefix("size=");
-    bytes(size.ok_or("the only option is size, such as size=10g")?)
+/// Lists the value, so that help and completion show it.
+fn host_mode() -> impl TypedValueParser<Value = HostMode> {
+    PossibleValuesParser::new(["host"]).try_map(|text| text.parse())
 }
 
 fn oom_kill_disable(text: &str) -> Result<bool, String> {
@@ -155,27 +154,6 @@ fn oom_kill_disable(text: &str) -> Result<bool, String> {
         ),
         _ => Err("it must be true or false".to_owned()),
     }
-}
-
-fn pid_mode(text: &str) -> Result<String, String> {
-    match text {
-        "" | "host" => Ok(text.to_owned()),
-        text if is_container(text) => Ok(text.to_owned()),
-        _ => Err("it must be host or container:CONTAINER".to_owned()),
-    }
-}
-
-fn ipc_mode(text: &str) -> Result<String, String> {
-    match text {
-        "" | "private" | "shareable" | "host" => Ok(text.to_owned()),
-        text if is_container(text) => Ok(text.to_owned()),
-        _ => Err("it must be private, shareable, host or container:CONTAINER".to_owned()),
-    }
-}
-
-fn is_container(mode: &str) -> bool {
-    let key = mode.strip_prefix("container:");
-    key.is_some_and(|key| !key.is_empty())
 }
 
 impl SpecFlags {
@@ -198,27 +176,37 @@ impl SpecFlags {
     pub(super) fn into_spec(
         mut self,
         local: impl Fn(&str) -> Option<String>,
-    ) -> Result<ContainerSpec, Error> {
+    ) -> Result<LocalSpec, Error> {
         if self.rm && self.restarts() {
             let problem = "--rm cannot be combined with --restart";
             return Err(Error::Usage(problem.to_owned()));
         }
-        let mut spec = ContainerSpec {
-            restart: Some((&self.restart).into()),
+        let mut network = std::mem::take(&mut self.network);
+        let (network_mode, networks) = network.take_networks()?;
+        let mut spec = LocalSpec {
+            network_mode,
+            networks,
+            ports: vec![],
+            port_ranges: vec![],
+            publish_all: network.publish_all,
+            exposed_ports: network.expose.concat(),
+            links: network.link,
+            restart: self.restart,
             auto_remove: self.rm,
             privileged: self.privileged,
             pid_mode: self.pid.take().unwrap_or_default(),
             ipc_mode: self.ipc.take().unwrap_or_default(),
-            uts_mode: self.uts.take().unwrap_or_default(),
-            userns_mode: self.userns.take().unwrap_or_default(),
+            uts_mode: self.uts.unwrap_or_default(),
+            userns_mode: self.userns.unwrap_or_default(),
             cgroup_parent: std::mem::take(&mut self.cgroup_parent),
             storage_bytes: self.storage_opt.unwrap_or_default(),
             annotations: std::mem::take(&mut self.annotation).into_iter().collect(),
             volumes_from: std::mem::take(&mut self.volumes_from),
-            ..ContainerSpec::default()
+            task: Arc::new(self.into_task(local)?),
         };
-        std::mem::take(&mut self.network).apply(&mut spec)?;
-        spec.task = Some((&self.into_task(local)?).into());
+        for ports in network.publish {
+            spec.publish(ports);
+        }
         Ok(spec)
     }
 
@@ -253,7 +241,7 @@ impl SpecFlags {
         self.lists.apply(container, local)?;
         container.mounts.extend(self.tmpfs);
         if let Some(name) = self.domainname {
-            container.sysctls.insert("kernel.domainname".into(), name);
+            container.sysctls.insert(DOMAIN_NAME.into(), name);
         }
         self.dns.apply(container);
         self.health.apply(container)?;
@@ -262,4 +250,6 @@ impl SpecFlags {
 }
 
 #[cfg(test)]
-mod tests;
+mod options;
+#[cfg(test)]
+pub(super) mod tests;

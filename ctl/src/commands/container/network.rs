@@ -1,11 +1,11 @@
 //! Flags for the networks and ports of a new container.
 
+use std::mem::take;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use clap::Args;
-use proto::local::{ContainerSpec, NetworkEndpoint};
-use types::local::PortRange;
-use types::network::{PublishMode, PublishedPort};
+use types::local::{NetworkEndpoint, NetworkMode};
+use types::network::PublishedPort;
 
 use crate::error::Error;
 use crate::flags::parse::csv;
@@ -36,80 +36,50 @@ pub(super) struct NetworkFlags {
     mac_address: Option<String>,
     /// Resolve another container by this name
     #[arg(long, value_name = "CONTAINER[:ALIAS]")]
-    link: Vec<String>,
+    pub(super) link: Vec<String>,
     /// Publish a port on this node, such as 8080:80, 127.0.0.1:8080:80, 53:53/udp, or 8000-8010:80 for
     /// a free one of them
-    #[arg(short, long, value_name = "PORT", value_parser = host_ports)]
-    publish: Vec<HostPorts>,
+    #[arg(short, long, value_name = "PORT", value_parser = ports)]
+    pub(super) publish: Vec<Vec<PublishedPort>>,
     /// Publish all exposed ports to random ports
     #[arg(short = 'P', long)]
-    publish_all: bool,
+    pub(super) publish_all: bool,
     /// Expose a port or a range of ports, such as 3000-3010/udp
     #[arg(long, value_name = "PORT", value_parser = exposed)]
-    expose: Vec<Vec<String>>,
-}
-
-/// The ports of one flag.
-#[derive(Clone, Debug)]
-enum HostPorts {
-    All(std::vec::Vec<PublishedPort>),
-    /// A container port on the first free port.
-    One(PortRange),
+    pub(super) expose: Vec<Vec<String>>,
 }
 
 impl NetworkFlags {
-    pub(super) fn apply(self, spec: &mut ContainerSpec) -> Result<(), Error> {
+    /// The networks: a mode, or endpoints.
+    pub(super) fn take_networks(&mut self) -> Result<(NetworkMode, Vec<NetworkEndpoint>), Error> {
         let ipv4 = self.ip.map(IpAddr::from);
-        let addresses = ipv4.into_iter().chain(self.ip6.map(IpAddr::from));
         let settings = NetworkEndpoint {
             network: String::new(),
-            aliases: self.network_alias,
-            ips: addresses.map(|address| address.to_string()).collect(),
-            mac_address: self.mac_address.unwrap_or_default(),
-            link_local_ips: self.link_local_ip.iter().map(ToString::to_string).collect(),
+            aliases: take(&mut self.network_alias),
+            ips: ipv4.into_iter().chain(self.ip6.map(IpAddr::from)).collect(),
+            mac_address: self.mac_address.take().unwrap_or_default(),
+            link_local_ips: take(&mut self.link_local_ip),
         };
-        let mut networks = self.network;
+        let mut networks = take(&mut self.network);
         if networks.is_empty() {
             networks.push(named(DEFAULT[0]));
         }
         // As in Docker, these flags are for the first network.
         merge(&mut networks[0], settings)?;
-        match &networks[..] {
-            [only] if *only == named(&only.network) && is_mode(&only.network) => {
-                only.network.clone_into(&mut spec.network_mode);
-            }
-            several => {
-                let mode = several.iter().find(|it| is_exclusive(&it.network));
-                if let Some(mode) = mode {
-                    let mode = &mode.network;
-                    return Err(Error::Usage(format!(
-                        "--network {mode} cannot be combined with other networks, addresses or \
-                         aliases"
-                    )));
-                }
-                spec.networks = networks;
-            }
+        let first = NetworkMode::new(&networks[0].network);
+        if networks == [named(&networks[0].network)] && !matches!(first, NetworkMode::Named(_)) {
+            return Ok((first, vec![]));
         }
-        for ports in &self.publish {
-            match ports {
-                HostPorts::All(ports) => spec.ports.extend(ports.iter().map(Into::into)),
-                HostPorts::One(range) => spec.port_ranges.push(range.into()),
-            }
+        let mut modes = networks
+            .iter()
+            .map(|endpoint| NetworkMode::new(&endpoint.network));
+        match modes.find(NetworkMode::is_exclusive) {
+            Some(mode) => Err(Error::Usage(format!(
+                "--network {mode} cannot be combined with other networks, addresses or aliases"
+            ))),
+            None => Ok((NetworkMode::Listed, networks)),
         }
-        spec.publish_all = self.publish_all;
-        spec.exposed_ports = self.expose.into_iter().flatten().collect();
-        spec.links = self.link;
-        Ok(())
     }
-}
-
-/// Whether the container uses the network of something else, or none.
-fn is_exclusive(network: &str) -> bool {
-    matches!(network, "host" | "none") || network.starts_with("container:")
-}
-
-fn is_mode(network: &str) -> bool {
-    is_exclusive(network) || network == DEFAULT[0]
 }
 
 fn named(network: &str) -> NetworkEndpoint {
@@ -156,9 +126,14 @@ fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
                     let address = value.parse::<IpAddr>().ok();
                     let address = address.filter(|address| address.is_ipv6() == (key == "ip6"));
                     let problem = || format!("{key} {value:?} is not a valid address");
-                    endpoint.ips.push(address.ok_or_else(problem)?.to_string());
+                    endpoint.ips.push(address.ok_or_else(problem)?);
                 }
-                "link-local-ip" => endpoint.link_local_ips.push(value.to_owned()),
+                "link-local-ip" => {
+                    let problem = |_| format!("{key} {value:?} is not a valid address");
+                    endpoint
+                        .link_local_ips
+                        .push(value.parse().map_err(problem)?);
+                }
                 "mac-address" => endpoint.mac_address = mac_address(value)?,
                 _ => {
                     return Err(format!(
@@ -183,7 +158,7 @@ fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
 /// Parses six bytes in hexadecimal notation, separated by colons or hyphens.
 fn mac_address(text: &str) -> Result<String, String> {
     let bytes = text.split([':', '-']).map(|byte| {
-        let is_byte = byte.len() == 2 && byte.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_byte = byte.len() == 2 && byte.bytes().all(|digit| digit.is_ascii_hexdigit());
         is_byte.then(|| byte.to_ascii_lowercase())
     });
     let bytes: Option<Vec<String>> = bytes.collect();
@@ -192,47 +167,25 @@ fn mac_address(text: &str) -> Result<String, String> {
     Ok(bytes.ok_or_else(problem)?.join(":"))
 }
 
-/// Parses the ports of one flag. They are always published on this node only.
-fn host_ports(text: &str) -> Result<HostPorts, String> {
-    let mut ports = ports(text)?;
-    for port in &mut ports {
-        port.mode = PublishMode::Host;
-    }
-    Ok(match &ports[..] {
-        [first, .., last] if first.target_port == last.target_port => HostPorts::One(PortRange {
-            port: first.clone(),
-            last: last.published_port,
-        }),
-        _ => HostPorts::All(ports),
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
-    use proto::objects;
+    use types::local::LocalSpec;
+    use types::network::{Protocol, PublishMode};
 
+    use super::super::flags::tests::try_spec;
     use super::*;
 
-    #[derive(clap::Parser)]
-    struct Line {
-        #[command(flatten)]
-        flags: NetworkFlags,
-    }
-
-    fn spec(line: &str) -> Result<ContainerSpec, String> {
-        let words = ["run"].into_iter().chain(line.split_whitespace());
-        let line = Line::try_parse_from(words).map_err(|error| error.to_string())?;
-        let mut spec = ContainerSpec::default();
-        let applied = line.flags.apply(&mut spec);
-        applied.map(|()| spec).map_err(|error| error.to_string())
+    fn spec(line: &str) -> Result<LocalSpec, String> {
+        try_spec(&format!("{line} image")).map(|(spec, _)| spec)
     }
 
     fn attached(name: &str, alias: &str, ip: &str) -> NetworkEndpoint {
-        let texts = |text: &str| text.split_whitespace().map(str::to_owned).collect();
         NetworkEndpoint {
-            aliases: texts(alias),
-            ips: texts(ip),
+            aliases: alias.split_whitespace().map(str::to_owned).collect(),
+            ips: ip
+                .split_whitespace()
+                .map(|ip| ip.parse().unwrap())
+                .collect(),
             ..named(name)
         }
     }
@@ -248,7 +201,7 @@ mod tests {
             ("--network front", ""),
         ] {
             let spec = spec(line).unwrap();
-            assert_eq!(spec.network_mode, mode, "{line}");
+            assert_eq!(spec.network_mode.to_string(), mode, "{line}");
             assert_eq!(spec.networks.is_empty(), !mode.is_empty(), "{line}");
         }
     }
@@ -292,20 +245,17 @@ mod tests {
     fn ports_are_published_on_this_node() {
         let given = spec("-p 127.0.0.1:8080:80 -p 53/udp -P --expose 90-91/udp --expose 99");
         let given = given.unwrap();
-        let host = i32::from(objects::PublishMode::Host);
-        let port = |target_port, published_port, host_ip: &str, protocol: objects::Protocol| {
-            objects::PublishedPort {
-                target_port,
-                published_port,
-                host_ip: host_ip.to_owned(),
-                protocol: protocol.into(),
-                mode: host,
-                ..objects::PublishedPort::default()
-            }
+        let port = |target_port, published_port, host_ip: &str, protocol| PublishedPort {
+            target_port,
+            published_port,
+            host_ip: host_ip.parse().ok(),
+            protocol,
+            mode: PublishMode::Host,
+            ..PublishedPort::default()
         };
         let expected = [
-            port(80, 8080, "127.0.0.1", objects::Protocol::Tcp),
-            port(53, 0, "", objects::Protocol::Udp),
+            port(80, 8080, "127.0.0.1", Protocol::Tcp),
+            port(53, 0, "", Protocol::Udp),
         ];
         assert_eq!(given.ports, expected);
         assert!(given.publish_all);
@@ -315,7 +265,7 @@ mod tests {
         let [range] = &given.port_ranges[..] else {
             panic!("{given:?}");
         };
-        let first = range.port.as_ref().unwrap().published_port;
+        let first = range.port.published_port;
         assert_eq!((first, range.last), (9100, 9102));
         assert!(spec("--expose 80:80").is_err());
     }

@@ -62,7 +62,7 @@ impl NewFlags {
         }
         let request = CreateRequest {
             name: self.name.unwrap_or_default(),
-            spec: Some(spec),
+            spec: Some((&spec).into()),
         };
         let id_file = self.cidfile.map(IdFile::create).transpose()?;
         image.pull_always().await?;

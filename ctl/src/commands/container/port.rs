@@ -1,12 +1,12 @@
 //! `swarmctl container port`
 
 use clap::Args;
-use serde_json::Value;
+use docker_wire::host_config::{PortBinding, PortMap};
 
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output;
-use crate::output::object::container;
+use crate::output::object::described;
 
 /// List the published ports of a container, or a task of any node
 #[derive(Args, Debug)]
@@ -25,8 +25,8 @@ pub(crate) struct Port {
 impl Port {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let mut containers = host.connect().await?.container(&self.container)?;
-        let document = container(&mut containers, false).await?;
-        let lines = lines(&document["NetworkSettings"]["Ports"], self.port.as_deref());
+        let document = described(&mut containers).await?;
+        let lines = lines(&document.network_settings.ports, self.port.as_deref());
         if let (Some(port), []) = (&self.port, &lines[..]) {
             return Err(Error::Failed(format!(
                 "no public port '{port}' published for {}",
@@ -41,21 +41,20 @@ impl Port {
 }
 
 /// The addresses of all published ports with the ports of the container, or those of one port.
-fn lines(ports: &Value, only: Option<&str>) -> Vec<String> {
+fn lines(ports: &PortMap, only: Option<&str>) -> Vec<String> {
     let only = only.map(|port| match port.contains('/') {
         true => port.to_owned(),
         false => format!("{port}/tcp"),
     });
     let mut lines = vec![];
-    for (port, addresses) in ports.as_object().into_iter().flatten() {
+    for (port, addresses) in ports {
         if only.as_ref().is_some_and(|only| only != port) {
             continue;
         }
-        for address in addresses.as_array().into_iter().flatten() {
-            let text = |name: &str| address[name].as_str().unwrap_or_default();
-            let address = match text("HostIp") {
-                ip if ip.contains(':') => format!("[{ip}]:{}", text("HostPort")),
-                ip => format!("{ip}:{}", text("HostPort")),
+        for PortBinding { host_ip, host_port } in addresses.iter().flatten() {
+            let address = match host_ip {
+                ip if ip.contains(':') => format!("[{ip}]:{host_port}"),
+                ip => format!("{ip}:{host_port}"),
             };
             lines.push(match only {
                 Some(_) => address,
@@ -83,6 +82,7 @@ mod tests {
             "53/udp": [{"HostIp": "127.0.0.1", "HostPort": "5353"}],
             "443/tcp": null,
         });
+        let ports = docker_wire::json::convert(ports).unwrap();
         let all = [
             "53/udp -> 127.0.0.1:5353",
             "80/tcp -> 0.0.0.0:8080",
@@ -92,6 +92,6 @@ mod tests {
         assert_eq!(lines(&ports, Some("80")), ["0.0.0.0:8080", "[::]:8080"]);
         assert_eq!(lines(&ports, Some("53/udp")), ["127.0.0.1:5353"]);
         assert!(lines(&ports, Some("443")).is_empty());
-        assert!(lines(&Value::Null, None).is_empty());
+        assert!(lines(&PortMap::new(), None).is_empty());
     }
 }

@@ -2,13 +2,14 @@
 
 use clap::Args;
 use proto::local::StartRequest;
+use types::local::RestartCondition;
 
 use super::each::{Otherwise, each};
 use super::foreground;
 use crate::connection::connect::Host;
 use crate::connection::session::{DetachKeys, SessionOptions};
 use crate::error::Error;
-use crate::output::object::container;
+use crate::output::object::described;
 
 /// Start one or more stopped containers
 #[derive(Args, Debug)]
@@ -46,10 +47,9 @@ impl Start {
             let problem = "only one container can be attached at a time";
             return Err(Error::Usage(problem.to_owned()));
         };
-        let document = container(&mut connection.container(id)?, false).await?;
-        let config = &document["Config"];
-        let has_input = self.interactive && config["OpenStdin"] == true;
-        let has_terminal = config["Tty"] == true;
+        let document = described(&mut connection.container(id)?).await?;
+        let has_input = self.interactive && document.config.open_stdin;
+        let has_terminal = document.config.tty;
         let options = SessionOptions {
             has_input,
             has_terminal,
@@ -57,10 +57,10 @@ impl Start {
             forwards_signals: !(has_input && has_terminal),
         };
         options.check("omit --interactive")?;
-        let policy = document["HostConfig"]["RestartPolicy"]["Name"].as_str();
+        let policy = document.host_config.restart().ok().flatten();
         let end = foreground::end(
-            document["HostConfig"]["AutoRemove"] == true,
-            policy.is_some_and(|policy| !matches!(policy, "" | "no")),
+            document.host_config.auto_remove,
+            policy.is_some_and(|policy| policy.condition != RestartCondition::No),
         );
         let ended = foreground::run(&connection, id, options, vec![], end).await?;
         ended.into_exit()

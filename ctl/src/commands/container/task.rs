@@ -12,7 +12,7 @@ use types::container_spec::Signal;
 use crate::connection::connect::{Connection, Containers};
 use crate::connection::session::message;
 use crate::error::Error;
-use crate::output::object::container;
+use crate::output::object::described;
 
 /// The container of a task, on any node.
 pub(crate) struct TaskContainer {
@@ -28,7 +28,7 @@ pub(crate) struct TaskContainer {
 impl TaskContainer {
     /// Finds the task with this key, if there is one.
     pub(crate) async fn find(connection: &Connection, key: &str) -> Result<Option<Self>, Error> {
-        let document = match container(&mut connection.container(key)?, false).await {
+        let document = match described(&mut connection.container(key)?).await {
             Err(Error::Refused(status))
                 if matches!(status.code(), Code::NotFound | Code::Unimplemented) =>
             {
@@ -36,19 +36,19 @@ impl TaskContainer {
             }
             document => document?,
         };
-        let config = &document["Config"];
-        let label = |name| config["Labels"][format!("com.docker.swarm.{name}")].as_str();
+        let config = &document.config;
+        let label = |name| config.labels.get(&format!("com.docker.swarm.{name}"));
         let (Some(id), Some(service)) = (label("task.id"), label("service.name")) else {
             return Ok(None);
         };
-        let signal = config["StopSignal"].as_str().and_then(|it| it.parse().ok());
-        let grace = config["StopTimeout"].as_u64().map(Duration::from_secs);
+        let signal = config.stop_signal.parse().ok();
+        let grace = config.stop_timeout.map(Duration::from_secs);
         Ok(Some(Self {
             // Its replacement has the same name.
             containers: connection.container(id)?,
             key: key.to_owned(),
-            service: service.to_owned(),
-            is_running: document["State"]["Running"] == true,
+            service: service.clone(),
+            is_running: document.state.running,
             stop_signal: signal.unwrap_or(Signal::TERM),
             stop_grace: grace.unwrap_or_else(|| ContainerSpec::default().stop_grace()),
         }))

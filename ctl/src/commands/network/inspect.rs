@@ -1,13 +1,13 @@
 //! `swarmctl network inspect`
 
 use clap::Args;
-use proto::control::{GetNetworkResponse, NetworkService, NetworkView};
+use docker_wire::network::{Endpoint, Network, Peer, VXLAN_IDS};
+use proto::control::{GetNetworkResponse, NetworkService};
 use proto::local::LocalNetwork;
 use serde_json::{Map, Value, json};
-use types::network::{AddressPool, PublishedPort};
-use types::{Network, TaskState};
+use types::TaskState;
+use types::network::{NetworkDriver, PublishedPort};
 
-use super::scope;
 use super::scopes::{Found, Scopes};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
@@ -53,117 +53,68 @@ pub(crate) async fn find(
     }
 }
 
-/// A network of the local node in the format of Docker's API.
+/// A network of the local node.
 fn local_object(local: LocalNetwork) -> Result<Value, Error> {
-    let view = NetworkView {
-        network: local.network,
-        predefined: local.predefined,
-        ..NetworkView::default()
-    };
-    let response = GetNetworkResponse {
-        network: Some(view),
-        ..GetNetworkResponse::default()
-    };
-    let mut object = object(response, false)?;
-    let containers = local.endpoints.into_iter().map(|endpoint| {
+    let mut network = described(&local.network.unwrap_or_default().try_into()?, true);
+    for endpoint in local.endpoints {
         let address = |is_ipv6| {
             let mut addresses = endpoint.addresses.iter();
             let found = addresses.find(|address| address.contains(':') == is_ipv6);
             found.cloned().unwrap_or_default()
         };
-        let described = json!({
-            "Name": endpoint.container_name,
-            "MacAddress": endpoint.mac_address,
-            "IPv4Address": address(false),
-            "IPv6Address": address(true),
-        });
-        (endpoint.container_id, described)
-    });
-    object["Scope"] = scope(true).into();
-    object["Containers"] = Value::Object(containers.collect());
-    Ok(object)
+        let described = Endpoint {
+            ipv4_address: address(false),
+            ipv6_address: address(true),
+            name: endpoint.container_name,
+            endpoint_id: String::new(),
+            mac_address: endpoint.mac_address,
+        };
+        network.containers.insert(endpoint.container_id, described);
+    }
+    Ok(json(network))
 }
 
-/// The network in the format of Docker's API, with the number of free addresses.
+/// A network of the cluster.
 fn object(response: GetNetworkResponse, verbose: bool) -> Result<Value, Error> {
     let view = response.network.unwrap_or_default();
-    let network = Network::try_from(view.network.unwrap_or_default())?;
-    let spec = &network.spec;
-    let subnets = network.subnets.iter().zip(&view.subnets);
-    let config: Vec<Value> = if network.subnets.is_empty() {
-        spec.pools.iter().map(pool).collect()
-    } else {
-        let config = subnets.map(|(subnet, used)| {
-            let pool = spec.pools.iter().find(|pool| pool.subnet == subnet.subnet);
-            let mut config = json!({
-                "Subnet": subnet.subnet,
-                "Gateway": subnet.gateway,
-                "VNI": subnet.vni,
-                "Addresses": used.addresses,
-                "Free": used.free,
-            });
-            if let Some(range) = pool.and_then(|pool| pool.range) {
-                config["IPRange"] = json(range);
-            }
-            if let Some(pool) = pool.filter(|pool| !pool.aux.is_empty()) {
-                config["AuxiliaryAddresses"] = json(&pool.aux);
-            }
-            config
-        });
-        config.collect()
-    };
-    let mut options = spec.options.clone();
-    if spec.encrypted {
-        options.insert("encrypted".to_owned(), String::new());
+    let stored = types::Network::try_from(view.network.unwrap_or_default())?;
+    let mut network = described(&stored, view.predefined);
+    let pools = network.ipam.config.iter_mut().flatten();
+    for ((pool, subnet), usage) in pools.zip(&stored.subnets).zip(view.subnets) {
+        pool.vni = Some(subnet.vni);
+        pool.addresses = Some(usage.addresses);
+        pool.free = Some(usage.free);
     }
-    let mut object = json!({
-        "Name": spec.name,
-        "Id": network.id,
-        "Created": network.meta.created_at.to_string(),
-        "Scope": scope(view.predefined),
-        "Driver": spec.driver,
-        "EnableIPv4": spec.ipv4,
-        "EnableIPv6": spec.ipv6,
-        "IPAM": { "Driver": "default", "Options": null, "Config": config },
-        "Internal": spec.internal,
-        "Attachable": spec.attachable,
-        "Ingress": spec.ingress,
-        "ConfigFrom": { "Network": spec.config_from.clone().unwrap_or_default() },
-        "ConfigOnly": spec.config_only,
-        "Options": options,
-        "Labels": spec.labels,
-        "Peers": response.peers.iter().map(|peer| json!({
-            "Name": peer.name,
-            "ID": peer.node_id,
-            "IP": peer.data_path.join(", "),
-        })).collect::<Vec<_>>(),
+    let peers = response.peers.into_iter().map(|peer| Peer {
+        name: peer.name,
+        id: peer.node_id,
+        ip: peer.data_path.join(", "),
     });
-    if !view.error.is_empty() {
-        object["Problem"] = view.error.into();
-    }
+    network.peers = Some(peers.collect());
+    network.problem = view.error;
+    let mut object = json(network);
     if verbose {
         let services = response.services.into_iter();
-        let services = services.map(|it| Ok((it.name.clone(), service(it)?)));
+        let services = services.map(|found| Ok((found.name.clone(), service(found)?)));
         object["Services"] = Value::Object(services.collect::<Result<Map<_, _>, Error>>()?);
     }
     Ok(object)
 }
 
-/// A subnet whose addresses each node allocates.
-fn pool(pool: &AddressPool) -> Value {
-    let mut config = json!({ "Subnet": pool.subnet });
-    if let Some(gateway) = pool.gateway {
-        config["Gateway"] = json(gateway);
+/// The network as in Docker's API, but with the name of its driver and the options as in the flags, and with
+/// lists instead of `null`.
+fn described(stored: &types::Network, is_local: bool) -> Network {
+    let mut network = Network::new(stored, is_local);
+    if stored.spec.driver == NetworkDriver::None {
+        network.driver = "none";
     }
-    if let Some(range) = pool.range {
-        config["IPRange"] = json(range);
-    }
-    if !pool.aux.is_empty() {
-        config["AuxiliaryAddresses"] = json(&pool.aux);
-    }
-    config
+    network.options.remove(VXLAN_IDS);
+    network.ipam.config.get_or_insert_default();
+    network.peers.get_or_insert_default();
+    network
 }
 
+/// A service, with the IDs, nodes and states that Docker does not show.
 fn service(service: NetworkService) -> Result<Value, Error> {
     let ports: Vec<String> = service
         .ports

@@ -2,7 +2,8 @@
 
 use base64::Engine as _;
 use clap::Args;
-use proto::control::{GetNodeRequest, NodeView};
+use docker_wire::swarm::TlsInfo;
+use proto::control::{ClusterView, GetClusterRequest, GetNodeRequest, NodeView};
 use serde_json::{Value, json};
 use types::Node;
 
@@ -35,6 +36,7 @@ pub(crate) struct Inspect {
 impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
+        let cluster = cluster(&connection).await;
         let mut objects = vec![];
         let mut texts = vec![];
         let mut errors = vec![];
@@ -42,7 +44,7 @@ impl Inspect {
             match get(&connection, key).await {
                 Ok((node, leader, reachable)) => {
                     texts.push(pretty(&node, leader, reachable));
-                    objects.push(object(&node, leader, reachable));
+                    objects.push(object(&node, leader, reachable, &cluster));
                 }
                 Err(error) => errors.push(error),
             }
@@ -70,11 +72,25 @@ async fn get(connection: &Connection, key: String) -> Result<(Node, bool, bool),
 
 pub(crate) async fn find(connection: &Connection, key: String) -> Result<Value, Error> {
     let (node, leader, reachable) = get(connection, key).await?;
-    Ok(object(&node, leader, reachable))
+    Ok(object(&node, leader, reachable, &cluster(connection).await))
+}
+
+/// The cluster, for its root CAs. If the caller may not read it, nodes only lack their `TrustRoot`.
+async fn cluster(connection: &Connection) -> ClusterView {
+    let response = connection.control().get_cluster(GetClusterRequest {}).await;
+    response
+        .ok()
+        .and_then(|response| response.into_inner().cluster)
+        .unwrap_or_default()
 }
 
 /// The node in the format of Docker's API.
-fn object(node: &Node, leader: bool, reachable: bool) -> Value {
+fn object(node: &Node, leader: bool, reachable: bool, cluster: &ClusterView) -> Value {
+    let next = cluster
+        .root_rotation
+        .iter()
+        .map(|next| (&next.trust_root_digest, &next.cert_pem));
+    let roots = next.chain([(&cluster.trust_root_digest, &cluster.root_cert_pem)]);
     let mut value = json(node);
     if let Some(description) = &node.description {
         value["Description"] = json!({
@@ -85,6 +101,7 @@ fn object(node: &Node, leader: bool, reachable: bool) -> Value {
                 "EngineVersion": description.engine_version,
                 "Labels": json(&description.engine_labels),
             },
+            "TLSInfo": TlsInfo::of_node(node, roots),
             "DataPathAddrs": description.network.data_path,
             "WireGuardKeys": description.network.wireguard_keys.iter()
                 .map(|key| base64::engine::general_purpose::STANDARD.encode(key))
@@ -188,8 +205,33 @@ mod tests {
             description: Some(description),
             ..Node::new(NodeId::from_number(1))
         };
-        let shown = object(&node, false, false);
+        let shown = object(&node, false, false, &ClusterView::default());
         let subnets = &shown["Description"]["MachineSubnets"];
         assert_eq!(*subnets, json!(["10.1.0.0/24"]));
+    }
+
+    #[test]
+    fn trusted_root_is_shown_with_its_certificate() {
+        let tls = types::node::TlsInfo {
+            trust_root_digest: "sha256:1".to_owned(),
+            cert_issuer_subject: "subject".to_owned(),
+            cert_issuer_public_key: "key".to_owned(),
+        };
+        let node = Node {
+            description: Some(NodeDescription {
+                tls: Some(tls),
+                ..NodeDescription::default()
+            }),
+            ..Node::new(NodeId::from_number(1))
+        };
+        let cluster = ClusterView {
+            trust_root_digest: "sha256:1".to_owned(),
+            root_cert_pem: "root".to_owned(),
+            ..ClusterView::default()
+        };
+        assert_eq!(
+            object(&node, false, false, &cluster)["Description"]["TLSInfo"],
+            json!({"TrustRoot": "root", "CertIssuerSubject": "subject", "CertIssuerPublicKey": "key"})
+        );
     }
 }

@@ -2,13 +2,13 @@
 
 use clap::Args;
 use proto::daemon::{InspectVolumeRequest, Volume};
-use serde_json::{Value, json};
+use serde_json::Value;
 use types::Timestamp;
 
 use super::scope;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::output::format::Format;
+use crate::output::format::{Format, json};
 use crate::output::object::print_each;
 
 /// Display detailed information on one or more volumes
@@ -36,19 +36,19 @@ impl Inspect {
 pub(crate) async fn find(connection: &Connection, name: String) -> Result<Value, Error> {
     let mut volumes = connection.volumes()?;
     let found = volumes.inspect(InspectVolumeRequest { name }).await?;
-    Ok(object(&found.into_inner().volume.unwrap_or_default()))
+    Ok(object(found.into_inner().volume.unwrap_or_default()))
 }
 
-/// The fields of Docker, and the tasks.
-fn object(volume: &Volume) -> Value {
-    json!({
-        "CreatedAt": Timestamp(volume.created_at).to_string(),
-        "Driver": volume.driver,
-        "Labels": volume.labels,
-        "Mountpoint": volume.mountpoint,
-        "Name": volume.name,
-        "Options": volume.options,
-        "Scope": scope(volume),
-        "Tasks": volume.tasks,
+fn object(volume: Volume) -> Value {
+    json(docker_wire::volume::Volume {
+        scope: scope(&volume),
+        created_at: Timestamp(volume.created_at),
+        driver: volume.driver,
+        labels: Some(volume.labels),
+        mountpoint: volume.mountpoint,
+        name: volume.name,
+        options: Some(volume.options),
+        usage_data: None,
+        tasks: Some(volume.tasks),
     })
 }

@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
+use docker_wire::host_config::{PortBinding, PortMap, port_key};
+use docker_wire::inspect::{Addresses, EndpointSettings, NetworkSettings};
 use network::{DEFAULT_BRIDGE, Interface};
 use network_services::attachments;
 
-use super::document::{Addresses, EndpointSettings, NetworkSettings, PortBinding, PortMap};
-use super::host::port_key;
 use super::{Facts, some};
 use crate::shared::Shared;
 
@@ -32,6 +32,7 @@ impl Facts {
             }
             let attachment = attachments.iter().find(|one| one.network == id);
             let endpoint = EndpointSettings {
+                requested: None,
                 aliases: attachment.and_then(|one| some(&one.aliases)),
                 network_id: id.to_string(),
                 addresses,

@@ -87,7 +87,7 @@ async fn limits_are_applied_or_refused() {
 async fn only_shareable_ipc_namespaces_are_shared() {
     let Some(node) = Node::new() else { return };
     let with_ipc = |mode: &str| LocalSpec {
-        ipc_mode: mode.to_owned(),
+        ipc_mode: mode.parse().unwrap(),
         ..spec("true")
     };
     for (mode, is_shareable) in [("", false), ("private", false), ("shareable", true)] {

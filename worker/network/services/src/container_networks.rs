@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use types::TaskId;
-use types::local::{LocalSpec, NetworkEndpoint, PortRange};
+use types::local::{LocalSpec, NetworkEndpoint, NetworkMode, PortRange};
 use types::network::{
     Mac, NetworkAttachmentSpec, NetworkTarget, Protocol, PublishMode, PublishedPort,
 };
@@ -97,29 +97,33 @@ impl ContainerNetworks {
     /// Converts the networks of a spec. `names` are those of the container in DNS, its own name first,
     /// and `image_ports` those that its image exposes.
     pub fn new(names: Vec<String>, spec: &LocalSpec, image_ports: &[String]) -> Result<Self> {
-        let mode = spec.network_mode.as_str();
+        let mode = &spec.network_mode;
         let mut endpoints = Vec::new();
         for endpoint in &spec.networks {
             endpoints.push(self::endpoint(endpoint)?);
         }
-        let namespace = match mode.strip_prefix("container:") {
-            Some(key) => Namespace::Container(key.to_owned()),
-            None if mode == "host" => Namespace::Host,
-            None => Namespace::Own,
+        let namespace = match mode {
+            NetworkMode::Container(key) => Namespace::Container(key.clone()),
+            NetworkMode::Host => Namespace::Host,
+            NetworkMode::Listed
+            | NetworkMode::Bridge
+            | NetworkMode::None
+            | NetworkMode::Named(_) => Namespace::Own,
         };
-        let is_alone = namespace != Namespace::Own || mode == "none";
+        let is_alone = mode.is_exclusive();
         if is_alone && !endpoints.is_empty() {
             return invalid(format!(
                 "network mode {mode} excludes other networks: omit one of them"
             ));
         }
         if !is_alone {
-            let network = match mode {
-                "" => DEFAULT_BRIDGE_NAMES[0],
-                network => network,
+            let network = if let NetworkMode::Named(network) = mode {
+                network.as_str()
+            } else {
+                DEFAULT_BRIDGE_NAMES[0]
             };
             let is_listed = endpoints.iter().any(|one| one.network == network);
-            if endpoints.is_empty() || (!mode.is_empty() && !is_listed) {
+            if endpoints.is_empty() || (*mode != NetworkMode::Listed && !is_listed) {
                 let first = CheckedEndpoint {
                     network: network.to_owned(),
                     ..CheckedEndpoint::default()

@@ -3,6 +3,7 @@
 use clap::Parser as _;
 use types::Text;
 use types::container_spec::MountKind;
+use types::local::NetworkMode;
 
 use super::*;
 
@@ -13,18 +14,18 @@ struct Line {
 }
 
 /// Parses a command line that is split like in a shell.
-fn try_spec(line: &str) -> Result<(ContainerSpec, TaskSpec), String> {
+pub(crate) fn try_spec(line: &str) -> Result<(LocalSpec, TaskSpec), String> {
     let words = crate::flags::parse::words::words(line).unwrap();
     let words = std::iter::once("run".to_owned()).chain(words);
     let line = Line::try_parse_from(words).map_err(|error| error.to_string())?;
     let local = |name: &str| (name == "HOME").then(|| "/root".to_owned());
     let spec = line.flags.into_spec(local);
     let spec = spec.map_err(|error| error.to_string())?;
-    let task = spec.task.clone().unwrap().try_into().unwrap();
+    let task = TaskSpec::clone(&spec.task);
     Ok((spec, task))
 }
 
-fn spec(line: &str) -> (ContainerSpec, TaskSpec) {
+fn spec(line: &str) -> (LocalSpec, TaskSpec) {
     try_spec(line).unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
@@ -34,11 +35,10 @@ fn image_alone_keeps_defaults() {
     let mut expected = TaskSpec::default();
     expected.container.image = "web:1".into();
     assert_eq!(task, expected);
-    let expected = ContainerSpec {
+    let expected = LocalSpec {
         task: spec.task.clone(),
-        network_mode: "bridge".to_owned(),
-        restart: Some((&RestartPolicy::default()).into()),
-        ..ContainerSpec::default()
+        network_mode: NetworkMode::Bridge,
+        ..LocalSpec::default()
     };
     assert_eq!(spec, expected);
 }
@@ -115,11 +115,12 @@ fn entrypoint_is_a_single_program() {
 #[test]
 fn namespaces_can_be_shared() {
     let (spec, _) = spec("--pid host --ipc container:db --uts host --privileged --rm web");
-    assert_eq!((&*spec.pid_mode, &*spec.ipc_mode), ("host", "container:db"));
-    assert!(spec.uts_mode == "host" && spec.privileged && spec.auto_remove);
+    assert_eq!(spec.pid_mode, PidMode::Host);
+    assert_eq!(spec.ipc_mode, IpcMode::Container("db".to_owned()));
+    assert!(spec.uts_mode == HostMode::Host && spec.privileged && spec.auto_remove);
     let (spec, _) = self::spec("--ipc shareable --restart on-failure:3 --cgroupns private web");
-    assert_eq!(spec.ipc_mode, "shareable");
-    assert_eq!(spec.restart.unwrap().max_retries, 3);
+    assert_eq!(spec.ipc_mode, IpcMode::Shareable);
+    assert_eq!(spec.restart.max_retries, 3);
 }
 
 #[test]

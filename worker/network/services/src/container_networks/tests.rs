@@ -59,7 +59,7 @@ fn network_modes_follow_docker() {
         ("", &[""], "\"\" is not a network"),
     ] {
         let spec = LocalSpec {
-            network_mode: mode.to_owned(),
+            network_mode: NetworkMode::new(mode),
             networks: networks.iter().map(|it| endpoint(it)).collect(),
             ..LocalSpec::default()
         };
@@ -119,7 +119,7 @@ fn published_and_exposed_ports() {
         ),
     ] {
         let spec = LocalSpec {
-            network_mode: mode.to_owned(),
+            network_mode: NetworkMode::new(mode),
             ports,
             publish_all,
             exposed_ports: vec!["9/sctp".to_owned()],

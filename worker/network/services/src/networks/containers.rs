@@ -5,7 +5,7 @@ use std::sync::Arc;
 use executor::Error;
 use network::{ChosenAddresses, NetworkRequest, Sandbox};
 use types::endpoint_table::EndpointTable;
-use types::local::{LocalSpec, NetworkEndpoint};
+use types::local::{LocalSpec, NetworkEndpoint, NetworkMode};
 use types::network::{NetworkAttachment, Protocol, PublishMode, PublishedPort};
 use types::{NetworkId, TaskId};
 
@@ -61,7 +61,7 @@ impl Networks {
             )));
         }
         spec.networks.push(endpoint);
-        spec.network_mode.clear();
+        spec.network_mode = NetworkMode::Listed;
         check(spec)
     }
 
@@ -87,7 +87,7 @@ impl Networks {
             )));
         }
         if spec.networks.is_empty() {
-            "none".clone_into(&mut spec.network_mode);
+            spec.network_mode = NetworkMode::None;
         }
         check(spec)
     }
@@ -288,7 +288,7 @@ pub(super) fn listed(spec: &LocalSpec) -> Result<LocalSpec, LocalNetworkError> {
         )));
     }
     let mut listed = LocalSpec {
-        network_mode: String::new(),
+        network_mode: NetworkMode::Listed,
         ..spec.clone()
     };
     if networks.endpoints.len() > listed.networks.len() {

@@ -2,7 +2,7 @@
 
 use executor::Error;
 use network::{NetworkRequest, Sandbox};
-use types::local::{ConnectedContainer, LocalSpec, NetworkEndpoint};
+use types::local::{ConnectedContainer, LocalSpec, NetworkEndpoint, NetworkMode};
 use types::network::NetworkAttachment;
 use types::{NetworkId, TaskId};
 
@@ -38,7 +38,7 @@ impl Networks {
             return Ok(None);
         }
         if listed.networks.is_empty() {
-            "none".clone_into(&mut listed.network_mode);
+            listed.network_mode = NetworkMode::None;
         }
         check(listed).map(Some)
     }

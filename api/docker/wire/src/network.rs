@@ -3,130 +3,145 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use control_api::NetworkDetails;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use types::local::NetworkEndpoint;
 use types::network::{AddressPool, NetworkDriver};
 use types::{Labels, Meta, Network as StoredNetwork, NetworkId, NetworkSpec, Timestamp};
 
-use super::{is_default, null_if_empty, time};
 use crate::Error;
+use crate::{is_default, some, time};
+
+mod endpoint;
+
+pub use endpoint::{EndpointIpam, EndpointSettings};
 
 /// Option that encrypts an overlay network, whatever its value.
 const ENCRYPTED: &str = "encrypted";
 /// Option with the VXLAN network identifiers of an overlay network.
-const VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_list";
+pub const VXLAN_IDS: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Network {
-    pub(crate) name: String,
-    pub(crate) id: String,
+pub struct Network {
+    pub name: String,
+    pub id: String,
     #[serde(serialize_with = "time")]
-    pub(crate) created: Timestamp,
+    pub created: Timestamp,
     /// `local` or `swarm`.
-    pub(crate) scope: &'static str,
-    pub(crate) driver: &'static str,
+    pub scope: &'static str,
+    pub driver: &'static str,
     #[serde(rename = "EnableIPv4")]
-    ipv4: bool,
+    pub ipv4: bool,
     #[serde(rename = "EnableIPv6")]
-    ipv6: bool,
+    pub ipv6: bool,
     #[serde(rename = "IPAM")]
-    ipam: Ipam,
-    internal: bool,
-    attachable: bool,
-    pub(crate) ingress: bool,
-    config_from: ConfigFrom,
-    config_only: bool,
-    pub(crate) containers: BTreeMap<String, Endpoint>,
-    options: Labels,
-    pub(crate) labels: Labels,
+    pub ipam: Ipam,
+    pub internal: bool,
+    pub attachable: bool,
+    pub ingress: bool,
+    pub config_from: ConfigFrom,
+    pub config_only: bool,
+    pub containers: BTreeMap<String, Endpoint>,
+    pub options: Labels,
+    pub labels: Labels,
     #[serde(skip_serializing_if = "is_default")]
-    peers: Vec<Peer>,
+    pub peers: Option<Vec<Peer>>,
     #[serde(skip_serializing_if = "is_default")]
-    services: BTreeMap<String, Service>,
+    pub services: BTreeMap<String, Service>,
+    /// The reason why it has no addresses. Only `swarmctl` shows it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub problem: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Ipam {
-    driver: String,
-    options: Option<Labels>,
-    #[serde(serialize_with = "null_if_empty")]
-    config: Vec<Pool>,
+pub struct Ipam {
+    pub driver: String,
+    pub options: Option<Labels>,
+    pub config: Option<Vec<Pool>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct Pool {
-    subnet: String,
+pub struct Pool {
+    pub subnet: String,
     #[serde(rename = "IPRange", skip_serializing_if = "is_default")]
-    range: String,
+    pub range: String,
     #[serde(skip_serializing_if = "is_default")]
-    gateway: String,
+    pub gateway: String,
     #[serde(skip_serializing_if = "is_default")]
-    auxiliary_addresses: BTreeMap<String, String>,
+    pub auxiliary_addresses: BTreeMap<String, String>,
+    // Only `swarmctl` shows the following fields, for allocated subnets.
+    #[serde(rename = "VNI", skip_deserializing, skip_serializing_if = "is_default")]
+    pub vni: Option<u32>,
+    #[serde(skip_deserializing, skip_serializing_if = "is_default")]
+    pub addresses: Option<u64>,
+    #[serde(skip_deserializing, skip_serializing_if = "is_default")]
+    pub free: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct ConfigFrom {
+pub struct ConfigFrom {
     network: String,
 }
 
 /// A container on a network.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Endpoint {
-    pub(crate) name: String,
+pub struct Endpoint {
+    pub name: String,
     #[serde(rename = "EndpointID")]
-    pub(crate) endpoint_id: String,
-    pub(crate) mac_address: String,
+    pub endpoint_id: String,
+    pub mac_address: String,
     #[serde(rename = "IPv4Address")]
-    pub(crate) ipv4_address: String,
+    pub ipv4_address: String,
     #[serde(rename = "IPv6Address")]
-    pub(crate) ipv6_address: String,
+    pub ipv6_address: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-struct Peer {
+pub struct Peer {
     #[serde(rename = "Name")]
-    name: String,
+    pub name: String,
+    /// Only `swarmctl` shows it.
+    #[serde(rename = "ID", skip_serializing_if = "is_default")]
+    pub id: String,
     #[serde(rename = "IP")]
-    ip: String,
+    pub ip: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Service {
+pub struct Service {
     #[serde(rename = "VIP")]
-    vip: String,
-    ports: Vec<String>,
+    pub vip: String,
+    pub ports: Vec<String>,
     #[serde(rename = "LocalLBIndex")]
-    local_lb_index: u32,
-    tasks: Vec<ServiceTask>,
+    pub local_lb_index: u32,
+    pub tasks: Vec<ServiceTask>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-struct ServiceTask {
+pub struct ServiceTask {
     #[serde(rename = "Name")]
-    name: String,
+    pub name: String,
     #[serde(rename = "EndpointID")]
-    endpoint_id: String,
+    pub endpoint_id: String,
     #[serde(rename = "EndpointIP")]
-    endpoint_ip: String,
+    pub endpoint_ip: String,
     #[serde(rename = "Info")]
-    info: Labels,
+    pub info: Labels,
 }
 
 impl Network {
     /// A network of the cluster, or one of this machine.
-    pub(crate) fn new(network: &StoredNetwork, is_local: bool) -> Self {
+    pub fn new(network: &StoredNetwork, is_local: bool) -> Self {
         let spec = &network.spec;
-        let pools = match network.subnets.is_empty() {
-            true => spec.pools.iter().map(Into::into).collect(),
-            false => subnets(network),
+        let pools = if network.subnets.is_empty() {
+            spec.pools.iter().map(Into::into).collect()
+        } else {
+            subnets(network)
         };
         let mut options = spec.options.clone();
         if spec.driver == NetworkDriver::Overlay {
@@ -151,7 +166,7 @@ impl Network {
             ipam: Ipam {
                 driver: "default".to_owned(),
                 options: None,
-                config: pools,
+                config: some(pools),
             },
             internal: spec.internal,
             attachable: spec.attachable,
@@ -163,56 +178,15 @@ impl Network {
             containers: BTreeMap::new(),
             options,
             labels: spec.labels.clone(),
-            peers: vec![],
+            peers: None,
             services: BTreeMap::new(),
+            problem: String::new(),
         }
-    }
-
-    /// Adds the nodes of a cluster network, and its services if requested.
-    pub(crate) fn with_details(mut self, details: &NetworkDetails, is_verbose: bool) -> Self {
-        let peers = details.peers.iter().map(|peer| Peer {
-            name: peer.name.clone(),
-            ip: peer
-                .data_path
-                .first()
-                .map_or_else(String::new, ToString::to_string),
-        });
-        self.peers = peers.collect();
-        if !is_verbose {
-            return self;
-        }
-        let address = |address: Option<&IpNet>| {
-            address.map_or_else(String::new, |address| address.addr().to_string())
-        };
-        for service in &details.services {
-            let ports = service.ports.iter();
-            let tasks = service.tasks.iter().map(|task| ServiceTask {
-                name: format!("{}.{}", task.name, task.id),
-                endpoint_id: task.id.to_string(),
-                endpoint_ip: address(task.addresses.first()),
-                info: [("Host IP".to_owned(), task.node_name.clone())].into(),
-            });
-            let service_on = Service {
-                vip: address(service.virtual_ips.first()),
-                ports: ports
-                    .map(|port| {
-                        format!(
-                            "Target: {}, Publish: {}",
-                            port.target_port, port.published_port
-                        )
-                    })
-                    .collect(),
-                local_lb_index: 0,
-                tasks: tasks.collect(),
-            };
-            self.services.insert(service.name.clone(), service_on);
-        }
-        self
     }
 }
 
 /// Docker's name of a driver: that of the network `none` is `null`.
-pub(crate) fn driver_name(driver: NetworkDriver) -> &'static str {
+pub fn driver_name(driver: NetworkDriver) -> &'static str {
     match driver {
         NetworkDriver::Overlay => "overlay",
         NetworkDriver::Bridge => "bridge",
@@ -227,14 +201,11 @@ pub(crate) fn driver_name(driver: NetworkDriver) -> &'static str {
 fn subnets(network: &StoredNetwork) -> Vec<Pool> {
     let subnets = network.subnets.iter().map(|subnet| {
         let mut pools = network.spec.pools.iter();
-        let range = pools
-            .find(|pool| pool.subnet == subnet.subnet)
-            .and_then(|pool| pool.range);
+        let requested = pools.find(|pool| pool.subnet == subnet.subnet);
         Pool {
             subnet: subnet.subnet.to_string(),
-            range: range.map_or_else(String::new, |range| range.to_string()),
             gateway: subnet.gateway.to_string(),
-            auxiliary_addresses: BTreeMap::new(),
+            ..requested.map(Pool::from).unwrap_or_default()
         }
     });
     subnets.collect()
@@ -254,6 +225,7 @@ impl From<&AddressPool> for Pool {
             auxiliary_addresses: aux
                 .map(|(name, ip)| (name.clone(), ip.to_string()))
                 .collect(),
+            ..Self::default()
         }
     }
 }
@@ -291,7 +263,7 @@ impl TryFrom<Pool> for AddressPool {
 /// The body of `POST /networks/create`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct NewNetwork {
+pub struct NewNetwork {
     name: String,
     driver: String,
     scope: String,
@@ -312,7 +284,7 @@ pub(crate) struct NewNetwork {
 
 impl NewNetwork {
     /// The settings of the network, and whether it belongs to the cluster.
-    pub(crate) fn into_spec(self) -> Result<(NetworkSpec, bool), Error> {
+    pub fn into_spec(self) -> Result<(NetworkSpec, bool), Error> {
         let driver = match self.driver.as_str() {
             "" | "bridge" => NetworkDriver::Bridge,
             "overlay" => NetworkDriver::Overlay,
@@ -320,7 +292,7 @@ impl NewNetwork {
             "ipvlan" => NetworkDriver::Ipvlan,
             "host" => NetworkDriver::Host,
             "null" | "none" => NetworkDriver::None,
-            other => return Err(Error::not_found(format!("plugin \"{other}\" not found"))),
+            other => return Err(Error::NotFound(format!("plugin \"{other}\" not found"))),
         };
         let is_global = match self.scope.as_str() {
             "" => driver.is_global() || self.ingress,
@@ -354,6 +326,7 @@ impl NewNetwork {
         let encrypted = options.remove(ENCRYPTED).is_some();
         let pools = ipam
             .config
+            .unwrap_or_default()
             .into_iter()
             .filter(|pool| *pool != Pool::default());
         let config_from = self.config_from.map(|from| from.network);
@@ -379,7 +352,7 @@ impl NewNetwork {
 /// A network as tasks show it, in the format of Swarm.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct AttachedNetwork {
+pub struct AttachedNetwork {
     #[serde(rename = "ID")]
     id: String,
     #[serde(flatten)]
@@ -453,62 +426,5 @@ impl From<&StoredNetwork> for AttachedNetwork {
                 configs: subnets(network),
             },
         }
-    }
-}
-
-/// Settings of a container on a network, in requests.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub(crate) struct EndpointSettings {
-    #[serde(rename = "IPAMConfig")]
-    ipam: Option<EndpointIpam>,
-    pub(crate) links: Vec<String>,
-    aliases: Vec<String>,
-    mac_address: String,
-    driver_opts: Labels,
-    gw_priority: i64,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(default)]
-struct EndpointIpam {
-    #[serde(rename = "IPv4Address")]
-    ipv4_address: Option<IpAddr>,
-    #[serde(rename = "IPv6Address")]
-    ipv6_address: Option<IpAddr>,
-    #[serde(rename = "LinkLocalIPs")]
-    link_local_ips: Vec<IpAddr>,
-}
-
-impl EndpointSettings {
-    pub(crate) fn into_endpoint(self, network: String) -> Result<NetworkEndpoint, Error> {
-        let ipam = self.ipam.unwrap_or_default();
-        for (field, is_set, reason) in [
-            (
-                "DriverOpts",
-                !self.driver_opts.is_empty(),
-                "set options when you create the network",
-            ),
-            (
-                "GwPriority",
-                self.gw_priority != 0,
-                "the default gateway is that of the first network",
-            ),
-        ] {
-            if is_set {
-                return Err(Error::field(field, format!("not supported: {reason}")));
-            }
-        }
-        Ok(NetworkEndpoint {
-            network,
-            aliases: self.aliases,
-            ips: ipam
-                .ipv4_address
-                .into_iter()
-                .chain(ipam.ipv6_address)
-                .collect(),
-            mac_address: self.mac_address.to_ascii_lowercase(),
-            link_local_ips: ipam.link_local_ips,
-        })
     }
 }

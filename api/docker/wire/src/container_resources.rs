@@ -1,56 +1,16 @@
 //! The settings of a container that an update can change. Zero leaves a setting as it is.
 
-use serde::Deserialize;
 use types::local::RestartPolicy;
-use types::resources::{BlockIoKind, BlockIoLimit, MEMORY_LIMIT_MIN, ResourceRequirements};
+use types::resources::{
+    BlockIo, BlockIoKind, BlockIoLimit, CpuOptions, Limits, MEMORY_LIMIT_MIN, ResourceRequirements,
+};
 
-use super::is_default;
 use crate::Error;
+use crate::host_config::{DeviceLimit, HostConfig};
+use crate::is_default;
 
 /// Period of a quota without its own, in microseconds.
 const CPU_PERIOD_DEFAULT: u64 = 100_000;
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub(crate) struct Resources {
-    cpu_shares: u64,
-    memory: u64,
-    nano_cpus: u64,
-    blkio_weight: u16,
-    blkio_weight_device: Vec<DeviceLimit>,
-    blkio_device_read_bps: Vec<DeviceLimit>,
-    blkio_device_write_bps: Vec<DeviceLimit>,
-    #[serde(rename = "BlkioDeviceReadIOps")]
-    blkio_device_read_iops: Vec<DeviceLimit>,
-    #[serde(rename = "BlkioDeviceWriteIOps")]
-    blkio_device_write_iops: Vec<DeviceLimit>,
-    cpu_period: u64,
-    /// -1 for no limit, as in the fields below.
-    cpu_quota: i64,
-    cpuset_cpus: String,
-    cpuset_mems: String,
-    memory_reservation: u64,
-    /// With the memory.
-    memory_swap: i64,
-    memory_swappiness: Option<i64>,
-    pids_limit: Option<i64>,
-    restart_policy: Restart,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct DeviceLimit {
-    path: String,
-    rate: u64,
-    weight: u16,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct Restart {
-    name: String,
-    maximum_retry_count: u32,
-}
 
 fn set<T: Default + PartialEq>(stored: &mut T, new: T) {
     if !is_default(&new) {
@@ -58,8 +18,9 @@ fn set<T: Default + PartialEq>(stored: &mut T, new: T) {
     }
 }
 
-impl Resources {
-    pub(crate) fn restart_policy(&self) -> Result<Option<RestartPolicy>, Error> {
+impl HostConfig {
+    /// The restart policy, if the request has one.
+    pub fn restart(&self) -> Result<Option<RestartPolicy>, Error> {
         let text = match (
             self.restart_policy.name.as_str(),
             self.restart_policy.maximum_retry_count,
@@ -74,7 +35,8 @@ impl Resources {
         })
     }
 
-    pub(crate) fn apply(self, stored: &mut ResourceRequirements) -> Result<(), Error> {
+    /// Changes the resources that the request sets. The caller validates the result.
+    pub fn apply_resources(&self, stored: &mut ResourceRequirements) -> Result<(), Error> {
         if let Some(nano_cpus) = self.cpu_time()? {
             stored.limits.nano_cpus = nano_cpus;
         }
@@ -83,21 +45,22 @@ impl Resources {
             stored.limits.pids = u64::try_from(pids).unwrap_or_default();
         }
         set(&mut stored.cpu.shares, self.cpu_shares);
-        set(&mut stored.cpu.cpuset_cpus, self.cpuset_cpus);
-        set(&mut stored.cpu.cpuset_mems, self.cpuset_mems);
+        set(&mut stored.cpu.cpuset_cpus, self.cpuset_cpus.clone());
+        set(&mut stored.cpu.cpuset_mems, self.cpuset_mems.clone());
         set(&mut stored.block_io.weight, self.blkio_weight);
         for (kind, limits) in [
-            (BlockIoKind::Weight, self.blkio_weight_device),
-            (BlockIoKind::ReadBytes, self.blkio_device_read_bps),
-            (BlockIoKind::WriteBytes, self.blkio_device_write_bps),
-            (BlockIoKind::ReadOperations, self.blkio_device_read_iops),
-            (BlockIoKind::WriteOperations, self.blkio_device_write_iops),
+            (BlockIoKind::Weight, &self.blkio_weight_device),
+            (BlockIoKind::ReadBytes, &self.blkio_device_read_bps),
+            (BlockIoKind::WriteBytes, &self.blkio_device_write_bps),
+            (BlockIoKind::ReadOperations, &self.blkio_device_read_iops),
+            (BlockIoKind::WriteOperations, &self.blkio_device_write_iops),
         ] {
             let all = &mut stored.block_io.limits;
             all.retain(|limit| limits.is_empty() || limit.kind != kind);
             all.extend(
                 limits
-                    .into_iter()
+                    .iter()
+                    .cloned()
                     .map(|DeviceLimit { path, rate, weight }| BlockIoLimit {
                         path,
                         kind,
@@ -109,8 +72,60 @@ impl Resources {
                     }),
             );
         }
-        let checked = control_api::validate::resources(stored);
-        checked.map_err(|error| Error::invalid(error.to_string()))
+        Ok(())
+    }
+
+    /// Shows the resources of a container.
+    pub(crate) fn add_resources(&mut self, resources: &ResourceRequirements) {
+        let ResourceRequirements {
+            limits:
+                Limits {
+                    nano_cpus,
+                    memory_bytes,
+                    pids,
+                },
+            reservations,
+            swap_bytes,
+            memory_swappiness,
+            cpu:
+                CpuOptions {
+                    shares,
+                    cpuset_cpus,
+                    cpuset_mems,
+                },
+            block_io: BlockIo { weight, limits },
+        } = resources;
+        self.nano_cpus = *nano_cpus;
+        self.memory = *memory_bytes;
+        self.pids_limit = (*pids > 0).then(|| i64::try_from(*pids).unwrap_or(i64::MAX));
+        self.memory_reservation = reservations.memory_bytes;
+        // Without a limit of its own, the swap is as large as the memory.
+        let swap = swap_bytes.map_or(Some(*memory_bytes), |swap| u64::try_from(swap).ok());
+        let both = swap.and_then(|swap| i64::try_from(memory_bytes.saturating_add(swap)).ok());
+        self.memory_swap = both.unwrap_or(-1);
+        self.memory_swappiness = memory_swappiness.map(Into::into);
+        self.cpu_shares = *shares;
+        self.cpuset_cpus.clone_from(cpuset_cpus);
+        self.cpuset_mems.clone_from(cpuset_mems);
+        self.blkio_weight = *weight;
+        for BlockIoLimit { path, kind, rate } in limits.iter().cloned() {
+            let mut limit = DeviceLimit {
+                path,
+                rate,
+                weight: 0,
+            };
+            let list = match kind {
+                BlockIoKind::Weight => {
+                    (limit.rate, limit.weight) = (0, u16::try_from(rate).unwrap_or(u16::MAX));
+                    &mut self.blkio_weight_device
+                }
+                BlockIoKind::ReadBytes => &mut self.blkio_device_read_bps,
+                BlockIoKind::WriteBytes => &mut self.blkio_device_write_bps,
+                BlockIoKind::ReadOperations => &mut self.blkio_device_read_iops,
+                BlockIoKind::WriteOperations => &mut self.blkio_device_write_iops,
+            };
+            list.push(limit);
+        }
     }
 
     /// The new limit in billionths of a CPU.
@@ -158,7 +173,7 @@ impl Resources {
                 return Err(Error::field("MemorySwap", problem));
             }
         }
-        if let Some(swappiness) = self.memory_swappiness.filter(|it| *it != -1) {
+        if let Some(swappiness) = self.memory_swappiness.filter(|percent| *percent != -1) {
             let invalid = |_| {
                 Error::field(
                     "MemorySwappiness",

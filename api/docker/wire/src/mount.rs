@@ -1,24 +1,25 @@
 //! Mounts of containers and services.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::{Value, json};
 use types::container_spec::{
-    BindOptions as Bind, BindRecursive, Mount as StoredMount, MountKind, Propagation,
+    BindOptions as Bind, BindRecursive, Mount as StoredMount, MountKind, Propagation, Relabel,
 };
 use types::volume::{ImageOptions, VolumeOptions};
 
-use super::is_default;
 use crate::Error;
+use crate::{is_default, some};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(crate) struct Mount {
     #[serde(rename = "Type")]
-    pub(crate) kind: String,
+    kind: String,
     #[serde(skip_serializing_if = "is_default")]
-    pub(crate) source: String,
-    pub(crate) target: String,
+    source: String,
+    target: String,
     #[serde(skip_serializing_if = "is_default")]
-    pub(crate) read_only: bool,
+    read_only: bool,
     #[serde(skip_serializing_if = "is_default")]
     bind_options: Option<BindOptions>,
     #[serde(skip_serializing_if = "is_default")]
@@ -42,6 +43,9 @@ struct BindOptions {
     read_only_non_recursive: bool,
     #[serde(skip_serializing_if = "is_default")]
     read_only_force_recursive: bool,
+    /// Not a field of Docker: only the description of a container has it.
+    #[serde(skip_serializing)]
+    relabel: Relabel,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -102,7 +106,7 @@ impl Mount {
                     () => BindRecursive::Enabled,
                 },
                 create_mountpoint: bind.create_mountpoint,
-                ..Bind::default()
+                relabel: bind.relabel,
             },
         })
     }
@@ -117,14 +121,12 @@ impl From<&StoredMount> for Mount {
             create_mountpoint: mount.bind.create_mountpoint,
             read_only_non_recursive: recursive == BindRecursive::Writable,
             read_only_force_recursive: recursive == BindRecursive::Readonly,
+            relabel: mount.bind.relabel,
         };
         let tmpfs = TmpfsOptions {
             size_bytes: mount.tmpfs_size_bytes,
             mode: mount.tmpfs_mode,
-            options: match mount.tmpfs_exec {
-                true => vec![vec!["exec".to_owned()]],
-                false => vec![],
-            },
+            options: Vec::from_iter(mount.tmpfs_exec.then(|| vec!["exec".to_owned()])),
         };
         Self {
             kind: mount.kind.to_string(),
@@ -139,7 +141,28 @@ impl From<&StoredMount> for Mount {
     }
 }
 
-/// `None` for a value without settings.
-pub(crate) fn some<T: Default + PartialEq>(value: T) -> Option<T> {
-    (!is_default(&value)).then_some(value)
+/// Shows the mounts of a container with the fields of requests, and with those that `swarmctl service
+/// inspect` has.
+pub(crate) fn with_stored_fields<S: Serializer>(
+    mounts: &[Mount],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let shown = mounts.iter().map(|mount| {
+        let stored = mount.clone().into_stored("Mounts");
+        let mut shown = stored.map_or_else(|_| json!({}), |stored| json!(stored));
+        merge(&mut shown, json!(mount));
+        shown
+    });
+    serializer.collect_seq(shown)
+}
+
+fn merge(value: &mut Value, more: Value) {
+    match (value, more) {
+        (Value::Object(fields), Value::Object(more)) => {
+            for (name, more) in more {
+                merge(fields.entry(name).or_insert(Value::Null), more);
+            }
+        }
+        (value, more) => *value = more,
+    }
 }

@@ -8,16 +8,16 @@ use types::resources::ResourceRequirements;
 use types::task::{Placement as StoredPlacement, RestartPolicy};
 use types::{Labels, LogDriver, Platform, TaskSpec as StoredSpec};
 
-use super::container_spec::ContainerSpec;
-use super::{is_default, keep};
 use crate::Error;
+use crate::container_spec::ContainerSpec;
+use crate::{is_default, keep};
 
 /// The only runtime of tasks.
 const RUNTIME: &str = "container";
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct TaskSpec {
+pub struct TaskSpec {
     #[serde(skip_serializing_if = "is_default")]
     container_spec: Option<ContainerSpec>,
     #[serde(skip_serializing_if = "is_default")]
@@ -27,13 +27,13 @@ pub(crate) struct TaskSpec {
     #[serde(skip_serializing_if = "is_default")]
     placement: Option<Placement>,
     #[serde(skip_serializing_if = "is_default")]
-    pub(crate) networks: Vec<Network>,
+    pub networks: Vec<Network>,
     #[serde(skip_serializing_if = "is_default")]
     log_driver: Option<LogDriver>,
     force_update: u64,
     /// Absent in tasks.
     #[serde(skip_serializing_if = "is_default")]
-    pub(crate) runtime: String,
+    pub runtime: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -64,7 +64,7 @@ struct Spread {
 /// A network of the tasks, by name or ID.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct Network {
+pub struct Network {
     target: String,
     #[serde(skip_serializing_if = "is_default")]
     aliases: Vec<String>,
@@ -74,7 +74,7 @@ pub(crate) struct Network {
 
 impl TaskSpec {
     /// Replaces the settings in a spec, except for those that Docker does not have.
-    pub(crate) fn apply(self, spec: &mut Arc<StoredSpec>) -> Result<(), Error> {
+    pub fn apply(self, spec: &mut Arc<StoredSpec>) -> Result<(), Error> {
         if !matches!(self.runtime.as_str(), "" | RUNTIME) {
             return Err(Error::invalid("unsupported runtime"));
         }
@@ -83,20 +83,42 @@ impl TaskSpec {
             Error::invalid(text)
         };
         let spec = Arc::make_mut(spec);
+        let mut container = spec.container.clone();
         self.container_spec
             .ok_or_else(missing)?
-            .apply(&mut spec.container)?;
-        let stored = std::mem::take(&mut spec.resources);
-        spec.resources = self.resources.unwrap_or_default();
-        keep(&mut spec.resources.cpu, stored.cpu);
-        keep(&mut spec.resources.block_io, stored.block_io);
-        spec.restart_policy = self.restart_policy.unwrap_or_default();
-        spec.placement = self.placement.unwrap_or_default().into();
-        spec.networks = self.networks.into_iter().map(Into::into).collect();
-        spec.log_driver = self.log_driver;
-        spec.force_update = self.force_update;
+            .apply(&mut container)?;
+        *spec = StoredSpec {
+            container,
+            resources: updated(self.resources.unwrap_or_default(), spec.resources.clone()),
+            restart_policy: self.restart_policy.unwrap_or_default(),
+            placement: self.placement.unwrap_or_default().into(),
+            networks: self.networks.into_iter().map(Into::into).collect(),
+            force_update: self.force_update,
+            log_driver: self.log_driver,
+        };
         Ok(())
     }
+}
+
+/// The requested resources, with the stored ones that clients of our version of the API do not know.
+fn updated(mut new: ResourceRequirements, stored: ResourceRequirements) -> ResourceRequirements {
+    let ResourceRequirements {
+        limits: _,
+        reservations: _,
+        swap_bytes,
+        memory_swappiness,
+        cpu,
+        block_io,
+    } = stored;
+    // The limit of the swap ends with that of the memory.
+    keep(
+        &mut new.swap_bytes,
+        swap_bytes.filter(|_| new.limits.memory_bytes > 0),
+    );
+    keep(&mut new.memory_swappiness, memory_swappiness);
+    keep(&mut new.cpu, cpu);
+    keep(&mut new.block_io, block_io);
+    new
 }
 
 impl From<&StoredSpec> for TaskSpec {

@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 use types::secret::{Content, ContentSpec, Driver};
 use types::{Labels, Meta};
 
-use super::is_default;
 use crate::Error;
+use crate::is_default;
 
 /// The language of templates.
 const TEMPLATING: &str = "golang";
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Object {
+pub struct Object {
     #[serde(rename = "ID")]
     id: String,
     #[serde(flatten)]
@@ -24,7 +24,7 @@ pub(crate) struct Object {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct Spec {
+pub struct Spec {
     name: String,
     labels: Labels,
     /// In base64. Answers only contain that of configs.
@@ -38,7 +38,7 @@ pub(crate) struct Spec {
 
 impl Object {
     /// `data` is the newest content of a config.
-    pub(crate) fn new<Id: ToString>(content: &Content<Id>, data: &[u8]) -> Self {
+    pub fn new<Id: ToString>(content: &Content<Id>, data: &[u8]) -> Self {
         let spec = &content.spec;
         Self {
             id: content.id.to_string(),
@@ -59,7 +59,7 @@ impl Object {
 
 impl Spec {
     /// The settings and the content, if there is one.
-    pub(crate) fn into_parts(self) -> Result<(ContentSpec, Option<Vec<u8>>), Error> {
+    pub fn into_parts(self) -> Result<(ContentSpec, Option<Vec<u8>>), Error> {
         let templating = self.templating.unwrap_or_default();
         if !matches!(templating.name.as_str(), "" | TEMPLATING) {
             let problem = format!("{:?} is not supported: use {TEMPLATING}", templating.name);

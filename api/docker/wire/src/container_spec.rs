@@ -13,9 +13,9 @@ use types::container_spec::{
 use types::secret::{ConfigReference, FileTarget, ReferenceTarget, SecretReference};
 use types::{ContainerSpec as StoredSpec, Labels};
 
-use super::mount::{Mount, some};
-use super::{is_default, keep};
 use crate::Error;
+use crate::mount::Mount;
+use crate::{is_default, keep, some, texts};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -165,12 +165,12 @@ impl ContainerSpec {
                 .map(|(name, value)| (name.into(), value))
                 .collect(),
             oom_score_adj: self.oom_score_adj,
-            ..StoredSpec::default()
+            // Docker's services lack these, so an update keeps them.
+            stop_delay: stored.stop_delay,
+            shm_size_bytes: stored.shm_size_bytes,
+            devices: stored.devices,
+            device_cgroup_rules: stored.device_cgroup_rules,
         };
-        keep(&mut spec.stop_delay, stored.stop_delay);
-        keep(&mut spec.shm_size_bytes, stored.shm_size_bytes);
-        keep(&mut spec.devices, stored.devices);
-        keep(&mut spec.device_cgroup_rules, stored.device_cgroup_rules);
         for mount in &mut spec.mounts {
             let mut before = stored.mounts.iter();
             if let Some(before) = before.find(|before| before.target == mount.target) {
@@ -237,7 +237,7 @@ fn target<'a>(
     match file {
         Some(file) => Ok(ReferenceTarget::File(file)),
         None => {
-            let variable = stored.find(|it| matches!(it, ReferenceTarget::Env(_)));
+            let variable = stored.find(|target| matches!(target, ReferenceTarget::Env(_)));
             variable.cloned().ok_or_else(missing)
         }
     }
@@ -255,7 +255,7 @@ impl Secret {
     fn resolve(self, stored: &[SecretReference]) -> Result<SecretReference, Error> {
         let id = self.secret_id.parse();
         let id =
-            id.map_err(|_| Error::not_found(format!("secret not found: {}", self.secret_name)))?;
+            id.map_err(|_| Error::NotFound(format!("secret not found: {}", self.secret_name)))?;
         let before: Vec<_> = stored
             .iter()
             .filter(|before| before.secret_id == id)
@@ -274,7 +274,7 @@ impl Config {
     fn resolve(self, stored: &[ConfigReference]) -> Result<ConfigReference, Error> {
         let id = self.config_id.parse();
         let id =
-            id.map_err(|_| Error::not_found(format!("config not found: {}", self.config_name)))?;
+            id.map_err(|_| Error::NotFound(format!("config not found: {}", self.config_name)))?;
         let before: Vec<_> = stored
             .iter()
             .filter(|before| before.config_id == id)
@@ -288,53 +288,95 @@ impl Config {
     }
 }
 
+impl From<&SecretReference> for Secret {
+    fn from(secret: &SecretReference) -> Self {
+        Self {
+            file: file(&secret.target),
+            secret_id: secret.secret_id.to_string(),
+            secret_name: secret.secret_name.clone(),
+        }
+    }
+}
+
+impl From<&ConfigReference> for Config {
+    fn from(config: &ConfigReference) -> Self {
+        Self {
+            file: file(&config.target),
+            config_id: config.config_id.to_string(),
+            config_name: config.config_name.clone(),
+        }
+    }
+}
+
 impl From<&StoredSpec> for ContainerSpec {
     fn from(spec: &StoredSpec) -> Self {
-        let texts = |values: &mut dyn Iterator<Item = String>| values.collect();
-        let grace = spec.stop_grace_period.map(|period| period.as_nanos());
+        let StoredSpec {
+            image,
+            labels,
+            command,
+            args,
+            hostname,
+            env,
+            dir,
+            user,
+            groups,
+            privileges,
+            init,
+            stop_signal,
+            tty,
+            open_stdin,
+            read_only,
+            stop_grace_period,
+            mounts,
+            healthcheck,
+            hosts,
+            dns,
+            secrets,
+            configs,
+            sysctls,
+            capability_add,
+            capability_drop,
+            ulimits,
+            oom_score_adj,
+            // Docker's services lack these.
+            stop_delay: _,
+            shm_size_bytes: _,
+            devices: _,
+            device_cgroup_rules: _,
+        } = spec.clone();
+        let nanos = |period: Duration| u64::try_from(period.as_nanos()).unwrap_or(u64::MAX);
+        let sysctls = sysctls
+            .into_iter()
+            .map(|(name, value)| (name.to_string(), value));
         Self {
-            image: spec.image.to_string(),
-            labels: spec.labels.clone(),
-            command: spec.command.clone(),
-            args: spec.args.clone(),
-            hostname: spec.hostname.clone(),
-            env: spec.env.clone(),
-            dir: spec.dir.to_string(),
-            user: spec.user.clone(),
-            groups: spec.groups.clone(),
-            privileges: some(Privileges::from(&spec.privileges)),
-            init: spec.init.then_some(true),
-            stop_signal: spec.stop_signal.to_string(),
-            tty: spec.tty,
-            open_stdin: spec.open_stdin,
-            read_only: spec.read_only,
-            stop_grace_period: grace.map(|nanos| u64::try_from(nanos).unwrap_or(u64::MAX)),
-            mounts: spec.mounts.iter().map(Into::into).collect(),
-            healthcheck: spec.healthcheck.clone(),
-            hosts: texts(&mut spec.hosts.iter().map(ToString::to_string)),
-            dns_config: some(spec.dns.clone()),
-            secrets: (spec.secrets.iter())
-                .map(|one| Secret {
-                    file: file(&one.target),
-                    secret_id: one.secret_id.to_string(),
-                    secret_name: one.secret_name.clone(),
-                })
-                .collect(),
-            configs: (spec.configs.iter())
-                .map(|one| Config {
-                    file: file(&one.target),
-                    config_id: one.config_id.to_string(),
-                    config_name: one.config_name.clone(),
-                })
-                .collect(),
+            image: image.to_string(),
+            labels,
+            command,
+            args,
+            hostname,
+            env,
+            dir: dir.to_string(),
+            user,
+            groups,
+            privileges: some(Privileges::from(&privileges)),
+            init: init.then_some(true),
+            stop_signal: stop_signal.to_string(),
+            tty,
+            open_stdin,
+            read_only,
+            stop_grace_period: stop_grace_period.map(nanos),
+            mounts: mounts.iter().map(Into::into).collect(),
+            healthcheck,
+            hosts: texts(hosts),
+            dns_config: some(dns),
+            secrets: secrets.iter().map(Into::into).collect(),
+            configs: configs.iter().map(Into::into).collect(),
             isolation: "default".to_owned(),
-            sysctls: (spec.sysctls.iter())
-                .map(|(name, value)| (name.to_string(), value.clone()))
-                .collect(),
-            capability_add: texts(&mut spec.capability_add.iter().map(ToString::to_string)),
-            capability_drop: texts(&mut spec.capability_drop.iter().map(ToString::to_string)),
-            ulimits: spec.ulimits.clone(),
-            oom_score_adj: spec.oom_score_adj,
+            sysctls: sysctls.collect(),
+            capability_add: texts(capability_add),
+            capability_drop: texts(capability_drop),
+            ulimits,
+            oom_score_adj,
         }
     }
 }

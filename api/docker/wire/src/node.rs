@@ -1,14 +1,13 @@
 //! Nodes of the cluster.
 
-use control_api::{ClusterView, NodeView};
 use serde::{Deserialize, Serialize};
 use types::node::{Availability, NodeState};
 use types::resources::Resources;
 use types::{Labels, Meta, NodeId, NodeRole, NodeSpec as StoredSpec};
 
-use super::is_default;
-use super::swarm::TlsInfo;
 use crate::Error;
+use crate::is_default;
+use crate::swarm::TlsInfo;
 
 /// The parts of the daemon, by Docker's types of plugins.
 const PLUGINS: [(&str, &[&str]); 3] = [
@@ -22,7 +21,7 @@ const PLUGINS: [(&str, &[&str]); 3] = [
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Node {
+pub struct Node {
     #[serde(rename = "ID")]
     id: NodeId,
     #[serde(flatten)]
@@ -37,7 +36,7 @@ pub(crate) struct Node {
 /// Settings of a node. Clients send all of them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct NodeSpec {
+pub struct NodeSpec {
     #[serde(skip_serializing_if = "is_default")]
     name: String,
     labels: Labels,
@@ -100,8 +99,7 @@ struct ManagerStatus {
 }
 
 impl Node {
-    pub(crate) fn new(view: &NodeView, cluster: &ClusterView) -> Self {
-        let node = &*view.node;
+    pub fn new(node: &types::Node, leader: bool, is_reachable: bool, tls: TlsInfo) -> Self {
         let description = node.description.clone().unwrap_or_default();
         let plugins = PLUGINS
             .iter()
@@ -128,7 +126,7 @@ impl Node {
                     labels: description.engine_labels,
                     plugins: plugins.collect(),
                 },
-                tls: TlsInfo::of_node(description.tls.as_ref(), cluster),
+                tls,
             },
             status: Status {
                 state: status.state,
@@ -138,8 +136,8 @@ impl Node {
                     .map_or_else(String::new, |addr| addr.to_string()),
             },
             manager_status: node.manager_status.as_ref().map(|manager| ManagerStatus {
-                leader: view.leader,
-                reachability: if view.reachable {
+                leader,
+                reachability: if is_reachable {
                     "reachable"
                 } else {
                     "unreachable"
@@ -169,7 +167,7 @@ impl TryFrom<NodeSpec> for StoredSpec {
     }
 }
 
-pub(crate) fn availability(text: &str) -> Result<Availability, Error> {
+pub fn availability(text: &str) -> Result<Availability, Error> {
     match text {
         "active" => Ok(Availability::Active),
         "pause" => Ok(Availability::Pause),

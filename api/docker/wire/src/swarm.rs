@@ -2,33 +2,31 @@
 
 use std::time::Duration;
 
-use control_api::ClusterView;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use types::cluster::{ClusterNetworkSpec, ExternalCa, SubnetPool};
-use types::node::TlsInfo as NodeTls;
 use types::{ClusterId, ClusterSpec, Labels, Meta};
 
-use super::{is_default, null_if_empty};
 use crate::Error;
+use crate::{is_default, null_if_empty};
 
 /// The only name of a swarm.
 const NAME: &str = "default";
 /// Docker's interval between heartbeats, which its clients always send. It selects our own default.
 const HEARTBEAT_OF_DOCKER: u64 = 5_000_000_000;
 /// Prefix length of the subnets in a pool, if the request does not set one.
-const SUBNET_SIZE_DEFAULT: u8 = 24;
+pub const SUBNET_SIZE_DEFAULT: u8 = 24;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct SwarmSpec {
+pub struct SwarmSpec {
     name: String,
     labels: Labels,
     orchestration: Orchestration,
     raft: Raft,
     dispatcher: Dispatcher,
     #[serde(rename = "CAConfig")]
-    pub(crate) ca: CaConfig,
+    pub ca: CaConfig,
     task_defaults: TaskDefaults,
     encryption_config: Encryption,
 }
@@ -58,19 +56,19 @@ struct Dispatcher {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct CaConfig {
+pub struct CaConfig {
     #[serde(skip_serializing_if = "is_default")]
     node_cert_expiry: u64,
     #[serde(rename = "ExternalCAs", skip_serializing_if = "is_default")]
-    pub(crate) external_cas: Vec<ExternalCa>,
+    pub external_cas: Vec<ExternalCa>,
     /// Another number starts a rotation of the root CA.
     #[serde(skip_serializing_if = "is_default")]
-    pub(crate) force_rotate: u64,
+    pub force_rotate: u64,
     /// Only in requests.
     #[serde(rename = "SigningCACert", skip_serializing)]
-    pub(crate) signing_ca_cert: String,
+    pub signing_ca_cert: String,
     #[serde(rename = "SigningCAKey", skip_serializing)]
-    pub(crate) signing_ca_key: String,
+    pub signing_ca_key: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -84,7 +82,7 @@ struct Encryption {
 
 impl SwarmSpec {
     /// Replaces the settings that Docker has. Zero means the default.
-    pub(crate) fn apply(self, spec: &mut ClusterSpec) -> Result<(), Error> {
+    pub fn apply(self, spec: &mut ClusterSpec) -> Result<(), Error> {
         let default = ClusterSpec::default();
         if !matches!(self.name.as_str(), "" | NAME) {
             return Err(Error::invalid("swarm spec must be named \"default\""));
@@ -164,118 +162,81 @@ impl From<&ClusterSpec> for SwarmSpec {
 /// completed a root rotation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TlsInfo {
+pub struct TlsInfo {
     #[serde(skip_serializing_if = "is_default")]
-    trust_root: String,
+    pub trust_root: String,
     #[serde(skip_serializing_if = "is_default")]
-    cert_issuer_subject: String,
+    pub cert_issuer_subject: String,
     #[serde(skip_serializing_if = "is_default")]
-    cert_issuer_public_key: String,
+    pub cert_issuer_public_key: String,
 }
 
 impl TlsInfo {
-    fn of_cluster(cluster: &ClusterView) -> Self {
-        let next = cluster
-            .root_rotation
-            .as_ref()
-            .map(|rotation| &rotation.issuer);
-        let issuer = next.or(cluster.issuer.as_ref());
-        Self {
-            trust_root: cluster.root_cert_pem.clone(),
-            cert_issuer_subject: issuer.map_or_else(String::new, |it| it.subject.clone()),
-            cert_issuer_public_key: issuer.map_or_else(String::new, |it| it.public_key.clone()),
-        }
-    }
-
-    /// Nodes report a digest of their root CA.
-    pub(crate) fn of_node(node: Option<&NodeTls>, cluster: &ClusterView) -> Self {
-        let Some(node) = node else {
+    /// Nodes report a digest of their root CA. `roots` has digest and certificate of each known one.
+    pub fn of_node<'a>(
+        node: &types::Node,
+        roots: impl IntoIterator<Item = (&'a String, &'a String)>,
+    ) -> Self {
+        let description = node.description.as_ref();
+        let Some(tls) = description.and_then(|description| description.tls.as_ref()) else {
             return Self::default();
         };
-        let next = cluster.root_rotation.as_ref();
-        let next = next.filter(|next| next.trust_root_digest == node.trust_root_digest);
+        let root = roots
+            .into_iter()
+            .find(|(digest, _)| **digest == tls.trust_root_digest);
         Self {
-            trust_root: match next {
-                Some(next) => next.cert_pem.clone(),
-                None if node.trust_root_digest == cluster.trust_root_digest => {
-                    cluster.root_cert_pem.clone()
-                }
-                None => String::new(),
-            },
-            cert_issuer_subject: node.cert_issuer_subject.clone(),
-            cert_issuer_public_key: node.cert_issuer_public_key.clone(),
+            trust_root: root.map_or_else(String::new, |(_, pem)| pem.clone()),
+            cert_issuer_subject: tls.cert_issuer_subject.clone(),
+            cert_issuer_public_key: tls.cert_issuer_public_key.clone(),
         }
     }
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Swarm {
+pub struct Swarm {
     #[serde(rename = "ID")]
-    id: ClusterId,
+    pub id: ClusterId,
     #[serde(flatten)]
-    meta: Meta,
-    spec: SwarmSpec,
+    pub meta: Meta,
+    pub spec: SwarmSpec,
     #[serde(rename = "TLSInfo")]
-    tls: TlsInfo,
-    root_rotation_in_progress: bool,
+    pub tls: TlsInfo,
+    pub root_rotation_in_progress: bool,
     #[serde(serialize_with = "null_if_empty")]
-    default_addr_pool: Vec<IpNet>,
-    subnet_size: u8,
-    data_path_port: u16,
+    pub default_addr_pool: Vec<IpNet>,
+    pub subnet_size: u8,
+    pub data_path_port: u16,
     /// Not part of `GET /info`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    join_tokens: Option<JoinTokens>,
+    pub join_tokens: Option<JoinTokens>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct JoinTokens {
-    worker: String,
-    manager: String,
-}
-
-impl Swarm {
-    pub(crate) fn new(cluster: &ClusterView, with_tokens: bool) -> Self {
-        let network = &cluster.spec.network;
-        Self {
-            id: cluster.id,
-            meta: cluster.meta,
-            spec: (&cluster.spec).into(),
-            tls: TlsInfo::of_cluster(cluster),
-            root_rotation_in_progress: cluster.root_rotation.is_some(),
-            default_addr_pool: network.pools.iter().map(|pool| pool.base).collect(),
-            subnet_size: network
-                .pools
-                .first()
-                .map_or(SUBNET_SIZE_DEFAULT, |pool| pool.size),
-            data_path_port: network.data_path_port,
-            join_tokens: with_tokens.then(|| JoinTokens {
-                worker: cluster.worker_token.clone(),
-                manager: cluster.manager_token.clone(),
-            }),
-        }
-    }
+pub struct JoinTokens {
+    pub worker: String,
+    pub manager: String,
 }
 
 /// The body of `POST /swarm/init`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct Init {
-    pub(crate) listen_addr: String,
-    pub(crate) advertise_addr: String,
-    pub(crate) data_path_addr: String,
+pub struct Init {
+    pub listen_addr: String,
+    pub advertise_addr: String,
+    pub data_path_addr: String,
     data_path_port: u16,
     spec: SwarmSpec,
     auto_lock_managers: bool,
-    pub(crate) availability: String,
+    pub availability: String,
     default_addr_pool: Vec<String>,
     subnet_size: u8,
 }
 
 impl Init {
     /// The settings of the new swarm.
-    pub(crate) fn spec(&self) -> Result<ClusterSpec, Error> {
+    pub fn spec(&self) -> Result<ClusterSpec, Error> {
         let mut spec = ClusterSpec::default();
         self.spec.clone().apply(&mut spec)?;
         spec.autolock_managers |= self.auto_lock_managers;
@@ -309,11 +270,11 @@ impl Init {
 /// The body of `POST /swarm/join`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct Join {
-    pub(crate) listen_addr: String,
-    pub(crate) advertise_addr: String,
-    pub(crate) data_path_addr: String,
-    pub(crate) remote_addrs: Vec<String>,
-    pub(crate) join_token: String,
-    pub(crate) availability: String,
+pub struct Join {
+    pub listen_addr: String,
+    pub advertise_addr: String,
+    pub data_path_addr: String,
+    pub remote_addrs: Vec<String>,
+    pub join_token: String,
+    pub availability: String,
 }

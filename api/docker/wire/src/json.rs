@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 
 /// A JSON value does not have the expected type.
 #[derive(Debug)]
-pub(crate) struct Mismatch {
+pub struct Mismatch {
     /// From the innermost to the outermost.
     path: Vec<String>,
     problem: String,
@@ -30,9 +30,10 @@ impl Mismatch {
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path: Vec<&str> = self.path.iter().rev().map(String::as_str).collect();
-        match path.is_empty() {
-            true => f.write_str(&self.problem),
-            false => write!(f, "{}: {}", path.join("."), self.problem),
+        if path.is_empty() {
+            f.write_str(&self.problem)
+        } else {
+            write!(f, "{}: {}", path.join("."), self.problem)
         }
     }
 }
@@ -49,12 +50,12 @@ impl serde::de::Error for Mismatch {
 }
 
 /// Converts a JSON value to a struct, whose fields all need a default.
-pub(crate) fn convert<T: DeserializeOwned>(value: Value) -> Result<T, Mismatch> {
+pub fn convert<T: DeserializeOwned>(value: Value) -> Result<T, Mismatch> {
     T::deserialize(GoValue(value))
 }
 
 /// Finds a field in any case.
-pub(crate) fn get<'a>(object: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
+pub fn get<'a>(object: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     let other = || {
         let mut all = object.iter();
         all.find_map(|(key, value)| key.eq_ignore_ascii_case(name).then_some(value))

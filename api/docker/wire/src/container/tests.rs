@@ -4,12 +4,13 @@ use serde_json::Value;
 use types::resources::ResourceRequirements;
 
 use super::*;
-use crate::request::decode;
-use crate::wire::container_resources::Resources;
+use crate::json::convert;
 
 fn try_spec(mut body: Value) -> Result<LocalSpec, Error> {
     body["Image"] = json!("web");
-    decode::<NewContainer>(body.as_object().unwrap().clone())?.into_spec()
+    convert::<NewContainer>(body)
+        .map_err(|error| Error::invalid(error.to_string()))?
+        .into_spec()
 }
 
 #[test]
@@ -33,7 +34,7 @@ fn primary_network_is_the_first() {
         let spec = try_spec(body).unwrap();
         let names: Vec<&str> = spec.networks.iter().map(|it| &*it.network).collect();
         assert_eq!(
-            (&*spec.network_mode, &*names.join(" ")),
+            (&*spec.network_mode.to_string(), &*names.join(" ")),
             (expected_mode, expected),
             "{mode}"
         );
@@ -89,7 +90,7 @@ fn values_without_an_equal_are_refused() {
     ] {
         let error = try_spec(json!({"HostConfig": {field: value}})).unwrap_err();
         assert!(
-            error.message.contains(&format!("HostConfig.{field}: ")),
+            error.to_string().contains(&format!("HostConfig.{field}: ")),
             "{error}"
         );
     }
@@ -102,8 +103,8 @@ fn zero_keeps_a_limit() {
         json!({"Memory": 64 << 20, "CpuQuota": 50_000, "PidsLimit": 9, "MemorySwappiness": -1}),
         json!({"Memory": 0, "MemorySwap": 96 << 20, "NanoCpus": 0, "PidsLimit": null}),
     ] {
-        let new: Resources = decode(body.as_object().unwrap().clone()).unwrap();
-        new.apply(&mut stored).unwrap();
+        let new: HostConfig = convert(body).unwrap();
+        new.apply_resources(&mut stored).unwrap();
     }
     let limits = stored.limits;
     assert_eq!(
@@ -119,7 +120,7 @@ fn zero_keeps_a_limit() {
 #[test]
 fn settings_of_a_commit_are_instructions() {
     let body = json!({"Cmd": "sh", "Env": ["A=b \"c\""], "User": "7"});
-    let config: NewContainer = decode(body.as_object().unwrap().clone()).unwrap();
+    let config: NewContainer = convert(body).unwrap();
     assert_eq!(
         config.into_instructions(),
         [r#"CMD ["sh"]"#, r#"ENV A="b \"c\"""#, "USER 7"]

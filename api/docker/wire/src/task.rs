@@ -9,18 +9,17 @@ use types::service::JobIteration;
 use types::{
     Labels, Meta, NetworkId, NodeId, ServiceId, Task as StoredTask, TaskId, TaskState, Timestamp,
 };
-use worker::container_id;
 
-use super::is_default;
-use super::network::AttachedNetwork;
-use super::task_spec::TaskSpec;
+use crate::is_default;
+use crate::network::AttachedNetwork;
+use crate::task_spec::TaskSpec;
 
 /// The networks of the cluster, as far as tasks show them.
-pub(crate) type Networks = BTreeMap<NetworkId, Arc<AttachedNetwork>>;
+pub type Networks = BTreeMap<NetworkId, Arc<AttachedNetwork>>;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Task {
+pub struct Task {
     #[serde(rename = "ID")]
     id: TaskId,
     #[serde(flatten)]
@@ -81,7 +80,7 @@ struct Attachment {
 }
 
 impl Task {
-    pub(crate) fn new(task: &StoredTask, networks: &Networks) -> Self {
+    pub fn new(task: &StoredTask, container_id: String, networks: &Networks) -> Self {
         let status = &task.status;
         let container = status.container_status.as_ref();
         let ports = container.map_or(&[][..], |container| &container.ports);
@@ -112,7 +111,7 @@ impl Task {
                 message: status.message.clone(),
                 err: status.err.clone(),
                 container_status: container.map(|container| ContainerStatus {
-                    id: container_id(task.id),
+                    id: container_id,
                     pid: container.pid,
                     exit_code: container.exit_code.unwrap_or_default(),
                 }),

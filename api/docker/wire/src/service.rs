@@ -1,19 +1,18 @@
 //! Services.
 
-use control_api::ServiceView;
 use serde::{Deserialize, Serialize};
 use types::network::{Endpoint, EndpointSpec, PublishedPort};
 use types::service::{JobStatus, ServiceMode};
 use types::update::{UpdateConfig, UpdateState, UpdateStatus as StoredUpdate};
 use types::{Labels, Meta, ServiceId, ServiceSpec as StoredSpec, Timestamp};
 
-use super::task_spec::{Network, TaskSpec};
-use super::{Empty, is_default, keep};
 use crate::Error;
+use crate::task_spec::{Network, TaskSpec};
+use crate::{Empty, is_default, keep};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct ServiceSpec {
+pub struct ServiceSpec {
     name: String,
     labels: Labels,
     task_template: TaskSpec,
@@ -58,7 +57,7 @@ struct ReplicatedJob {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Service {
+pub struct Service {
     #[serde(rename = "ID")]
     id: ServiceId,
     #[serde(flatten)]
@@ -89,16 +88,15 @@ struct UpdateStatus {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct ServiceStatus {
-    running_tasks: u64,
-    desired_tasks: u64,
-    completed_tasks: u64,
+pub struct ServiceStatus {
+    pub running_tasks: u64,
+    pub desired_tasks: u64,
+    pub completed_tasks: u64,
 }
 
 impl Service {
-    /// The service as in Docker's answers. `with_status` adds the number of its tasks.
-    pub(crate) fn new(view: &ServiceView, with_status: bool) -> Self {
-        let service = &*view.service;
+    /// The service as in Docker's answers.
+    pub fn new(service: &types::Service, service_status: Option<ServiceStatus>) -> Self {
         Self {
             id: service.id,
             meta: service.meta,
@@ -106,11 +104,7 @@ impl Service {
             previous_spec: service.previous_spec.as_ref().map(Into::into),
             endpoint: service.endpoint.clone(),
             update_status: service.update_status.as_ref().map(Into::into),
-            service_status: with_status.then_some(ServiceStatus {
-                running_tasks: view.running_tasks,
-                desired_tasks: view.desired_tasks,
-                completed_tasks: view.completed_tasks,
-            }),
+            service_status,
             job_status: service.job_status,
         }
     }
@@ -129,7 +123,7 @@ impl From<&StoredUpdate> for UpdateStatus {
 
 impl ServiceSpec {
     /// Replaces the settings in a spec, except for those that Docker does not have.
-    pub(crate) fn apply(mut self, spec: &mut StoredSpec) -> Result<(), Error> {
+    pub fn apply(mut self, spec: &mut StoredSpec) -> Result<(), Error> {
         if self.task_template.networks.is_empty() {
             self.task_template.networks = self.networks;
         }
@@ -234,13 +228,9 @@ mod tests {
     use types::network::Affinity;
 
     use super::*;
-    use crate::request::decode;
 
     fn spec(value: Value) -> Result<ServiceSpec, Error> {
-        let Value::Object(object) = value else {
-            panic!("an object")
-        };
-        decode(object)
+        crate::json::convert(value).map_err(|error| Error::invalid(error.to_string()))
     }
 
     #[test]
@@ -292,11 +282,13 @@ mod tests {
             ),
         ] {
             let error = spec(request).unwrap().apply(&mut stored).unwrap_err();
-            assert!(error.message.contains(words), "{error}");
+            assert!(error.to_string().contains(words), "{error}");
         }
         let error = spec(json!({"TaskTemplate": {"ContainerSpec": {"Image": 5}}})).unwrap_err();
         assert!(
-            error.message.contains("TaskTemplate.ContainerSpec.Image"),
+            error
+                .to_string()
+                .contains("TaskTemplate.ContainerSpec.Image"),
             "{error}"
         );
     }

@@ -1,0 +1,111 @@
+//! Docker's answers for the views of the control API.
+
+use control_api::{ClusterView, NetworkDetails, NodeView, ServiceView};
+use docker_wire::network::{self, Network, Peer, ServiceTask};
+use docker_wire::node::Node;
+use docker_wire::service::{Service, ServiceStatus};
+use docker_wire::swarm::{JoinTokens, SUBNET_SIZE_DEFAULT, Swarm, TlsInfo};
+use docker_wire::task::{Networks, Task};
+use ipnet::IpNet;
+
+pub(crate) fn swarm(cluster: &ClusterView, with_tokens: bool) -> Swarm {
+    let network = &cluster.spec.network;
+    let next = cluster
+        .root_rotation
+        .as_ref()
+        .map(|rotation| &rotation.issuer);
+    let issuer = next.or(cluster.issuer.as_ref());
+    Swarm {
+        id: cluster.id,
+        meta: cluster.meta,
+        spec: (&cluster.spec).into(),
+        tls: TlsInfo {
+            trust_root: cluster.root_cert_pem.clone(),
+            cert_issuer_subject: issuer.map_or_else(String::new, |issuer| issuer.subject.clone()),
+            cert_issuer_public_key: issuer
+                .map_or_else(String::new, |issuer| issuer.public_key.clone()),
+        },
+        root_rotation_in_progress: cluster.root_rotation.is_some(),
+        default_addr_pool: network.pools.iter().map(|pool| pool.base).collect(),
+        subnet_size: network
+            .pools
+            .first()
+            .map_or(SUBNET_SIZE_DEFAULT, |pool| pool.size),
+        data_path_port: network.data_path_port,
+        join_tokens: with_tokens.then(|| JoinTokens {
+            worker: cluster.worker_token.clone(),
+            manager: cluster.manager_token.clone(),
+        }),
+    }
+}
+
+pub(crate) fn node(view: &NodeView, cluster: &ClusterView) -> Node {
+    let next = cluster
+        .root_rotation
+        .iter()
+        .map(|next| (&next.trust_root_digest, &next.cert_pem));
+    let roots = next.chain([(&cluster.trust_root_digest, &cluster.root_cert_pem)]);
+    let tls = TlsInfo::of_node(&view.node, roots);
+    Node::new(&view.node, view.leader, view.reachable, tls)
+}
+
+/// `with_status` adds the number of its tasks.
+pub(crate) fn service(view: &ServiceView, with_status: bool) -> Service {
+    let status = ServiceStatus {
+        running_tasks: view.running_tasks,
+        desired_tasks: view.desired_tasks,
+        completed_tasks: view.completed_tasks,
+    };
+    Service::new(&view.service, with_status.then_some(status))
+}
+
+pub(crate) fn task(task: &types::Task, networks: &Networks) -> Task {
+    Task::new(task, worker::container_id(task.id), networks)
+}
+
+/// Adds the nodes of a cluster network, and its services if requested.
+pub(crate) fn with_details(
+    mut network: Network,
+    details: &NetworkDetails,
+    is_verbose: bool,
+) -> Network {
+    let peers = details.peers.iter().map(|peer| Peer {
+        name: peer.name.clone(),
+        id: String::new(),
+        ip: peer
+            .data_path
+            .first()
+            .map_or_else(String::new, ToString::to_string),
+    });
+    network.peers = (!details.peers.is_empty()).then(|| peers.collect());
+    if !is_verbose {
+        return network;
+    }
+    let address = |address: Option<&IpNet>| {
+        address.map_or_else(String::new, |address| address.addr().to_string())
+    };
+    for service in &details.services {
+        let ports = service.ports.iter();
+        let tasks = service.tasks.iter().map(|task| ServiceTask {
+            name: format!("{}.{}", task.name, task.id),
+            endpoint_id: task.id.to_string(),
+            endpoint_ip: address(task.addresses.first()),
+            info: [("Host IP".to_owned(), task.node_name.clone())].into(),
+        });
+        let service_on = network::Service {
+            vip: address(service.virtual_ips.first()),
+            ports: ports
+                .map(|port| {
+                    format!(
+                        "Target: {}, Publish: {}",
+                        port.target_port, port.published_port
+                    )
+                })
+                .collect(),
+            local_lb_index: 0,
+            tasks: tasks.collect(),
+        };
+        network.services.insert(service.name.clone(), service_on);
+    }
+    network
+}

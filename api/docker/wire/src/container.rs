@@ -1,0 +1,300 @@
+//! The request that creates a container.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+use types::container_spec::{DOMAIN_NAME, DnsConfig, Healthcheck, Mount, MountKind, plain_path};
+use types::local::{LocalSpec, NetworkEndpoint, NetworkMode};
+use types::{ContainerSpec, Labels, TaskSpec};
+
+use crate::Error;
+use crate::host_config::{HostConfig, each};
+use crate::network::EndpointSettings;
+
+/// A command, which clients send as a list or as one text.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged, expecting = "it must be a text or a list of texts")]
+pub enum Words {
+    One(String),
+    Many(Vec<String>),
+}
+
+impl Words {
+    pub fn into_list(self) -> Vec<String> {
+        match self {
+            Self::One(word) => vec![word],
+            Self::Many(words) => words,
+        }
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NewContainer {
+    hostname: String,
+    domainname: String,
+    user: String,
+    exposed_ports: BTreeMap<String, IgnoredAny>,
+    pub tty: bool,
+    open_stdin: bool,
+    env: Vec<String>,
+    cmd: Option<Words>,
+    healthcheck: Option<Healthcheck>,
+    image: String,
+    volumes: BTreeMap<String, IgnoredAny>,
+    working_dir: String,
+    entrypoint: Option<Words>,
+    network_disabled: bool,
+    mac_address: String,
+    labels: Labels,
+    stop_signal: String,
+    /// In seconds; -1 waits forever.
+    stop_timeout: Option<i64>,
+    pub host_config: HostConfig,
+    networking_config: NetworkingConfig,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct NetworkingConfig {
+    endpoints_config: BTreeMap<String, EndpointSettings>,
+}
+
+impl NewContainer {
+    /// Whether the command of the image runs without its entrypoint, which a spec cannot express.
+    pub fn only_clears_entrypoint(&self) -> bool {
+        let is_empty = |words: &Words| matches!(words, Words::Many(words) if words.is_empty());
+        self.entrypoint.as_ref().is_some_and(is_empty) && self.cmd.as_ref().is_none_or(is_empty)
+    }
+
+    /// Converts the request. The caller validates health check and resources.
+    pub fn into_spec(mut self) -> Result<LocalSpec, Error> {
+        let exposed = each(
+            "ExposedPorts",
+            self.exposed_ports.keys(),
+            syntax::port::exposed,
+        )?;
+        let (network_mode, networks) = self.networks()?;
+        let host = &self.host_config;
+        host.check()?;
+        let endpoints = self.networking_config.endpoints_config.values();
+        let links = endpoints
+            .flat_map(|settings| &settings.links)
+            .chain(&host.links);
+        let links: BTreeSet<String> = links.cloned().collect();
+        let mut task = TaskSpec {
+            log_driver: host.log_driver()?,
+            ..TaskSpec::default()
+        };
+        host.apply_resources(&mut task.resources)?;
+        let mut spec = LocalSpec {
+            task: Arc::default(),
+            network_mode,
+            networks,
+            ports: vec![],
+            port_ranges: vec![],
+            publish_all: host.publish_all_ports,
+            exposed_ports: exposed.concat(),
+            restart: host.restart()?.unwrap_or_default(),
+            auto_remove: host.auto_remove,
+            privileged: host.privileged,
+            pid_mode: HostConfig::mode("PidMode", &host.pid_mode)?,
+            ipc_mode: HostConfig::mode("IpcMode", &host.ipc_mode)?,
+            uts_mode: HostConfig::mode("UTSMode", &host.uts_mode)?,
+            volumes_from: host.volumes_from.clone(),
+            userns_mode: HostConfig::mode("UsernsMode", &host.userns_mode)?,
+            links: links.into_iter().collect(),
+            cgroup_parent: host.cgroup_parent.clone(),
+            storage_bytes: host.storage_bytes()?,
+            annotations: host.annotations.clone(),
+        };
+        host.publish(&mut spec)?;
+        if !self.domainname.is_empty() {
+            let sysctls = &mut self.host_config.sysctls;
+            sysctls
+                .entry(DOMAIN_NAME.to_owned())
+                .or_insert_with(|| self.domainname.clone());
+        }
+        task.container = self.into_container()?;
+        spec.task = Arc::new(task);
+        Ok(spec)
+    }
+
+    fn into_container(self) -> Result<ContainerSpec, Error> {
+        if self.image.is_empty() {
+            return Err(Error::field("Image", "it is required"));
+        }
+        let (mounts, host) = (self.mounts()?, self.host_config);
+        let (privileges, devices) = (host.privileges()?, host.all_devices()?);
+        let grace = self
+            .stop_timeout
+            .map(|seconds| syntax::duration::grace_period(&seconds.to_string()));
+        let container = ContainerSpec {
+            image: self.image.into(),
+            labels: self.labels,
+            command: match self.entrypoint.map(Words::into_list) {
+                Some(words) if words.is_empty() => vec![String::new()],
+                words => words.unwrap_or_default(),
+            },
+            args: self.cmd.map_or_else(Vec::new, Words::into_list),
+            hostname: self.hostname,
+            env: self.env,
+            dir: self.working_dir.into(),
+            user: self.user,
+            groups: host.group_add,
+            stop_signal: self.stop_signal.into(),
+            stop_grace_period: grace
+                .transpose()
+                .map_err(|problem| Error::field("StopTimeout", problem))?,
+            mounts,
+            read_only: host.readonly_rootfs,
+            capability_add: host.cap_add.into_iter().map(Into::into).collect(),
+            capability_drop: host.cap_drop.into_iter().map(Into::into).collect(),
+            privileges,
+            ulimits: host.ulimits.into_iter().map(Into::into).collect(),
+            healthcheck: self.healthcheck,
+            dns: DnsConfig {
+                nameservers: host.dns,
+                search: host.dns_search,
+                options: host.dns_options,
+            },
+            hosts: each(
+                "HostConfig.ExtraHosts",
+                &host.extra_hosts,
+                syntax::host::host,
+            )?,
+            init: host.init,
+            tty: self.tty,
+            open_stdin: self.open_stdin,
+            sysctls: host
+                .sysctls
+                .into_iter()
+                .map(|(name, value)| (name.into(), value))
+                .collect(),
+            oom_score_adj: host.oom_score_adj,
+            shm_size_bytes: host.shm_size,
+            devices,
+            device_cgroup_rules: host
+                .device_cgroup_rules
+                .into_iter()
+                .map(Into::into)
+                .collect(),
+            // Only services have these.
+            stop_delay: None,
+            secrets: vec![],
+            configs: vec![],
+        };
+        container.image.value().map_err(|problem| {
+            Error::field("Image", format!("invalid reference format: {problem}"))
+        })?;
+        Ok(container)
+    }
+
+    fn mounts(&self) -> Result<Vec<Mount>, Error> {
+        let mut mounts = self.host_config.all_mounts()?;
+        for target in self.volumes.keys() {
+            // Some clients name the targets of their other mounts here too.
+            if mounts
+                .iter()
+                .all(|mount| plain_path(&mount.target) != plain_path(target))
+            {
+                let mut mount = Mount {
+                    kind: MountKind::Volume,
+                    target: target.as_str().into(),
+                    ..Mount::default()
+                };
+                mount
+                    .volume
+                    .driver_config
+                    .name
+                    .clone_from(&self.host_config.volume_driver);
+                mounts.push(mount);
+            }
+        }
+        Ok(mounts)
+    }
+
+    /// The networks as `swarmctl` has them: a mode, or endpoints with the primary one first.
+    fn networks(&self) -> Result<(NetworkMode, Vec<NetworkEndpoint>), Error> {
+        let named = |network: &str| match network {
+            "" | "default" => NetworkMode::Bridge,
+            network => NetworkMode::new(network),
+        };
+        let given = if self.network_disabled {
+            "none"
+        } else {
+            &self.host_config.network_mode
+        };
+        let (is_chosen, mode) = (!matches!(given, "" | "default"), named(given));
+        let primary = NetworkEndpoint {
+            network: mode.to_string(),
+            ..NetworkEndpoint::default()
+        };
+        let mut networks = vec![];
+        for (network, settings) in &self.networking_config.endpoints_config {
+            networks.push(settings.clone().into_endpoint(named(network).to_string())?);
+        }
+        match networks
+            .iter()
+            .position(|endpoint| endpoint.network == primary.network)
+        {
+            Some(at) => networks[..=at].rotate_right(1),
+            None if is_chosen || networks.is_empty() => networks.insert(0, primary.clone()),
+            None => {}
+        }
+        if networks[0].mac_address.is_empty() {
+            networks[0].mac_address = self.mac_address.to_ascii_lowercase();
+        }
+        if mode.is_exclusive() || mode == NetworkMode::Bridge && networks == [primary.clone()] {
+            // The worker refuses all that remain.
+            networks.retain(|endpoint| *endpoint != primary);
+            return Ok((mode, networks));
+        }
+        Ok((NetworkMode::Listed, networks))
+    }
+
+    /// The settings in a request to commit a container, as instructions of a Dockerfile.
+    pub fn into_instructions(self) -> Vec<String> {
+        let quoted = |text: &str| {
+            let escaped = text
+                .replace('\\', "\\\\")
+                .replace('"', "\\\"")
+                .replace('$', "\\$");
+            format!("\"{escaped}\"")
+        };
+        let mut lines = vec![];
+        for (name, words) in [("ENTRYPOINT", self.entrypoint), ("CMD", self.cmd)] {
+            lines.extend(words.map(|words| format!("{name} {}", json!(words.into_list()))));
+        }
+        let env = self.env.iter().filter_map(|entry| entry.split_once('='));
+        lines.extend(env.map(|(name, value)| format!("ENV {name}={}", quoted(value))));
+        let labels = self.labels.iter();
+        lines.extend(
+            labels.map(|(name, value)| format!("LABEL {}={}", quoted(name), quoted(value))),
+        );
+        lines.extend(
+            self.exposed_ports
+                .keys()
+                .map(|port| format!("EXPOSE {port}")),
+        );
+        lines.extend(
+            self.volumes
+                .keys()
+                .map(|path| format!("VOLUME {}", json!([path]))),
+        );
+        let texts = [
+            ("USER", self.user),
+            ("WORKDIR", self.working_dir),
+            ("STOPSIGNAL", self.stop_signal),
+        ];
+        let texts = texts.into_iter().filter(|(_, value)| !value.is_empty());
+        lines.extend(texts.map(|(name, value)| format!("{name} {value}")));
+        lines
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,246 @@
+//! The settings of an existing container, as requested, because clients copy them when they replace it.
+
+use types::container_spec::{AppArmorMode, BindOptions, Mount, MountKind, Privileges, SeccompMode};
+use types::local::{IpcMode, LocalSpec, NetworkMode, PortRange, RestartCondition};
+use types::network::PublishedPort;
+use types::volume::{ANONYMOUS_LABEL, VolumeOptions};
+use types::{ContainerSpec, LogDriver, TaskSpec};
+
+use super::{HostConfig, LogConfig, PortBinding, RestartPolicy, Ulimit, port_key};
+use crate::texts;
+
+impl HostConfig {
+    /// The settings of a task that publishes these ports on its node, without its networks.
+    pub fn of_task(task: &TaskSpec, ports: &[PublishedPort]) -> Self {
+        let mut config = Self {
+            log_config: task.log_driver.clone().map(Into::into).unwrap_or_default(),
+            restart_policy: types::local::RestartPolicy::default().into(),
+            cgroupns_mode: "private".to_owned(),
+            ipc_mode: IpcMode::Private.to_string(),
+            ..Self::of_container(&task.container)
+        };
+        config.add_resources(&task.resources);
+        for port in ports {
+            let host_port = match port.published_port {
+                0 => String::new(),
+                number => number.to_string(),
+            };
+            config.add_binding(port, host_port);
+        }
+        config
+    }
+
+    fn of_container(spec: &ContainerSpec) -> Self {
+        let ContainerSpec {
+            groups,
+            mounts,
+            read_only,
+            capability_add,
+            capability_drop,
+            privileges,
+            ulimits,
+            dns,
+            hosts,
+            init,
+            sysctls,
+            oom_score_adj,
+            shm_size_bytes,
+            devices,
+            device_cgroup_rules,
+            // `Config` has these.
+            image: _,
+            labels: _,
+            command: _,
+            args: _,
+            hostname: _,
+            env: _,
+            dir: _,
+            user: _,
+            stop_signal: _,
+            stop_grace_period: _,
+            healthcheck: _,
+            tty: _,
+            open_stdin: _,
+            // Docker only shows these in services.
+            stop_delay: _,
+            secrets: _,
+            configs: _,
+        } = spec;
+        let hosts = hosts
+            .iter()
+            .map(|host| format!("{}:{}", host.name, host.address));
+        let sysctls = sysctls
+            .iter()
+            .map(|(name, value)| (name.to_string(), value.clone()));
+        Self {
+            binds: mounts.iter().filter_map(as_bind).collect(),
+            mounts: mounts
+                .iter()
+                .filter(|mount| is_listed(mount))
+                .map(Into::into)
+                .collect(),
+            cap_add: texts(capability_add),
+            cap_drop: texts(capability_drop),
+            dns: dns.nameservers.clone(),
+            dns_options: dns.options.clone(),
+            dns_search: dns.search.clone(),
+            extra_hosts: hosts.collect(),
+            group_add: groups.clone(),
+            oom_score_adj: *oom_score_adj,
+            readonly_rootfs: *read_only,
+            security_opt: security_options(privileges),
+            shm_size: *shm_size_bytes,
+            sysctls: sysctls.collect(),
+            devices: devices.clone(),
+            device_cgroup_rules: texts(device_cgroup_rules),
+            ulimits: ulimits.iter().map(Into::into).collect(),
+            init: *init,
+            ..Self::default()
+        }
+    }
+
+    /// Adds what only exists without a service.
+    pub(crate) fn add_local(&mut self, spec: &LocalSpec) {
+        let LocalSpec {
+            network_mode,
+            networks,
+            port_ranges,
+            publish_all,
+            restart,
+            auto_remove,
+            privileged,
+            pid_mode,
+            ipc_mode,
+            uts_mode,
+            volumes_from,
+            userns_mode,
+            links,
+            cgroup_parent,
+            storage_bytes,
+            annotations,
+            // Tasks have these too.
+            task: _,
+            ports: _,
+            // `Config` has them.
+            exposed_ports: _,
+        } = spec;
+        self.network_mode = match (network_mode, networks.first()) {
+            (NetworkMode::Listed, Some(first)) => first.network.clone(),
+            (NetworkMode::Listed, None) => NetworkMode::Bridge.to_string(),
+            (mode, _) => mode.to_string(),
+        };
+        for PortRange { port, last } in port_ranges {
+            self.add_binding(port, format!("{}-{last}", port.published_port));
+        }
+        self.publish_all_ports = *publish_all;
+        self.restart_policy = (*restart).into();
+        self.auto_remove = *auto_remove;
+        self.privileged = *privileged;
+        self.pid_mode = pid_mode.to_string();
+        if *ipc_mode != IpcMode::Unset {
+            self.ipc_mode = ipc_mode.to_string();
+        }
+        self.uts_mode = uts_mode.to_string();
+        self.userns_mode = userns_mode.to_string();
+        self.volumes_from.clone_from(volumes_from);
+        self.links.clone_from(links);
+        self.cgroup_parent.clone_from(cgroup_parent);
+        self.annotations.clone_from(annotations);
+        if *storage_bytes > 0 {
+            self.storage_opt
+                .insert("size".to_owned(), storage_bytes.to_string());
+        }
+    }
+
+    fn add_binding(&mut self, port: &PublishedPort, host_port: String) {
+        let host_ip = port.host_ip.map_or_else(String::new, |ip| ip.to_string());
+        let bindings = self.port_bindings.entry(port_key(port)).or_default();
+        bindings
+            .get_or_insert_default()
+            .push(PortBinding { host_ip, host_port });
+    }
+}
+
+impl From<LogDriver> for LogConfig {
+    fn from(LogDriver { name, options }: LogDriver) -> Self {
+        Self {
+            driver: name,
+            options,
+        }
+    }
+}
+
+impl From<types::local::RestartPolicy> for RestartPolicy {
+    fn from(policy: types::local::RestartPolicy) -> Self {
+        let name = match policy.condition {
+            RestartCondition::No => "no",
+            RestartCondition::OnFailure => "on-failure",
+            RestartCondition::Always => "always",
+            RestartCondition::UnlessStopped => "unless-stopped",
+        };
+        Self {
+            name: name.to_owned(),
+            maximum_retry_count: policy.max_retries,
+        }
+    }
+}
+
+impl From<&types::container_spec::Ulimit> for Ulimit {
+    fn from(ulimit: &types::container_spec::Ulimit) -> Self {
+        Self {
+            name: ulimit.name.to_string(),
+            hard: ulimit.hard,
+            soft: ulimit.soft,
+        }
+    }
+}
+
+/// Whether neither `Binds` nor the `Volumes` of `Config` have a mount.
+fn is_listed(mount: &Mount) -> bool {
+    as_bind(mount).is_none() && !mount.volume.labels.contains_key(ANONYMOUS_LABEL)
+}
+
+/// A mount as `SOURCE:TARGET[:ro]`, if it has no other options.
+fn as_bind(mount: &Mount) -> Option<String> {
+    let created = BindOptions {
+        create_mountpoint: true,
+        ..BindOptions::default()
+    };
+    let is_plain = match mount.kind {
+        MountKind::Bind => mount.bind == created,
+        MountKind::Volume => !mount.source.is_empty() && mount.volume == VolumeOptions::default(),
+        MountKind::Tmpfs | MountKind::Image => false,
+    };
+    let mode = if mount.read_only { ":ro" } else { "" };
+    is_plain.then(|| format!("{}:{}{mode}", mount.source, mount.target))
+}
+
+fn security_options(privileges: &Privileges) -> Vec<String> {
+    let (seccomp, label) = (&privileges.seccomp, &privileges.selinux);
+    let options = [
+        (privileges.no_new_privileges, "no-new-privileges", ""),
+        (
+            seccomp.mode == SeccompMode::Unconfined,
+            "seccomp=unconfined",
+            "",
+        ),
+        (
+            seccomp.mode == SeccompMode::Custom,
+            "seccomp=",
+            &*seccomp.profile,
+        ),
+        (
+            privileges.apparmor.mode == AppArmorMode::Disabled,
+            "apparmor=unconfined",
+            "",
+        ),
+        (label.disable, "label=disable", ""),
+        (!label.user.is_empty(), "label=user:", &label.user),
+        (!label.role.is_empty(), "label=role:", &label.role),
+        (!label.kind.is_empty(), "label=type:", &label.kind),
+        (!label.level.is_empty(), "label=level:", &label.level),
+    ];
+    let set = options.into_iter().filter(|(is_set, ..)| *is_set);
+    set.map(|(_, name, value)| format!("{name}{value}"))
+        .collect()
+}

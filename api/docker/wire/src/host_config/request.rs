@@ -1,0 +1,214 @@
+//! The values of a spec that the fields of a request stand for.
+
+use std::str::FromStr;
+
+use syntax::security::security_option;
+use types::LogDriver;
+use types::container_spec::{
+    self, Device, MASKED_PATHS, Mount, MountKind, Privileges, READONLY_PATHS,
+};
+use types::local::{LocalSpec, ModeError};
+
+use super::{DeviceRequest, HostConfig, LogConfig, PortBinding, Ulimit};
+use crate::Error;
+
+/// Parses each text of a field.
+pub(crate) fn each<T>(
+    field: &str,
+    texts: impl IntoIterator<Item = impl AsRef<str>>,
+    parse: impl Fn(&str) -> Result<T, String>,
+) -> Result<Vec<T>, Error> {
+    let parsed = texts.into_iter().map(|text| {
+        let text = text.as_ref();
+        // A seccomp profile is too long for a message.
+        let shown = types::container_request::shortened(text.to_owned());
+        parse(text).map_err(|problem| Error::field(field, format!("{shown:?}: {problem}")))
+    });
+    parsed.collect()
+}
+
+impl HostConfig {
+    /// Parses the mode of a namespace.
+    pub(crate) fn mode<T: FromStr<Err = ModeError>>(field: &str, text: &str) -> Result<T, Error> {
+        text.parse().map_err(|error| {
+            Error::field(
+                &format!("HostConfig.{field}"),
+                format!("{text:?} is not supported: {error}"),
+            )
+        })
+    }
+
+    /// Checks the fields that a spec does not have, because they can only have one meaning.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        for (field, value, allowed) in [
+            ("CgroupnsMode", &self.cgroupns_mode, &["private"][..]),
+            ("Runtime", &self.runtime, &["runc", "io.containerd.runc.v2"]),
+            ("Isolation", &self.isolation, &["default"]),
+        ] {
+            if !(value.is_empty() || allowed.contains(&value.as_str())) {
+                let problem = format!("{value:?} is not supported: use {}", allowed.join(" or "));
+                return Err(Error::field(&format!("HostConfig.{field}"), problem));
+            }
+        }
+        for (field, given, own) in [
+            (
+                "HostConfig.MaskedPaths",
+                &self.masked_paths,
+                &MASKED_PATHS[..],
+            ),
+            (
+                "HostConfig.ReadonlyPaths",
+                &self.readonly_paths,
+                &READONLY_PATHS,
+            ),
+        ] {
+            // Clients that copy a container send the defaults. As in Docker, privileged ones have none.
+            if !self.privileged && given.as_ref().is_some_and(|given| given != own) {
+                let problem =
+                    "not supported: only privileged containers have other paths than the default";
+                return Err(Error::field(field, problem));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn publish(&self, spec: &mut LocalSpec) -> Result<(), Error> {
+        let any = [PortBinding::default()];
+        let texts = self.port_bindings.iter().flat_map(|(target, bindings)| {
+            let bindings = bindings.as_deref().filter(|bindings| !bindings.is_empty());
+            bindings
+                .unwrap_or(&any)
+                .iter()
+                .map(move |binding| binding.text(target))
+        });
+        for ports in each("HostConfig.PortBindings", texts, syntax::port::ports)? {
+            spec.publish(ports);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn storage_bytes(&self) -> Result<u64, Error> {
+        let options = self
+            .storage_opt
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"));
+        let sizes = each("HostConfig.StorageOpt", options, syntax::storage_size)?;
+        Ok(sizes.first().copied().unwrap_or_default())
+    }
+
+    pub(crate) fn log_driver(&self) -> Result<Option<LogDriver>, Error> {
+        let LogConfig { driver, options } = self.log_config.clone();
+        let name = match (driver.is_empty(), options.is_empty()) {
+            (true, true) => return Ok(None),
+            (true, false) => LogDriver::default().name,
+            (false, _) => driver,
+        };
+        let driver = LogDriver { name, options };
+        driver.parse().map_err(|error| {
+            Error::field(
+                "HostConfig.LogConfig",
+                format!("{}: {}", error.field, error.problem),
+            )
+        })?;
+        Ok(Some(driver))
+    }
+
+    pub(crate) fn all_mounts(&self) -> Result<Vec<Mount>, Error> {
+        let mut mounts = each("HostConfig.Binds", &self.binds, |text| {
+            bind(text, &self.volume_driver)
+        })?;
+        let tmpfs = self
+            .tmpfs
+            .iter()
+            .map(|(path, options)| format!("{path}:{options}"));
+        mounts.extend(each("HostConfig.Tmpfs", tmpfs, syntax::tmpfs::tmpfs)?);
+        for (index, mount) in self.mounts.iter().enumerate() {
+            mounts.push(
+                mount
+                    .clone()
+                    .into_stored(&format!("HostConfig.Mounts[{index}]"))?,
+            );
+        }
+        Ok(mounts)
+    }
+
+    pub(crate) fn privileges(&self) -> Result<Privileges, Error> {
+        let mut privileges = Privileges::default();
+        // Clients send the profile instead of the name of its file.
+        let option = |text: &str| security_option(text, |profile| Ok(profile.to_owned()));
+        for option in each("HostConfig.SecurityOpt", &self.security_opt, option)? {
+            option.apply(&mut privileges);
+        }
+        Ok(privileges)
+    }
+
+    pub(crate) fn all_devices(&self) -> Result<Vec<Device>, Error> {
+        let mut devices = self.devices.clone();
+        for request in &self.device_requests {
+            let invalid = |problem| Error::field("HostConfig.DeviceRequests", problem);
+            devices.extend(request.devices().map_err(invalid)?);
+        }
+        Ok(devices)
+    }
+}
+
+impl From<Ulimit> for container_spec::Ulimit {
+    fn from(Ulimit { name, hard, soft }: Ulimit) -> Self {
+        Self {
+            name: name.into(),
+            soft,
+            hard,
+        }
+    }
+}
+
+/// Parses `SOURCE:TARGET[:OPTIONS]`.
+fn bind(text: &str, volume_driver: &str) -> Result<Mount, String> {
+    // The directory of the daemon means nothing to a client.
+    if text.starts_with('.') {
+        return Err("the source must be an absolute path or the name of a volume".to_owned());
+    }
+    let mut mount = syntax::volume::volume(text)?;
+    match mount.kind {
+        MountKind::Bind => mount.bind.create_mountpoint = true,
+        _ => volume_driver.clone_into(&mut mount.volume.driver_config.name),
+    }
+    Ok(mount)
+}
+
+impl PortBinding {
+    /// The binding as in `--publish`.
+    fn text(&self, target: &str) -> String {
+        let port = if self.host_port == "0" {
+            ""
+        } else {
+            &self.host_port
+        };
+        match (self.host_ip.as_str(), port) {
+            ("", "") => target.to_owned(),
+            ("", port) => format!("{port}:{target}"),
+            (ip, port) if ip.contains(':') => format!("[{ip}]:{port}:{target}"),
+            (ip, port) => format!("{ip}:{port}:{target}"),
+        }
+    }
+}
+
+impl DeviceRequest {
+    fn devices(&self) -> Result<Vec<Device>, String> {
+        match (self.driver.as_str(), self.count) {
+            ("cdi", _) => self
+                .ids
+                .iter()
+                .map(|name| syntax::device::device(name))
+                .collect(),
+            ("" | "nvidia", _) if !self.ids.is_empty() => {
+                syntax::device::gpus(&format!("device={}", self.ids.join(",")))
+            }
+            ("" | "nvidia", -1) => syntax::device::gpus("all"),
+            ("" | "nvidia", count) => syntax::device::gpus(&count.to_string()),
+            (driver, _) => Err(format!(
+                "the driver {driver:?} is not supported: use nvidia or cdi"
+            )),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Structs with the fields of Docker's API, one module for each kind of object, and their conversions to and
+//! from domain types. No I/O: the daemon and `swarmctl` both use them.
+//!
+//! Types of the crate `types` are used where their JSON form is that of Docker. Read JSON with [`json`], which
+//! accepts what Docker accepts.
+
+pub mod container;
+mod container_resources;
+mod container_spec;
+pub mod content;
+pub mod exec;
+pub mod health;
+pub mod host_config;
+pub mod inspect;
+pub mod json;
+mod mount;
+pub mod network;
+pub mod node;
+pub mod service;
+pub mod swarm;
+pub mod system;
+pub mod task;
+pub mod task_spec;
+pub mod volume;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use types::Timestamp;
+
+/// Docker's form of a time that is not set.
+const NEVER: &str = "0001-01-01T00:00:00Z";
+
+/// A request cannot be converted.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("{0}")]
+    Invalid(String),
+    /// It refers to something that cannot exist.
+    #[error("{0}")]
+    NotFound(String),
+}
+
+impl Error {
+    fn invalid(message: impl Into<String>) -> Self {
+        Self::Invalid(message.into())
+    }
+
+    /// A field has an invalid value.
+    fn field(field: &str, problem: impl std::fmt::Display) -> Self {
+        Self::Invalid(format!("{field}: {problem}"))
+    }
+}
+
+/// Go's `struct{}`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+pub struct Empty {}
+
+/// Whether a field can be left out.
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// A time, also one that is not set.
+pub fn time<S: Serializer>(at: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
+    if at.is_set() {
+        serializer.collect_str(at)
+    } else {
+        serializer.serialize_str(NEVER)
+    }
+}
+
+/// The reverse of [`time`].
+fn read_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
+    match String::deserialize(deserializer)?.as_str() {
+        NEVER => Ok(Timestamp::default()),
+        text => text.parse().map_err(serde::de::Error::custom),
+    }
+}
+
+/// An empty list as `null`.
+pub fn null_if_empty<T: Serialize, S: Serializer>(
+    list: &[T],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    if list.is_empty() {
+        serializer.serialize_none()
+    } else {
+        serializer.collect_seq(list)
+    }
+}
+
+/// `None` for a value without settings.
+fn some<T: Default + PartialEq>(value: T) -> Option<T> {
+    (!is_default(&value)).then_some(value)
+}
+
+fn texts(values: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
+    values.into_iter().map(|value| value.to_string()).collect()
+}
+
+/// Keeps a setting that Docker's clients do not know, because their updates never contain it.
+fn keep<T: Default + PartialEq>(new: &mut T, stored: T) {
+    if is_default(new) {
+        *new = stored;
+    }
+}

@@ -1,0 +1,77 @@
+//! The settings that a container requests on a network.
+
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use types::Labels;
+use types::local::NetworkEndpoint;
+
+use crate::{Error, is_default};
+
+/// Settings of a container on a network, in requests.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct EndpointSettings {
+    #[serde(rename = "IPAMConfig")]
+    ipam: Option<EndpointIpam>,
+    pub links: Vec<String>,
+    aliases: Vec<String>,
+    mac_address: String,
+    driver_opts: Labels,
+    gw_priority: i64,
+}
+
+/// The addresses that a container has requested.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EndpointIpam {
+    #[serde(rename = "IPv4Address", skip_serializing_if = "is_default")]
+    ipv4_address: Option<IpAddr>,
+    #[serde(rename = "IPv6Address", skip_serializing_if = "is_default")]
+    ipv6_address: Option<IpAddr>,
+    #[serde(rename = "LinkLocalIPs", skip_serializing_if = "is_default")]
+    link_local_ips: Vec<IpAddr>,
+}
+
+impl From<&NetworkEndpoint> for EndpointIpam {
+    fn from(endpoint: &NetworkEndpoint) -> Self {
+        Self {
+            ipv4_address: endpoint.ips.iter().copied().find(IpAddr::is_ipv4),
+            ipv6_address: endpoint.ips.iter().copied().find(IpAddr::is_ipv6),
+            link_local_ips: endpoint.link_local_ips.clone(),
+        }
+    }
+}
+
+impl EndpointSettings {
+    pub fn into_endpoint(self, network: String) -> Result<NetworkEndpoint, Error> {
+        let ipam = self.ipam.unwrap_or_default();
+        for (field, is_set, reason) in [
+            (
+                "DriverOpts",
+                !self.driver_opts.is_empty(),
+                "set options when you create the network",
+            ),
+            (
+                "GwPriority",
+                self.gw_priority != 0,
+                "the default gateway is that of the first network",
+            ),
+        ] {
+            if is_set {
+                return Err(Error::field(field, format!("not supported: {reason}")));
+            }
+        }
+        Ok(NetworkEndpoint {
+            network,
+            aliases: self.aliases,
+            ips: ipam
+                .ipv4_address
+                .into_iter()
+                .chain(ipam.ipv6_address)
+                .collect(),
+            mac_address: self.mac_address.to_ascii_lowercase(),
+            link_local_ips: ipam.link_local_ips,
+        })
+    }
+}

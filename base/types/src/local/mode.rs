@@ -1,0 +1,243 @@
+//! The namespaces of a local container: its own, those of the node, or those of another container.
+//!
+//! Flags, compose files, Docker's API, messages and stored containers all have the same texts.
+
+use std::convert::Infallible;
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// Prefix of the modes that select another container, by name or ID.
+const CONTAINER: &str = "container:";
+
+/// The network namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum NetworkMode {
+    /// The networks in [`LocalSpec::networks`](super::LocalSpec), or the default bridge without any.
+    #[default]
+    Listed,
+    Bridge,
+    Host,
+    None,
+    Container(String),
+    /// The first network, by name or ID.
+    Named(String),
+}
+
+/// The process namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum PidMode {
+    #[default]
+    Own,
+    Host,
+    Container(String),
+}
+
+/// The namespace of shared memory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum IpcMode {
+    /// A new container becomes private. Those of earlier versions have this mode, and are shareable.
+    #[default]
+    Unset,
+    /// Its own, which no other container can join.
+    Private,
+    Shareable,
+    Host,
+    Container(String),
+}
+
+/// The namespace of the hostname, or that of users, which no containers share with each other.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HostMode {
+    /// Its own hostname, or the users of the node's other containers.
+    #[default]
+    Isolated,
+    Host,
+}
+
+/// A text is not a mode.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it must be {0}")]
+pub struct ModeError(&'static str);
+
+impl NetworkMode {
+    /// The mode for the name of a network, or for `host`, `none` or `container:KEY`.
+    pub fn new(text: &str) -> Self {
+        match text {
+            "" => Self::Listed,
+            "bridge" => Self::Bridge,
+            "host" => Self::Host,
+            "none" => Self::None,
+            text => match text.strip_prefix(CONTAINER) {
+                Some(key) => Self::Container(key.to_owned()),
+                None => Self::Named(text.to_owned()),
+            },
+        }
+    }
+
+    /// Whether the container can have no other network.
+    pub fn is_exclusive(&self) -> bool {
+        matches!(self, Self::Host | Self::None | Self::Container(_))
+    }
+}
+
+/// The key in `container:KEY`.
+fn container(text: &str) -> Option<String> {
+    let key = text.strip_prefix(CONTAINER)?;
+    (!key.is_empty()).then(|| key.to_owned())
+}
+
+impl FromStr for NetworkMode {
+    type Err = Infallible;
+
+    fn from_str(text: &str) -> Result<Self, Infallible> {
+        Ok(Self::new(text))
+    }
+}
+
+impl FromStr for PidMode {
+    type Err = ModeError;
+
+    fn from_str(text: &str) -> Result<Self, ModeError> {
+        match text {
+            "" => Ok(Self::Own),
+            "host" => Ok(Self::Host),
+            text => container(text)
+                .map(Self::Container)
+                .ok_or(ModeError("host or container:CONTAINER")),
+        }
+    }
+}
+
+impl FromStr for IpcMode {
+    type Err = ModeError;
+
+    fn from_str(text: &str) -> Result<Self, ModeError> {
+        match text {
+            "" => Ok(Self::Unset),
+            "private" => Ok(Self::Private),
+            "shareable" => Ok(Self::Shareable),
+            "host" => Ok(Self::Host),
+            text => container(text)
+                .map(Self::Container)
+                .ok_or(ModeError("private, shareable, host or container:CONTAINER")),
+        }
+    }
+}
+
+impl FromStr for HostMode {
+    type Err = ModeError;
+
+    fn from_str(text: &str) -> Result<Self, ModeError> {
+        match text {
+            "" => Ok(Self::Isolated),
+            "host" => Ok(Self::Host),
+            _ => Err(ModeError("host")),
+        }
+    }
+}
+
+impl fmt::Display for NetworkMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Listed => Ok(()),
+            Self::Bridge => f.write_str("bridge"),
+            Self::Host => f.write_str("host"),
+            Self::None => f.write_str("none"),
+            Self::Container(key) => write!(f, "{CONTAINER}{key}"),
+            Self::Named(network) => f.write_str(network),
+        }
+    }
+}
+
+impl fmt::Display for PidMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Own => Ok(()),
+            Self::Host => f.write_str("host"),
+            Self::Container(key) => write!(f, "{CONTAINER}{key}"),
+        }
+    }
+}
+
+impl fmt::Display for IpcMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unset => Ok(()),
+            Self::Private => f.write_str("private"),
+            Self::Shareable => f.write_str("shareable"),
+            Self::Host => f.write_str("host"),
+            Self::Container(key) => write!(f, "{CONTAINER}{key}"),
+        }
+    }
+}
+
+impl fmt::Display for HostMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Isolated => Ok(()),
+            Self::Host => f.write_str("host"),
+        }
+    }
+}
+
+/// Stores modes as their texts. A container must open whatever another version has stored, so an
+/// unknown text selects the default.
+macro_rules! stored_as_text {
+    ($($mode:ty),+) => {$(
+        impl Serialize for $mode {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $mode {
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                String::deserialize(deserializer).map(|text| text.parse().unwrap_or_default())
+            }
+        }
+    )+};
+}
+stored_as_text!(NetworkMode, PidMode, IpcMode, HostMode);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::local::LocalSpec;
+
+    #[test]
+    fn modes_are_stored_as_their_texts() {
+        let shared = "container:db";
+        for (field, texts) in [
+            (
+                "network_mode",
+                &["", "bridge", "default", "host", "none", shared, "front"][..],
+            ),
+            ("pid_mode", &["", "host", shared]),
+            ("ipc_mode", &["", "private", "shareable", "host", shared]),
+            ("uts_mode", &["", "host"]),
+            ("userns_mode", &["", "host"]),
+        ] {
+            for text in texts {
+                let spec: LocalSpec = serde_json::from_value(json!({field: text})).unwrap();
+                assert_eq!(json!(spec)[field], *text, "{field}");
+            }
+        }
+    }
+
+    #[test]
+    fn unknown_stored_mode_is_the_default() {
+        let spec: LocalSpec = serde_json::from_value(json!({"ipc_mode": "none"})).unwrap();
+        assert_eq!(spec.ipc_mode, IpcMode::Unset);
+    }
+
+    #[test]
+    fn errors_name_the_valid_modes() {
+        let error = "container:".parse::<PidMode>().unwrap_err();
+        assert_eq!(error.to_string(), "it must be host or container:CONTAINER");
+        assert!("none".parse::<IpcMode>().is_err() && "private".parse::<HostMode>().is_err());
+    }
+}

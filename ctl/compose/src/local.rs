@@ -1,0 +1,159 @@
+//! The keys of a service that only containers of a single node have.
+
+use std::fmt::Display;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use types::local::{
+    HostMode, IpcMode, LocalSpec, NetworkEndpoint, NetworkMode, PidMode, RestartPolicy,
+};
+
+use crate::fields::{Fields, Item};
+use crate::ports;
+use crate::source::Dialect;
+
+/// Settings of a local container, in addition to those of the task.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Local {
+    /// Without its task and the networks of the project. `links` and `volumes_from` name services.
+    pub(crate) spec: LocalSpec,
+    /// The services whose namespaces it joins, instead of the modes of the spec.
+    pub(crate) network_of: Option<String>,
+    pub(crate) pid_of: Option<String>,
+    pub(crate) ipc_of: Option<String>,
+    /// Links to containers outside of the project.
+    pub(crate) external_links: Vec<String>,
+    /// Driver of the volumes without a name; can be empty.
+    pub(crate) volume_driver: String,
+}
+
+impl Local {
+    /// Whether it has the networks of the project.
+    pub(crate) fn has_networks(&self) -> bool {
+        let mode = &self.spec.network_mode;
+        let is_default = matches!(mode, NetworkMode::Named(name) if name == "default");
+        self.network_of.is_none() && (*mode == NetworkMode::Listed || is_default)
+    }
+
+    /// Sets the MAC address on the network that the mode names.
+    pub(crate) fn set_mac_address(&mut self, mac_address: String) {
+        let mode = &mut self.spec.network_mode;
+        if matches!(mode, NetworkMode::Bridge | NetworkMode::Named(_)) {
+            self.spec.networks.push(NetworkEndpoint {
+                network: std::mem::take(mode).to_string(),
+                mac_address,
+                ..NetworkEndpoint::default()
+            });
+        }
+    }
+}
+
+pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
+    let exposed = fields.items("expose");
+    let exposed = exposed
+        .iter()
+        .filter_map(|item| item.parse(syntax::port::exposed));
+    let exposed_ports = exposed.flatten().collect();
+    let (network_mode, network_of) = shared(fields, "network_mode");
+    if fields.item.context.input.dialect == Dialect::Stack {
+        return of_stack(fields, network_mode);
+    }
+    let (pid_mode, pid_of) = shared::<PidMode>(fields, "pid");
+    let (ipc_mode, ipc_of) = shared(fields, "ipc");
+    let (ports, port_ranges) = ports::of_node(fields);
+    let driver = fields
+        .requested("volume_driver")
+        .and_then(|item| item.text());
+    let spec = LocalSpec {
+        task: Arc::default(),
+        network_mode,
+        networks: vec![],
+        ports,
+        port_ranges,
+        exposed_ports,
+        restart,
+        privileged: fields.flag("privileged").unwrap_or_default(),
+        pid_mode,
+        // The default has no text, so that naming it does not replace the container.
+        ipc_mode: match ipc_mode {
+            IpcMode::Private => IpcMode::Unset,
+            mode => mode,
+        },
+        uts_mode: fields.parse("uts", str::parse).unwrap_or_default(),
+        volumes_from: fields.texts("volumes_from"),
+        userns_mode: userns_mode(fields),
+        links: fields.texts("links"),
+        cgroup_parent: fields.text("cgroup_parent"),
+        storage_bytes: storage_bytes(fields),
+        annotations: fields.labels("annotations"),
+        // Compose files have no keys for these.
+        publish_all: false,
+        auto_remove: false,
+    };
+    Local {
+        spec,
+        network_of,
+        pid_of,
+        ipc_of,
+        external_links: fields.texts("external_links"),
+        volume_driver: driver
+            .filter(|name| *name != "local")
+            .unwrap_or_default()
+            .to_owned(),
+    }
+}
+
+/// What a stack reads of these keys. `unsupported` reports the others, and other network modes: if the
+/// user ignores that, the service is on its networks.
+fn of_stack(fields: &mut Fields, network_mode: NetworkMode) -> Local {
+    let mut local = Local::default();
+    if matches!(
+        network_mode,
+        NetworkMode::Host | NetworkMode::Bridge | NetworkMode::None
+    ) {
+        local.spec.network_mode = network_mode;
+    }
+    local.spec.links = fields.texts("links");
+    local.spec.volumes_from = fields.texts("volumes_from");
+    local
+}
+
+/// Reads the mode of a namespace, or the name in `service:NAME`.
+fn shared<T>(fields: &mut Fields, key: &'static str) -> (T, Option<String>)
+where
+    T: Default + FromStr<Err: Display>,
+{
+    let parsed = fields.parse(key, |text| match text.strip_prefix("service:") {
+        Some(service) => Ok((T::default(), Some(service.to_owned()))),
+        None => match text.parse() {
+            Ok(mode) => Ok((mode, None)),
+            Err(error) => Err(format!("{error}, or service:SERVICE")),
+        },
+    });
+    parsed.unwrap_or_default()
+}
+
+fn userns_mode(fields: &mut Fields) -> HostMode {
+    let Some(item) = fields.requested("userns_mode") else {
+        return HostMode::default();
+    };
+    item.text()
+        .unwrap_or_default()
+        .parse()
+        .unwrap_or_else(|error| {
+            item.unsupported(format_args!(
+                "user namespaces are a setting of the node: {error}"
+            ));
+            HostMode::default()
+        })
+}
+
+fn storage_bytes(fields: &mut Fields) -> u64 {
+    let options = fields.requested("storage_opt");
+    let Some(mut options) = options.as_ref().and_then(Item::fields) else {
+        return 0;
+    };
+    let size = options.bytes("size");
+    options.finish();
+    size.unwrap_or_default()
+}

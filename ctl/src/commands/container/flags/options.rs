@@ -1,0 +1,218 @@
+//! Tests that every front end has the same meaning for each option of a container.
+
+mod table;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use compose::{Dialect, Input, Project, Source};
+use docker_wire::container::NewContainer;
+use docker_wire::host_config::HostConfig;
+use docker_wire::inspect::{Config, ContainerDocument};
+use docker_wire::json::convert;
+use serde_json::{Value, json};
+use types::local::{IpcMode, LocalSpec, NetworkMode};
+
+use super::tests::try_spec;
+use table::{NO_KEY, OF_SERVICES, OPTIONS};
+
+/// The image of all rows, unless they name one.
+const IMAGE: &str = "web:1";
+
+/// A compose file with one service.
+struct File(String);
+
+impl Source for File {
+    fn read(&self, path: &Path, _: usize) -> io::Result<Vec<u8>> {
+        match path.to_str() {
+            Some("/app/compose.yaml") => Ok(self.0.clone().into_bytes()),
+            Some("/app/seccomp.json") => Ok(include_bytes!("options/seccomp.json").to_vec()),
+            _ => Err(io::ErrorKind::NotFound.into()),
+        }
+    }
+
+    fn variable(&self, _: &str) -> Option<String> {
+        None
+    }
+}
+
+fn project(keys: &str, dialect: Dialect) -> Result<Project, compose::Errors> {
+    // `run` has the default bridge, not a network of the project.
+    let mode = if keys.contains("network") {
+        ""
+    } else {
+        "network_mode: bridge, "
+    };
+    let file = format!(
+        "services: {{app: {{image: '{IMAGE}', {mode}{keys}}}}}\n\
+         networks: {{front: {{external: true}}}}\n\
+         volumes: {{data: {{external: true}}}}\n"
+    );
+    let input = Input {
+        files: vec!["compose.yaml".to_owned()],
+        directory: "/app".into(),
+        dialect,
+        ..Input::default()
+    };
+    compose::load(&input, &File(file))
+}
+
+fn of_flags(flags: &str) -> LocalSpec {
+    let image = if flags.contains(IMAGE) { "" } else { IMAGE };
+    let parsed = try_spec(&format!("{flags} {image}"));
+    with_defaults(parsed.unwrap_or_else(|error| panic!("{flags}: {error}")).0)
+}
+
+/// The container without the labels and the alias that compose adds.
+fn of_compose(keys: &str) -> LocalSpec {
+    let project =
+        project(keys, Dialect::Compose).unwrap_or_else(|errors| panic!("{keys}: {errors}"));
+    let mut spec = project.container(&project.services[0], 1).spec;
+    let labels = &mut Arc::make_mut(&mut spec.task).container.labels;
+    labels.retain(|name, _| !name.starts_with("com.docker.compose."));
+    for endpoint in &mut spec.networks {
+        endpoint.aliases.retain(|alias| alias != "app");
+    }
+    with_defaults(spec)
+}
+
+fn of_request(mut body: Value) -> LocalSpec {
+    body["Image"] = IMAGE.into();
+    let request = convert::<NewContainer>(body.clone()).map_err(|error| error.to_string());
+    let spec = request.and_then(|request| request.into_spec().map_err(|error| error.to_string()));
+    with_defaults(spec.unwrap_or_else(|error| panic!("{body}: {error}")))
+}
+
+/// Removes the difference between a default and its value, which descriptions show.
+fn with_defaults(mut spec: LocalSpec) -> LocalSpec {
+    if spec.ipc_mode == IpcMode::Private {
+        spec.ipc_mode = IpcMode::Unset;
+    }
+    let resources = &mut Arc::make_mut(&mut spec.task).resources;
+    let memory = resources.limits.memory_bytes.cast_signed();
+    resources.swap_bytes.take_if(|swap| *swap == memory);
+    spec
+}
+
+/// The request of a client that copies a container from its description.
+fn copy(spec: &LocalSpec) -> Value {
+    let mut document = ContainerDocument {
+        config: Config::from(&spec.task.container),
+        host_config: HostConfig::of_task(&spec.task, &spec.ports),
+        ..ContainerDocument::default()
+    };
+    document.add_local(spec);
+    // `swarmctl` must be able to read it too.
+    convert::<ContainerDocument>(json!(document)).unwrap();
+    let mut body = json!(document.config);
+    body["HostConfig"] = json!(document.host_config);
+    body["NetworkingConfig"] = json!({"EndpointsConfig": document.network_settings.networks});
+    body
+}
+
+/// Each value in a spec, as `path.of.field: value`. Unlike JSON, the debug output omits no field.
+fn values(spec: &LocalSpec) -> BTreeSet<String> {
+    let (mut path, mut values) = (vec![], BTreeSet::new());
+    for line in format!("{spec:#?}").lines().skip(1) {
+        let text = line.trim_start();
+        path.truncate(((line.len() - text.len()) / 4).saturating_sub(1));
+        match text.strip_suffix(',') {
+            Some(")" | "]" | "}") => {}
+            Some(value) => drop(values.insert(format!("{}{value}", path.concat()))),
+            None => path.push(
+                text.split_once(": ")
+                    .map_or_else(String::new, |(name, _)| format!("{name}.")),
+            ),
+        }
+    }
+    values
+}
+
+/// Compares the spec of each row's flags with another form, and reports all rows that differ.
+fn assert_same(other: impl Fn(&LocalSpec, &str, &str) -> Option<LocalSpec>) {
+    let mut differences = vec![];
+    for (flags, keys, request) in OPTIONS {
+        let expected = of_flags(flags);
+        if let Some(found) = other(&expected, keys, request).filter(|found| *found != expected) {
+            let (expected, found) = (values(&expected), values(&found));
+            let (missing, instead) = (&expected - &found, &found - &expected);
+            differences.push(format!("{flags}: expected {missing:?}, found {instead:?}"));
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+#[test]
+fn every_field_of_the_spec_has_a_row() {
+    let mut unchanged = values(&LocalSpec::default());
+    for (flags, ..) in OPTIONS {
+        unchanged = &unchanged & &values(&of_flags(flags));
+    }
+    unchanged.retain(|value| !OF_SERVICES.iter().any(|field| value.starts_with(field)));
+    assert!(
+        unchanged.is_empty(),
+        "no row of OPTIONS changes {unchanged:#?}"
+    );
+}
+
+#[test]
+fn every_row_has_an_effect() {
+    let default = of_flags("");
+    assert_eq!(default.network_mode, NetworkMode::Bridge);
+    for (flags, ..) in OPTIONS {
+        assert_ne!(of_flags(flags), default, "{flags}");
+    }
+}
+
+#[test]
+fn compose_keys_give_the_spec_of_the_flags() {
+    assert_same(|_, keys, _| (keys != NO_KEY).then(|| of_compose(keys)));
+}
+
+#[test]
+fn dockers_request_gives_the_spec_of_the_flags() {
+    assert_same(|_, _, request| Some(of_request(serde_json::from_str(request).expect(request))));
+}
+
+#[test]
+fn description_creates_the_same_container() {
+    assert_same(|spec, _, _| Some(of_request(copy(spec))));
+}
+
+#[test]
+fn message_has_the_whole_spec() {
+    assert_same(|spec, _, _| Some(proto::local::ContainerSpec::from(spec).try_into().unwrap()));
+}
+
+#[test]
+fn stacks_have_a_key_or_refuse_it() {
+    let service = |keys| {
+        project(keys, Dialect::Stack)
+            .ok()
+            .map(|project| project.stack().services)
+    };
+    let default = service("");
+    assert!(default.is_some());
+    // Services expose all ports on their networks, and always have the namespaces of these rows.
+    let without_effect = ["expose:", "ipc: shareable", "userns_mode: host"];
+    for (_, keys, _) in OPTIONS.iter().filter(|(_, keys, _)| *keys != NO_KEY) {
+        let is_expected = without_effect.iter().any(|key| keys.starts_with(key));
+        assert_eq!(service(keys) == default, is_expected, "{keys}");
+    }
+}
+
+#[test]
+fn update_of_a_service_by_dockers_client_changes_nothing() {
+    assert_same(|spec, _, _| {
+        let mut answer = json!(docker_wire::task_spec::TaskSpec::from(&*spec.task));
+        // Clients drop the fields that they do not know.
+        let resources = answer["Resources"].as_object_mut().unwrap();
+        resources.retain(|name, _| name == "Limits" || name == "Reservations");
+        let mut updated = spec.clone();
+        let request: docker_wire::task_spec::TaskSpec = convert(answer).unwrap();
+        request.apply(&mut updated.task).unwrap();
+        Some(updated)
+    });
+}

@@ -116,13 +116,13 @@ fn prepare(request: &Request) -> Result<(Job, Printer), Error> {
     options.request.ulimits = json_parameter::<Vec<Ulimit>>(query, "ulimits")?;
     options.request.hosts = query
         .all("extrahosts")
-        .filter(|it| !it.is_empty())
+        .filter(|host| !host.is_empty())
         .map(str::to_owned)
         .collect();
     options.request.credentials = credentials::by_registry(&request.headers);
     let mut outputs = match query.get("outputs") {
         "" => vec![],
-        text => options::typed_list(text).map_err(|it| Error::field("outputs", it))?,
+        text => options::typed_list(text).map_err(|problem| Error::field("outputs", problem))?,
     };
     if outputs.is_empty() {
         outputs.push(Typed {
@@ -191,8 +191,8 @@ fn json_parameter<T: Default + DeserializeOwned>(query: &Query, name: &str) -> R
     if query.get(name).is_empty() {
         return Ok(T::default());
     }
-    let value = serde_json::from_str(query.get(name)).map_err(|it| Error::field(name, it))?;
-    crate::json::convert(value).map_err(|it| Error::field(name, it))
+    let value = serde_json::from_str(query.get(name)).map_err(|error| Error::field(name, error))?;
+    crate::json::convert(value).map_err(|error| Error::field(name, error))
 }
 
 /// Writes the progress and the result.
@@ -214,7 +214,7 @@ impl Printer {
         let message = match &mut self.format {
             Format::Quiet => None,
             Format::Text(shown) => Some(text(event, shown))
-                .filter(|it| !it.is_empty())
+                .filter(|text| !text.is_empty())
                 .map(stream),
             Format::Trace(steps) => {
                 let status = steps.status(event, Timestamp::now()).encode_to_vec();
@@ -298,9 +298,12 @@ fn text(event: Event, shown: &mut BTreeSet<u32>) -> String {
         }
         Event::Output { .. } => String::new(),
         Event::Warnings(warnings) => {
-            let lines = warnings
-                .iter()
-                .map(|it| format!("[Warning] {} (line {})\n", it.message, it.lines.first));
+            let lines = warnings.iter().map(|warning| {
+                format!(
+                    "[Warning] {} (line {})\n",
+                    warning.message, warning.lines.first
+                )
+            });
             lines.collect::<Vec<_>>().concat()
         }
     }

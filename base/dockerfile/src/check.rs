@@ -108,15 +108,16 @@ impl Findings<'_> {
         let file = self.file;
         let instructions = file.stages.iter().flat_map(|stage| &stage.instructions);
         let instructions = file.args.iter().chain(instructions);
-        let keywords = instructions.map(|it| (it.keyword.as_str(), it.lines, &it.comments));
+        let keywords = instructions.map(|at| (at.keyword.as_str(), at.lines, &at.comments));
         let froms = file.stages.iter().map(|stage| &stage.from);
-        let froms = froms.map(|it| (it.keyword.as_str(), it.lines, &it.comments));
+        let froms = froms.map(|from| (from.keyword.as_str(), from.lines, &from.comments));
         let all: Vec<_> = keywords.chain(froms).collect();
         let is_lower = |keyword: &str| keyword.chars().all(char::is_lowercase);
         let lower = all.iter().filter(|(keyword, ..)| is_lower(keyword)).count();
-        let (majority, convert): (_, fn(&str) -> String) = match lower * 2 > all.len() {
-            true => ("lowercase", |keyword| keyword.to_lowercase()),
-            false => ("uppercase", |keyword| keyword.to_uppercase()),
+        let (majority, convert): (_, fn(&str) -> String) = if lower * 2 > all.len() {
+            ("lowercase", |keyword| keyword.to_lowercase())
+        } else {
+            ("uppercase", |keyword| keyword.to_uppercase())
         };
         let rule = Rule::ConsistentInstructionCasing;
         for (keyword, lines, comments) in all {
@@ -238,7 +239,7 @@ mod tests {
         let file = crate::parse(text.as_bytes()).unwrap();
         let found = check(&file).into_iter();
         found
-            .map(|it| format!("{}:{}", it.rule.name(), it.lines.first))
+            .map(|warning| format!("{}:{}", warning.rule.name(), warning.lines.first))
             .collect()
     }
 

@@ -189,7 +189,9 @@ mod tests {
     fn instructions_belong_to_stages() {
         let text = "ARG A=b\nfrom --platform=$P $A as One\nRUN a\nFROM one\nCMD b";
         let file = parse(text.as_bytes()).unwrap();
-        let names: Vec<_> = { file.stages.iter() }
+        let names: Vec<_> = file
+            .stages
+            .iter()
             .map(|stage| (stage.from.value.name.as_deref(), stage.instructions.len()))
             .collect();
         assert_eq!(names, [(Some("one"), 1), (None, 1)]);

@@ -17,9 +17,10 @@ pub fn excerpt(name: &str, text: &str, lines: Lines) -> String {
     let separator = "-".repeat(20);
     let mut excerpt = format!("{name}:{}\n{separator}\n", lines.first);
     for number in shown {
-        let mark = match (lines.first..=last).contains(&number) {
-            true => ">>>",
-            false => "   ",
+        let mark = if (lines.first..=last).contains(&number) {
+            ">>>"
+        } else {
+            "   "
         };
         let line = format!(" {number:>3} | {mark} {}", all[number - 1]);
         let _ = writeln!(excerpt, "{}", line.trim_end());

@@ -169,9 +169,12 @@ impl Expansion<'_, '_, '_> {
     /// Takes the name of a variable. One that begins with a digit consists of digits.
     fn name(&mut self) -> String {
         let is_number = self.peek().is_some_and(|c| c.is_ascii_digit());
-        let is_part = |c: char| match is_number {
-            true => c.is_ascii_digit(),
-            false => c.is_alphanumeric() || c == '_',
+        let is_part = |c: char| {
+            if is_number {
+                c.is_ascii_digit()
+            } else {
+                c.is_alphanumeric() || c == '_'
+            }
         };
         let end = self.rest.find(|c| !is_part(c)).unwrap_or(self.rest.len());
         let (name, rest) = self.rest.split_at(end);
@@ -240,9 +243,10 @@ impl Expansion<'_, '_, '_> {
         }
         check_work(chars.len(), &pattern)?;
         let mut lengths = pattern.prefixes(&chars);
-        let removed = match is_longest {
-            true => lengths.last(),
-            false => lengths.next(),
+        let removed = if is_longest {
+            lengths.last()
+        } else {
+            lengths.next()
         };
         let mut kept = chars[removed.unwrap_or(0)..].to_vec();
         if modifier == '%' {
@@ -286,17 +290,19 @@ impl Expansion<'_, '_, '_> {
 }
 
 fn check_size(result: &str) -> Result<(), String> {
-    match result.len() > VALUE_BYTES_MAX {
-        true => Err(format!("the result has more than {VALUE_BYTES_MAX} bytes")),
-        false => Ok(()),
+    if result.len() > VALUE_BYTES_MAX {
+        Err(format!("the result has more than {VALUE_BYTES_MAX} bytes"))
+    } else {
+        Ok(())
     }
 }
 
 /// Rejects patterns that would take too long for a text.
 fn check_work(steps: usize, pattern: &Glob) -> Result<(), String> {
-    match steps.saturating_mul(pattern.len()) > COMPARISONS_MAX {
-        true => Err("the value is too long for this pattern".to_owned()),
-        false => Ok(()),
+    if steps.saturating_mul(pattern.len()) > COMPARISONS_MAX {
+        Err("the value is too long for this pattern".to_owned())
+    } else {
+        Ok(())
     }
 }
 

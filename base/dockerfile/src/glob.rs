@@ -115,7 +115,7 @@ impl Glob {
                 Part::Any => next[at + 1] = true,
                 Part::Char(own) => next[at + 1] |= *own == char,
                 Part::Class(ranges, is_negated) => {
-                    let is_member = { ranges.iter() }.any(|(a, z)| (*a..=*z).contains(&char));
+                    let is_member = ranges.iter().any(|(a, z)| (*a..=*z).contains(&char));
                     next[at + 1] |= is_member != *is_negated;
                 }
             }

@@ -30,9 +30,10 @@ impl Heredoc {
 
     /// Whether a line ends the document.
     pub(crate) fn ends_with(&self, line: &str) -> bool {
-        match self.strips_tabs {
-            true => line.trim_start_matches('\t') == self.name,
-            false => line == self.name,
+        if self.strips_tabs {
+            line.trim_start_matches('\t') == self.name
+        } else {
+            line == self.name
         }
     }
 }
@@ -101,7 +102,7 @@ mod tests {
             let found = requested(arguments, '\\');
             let found: Vec<_> = found
                 .iter()
-                .map(|it| (it.name.as_str(), it.expands, it.strips_tabs))
+                .map(|found| (found.name.as_str(), found.expands, found.strips_tabs))
                 .collect();
             assert_eq!(found, expected, "{arguments}");
         }

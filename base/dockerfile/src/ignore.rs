@@ -52,7 +52,11 @@ impl Ignore {
     /// The line that leaves a file out; `None` if it belongs to the context.
     #[must_use]
     pub fn line(&self, path: &str) -> Option<usize> {
-        let last = { self.rules.iter().rev() }.find(|rule| rule.pattern.covers(path));
+        let last = self
+            .rules
+            .iter()
+            .rev()
+            .find(|rule| rule.pattern.covers(path));
         last.filter(|rule| !rule.is_exception).map(|rule| rule.line)
     }
 

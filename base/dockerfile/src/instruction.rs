@@ -92,9 +92,10 @@ impl Instruction {
         let name = raw.name.to_uppercase();
         let text = raw.arguments.as_str();
         let own_flags = ["ADD", "COPY", "RUN", "HEALTHCHECK", "ONBUILD"];
-        let (flags, rest) = match own_flags.contains(&name.as_str()) {
-            true => (Flags::default(), text),
-            false => Flags::split(text),
+        let (flags, rest) = if own_flags.contains(&name.as_str()) {
+            (Flags::default(), text)
+        } else {
+            Flags::split(text)
         };
         flags.check(&[])?;
         let command = || Command::parse(rest);

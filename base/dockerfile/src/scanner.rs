@@ -227,7 +227,7 @@ mod tests {
         let found = instructions(text, '\\').unwrap();
         let found = found.into_iter();
         found
-            .map(|it| (it.name, it.arguments, it.lines.first, it.lines.last))
+            .map(|raw| (raw.name, raw.arguments, raw.lines.first, raw.lines.last))
             .collect()
     }
 
@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn directives_are_at_the_start() {
-        let escape = |text| directives(text).map(|it| it.escape);
+        let escape = |text| directives(text).map(|found| found.escape);
         assert_eq!(
             escape("# syntax = docker/dockerfile:1\n#ESCAPE=`\n"),
             Ok('`')

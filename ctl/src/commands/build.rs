@@ -75,9 +75,10 @@ impl Build {
         let files = self.files()?;
         let connection = host.connect().await?;
         let built = Box::pin(self.build(&connection, &files)).await?;
-        match self.check {
-            true => Ok(()),
-            false => self.done(&built),
+        if self.check {
+            Ok(())
+        } else {
+            self.done(&built)
         }
     }
 

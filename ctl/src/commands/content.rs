@@ -70,9 +70,10 @@ impl RestartFlags {
         if self.no_restart {
             return Ok(true);
         }
-        let names = match self.has_services() {
-            true => self.services.clone(),
-            false => users(connection, id).await?,
+        let names = if self.has_services() {
+            self.services.clone()
+        } else {
+            users(connection, id).await?
         };
         if names.is_empty() {
             return Ok(true);
@@ -93,7 +94,7 @@ async fn users(connection: &Connection, id: ContentId) -> Result<Vec<String>, Er
     let mut names = vec![];
     for view in list.await?.into_inner().services {
         let spec = Service::try_from(view.service.unwrap_or_default())?.spec;
-        if spec.task.container.contents().any(|it| it.id == id) {
+        if spec.task.container.contents().any(|used| used.id == id) {
             names.push(spec.name);
         }
     }
@@ -182,7 +183,11 @@ fn pretty<Id: ContentKind>(content: &Content<Id>) -> String {
     for version in &content.versions {
         put(format!(" {}\t\t\t{}", version.number, version.created_at));
     }
-    if let Some(newest) = content.versions.last().filter(|it| !it.data.is_empty()) {
+    if let Some(newest) = content
+        .versions
+        .last()
+        .filter(|version| !version.data.is_empty())
+    {
         let data = String::from_utf8_lossy(newest.data.bytes());
         text.push_str(&format!("Data:\n{data}\n"));
     }

@@ -74,8 +74,9 @@ async fn service_ids(connection: &Connection, stack: &str) -> Result<Vec<String>
     let views = services(connection, stack, vec![]).await?;
     let ids = views.into_iter().filter_map(|view| Some(view.service?.id));
     let ids: Vec<String> = ids.collect();
-    match ids.is_empty() {
-        true => Err(Error::Failed(format!("nothing found in stack: {stack}"))),
-        false => Ok(ids),
+    if ids.is_empty() {
+        Err(Error::Failed(format!("nothing found in stack: {stack}")))
+    } else {
+        Ok(ids)
     }
 }

@@ -27,14 +27,22 @@ pub(crate) fn assemble(
     solved: &Solved,
 ) -> Result<Built, Error> {
     let images = resources.images();
-    let new = plan.history.iter().filter(|it| it.step.is_some()).count();
+    let new = plan
+        .history
+        .iter()
+        .filter(|entry| entry.step.is_some())
+        .count();
     let (base, new) = solved.layers.split_at(solved.layers.len() - new);
     let squashed = (request.squashes && new.len() > 1).then(|| squash(resources, new));
     let squashed = squashed.transpose()?;
     if let Some(squashed) = &squashed {
         image.layers = digests(base);
         image.layers.push(squashed.digest());
-        let entries = image.history.iter_mut().rev().filter(|it| !it.empty_layer);
+        let entries = image
+            .history
+            .iter_mut()
+            .rev()
+            .filter(|entry| !entry.empty_layer);
         entries
             .take(new.len())
             .skip(1)
@@ -43,7 +51,7 @@ pub(crate) fn assemble(
     let is_inline = request
         .args
         .get("BUILDKIT_INLINE_CACHE")
-        .is_some_and(|it| it == "1");
+        .is_some_and(|value| value == "1");
     if is_inline || request.cache_to == Some(CacheTarget::Inline) {
         exchange::describe(&mut image, &solved.results);
     }

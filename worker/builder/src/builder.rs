@@ -125,9 +125,10 @@ async fn build(mut job: Job<'_>) -> Result<Built, Error> {
     }
     let epoch = epoch(&plan)?;
     inputs.epoch = epoch;
-    match job.request.ignores_cache {
-        true => empty_caches(job.resources, &plan).await?,
-        false => inputs.imported = exchange::import(&job).await,
+    if job.request.ignores_cache {
+        empty_caches(job.resources, &plan).await?
+    } else {
+        inputs.imported = exchange::import(&job).await
     }
     let solved = Solver::new(&job, &plan, inputs).run().await?;
     let image = assemble::parts(&plan, &images, &solved, epoch, job.request.platform.clone());

@@ -66,7 +66,7 @@ pub(crate) fn needed(plan: &Plan, name: &str) -> Option<Vec<String>> {
                 let mounts = run
                     .mounts
                     .iter()
-                    .filter(|it| it.from.as_ref().is_some_and(is_it));
+                    .filter(|mount| mount.from.as_ref().is_some_and(is_it));
                 paths.extend(mounts.map(|mount| &mount.path));
             }
             Operation::Fetch(_) | Operation::WorkDir { .. } => {}
@@ -75,7 +75,7 @@ pub(crate) fn needed(plan: &Plan, name: &str) -> Option<Vec<String>> {
     let plain = |path: &String| {
         let names: Vec<&str> = path
             .split('/')
-            .filter(|it| !matches!(*it, "" | "."))
+            .filter(|name| !matches!(*name, "" | "."))
             .collect();
         // Clients read other patterns than `*` and `?` differently.
         let is_plain = !names.is_empty() && !names.contains(&"..") && !path.contains("**");
@@ -107,9 +107,10 @@ pub(crate) async fn receive(
         file.is_some_and(|file| matches!(file.kind, FileKind::File { .. }))
     };
     let files: Vec<u32> = changes.changed.iter().copied().filter(is_file).collect();
-    let chunks = match files.is_empty() {
-        true => None,
-        false => Some(client.read(name, files).await.map_err(Error::Client)?),
+    let chunks = if files.is_empty() {
+        None
+    } else {
+        Some(client.read(name, files).await.map_err(Error::Client)?)
     };
     blocking(move || slot.complete(&listing, &changes, chunks)).await
 }
@@ -202,7 +203,7 @@ impl Slot {
             let text = serde_json::to_vec(&self.copy).map_err(|e| failed(e.into()))?;
             std::fs::write(&index, text).map_err(failed)?;
         }
-        let content = { self.copy.values() }.map(|copied| {
+        let content = self.copy.values().map(|copied| {
             let file = &copied.file;
             (&file.path, &file.kind, file.mode, copied.digest)
         });

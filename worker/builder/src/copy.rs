@@ -139,9 +139,10 @@ impl<'a> Copier<'a> {
         let mut destination = step.destination.trim_end_matches('/').to_owned();
         if step.keeps_parents {
             let kept: Vec<&str> = one.path.split('/').skip(one.hidden_parents).collect();
-            let parents = match node.is_directory() {
-                true => &kept[..],
-                false => &kept[..kept.len().saturating_sub(1)],
+            let parents = if node.is_directory() {
+                &kept[..]
+            } else {
+                &kept[..kept.len().saturating_sub(1)]
             };
             for parent in parents {
                 destination = format!("{destination}/{parent}");
@@ -157,9 +158,10 @@ impl<'a> Copier<'a> {
                 return unpack::unpack(file, self.target, &destination, self.owner, name);
             }
         }
-        let path = match is_directory {
-            true => format!("{destination}/{name}"),
-            false => destination,
+        let path = if is_directory {
+            format!("{destination}/{name}")
+        } else {
+            destination
         };
         self.file(&node, &path)
     }
@@ -223,9 +225,10 @@ impl<'a> Copier<'a> {
             let target = target.map_err(|errno| Error::file("read", path.as_ref(), errno))?;
             let target = target.to_string_lossy().into_owned();
             let (parent, _) = path.rsplit_once('/').unwrap_or_default();
-            path = match target.starts_with('/') {
-                true => target,
-                false => format!("{parent}/{target}"),
+            path = if target.starts_with('/') {
+                target
+            } else {
+                format!("{parent}/{target}")
             };
         }
         Err(Error::Refused(format!(
@@ -266,9 +269,10 @@ impl<'a> Copier<'a> {
         text: &str,
         is_directory: bool,
     ) -> Result<(), Error> {
-        let path = match is_directory {
-            true => format!("{}/{name}", destination.trim_end_matches('/')),
-            false => destination.to_owned(),
+        let path = if is_directory {
+            format!("{}/{name}", destination.trim_end_matches('/'))
+        } else {
+            destination.to_owned()
         };
         let (parent, _) = path.rsplit_once('/').unwrap_or_default();
         self.directory(parent)?;

@@ -118,14 +118,15 @@ async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fe
         authorization.as_deref().map(String::as_str),
         allows_host,
     );
-    let mut file = file
-        .await
-        .map_err(|reason| match reason.ends_with("internal address") {
-            true => Error::Refused(format!(
+    let mut file = file.await.map_err(|reason| {
+        if reason.ends_with("internal address") {
+            Error::Refused(format!(
                 "{reason}: only builds with `--network host` reach it"
-            )),
-            false => Error::Refused(reason),
-        })?;
+            ))
+        } else {
+            Error::Refused(reason)
+        }
+    })?;
     let modified = file.last_modified().and_then(http_time).unwrap_or_default();
     let (chunks, content) = image_transfer::chunk_channel();
     let (name, kind) = (remote.file_name(), remote.kind.clone());

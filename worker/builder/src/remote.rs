@@ -75,12 +75,13 @@ impl Remote {
             (url.clone(), RemoteKind::File { checksum })
         };
         let remote = Self { url, login, kind };
-        match remote.host().is_empty()
+        if remote.host().is_empty()
             || remote.authority().starts_with('-')
             || remote.host().starts_with('-')
         {
-            true => Err(format!("the URL {} has no valid host", remote.url)),
-            false => Ok(Some(remote)),
+            Err(format!("the URL {} has no valid host", remote.url))
+        } else {
+            Ok(Some(remote))
         }
     }
 
@@ -124,9 +125,10 @@ impl Remote {
     pub(crate) fn file_name(&self) -> String {
         let address = self.url.split(['?', '#']).next().unwrap_or_default();
         let name = decoded(address.split('/').skip(3).last().unwrap_or_default());
-        match matches!(name.as_str(), "" | "." | "..") || name.contains(['/', '\0']) {
-            true => "download".to_owned(),
-            false => name,
+        if matches!(name.as_str(), "" | "." | "..") || name.contains(['/', '\0']) {
+            "download".to_owned()
+        } else {
+            name
         }
     }
 }
@@ -179,9 +181,10 @@ impl Checkout {
                 self.directory
             ));
         }
-        match is_hex(&self.checksum) {
-            true => Ok(()),
-            false => Err(format!("the checksum {:?} is not a commit", self.checksum)),
+        if is_hex(&self.checksum) {
+            Ok(())
+        } else {
+            Err(format!("the checksum {:?} is not a commit", self.checksum))
         }
     }
 }

@@ -80,7 +80,7 @@ impl BuildResources {
         });
         let weak = Arc::downgrade(&resources);
         resources.images().set_cache(move |is_enough| {
-            if let Some(Err(error)) = weak.upgrade().map(|it| it.reclaim(is_enough)) {
+            if let Some(Err(error)) = weak.upgrade().map(|resources| resources.reclaim(is_enough)) {
                 tracing::warn!(%error, "failed to remove the build cache from a full disk");
             }
         });

@@ -58,9 +58,10 @@ pub(crate) fn select(
             }
             break;
         }
-        let pattern = match is_pattern(name) {
-            true => Some(PathPattern::new(name).ok_or_else(|| invalid(text))?),
-            false => None,
+        let pattern = if is_pattern(name) {
+            Some(PathPattern::new(name).ok_or_else(|| invalid(text))?)
+        } else {
+            None
         };
         let parents = std::mem::take(&mut paths);
         for parent in parents {
@@ -186,9 +187,10 @@ pub(crate) fn walk(directory: &Node, visit: &mut Visit<'_>) -> io::Result<()> {
         }
         Ok(())
     }
-    match directory.is_directory() {
-        true => enter(directory, &mut Vec::new(), 1, visit),
-        false => Ok(()),
+    if directory.is_directory() {
+        enter(directory, &mut Vec::new(), 1, visit)
+    } else {
+        Ok(())
     }
 }
 
@@ -332,7 +334,7 @@ mod tests {
         for text in [".", "src", "src/main.c", "*/*.c"] {
             let selected = select(&source, text, false).unwrap();
             let with = |content: Option<&str>| {
-                let content = content.map(|it| Digest::of(it.as_bytes()));
+                let content = content.map(|text| Digest::of(text.as_bytes()));
                 let known = |path: &str| content.filter(|_| path == "src/main.c");
                 digest(&source, &selected, &[], &known).unwrap()
             };

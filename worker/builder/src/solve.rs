@@ -153,7 +153,7 @@ impl<'a> Solver<'a> {
             Operation::Fetch(remote) => !remote.is_pinned(),
             Operation::Run(_) | Operation::Copy(_) => {
                 request.ignores_cache
-                    || uncached.any(|it| it.eq_ignore_ascii_case(&step.stage_name))
+                    || uncached.any(|name| name.eq_ignore_ascii_case(&step.stage_name))
             }
         }
     }

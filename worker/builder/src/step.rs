@@ -106,7 +106,7 @@ impl Operation {
             Self::Run(run) => run
                 .mounts
                 .iter()
-                .filter_map(|it| it.from.as_ref())
+                .filter_map(|mount| mount.from.as_ref())
                 .collect(),
             Self::Fetch(_) | Self::WorkDir { .. } => Vec::new(),
         }

@@ -142,7 +142,7 @@ mod tests {
             file("unknown", plain(), 0),
         ]);
         let entries = old.files.iter();
-        let entries = entries.map(|it| (it.path.clone(), copied(it, None, old.listed_at_ns)));
+        let entries = entries.map(|file| (file.path.clone(), copied(file, None, old.listed_at_ns)));
         let mut copy: Copy = entries.collect();
         let mut files = old.files.clone();
         files.remove(1);

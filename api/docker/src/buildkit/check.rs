@@ -36,14 +36,14 @@ impl From<RpcStatus> for Status {
 pub(super) fn result(outcome: &Outcome, warnings: &[Warning]) -> Attributes {
     let failure = outcome.result.as_ref().err();
     let code = u8::from(failure.is_some() || !warnings.is_empty());
-    let warnings = warnings.iter().map(|it| {
+    let warnings = warnings.iter().map(|warning| {
         json!({
-            "ruleName": it.rule.name(), "url": it.rule.url(), "detail": it.message,
-            "location": {"ranges": ranges(it.lines)},
+            "ruleName": warning.rule.name(), "url": warning.rule.url(), "detail": warning.message,
+            "location": {"ranges": ranges(warning.lines)},
         })
     });
     let error = failure
-        .map(|it| json!({"message": it.message, "location": {"ranges": it.lines.map(ranges)}}));
+        .map(|failure| json!({"message": failure.message, "location": {"ranges": failure.lines.map(ranges)}}));
     let result = json!({
         "warnings": warnings.collect::<Value>(), "sources": [source(outcome)], "buildError": error,
     });

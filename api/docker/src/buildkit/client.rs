@@ -64,8 +64,10 @@ impl Client for Caller {
             _ => lossy(Directory::text(session, name, IGNORE).await?),
         };
         let patterns = patterns(&ignore);
-        let excluded = patterns.iter().map(|it| ("exclude-patterns", it.as_str()));
-        let followed = paths.iter().map(|it| ("followpaths", it.as_str()));
+        let excluded = patterns
+            .iter()
+            .map(|pattern| ("exclude-patterns", pattern.as_str()));
+        let followed = paths.iter().map(|path| ("followpaths", path.as_str()));
         let headers: Vec<_> = excluded.chain(followed).collect();
         let (directory, files) = Directory::list(session, name, &headers).await?;
         self.state().listed.insert(context.to_owned(), directory);
@@ -99,7 +101,7 @@ impl Client for Caller {
         let Some(session) = &self.session else {
             return Ok(None);
         };
-        let secret = session.secret(id).await.map_err(|it| reason(&it))?;
+        let secret = session.secret(id).await.map_err(|status| reason(&status))?;
         Ok(secret.map(Zeroizing::new))
     }
 
@@ -108,7 +110,7 @@ impl Client for Caller {
             Some(session) => session
                 .credentials(registry)
                 .await
-                .map_err(|it| reason(&it)),
+                .map_err(|status| reason(&status)),
             None => Ok(None),
         }
     }

@@ -90,16 +90,25 @@ impl Control {
         let path = request.uri().path().to_owned();
         match path.strip_prefix("/moby.buildkit.v1.").unwrap_or_default() {
             "Control/ListWorkers" => unary(request, |()| async { Ok(workers()) }).await,
-            "Control/Solve" => unary(request, |it| async move { self.solve(it).await }).await,
-            "Control/Status" => streaming(request, |it| async move { self.status(&it) }).await,
+            "Control/Solve" => {
+                unary(request, |message| async move { self.solve(message).await }).await
+            }
+            "Control/Status" => {
+                streaming(request, |message| async move { self.status(&message) }).await
+            }
             "Control/DiskUsage" => unary(request, |()| async move { self.usage().await }).await,
-            "Control/Prune" => streaming(request, |it| async move { self.prune(it).await }).await,
+            "Control/Prune" => {
+                streaming(request, |message| async move { self.prune(message).await }).await
+            }
             "frontend.LLBBridge/Ping" => unary(request, |()| async { Ok(capabilities()) }).await,
             "frontend.LLBBridge/Solve" => {
-                unary(request, |it| async move { self.describe(&id, it).await }).await
+                unary(request, |message| async move {
+                    self.describe(&id, message).await
+                })
+                .await
             }
             "frontend.LLBBridge/Return" => {
-                unary(request, |it| async move { self.start(&id, it) }).await
+                unary(request, |message| async move { self.start(&id, message) }).await
             }
             _ => Status::unimplemented(format!("{path} is not supported")).into_http(),
         }
@@ -134,8 +143,8 @@ impl Control {
         });
         let events = events.ok_or_else(|| Status::already_exists("another build has this ID"))?;
         let attributes = if request.frontend.is_empty() {
-            let build = when(&build, |it| {
-                Some(it.returned.clone()?.map(|()| it.options.clone()))
+            let build = when(&build, |state| {
+                Some(state.returned.clone()?.map(|()| state.options.clone()))
             });
             build.await?
         } else {
@@ -156,7 +165,7 @@ impl Control {
         if let Some(image) = outcome
             .result
             .as_ref()
-            .map_err(|it| check::status(&outcome, it))?
+            .map_err(|failure| check::status(&outcome, failure))?
         {
             for key in ["containerimage.digest", "containerimage.config.digest"] {
                 exported.insert(key.to_owned(), image.to_string());
@@ -173,7 +182,7 @@ impl Control {
         let mut events =
             events.ok_or_else(|| Status::already_exists("the progress has a reader"))?;
         let (events, mut steps) = (
-            stream::poll_fn(move |it| events.poll_recv(it)),
+            stream::poll_fn(move |context| events.poll_recv(context)),
             Steps::new(id),
         );
         Ok(events
@@ -251,7 +260,7 @@ impl Control {
         &self,
         request: wire::PruneRequest,
     ) -> Result<Answers<wire::UsageRecord>, Status> {
-        if request.filters.iter().any(|it| !it.is_empty()) || request.free_bytes_min > 0 {
+        if request.filters.iter().any(|filter| !filter.is_empty()) || request.free_bytes_min > 0 {
             return Err(Status::invalid_argument(crate::refused::ONLY_AGE_AND_SIZE));
         }
         let kept = KeptCache {

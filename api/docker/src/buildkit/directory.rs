@@ -43,7 +43,7 @@ impl Directory {
         let packets = session.call("/moby.filesync.v1.FileSync/DiffCopy", &headers, sent);
         let mut directory = Self {
             requests,
-            packets: packets.await.map_err(|it| reason(&it))?,
+            packets: packets.await.map_err(|status| reason(&status))?,
             files: vec![],
         };
         let (mut listed, mut bytes) = (vec![], 0);
@@ -157,7 +157,12 @@ impl Directory {
     }
 
     async fn next(&mut self, kind: i32) -> Result<Packet, String> {
-        match self.packets.message().await.map_err(|it| reason(&it))? {
+        match self
+            .packets
+            .message()
+            .await
+            .map_err(|status| reason(&status))?
+        {
             Some(packet) if packet.kind == kind => Ok(packet),
             Some(packet) if packet.kind == Packet::ERROR => {
                 Err(String::from_utf8_lossy(&packet.data).into_owned())

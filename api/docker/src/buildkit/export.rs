@@ -40,11 +40,12 @@ pub(super) async fn send(
         Ok::<_, String>(Arc::new(file))
     });
     let (archive, number) = (archive.await?, number.to_string());
-    let sent = match is_directory {
-        true => send_directory(session, &number, archive).await,
-        false => send_archive(session, &number, archive).await,
+    let sent = if is_directory {
+        send_directory(session, &number, archive).await
+    } else {
+        send_archive(session, &number, archive).await
     };
-    sent.map_err(|it| reason(&it))
+    sent.map_err(|status| reason(&status))
 }
 
 async fn send_archive(session: &Session, number: &str, archive: Arc<File>) -> Result<(), Status> {

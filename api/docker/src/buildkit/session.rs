@@ -180,9 +180,10 @@ fn metadata(headers: &[(&'static str, &str)]) -> MetadataMap {
     let encoded: BTreeSet<&str> = encoded.map(|(key, _)| *key).collect();
     let mut metadata = MetadataMap::new();
     for (key, value) in headers {
-        let value = match encoded.contains(key) {
-            true => form_urlencoded::byte_serialize(value.as_bytes()).collect(),
-            false => (*value).to_owned(),
+        let value = if encoded.contains(key) {
+            form_urlencoded::byte_serialize(value.as_bytes()).collect()
+        } else {
+            (*value).to_owned()
         };
         metadata.append(*key, value.parse().expect("it only has printable ASCII"));
     }

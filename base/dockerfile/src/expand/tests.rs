@@ -91,7 +91,7 @@ fn invalid_texts_are_rejected() {
 fn results_have_limits() {
     let long = |_: &str| Some("ab".repeat(30_000));
     let mut expander = Expander::new('\\', &long);
-    assert_eq!(expander.word("$a$b").map(|it| it.len()), Ok(120_000));
+    assert_eq!(expander.word("$a$b").map(|word| word.len()), Ok(120_000));
     for text in ["$a$b$c", "${a//b*b/}", "${a//a/bbbbb}"] {
         assert!(expander.word(text).is_err(), "{text}");
     }

@@ -67,9 +67,10 @@ impl Copy {
             return Err(format!("{name} {problem}").into());
         }
         let destination = words.pop().unwrap_or_default();
-        let is_document = |word: &String| raw.heredocs.iter().any(|it| it.word == *word);
+        let is_document =
+            |word: &String| raw.heredocs.iter().any(|document| document.word == *word);
         words.retain(|word| !is_document(word));
-        let url = words.iter().find(|it| name == "COPY" && is_url(it));
+        let url = words.iter().find(|word| name == "COPY" && is_url(word));
         if url.is_some() {
             return Err("source can't be a URL for COPY".to_owned().into());
         }

@@ -63,12 +63,13 @@ impl Client {
             let response = Box::pin(transport.send(&request, &rules)).await;
             let response = response.map_err(|failure| failure.text)?;
             let Some(next) = redirect(&Method::GET, &response, false) else {
-                return match response.status.is_success() {
-                    true => Ok(RemoteFile(response)),
-                    false => Err(format!(
+                return if response.status.is_success() {
+                    Ok(RemoteFile(response))
+                } else {
+                    Err(format!(
                         "invalid response status {}",
                         response.status.as_u16()
-                    )),
+                    ))
                 };
             };
             url = next?;

@@ -61,7 +61,10 @@ impl Agents {
         requests: mpsc::Sender<BuildRequest>,
     ) -> Result<Self, Error> {
         let (mut sockets, mut own) = (BTreeMap::new(), Vec::new());
-        let is_socket = |path: &Path| path.metadata().is_ok_and(|it| it.file_type().is_socket());
+        let is_socket = |path: &Path| {
+            path.metadata()
+                .is_ok_and(|found| found.file_type().is_socket())
+        };
         for Agent { id, paths } in agents {
             let failed = |problem: &str| Error::Usage(format!("--ssh {id}: {problem}"));
             let socket = match &paths[..] {
@@ -74,7 +77,9 @@ impl Agents {
                 }
                 [socket] if is_socket(socket) => socket.clone(),
                 keys => {
-                    let agent = OwnAgent::start(keys).await.map_err(|it| failed(&it))?;
+                    let agent = OwnAgent::start(keys)
+                        .await
+                        .map_err(|problem| failed(&problem))?;
                     let socket = agent.socket();
                     own.push(agent);
                     socket
@@ -183,15 +188,16 @@ impl OwnAgent {
         add.args(["-q", "--"])
             .args(keys)
             .env("SSH_AUTH_SOCK", own.socket());
-        match add
+        if add
             .stdin(Stdio::null())
             .status()
             .await
             .map_err(missing)?
             .success()
         {
-            true => Ok(own),
-            false => Err("ssh-add has not accepted the keys".to_owned()),
+            Ok(own)
+        } else {
+            Err("ssh-add has not accepted the keys".to_owned())
         }
     }
 

@@ -256,9 +256,10 @@ fn add(
         if !(kind.is_dir() || kind.is_file() || kind.is_symlink()) || is_ignored && !kind.is_dir() {
             continue;
         }
-        let link_target = match kind.is_symlink() {
-            true => std::fs::read_link(&full).map_err(|source| failed(&full, source))?,
-            false => PathBuf::new(),
+        let link_target = if kind.is_symlink() {
+            std::fs::read_link(&full).map_err(|source| failed(&full, source))?
+        } else {
+            PathBuf::new()
         };
         let before = files.len();
         files.push(ContextFile {

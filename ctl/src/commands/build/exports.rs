@@ -73,9 +73,11 @@ impl FromStr for Output {
 
 impl Output {
     pub(super) fn describe(&self, start: &mut Start) {
-        start
-            .exports
-            .extend(self.destination.as_ref().map(|it| i32::from(it.kind)));
+        start.exports.extend(
+            self.destination
+                .as_ref()
+                .map(|destination| i32::from(destination.kind)),
+        );
         start.names.extend(self.name.clone());
         start.pushes |= self.pushes;
     }
@@ -109,7 +111,7 @@ impl Exports {
         }
         let mut waiting: Vec<_> = outputs
             .iter()
-            .filter_map(|it| it.destination.clone())
+            .filter_map(|output| output.destination.clone())
             .collect();
         if let Some(CacheTarget::Archive(path)) = cache {
             waiting.push(Destination {
@@ -128,7 +130,10 @@ impl Exports {
         let mut open = match self.open.take() {
             Some(open) => open,
             None => {
-                let at = self.waiting.iter().position(|it| it.kind == export.kind());
+                let at = self
+                    .waiting
+                    .iter()
+                    .position(|waiting| waiting.kind == export.kind());
                 let unexpected =
                     || Error::Failed("the node has sent files that were not requested".to_owned());
                 let destination = self.waiting.remove(at.ok_or_else(unexpected)?);
@@ -138,9 +143,10 @@ impl Exports {
                     .map_err(|source| Error::File { path, source })?
             }
         };
-        let written = match export.data.is_empty() {
-            true => open.file.flush().await,
-            false => open.file.write_all(&export.data).await,
+        let written = if export.data.is_empty() {
+            open.file.flush().await
+        } else {
+            open.file.write_all(&export.data).await
         };
         if written.is_ok() && !export.data.is_empty() {
             self.open = Some(open);

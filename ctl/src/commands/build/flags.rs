@@ -185,8 +185,8 @@ impl Build {
             shm_bytes: self.shm_size.unwrap_or_default(),
             memory_bytes: self.memory.unwrap_or_default(),
             ulimits: ulimits.collect(),
-            allows_insecure: self.allow.iter().any(|it| it == INSECURE),
-            allows_host_network: self.allow.iter().any(|it| it == HOST_NETWORK),
+            allows_insecure: self.allow.iter().any(|name| name == INSECURE),
+            allows_host_network: self.allow.iter().any(|name| name == HOST_NETWORK),
             squashes: self.squash,
             keyed_secrets: keyed.map(|secret| secret.id.clone()).collect(),
             agents: self.ssh.iter().map(|agent| agent.id.clone()).collect(),
@@ -199,11 +199,13 @@ impl Build {
         };
         self.build_context
             .iter()
-            .for_each(|it| it.describe(&mut start));
+            .for_each(|cache| cache.describe(&mut start));
         self.cache_from
             .iter()
-            .for_each(|it| it.describe(&mut start));
-        self.output.iter().for_each(|it| it.describe(&mut start));
+            .for_each(|cache| cache.describe(&mut start));
+        self.output
+            .iter()
+            .for_each(|output| output.describe(&mut start));
         start.credentials = credentials::of_build(&start);
         start
     }

@@ -14,12 +14,13 @@ use crate::output;
 pub(super) fn constraint(text: &str) -> Result<Constraint, String> {
     let condition = Constraint::from(text);
     condition.value().map_err(|error| error.to_string())?;
-    match condition.has_known_key() {
-        true => Ok(condition),
-        false => Err(
+    if condition.has_known_key() {
+        Ok(condition)
+    } else {
+        Err(
             "the key is unknown: use one like node.role, node.platform.arch or node.labels.NAME"
                 .to_owned(),
-        ),
+        )
     }
 }
 
@@ -45,7 +46,10 @@ pub(super) async fn select(
     nodes.retain(|node| {
         node.status.state == NodeState::Ready
             && node.spec.availability == Availability::Active
-            && build.constraint.iter().all(|it| it.matches(node))
+            && build
+                .constraint
+                .iter()
+                .all(|constraint| constraint.matches(node))
     });
     let path = build
         .path

@@ -34,13 +34,13 @@ impl Build {
             connection,
             project,
         } = flags.open(host, &self.services).await?;
-        let services = match self.services.is_empty() {
-            true => project.services.iter().collect(),
-            false => self
-                .services
+        let services = if self.services.is_empty() {
+            project.services.iter().collect()
+        } else {
+            self.services
                 .iter()
                 .map(|name| select(&project, name))
-                .collect::<Result<Vec<_>, _>>()?,
+                .collect::<Result<Vec<_>, _>>()?
         };
         let flags = [
             (self.no_cache, "--no-cache"),

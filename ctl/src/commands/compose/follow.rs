@@ -30,12 +30,12 @@ async fn sources(application: &Application, services: &[String]) -> Result<Sourc
     }
     let width = containers
         .iter()
-        .map(|it| it.name.chars().count())
+        .map(|container| container.name.chars().count())
         .max()
         .unwrap_or(0);
     let sources = containers.into_iter();
     Ok(sources
-        .map(|it| (it.id, format!("{:<width$} | ", it.name)))
+        .map(|container| (container.id, format!("{:<width$} | ", container.name)))
         .collect())
 }
 
@@ -130,9 +130,10 @@ async fn follow(
         };
         let print = |line: &LogLine| {
             since = since.max(line.timestamp + 1);
-            let stream = match line.stream == i32::from(LogStream::Stderr) {
-                true => output::Stream::Stderr,
-                false => output::Stream::Stdout,
+            let stream = if line.stream == i32::from(LogStream::Stderr) {
+                output::Stream::Stderr
+            } else {
+                output::Stream::Stdout
             };
             Ok(output::container_line(stream, prefix, &line.line, false)?)
         };
@@ -152,7 +153,10 @@ async fn follow(
             .list(request)
             .await?
             .into_inner();
-        let mut running = running.containers.iter().filter(|it| is_running(it));
+        let mut running = running
+            .containers
+            .iter()
+            .filter(|container| is_running(container));
         if !running.any(|container| container.id == id) {
             return Ok(());
         }

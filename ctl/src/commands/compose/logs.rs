@@ -30,9 +30,10 @@ impl Logs {
             .services
             .iter()
             .map(|service| service.name.as_str());
-        let services = match self.logs.keys().is_empty() {
-            true => all.map(str::to_owned).collect(),
-            false => self.logs.keys().to_vec(),
+        let services = if self.logs.keys().is_empty() {
+            all.map(str::to_owned).collect()
+        } else {
+            self.logs.keys().to_vec()
         };
         follow::print(&application, &services, options, self.logs).await
     }

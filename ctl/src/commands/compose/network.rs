@@ -47,16 +47,16 @@ fn differs(found: &NetworkSpec, wanted: &NetworkSpec) -> bool {
     let is_setting = |(key, _): &(String, String)| !key.starts_with("com.docker.compose.");
     let comparable = |spec: &NetworkSpec| NetworkSpec {
         labels: spec.labels.clone().into_iter().filter(is_setting).collect(),
-        pools: match wanted.pools.is_empty() {
-            true => vec![],
-            false => spec
-                .pools
+        pools: if wanted.pools.is_empty() {
+            vec![]
+        } else {
+            spec.pools
                 .iter()
                 .map(|pool| types::network::AddressPool {
                     gateway: None,
                     ..pool.clone()
                 })
-                .collect(),
+                .collect()
         },
         ..spec.clone()
     };

@@ -85,7 +85,7 @@ impl Run {
         let needed = project.with_dependencies(&services);
         for other in needed
             .iter()
-            .filter(|it| !self.no_build && (!self.no_deps || it.name == service.name))
+            .filter(|other| !self.no_build && (!self.no_deps || other.name == service.name))
         {
             build(connection, project, other, &[]).await?;
         }

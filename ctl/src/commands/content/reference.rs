@@ -147,21 +147,21 @@ impl Changes {
         let container = &spec.task.container;
         let mut secrets = container.secrets.clone();
         let matches = |removed: &String, name: &str, id: &str| removed == name || removed == id;
-        secrets.retain(|it| {
-            let id = it.secret_id.to_string();
+        secrets.retain(|secret| {
+            let id = secret.secret_id.to_string();
             !self
                 .rm_secrets
                 .iter()
-                .any(|removed| matches(removed, &it.secret_name, &id))
+                .any(|removed| matches(removed, &secret.secret_name, &id))
         });
         secrets.extend(self.add_secrets.iter().cloned());
         let mut configs = container.configs.clone();
-        configs.retain(|it| {
-            let id = it.config_id.to_string();
+        configs.retain(|config| {
+            let id = config.config_id.to_string();
             !self
                 .rm_configs
                 .iter()
-                .any(|removed| matches(removed, &it.config_name, &id))
+                .any(|removed| matches(removed, &config.config_name, &id))
         });
         configs.extend(self.add_configs.iter().cloned());
         let container = &mut std::sync::Arc::make_mut(&mut spec.task).container;

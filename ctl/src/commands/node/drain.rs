@@ -65,7 +65,11 @@ fn progress(key: &str, active: &[&Task]) -> String {
         return format!("node {key} is drained");
     }
     let names = |tasks: &[&&Task]| {
-        let mut names: Vec<_> = tasks.iter().take(NAMES_MAX).map(|it| it.name()).collect();
+        let mut names: Vec<_> = tasks
+            .iter()
+            .take(NAMES_MAX)
+            .map(|task| task.name())
+            .collect();
         if tasks.len() > NAMES_MAX {
             names.push("...".to_owned());
         }

@@ -64,7 +64,7 @@ impl WaitFlags {
     ) -> Result<(), Error> {
         let services_of_plan = plan.objects.iter().filter(|it| it.kind == "service");
         let effects: BTreeMap<&str, ObjectEffect> = services_of_plan
-            .map(|it| (it.name.as_str(), it.effect))
+            .map(|object| (object.name.as_str(), object.effect))
             .collect();
         let mut pending = vec![];
         for view in services(connection, stack, vec![]).await? {
@@ -103,11 +103,10 @@ impl WaitFlags {
             return Ok(());
         };
         let mut objects = plan.objects.iter();
-        let way_back = match objects.all(|it| it.effect == ObjectEffect::Create) {
-            true => format!("remove them with `swarmctl stack rm {stack}`"),
-            false => {
-                format!("return to the previous deployment with `swarmctl stack rollback {stack}`")
-            }
+        let way_back = if objects.all(|object| object.effect == ObjectEffect::Create) {
+            format!("remove them with `swarmctl stack rm {stack}`")
+        } else {
+            format!("return to the previous deployment with `swarmctl stack rollback {stack}`")
         };
         let way_back = Error::Failed(format!("the deployment is incomplete: {way_back}"));
         Err(Error::Several(vec![error, way_back]))

@@ -45,7 +45,7 @@ pub(super) async fn changes(
     if plan
         .objects
         .iter()
-        .all(|it| it.effect == ObjectEffect::Keep)
+        .all(|object| object.effect == ObjectEffect::Keep)
     {
         output::line(format!("Stack {stack} is up to date: nothing changed"))?;
     }

@@ -121,11 +121,12 @@ impl DeployFlags {
         }
         let mut found = BTreeMap::new();
         for registry in registries {
-            let credentials = match self.with_registry_auth {
-                true => required_credentials(&registry)?,
-                false => credentials(&registry),
+            let credentials = if self.with_registry_auth {
+                required_credentials(&registry)?
+            } else {
+                credentials(&registry)
             };
-            found.extend(credentials.map(|it| (registry, json(&it))));
+            found.extend(credentials.map(|login| (registry, json(&login))));
         }
         Ok(found)
     }

@@ -93,11 +93,12 @@ pub(crate) fn unpack(
 }
 
 fn check_size(name: &str, bytes: u64, files: u64) -> Result<(), Error> {
-    match files > FILES_MAX || bytes > BYTES_MAX {
-        true => Err(Error::Refused(format!(
+    if files > FILES_MAX || bytes > BYTES_MAX {
+        Err(Error::Refused(format!(
             "the archive {name} has more than {BYTES_MAX} bytes or {FILES_MAX} files"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

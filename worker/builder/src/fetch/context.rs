@@ -64,7 +64,8 @@ async fn receive(job: &Job<'_>) -> Result<Option<Fetched>, Error> {
             let mut remote = Remote::context(url).map_err(Error::Refused)?;
             if let RemoteKind::Git(checkout) = &mut remote.kind {
                 let keeps = job.request.args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR");
-                checkout.keeps_git_directory |= keeps.is_some_and(|it| it == "1" || it == "true");
+                checkout.keeps_git_directory |=
+                    keeps.is_some_and(|value| value == "1" || value == "true");
             }
             let title = format!("[internal] download {}", remote.url);
             job.step(number, &title, fetch(job, &remote, number)).await
@@ -90,7 +91,8 @@ fn open(
     let dockerfile = dockerfile.transpose()?;
     let text = read(&root, &format!("{path}{IGNORE}")).or_else(|| read(&root, IGNORE));
     let text = String::from_utf8_lossy(&text.unwrap_or_default()).into_owned();
-    let ignore = Ignore::parse(&text).map_err(|it| Error::Refused(format!("{IGNORE}: {it}")))?;
+    let ignore =
+        Ignore::parse(&text).map_err(|problem| Error::Refused(format!("{IGNORE}: {problem}")))?;
     let removed = remove_ignored(&fetched, &ignore);
     removed.map_err(|error| Error::file("remove ignored files in", &fetched.files, error))?;
     fetched.complete(resources)?;
@@ -128,10 +130,11 @@ fn remove_ignored(fetched: &Fetched, ignore: &Ignore) -> io::Result<()> {
         },
     )?;
     for (path, is_directory) in ignored.into_iter().rev() {
-        match is_directory {
+        if is_directory {
             // Fails if it has a file that is not ignored.
-            true => drop(std::fs::remove_dir(path)),
-            false => std::fs::remove_file(path)?,
+            drop(std::fs::remove_dir(path));
+        } else {
+            std::fs::remove_file(path)?;
         }
     }
     Ok(())

@@ -73,7 +73,7 @@ async fn program(
     checkout: &Checkout,
     work: &Path,
 ) -> Result<Program, Error> {
-    let reference = Some(&*checkout.reference).filter(|it| !it.is_empty());
+    let reference = Some(&*checkout.reference).filter(|name| !name.is_empty());
     let args = [
         "/bin/sh",
         "-c",
@@ -166,7 +166,7 @@ fn directory(work: &Path, directory: &str) -> Result<PathBuf, Error> {
         .filter(|name| !matches!(*name, "" | "."));
     for name in [super::FILES].into_iter().chain(names) {
         path.push(name);
-        if !path.symlink_metadata().is_ok_and(|it| it.is_dir()) {
+        if !path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
             return Err(Error::Refused(format!(
                 "the repository has no directory {directory:?}"
             )));

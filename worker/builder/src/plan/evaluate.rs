@@ -187,7 +187,12 @@ impl<'a> Planner<'a> {
                 state.files = Source::Image(request);
             }
         }
-        if !{ state.config.env.iter() }.any(|variable| variable.starts_with("PATH=")) {
+        if !state
+            .config
+            .env
+            .iter()
+            .any(|variable| variable.starts_with("PATH="))
+        {
             state.config.env.insert(0, format!("PATH={PATH}"));
         }
         for variable in &state.config.env {

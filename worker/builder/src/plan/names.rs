@@ -47,9 +47,10 @@ pub(super) fn source(
         return Ok(Found::Stage(found));
     }
     if let Ok(number) = name.parse::<usize>() {
-        return match number < stage {
-            true => Ok(Found::Stage(number)),
-            false => Err(format!("invalid stage {number}: it must be an earlier one")),
+        return if number < stage {
+            Ok(Found::Stage(number))
+        } else {
+            Err(format!("invalid stage {number}: it must be an earlier one"))
         };
     }
     let own = &file.stages[stage].from.value.written_name;

@@ -78,7 +78,7 @@ impl Scope {
 
     /// Declared names with their present values, as the history shows them.
     pub(super) fn arguments(&self) -> Vec<String> {
-        let value = |name: &String| self.values.get(name).map_or("", |it| shown(name, it));
+        let value = |name: &String| self.values.get(name).map_or("", |value| shown(name, value));
         let names = self.declared.iter();
         names
             .map(|name| format!("{name}={}", value(name)))
@@ -93,7 +93,7 @@ impl Scope {
             let value = args.get(name).or_else(|| args.get(&upper));
             let spellings = [name, &upper]
                 .into_iter()
-                .filter(|it| !self.values.contains_key(*it));
+                .filter(|name| !self.values.contains_key(*name));
             proxies.extend(
                 value
                     .into_iter()
@@ -106,9 +106,10 @@ impl Scope {
 
 /// The value of an argument in the history, which every user of the image can read.
 pub(super) fn shown<'a>(name: &str, value: &'a str) -> &'a str {
-    match dockerfile::is_sensitive(name) && !value.is_empty() {
-        true => "****",
-        false => value,
+    if dockerfile::is_sensitive(name) && !value.is_empty() {
+        "****"
+    } else {
+        value
     }
 }
 

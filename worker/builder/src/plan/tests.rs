@@ -66,7 +66,7 @@ fn recorded_configurations_and_histories() {
         let history = plan.history.iter().map(|entry| entry.created_by.as_str());
         let recorded = expected["history"].as_array().into_iter().flatten();
         let recorded: Vec<_> = recorded
-            .map(|it| it["created_by"].as_str().unwrap())
+            .map(|entry| entry["created_by"].as_str().unwrap())
             .collect();
         assert_eq!(history.collect::<Vec<_>>(), recorded, "{case}");
         compared += 1;

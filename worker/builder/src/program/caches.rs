@@ -57,9 +57,10 @@ impl Caches {
         let mut locks = Vec::new();
         for (path, is_exclusive) in wanted {
             let lock = self.lock_of(path);
-            let lock: CacheLock = match is_exclusive {
-                true => Box::new(lock.write_owned().await),
-                false => Box::new(lock.read_owned().await),
+            let lock: CacheLock = if is_exclusive {
+                Box::new(lock.write_owned().await)
+            } else {
+                Box::new(lock.read_owned().await)
             };
             locks.push(lock);
         }
@@ -98,7 +99,7 @@ impl Caches {
     pub(crate) fn list(&self) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(&self.directory).into_iter().flatten();
         let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-        paths.sort_by_cached_key(|path| path.metadata().and_then(|it| it.modified()).ok());
+        paths.sort_by_cached_key(|path| path.metadata().and_then(|found| found.modified()).ok());
         paths
     }
 
@@ -111,7 +112,7 @@ impl Caches {
     /// `is_enough` receives the last use of the next one.
     pub(crate) fn reclaim(&self, is_enough: &dyn Fn(Timestamp) -> bool) -> Result<(), Error> {
         let used = |path: &PathBuf| {
-            let seconds = path.metadata().map_or(0, |it| it.mtime());
+            let seconds = path.metadata().map_or(0, |found| found.mtime());
             Timestamp::from_secs(seconds.try_into().unwrap_or_default())
         };
         let mut paths = self

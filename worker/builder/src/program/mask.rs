@@ -20,7 +20,7 @@ impl<'a> Mask<'a> {
     pub(super) fn new(secrets: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let lines = secrets
             .into_iter()
-            .flat_map(|it| it.split(|byte| *byte == b'\n'));
+            .flat_map(|secret| secret.split(|byte| *byte == b'\n'));
         let mut lines: Vec<&[u8]> = lines.map(<[u8]>::trim_ascii).collect();
         lines.sort_unstable_by_key(|line| std::cmp::Reverse(line.len()));
         let mut mask = Self::default();

@@ -108,7 +108,7 @@ impl Mounts {
         let agents = self
             .agents
             .iter()
-            .map(|it| bind(it.path.clone(), &it.target));
+            .map(|agent| bind(agent.path.clone(), &agent.target));
         let of_node = self.of_node.iter().map(|path| bind(path.into(), path));
         spec.mounts.extend(agents.chain(of_node));
         self.add_contents(runtime, &mut secrets)?;

@@ -90,7 +90,7 @@ fn remove_protection(spec: &mut RuntimeSpec) {
 fn host(text: &str) -> Result<HostEntry, Error> {
     let entry = text.split_once([':', '=']).and_then(|(name, address)| {
         let address: IpAddr = address.trim_matches(['[', ']']).parse().ok()?;
-        let is_name = !name.is_empty() && name.chars().all(|it| it.is_ascii_graphic());
+        let is_name = !name.is_empty() && name.chars().all(|char| char.is_ascii_graphic());
         is_name.then(|| HostEntry {
             address,
             names: vec![name.to_owned()],

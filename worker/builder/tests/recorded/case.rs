@@ -203,9 +203,10 @@ impl Case {
         let is_recorded = !expected.is_empty() || self.expected["exit"] == json!(0);
         expected.sort_unstable();
         found.sort_unstable();
-        match is_recorded && expected != found {
-            true => vec![format!("expected {expected:#?}, found {found:#?}")],
-            false => Vec::new(),
+        if is_recorded && expected != found {
+            vec![format!("expected {expected:#?}, found {found:#?}")]
+        } else {
+            Vec::new()
         }
     }
 
@@ -284,7 +285,7 @@ impl Case {
             .iter()
             .filter(|entry| !entry.comment.is_empty());
         let found: Vec<_> = found
-            .map(|it| (it.created_by.as_str(), it.empty_layer))
+            .map(|entry| (entry.created_by.as_str(), entry.empty_layer))
             .collect();
         if expected != found {
             problems.push(format!("expected {expected:#?}, found {found:#?}"));
@@ -316,11 +317,12 @@ impl Case {
         let lines = lines.map_or_else(Vec::new, |lines| (lines.first..=lines.last).collect());
         let found = failure::chain(error);
         let message = message.replace("ROOT", "");
-        match found == message && (marked.is_empty() || lines == marked) {
-            true => Vec::new(),
-            false => vec![format!(
+        if found == message && (marked.is_empty() || lines == marked) {
+            Vec::new()
+        } else {
+            vec![format!(
                 "expected {message:?} in {marked:?}, found {found:?} in {lines:?}"
-            )],
+            )]
         }
     }
 }

@@ -50,9 +50,10 @@ impl Planner<'_> {
         let mut documents = Vec::new();
         for document in &copy.documents {
             let content = document.content();
-            let content = match document.expands {
-                true => self.expand(state, at, |expander| expander.document(&content))?,
-                false => content,
+            let content = if document.expands {
+                self.expand(state, at, |expander| expander.document(&content))?
+            } else {
+                content
             };
             documents.push((document.name.clone(), content));
         }
@@ -100,7 +101,9 @@ impl Planner<'_> {
         let count = sources.len() + local.documents.len();
         let mut copies = Vec::new();
         for source in sources {
-            let Some(mut remote) = Remote::parse(&source, checksum).map_err(|it| fail(&it))? else {
+            let Some(mut remote) =
+                Remote::parse(&source, checksum).map_err(|problem| fail(&problem))?
+            else {
                 local.sources.push(source);
                 continue;
             };
@@ -140,7 +143,11 @@ impl Planner<'_> {
     fn fetch(&mut self, remote: Remote, lines: Lines) -> Result<Source, Error> {
         let title = format!("[internal] download {}", remote.url);
         let operation = Operation::Fetch(Box::new(remote));
-        if let Some(known) = self.steps.iter().position(|it| it.operation == operation) {
+        if let Some(known) = self
+            .steps
+            .iter()
+            .position(|step| step.operation == operation)
+        {
             return Ok(Source::Step(known));
         }
         self.limits.add_download(lines)?;
@@ -189,7 +196,9 @@ impl Planner<'_> {
             return Err(Error::new(at.lines, message));
         }
         let network = network.to_owned();
-        let mounts = { run.mounts.iter() }
+        let mounts = run
+            .mounts
+            .iter()
             .map(|mount| self.mount(state, at, mount))
             .collect::<Result<Vec<_>, _>>()?;
         let (args, script) = run.program(&state.shell());
@@ -239,7 +248,7 @@ impl Planner<'_> {
                     // `source` is an old name.
                     let of_target = base_name(&target);
                     id = Some(std::mem::take(&mut path))
-                        .filter(|it| !it.is_empty())
+                        .filter(|name| !name.is_empty())
                         .unwrap_or(of_target);
                 }
                 if target.is_empty() && mount.env.is_empty() {
@@ -305,8 +314,9 @@ pub(super) fn joined(directory: &str, path: &str) -> String {
 fn copy_target(directory: &str, path: &str) -> String {
     let target = joined(directory, path);
     let is_directory = path.ends_with('/') || matches!(path.rsplit('/').next(), Some("." | ".."));
-    match is_directory && target != "/" {
-        true => target + "/",
-        false => target,
+    if is_directory && target != "/" {
+        target + "/"
+    } else {
+        target
     }
 }

@@ -48,11 +48,12 @@ pub(super) fn check_variables(count: usize, lines: Lines) -> Result<(), Error> {
 }
 
 fn check(count: usize, max: usize, what: &str, lines: Lines) -> Result<(), Error> {
-    match count > max {
-        true => Err(Error::new(
+    if count > max {
+        Err(Error::new(
             lines,
             format!("the build has more than {max} {what}"),
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }

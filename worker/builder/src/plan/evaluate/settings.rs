@@ -29,7 +29,12 @@ impl StageState {
     fn set_env(&mut self, name: &str, value: &str) {
         let prefix = format!("{name}=");
         let variable = prefix.clone() + value;
-        match { self.config.env.iter_mut() }.find(|old| old.starts_with(&prefix)) {
+        match self
+            .config
+            .env
+            .iter_mut()
+            .find(|old| old.starts_with(&prefix))
+        {
             Some(old) => *old = variable,
             None => self.config.env.push(variable),
         }
@@ -195,17 +200,16 @@ impl Planner<'_> {
         text: &str,
     ) -> Result<(), Error> {
         let path = self.word(state, at, text)?;
-        let path = match path.starts_with('/') {
-            true => path,
-            false => {
-                if !state.has_work_dir {
-                    let message = format!(
-                        "Relative workdir {path:?} can have unexpected results if the base image changes"
-                    );
-                    self.warn(Rule::WorkdirRelativePath, at, message);
-                }
-                super::files::joined(&state.config.working_dir, &path)
+        let path = if path.starts_with('/') {
+            path
+        } else {
+            if !state.has_work_dir {
+                let message = format!(
+                    "Relative workdir {path:?} can have unexpected results if the base image changes"
+                );
+                self.warn(Rule::WorkdirRelativePath, at, message);
             }
+            super::files::joined(&state.config.working_dir, &path)
         };
         state.has_work_dir = true;
         state.config.working_dir.clone_from(&path);

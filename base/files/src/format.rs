@@ -11,7 +11,7 @@ const FILE: &str = "format";
 /// version 1. Call it before reading them, and migrate earlier versions before that.
 ///
 /// # Errors
-/// A newer version has written the files, which must then stay as they are.
+/// A newer version has written the files, or their version is damaged. They must then stay as they are.
 pub fn require_format(dir: &Path, version: u32) -> Result<(), FileError> {
     let path = dir.join(FILE);
     let found = match std::fs::read(&path) {
@@ -25,7 +25,8 @@ pub fn require_format(dir: &Path, version: u32) -> Result<(), FileError> {
             "its files have format {found}, but this version of swarmd supports up to {version}: \
              install a newer version"
         ),
-        Err(_) if !found.trim().is_empty() => {
+        // No release has written version 0.
+        Ok(0) | Err(_) if !found.trim().is_empty() => {
             format!("the file {FILE} is damaged: it must contain a number from 1 to {version}")
         }
         Ok(_) | Err(_) => {
@@ -54,6 +55,7 @@ mod tests {
             (Some("2\r\n"), Ok("2\r\n")),
             (Some("3\n"), Err("format 3")),
             (Some("two"), Err("damaged")),
+            (Some("0\n"), Err("damaged")),
         ] {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join(FILE);

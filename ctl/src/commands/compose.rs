@@ -17,6 +17,7 @@ mod project;
 mod ps;
 mod restart;
 mod run;
+mod undo;
 mod up;
 mod volumes;
 

@@ -116,11 +116,14 @@ impl Application {
         {
             if is_spare(container, &all) {
                 remove(&self.connection, container, false).await?;
-            } else if let Some(name) = container.name.strip_suffix(REPLACED)
+            } else if let Some(name) = container.name.strip_suffix(REPLACED) {
                 // Another service can have taken the name of an orphan.
-                && all.iter().all(|other| other.name != name)
-            {
-                self.rename(&container.id, name).await?;
+                let name = if all.iter().any(|other| other.name == name) {
+                    displaced_name(name, &container.id)
+                } else {
+                    name.to_owned()
+                };
+                self.rename(&container.id, &name).await?;
             }
         }
         Ok(())
@@ -133,6 +136,12 @@ impl Application {
         all.retain(|container| service_of(container).is_some_and(is_unknown));
         Ok(all)
     }
+}
+
+/// The name of an orphan whose own name another container has taken. With [`REPLACED`] it would prevent that
+/// container from being replaced in turn.
+pub(super) fn displaced_name(name: &str, id: &str) -> String {
+    format!("{name}.{id:.8}")
 }
 
 pub(super) fn warn_of_orphan(container: &local::Container) {

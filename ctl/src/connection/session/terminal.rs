@@ -73,8 +73,8 @@ impl Notices {
     pub(super) async fn next(&mut self) -> Notice {
         let received = std::future::poll_fn(|context| {
             let mut signals = self.0.iter_mut();
-            let kind =
-                signals.find_map(|(kind, it)| it.poll_recv(context).is_ready().then_some(*kind));
+            let kind = signals
+                .find_map(|(kind, signal)| signal.poll_recv(context).is_ready().then_some(*kind));
             kind.map_or(Poll::Pending, Poll::Ready)
         });
         match received.await {

@@ -1,0 +1,252 @@
+//! After a failed `up`: decides which old containers return, and restores them.
+
+use std::collections::BTreeSet;
+
+use proto::local::Container;
+
+use super::application::{Application, discard, displaced_name};
+use super::plan::Step;
+use crate::commands::container::ls::is_running;
+use crate::error::Error;
+use crate::output;
+
+/// How far the steps have come.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// Number of complete steps.
+    pub(super) done: usize,
+    /// IDs of the old containers and orphans that are stopped, have another name, and still exist.
+    pub(super) set_aside: BTreeSet<String>,
+}
+
+impl Progress {
+    pub(super) fn is_set_aside(&self, container: &Container) -> bool {
+        self.set_aside.contains(&container.id)
+    }
+
+    /// The old container of a step, if it is set aside.
+    pub(super) fn set_aside_by<'a>(&self, step: &'a Step) -> Option<&'a Container> {
+        step.old.as_ref().filter(|old| self.is_set_aside(old))
+    }
+
+    /// The complete steps that are not undone.
+    pub(super) fn staying<'a, 's>(
+        &self,
+        steps: &'a [Step<'s>],
+        undone: &BTreeSet<usize>,
+    ) -> Vec<&'a Step<'s>> {
+        (0..self.done)
+            .filter(|index| !undone.contains(index))
+            .map(|index| &steps[index])
+            .collect()
+    }
+}
+
+/// The steps that are not complete, and the complete ones that share namespaces with them. These stay too if
+/// one of them has data, because a program that has run may have changed it for the new version.
+pub(super) fn undone(steps: &[Step], progress: &Progress) -> BTreeSet<usize> {
+    let mut undone: BTreeSet<usize> = (progress.done..steps.len()).collect();
+    let mut pending: Vec<usize> = undone.iter().copied().collect();
+    while let Some(step) = pending.pop().map(|index| &steps[index]) {
+        for (index, other) in steps.iter().enumerate().take(progress.done) {
+            let is_needed = step.was_running()
+                && other.hosts(step.service)
+                && progress.set_aside_by(other).is_some();
+            let is_cut_off = step.new_container().is_some() && step.hosts(other.service);
+            if (is_needed || is_cut_off) && undone.insert(index) {
+                pending.push(index);
+            }
+        }
+    }
+    let mut complete = undone.range(..progress.done);
+    if complete.any(|index| steps[*index].has_new_data()) {
+        return undone.split_off(&progress.done);
+    }
+    undone
+}
+
+impl Application {
+    /// Removes the new containers of steps, and restores the old ones. One failure does not prevent the rest.
+    pub(super) async fn undo(
+        &self,
+        steps: &[Step<'_>],
+        undone: &BTreeSet<usize>,
+        progress: &Progress,
+    ) -> Vec<Error> {
+        let mut replaced = progress.staying(steps, undone);
+        replaced.retain(|step| progress.set_aside_by(step).is_some());
+        let undone: Vec<&Step> = undone.iter().map(|index| &steps[*index]).collect();
+        let mut errors = vec![];
+        for new in undone.iter().rev().filter_map(|step| step.new_container()) {
+            // The unnamed volumes of one that has not run are empty, or have a name in its spec.
+            let with_volumes = true;
+            errors.extend(discard(&self.connection, &new.id, with_volumes).await.err());
+        }
+        let mut restored: Vec<&Step> = vec![];
+        for step in undone {
+            let Some(old) = &step.old else { continue };
+            let is_set_aside = progress.is_set_aside(old);
+            if is_set_aside {
+                errors.extend(self.rename(&old.id, &old.name).await.err());
+            }
+            let is_cut_off = restored.iter().any(|owner| owner.hosts(step.service));
+            if let Some(owner) = replaced.iter().find(|owner| owner.hosts(step.service)) {
+                errors.push(Error::Failed(format!(
+                    "container {} is down until the next successful \"up\": it needs the previous container \
+                     of {}, whose data may have changed",
+                    old.name, owner.service.name
+                )));
+            } else if step.was_running() && (is_set_aside || is_cut_off) {
+                output::note(format_args!(
+                    "Container {} keeps its previous settings",
+                    old.name
+                ));
+                errors.extend(self.restart(old).await.err());
+                restored.push(step);
+            }
+        }
+        errors
+    }
+
+    /// Returns its name to an orphan, and starts it if it ran and no new container can be in its way.
+    pub(super) async fn restore_orphan(
+        &self,
+        orphan: &Container,
+        steps: &[Step<'_>],
+        undone: &BTreeSet<usize>,
+        progress: &Progress,
+    ) -> Result<(), Error> {
+        let name = &orphan.name;
+        let has_its_name = |step: &&Step| step.new_container().is_some_and(|new| new.name == *name);
+        if let Some(successor) = progress
+            .staying(steps, undone)
+            .into_iter()
+            .find(has_its_name)
+        {
+            let displaced = displaced_name(name, &orphan.id);
+            self.rename(&orphan.id, &displaced).await?;
+            return Err(Error::Failed(format!(
+                "container {name} stays stopped as {displaced}, because service {} now has its name: \
+                 the next successful \"up --remove-orphans\" removes it",
+                successor.service.name
+            )));
+        }
+        self.rename(&orphan.id, name).await?;
+        if !is_running(orphan) {
+            return Ok(());
+        }
+        // A service that was only renamed has the volumes of its orphan.
+        if steps[..progress.done].iter().any(Step::has_new_data) {
+            return Err(Error::Failed(format!(
+                "container {name} stays stopped, because a new one may use its data: if not, run \
+                 \"swarmctl start {name}\""
+            )));
+        }
+        self.start(&orphan.id, name).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use compose::{Dialect, Input, Project};
+    use proto::local::State;
+
+    use super::super::files::Machine;
+    use super::super::plan::{Action, NewContainer};
+    use super::*;
+
+    const FILE: &str = "name: shop
+services:
+  db: {image: box}
+  vpn: {image: box}
+  web: {image: box, network_mode: 'service:vpn'}
+  api: {image: box, network_mode: 'service:vpn'}
+  probe: {image: box, pid: 'service:web'}
+";
+
+    fn project() -> Project {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("compose.yaml"), FILE).unwrap();
+        let input = Input {
+            files: vec!["compose.yaml".to_owned()],
+            directory: directory.path().to_owned(),
+            dialect: Dialect::Compose,
+            ..Input::default()
+        };
+        Machine::default().load(&input).unwrap()
+    }
+
+    /// The step for `SERVICE[:DETAIL]`. Without a detail, it replaces a running container that has no data.
+    fn step<'a>(project: &'a Project, text: &str) -> Step<'a> {
+        let (name, detail) = text.split_once(':').unwrap_or((text, ""));
+        let state = if detail == "stopped" {
+            State::Exited
+        } else {
+            State::Running
+        };
+        let old = Container {
+            id: name.to_owned(),
+            state: state.into(),
+            ..Container::default()
+        };
+        let new = NewContainer {
+            id: format!("new {name}"),
+            number: 1,
+            name: name.to_owned(),
+            has_name: false,
+            has_data: detail == "data",
+        };
+        let mut services = project.services.iter();
+        Step {
+            service: services.find(|service| service.name == name).unwrap(),
+            is_selected: true,
+            old: (detail != "added").then_some(old),
+            action: if detail == "kept" {
+                Action::Keep
+            } else {
+                Action::Create(new)
+            },
+        }
+    }
+
+    #[test]
+    fn complete_steps_are_only_undone_for_shared_namespaces_without_data() {
+        let project = project();
+        // The steps, how many of them are complete, and the services that return to their old containers.
+        for (texts, done, expected) in [
+            ("vpn web", 2, ""),
+            ("vpn web", 0, "vpn web"),
+            ("db vpn web", 1, "vpn web"),
+            ("vpn web db", 2, "db"),
+            // The old container of a guest needs the old container of its host.
+            ("vpn web", 1, "vpn web"),
+            ("vpn web:data", 1, "vpn web"),
+            ("db:data vpn web", 2, "vpn web"),
+            ("vpn db web", 2, "vpn web"),
+            ("vpn web probe", 2, "vpn web probe"),
+            ("vpn web:stopped", 1, "web"),
+            ("vpn web:added", 1, "web"),
+            ("vpn:kept web", 1, "web"),
+            // The other guests lose the new container of their host.
+            ("vpn api web", 2, "vpn api web"),
+            ("vpn api:added web", 2, "vpn api web"),
+            // A new container that has run may have changed its data.
+            ("vpn:data web", 1, "web"),
+            ("vpn api:data web", 2, "web"),
+            ("vpn:data web probe", 2, "probe"),
+        ] {
+            let steps: Vec<Step> = texts.split(' ').map(|text| step(&project, text)).collect();
+            let set_aside = steps
+                .iter()
+                .take(done + 1)
+                .filter(|step| step.new_container().is_some())
+                .filter_map(|step| Some(step.old.as_ref()?.id.clone()))
+                .collect();
+            let names: Vec<&str> = undone(&steps, &Progress { done, set_aside })
+                .into_iter()
+                .map(|index| steps[index].service.name.as_str())
+                .collect();
+            assert_eq!(names.join(" "), expected, "{texts} after {done} steps");
+        }
+    }
+}

@@ -18,8 +18,8 @@ mod build;
 mod buildkit;
 mod check_object;
 mod compatibility;
-mod configs;
 mod containers;
+mod contents;
 mod credentials;
 mod daemon;
 mod disk;
@@ -43,7 +43,7 @@ mod request;
 mod response;
 mod route;
 mod routes;
-mod secrets;
+
 mod server;
 mod services;
 mod sessions;

@@ -2,6 +2,7 @@
 
 use http::Method;
 use transport::authorize::Caller;
+use types::{ConfigId, SecretId};
 
 use crate::containers::{attach, change, create, exec, files, list, observe};
 use crate::events;
@@ -9,7 +10,7 @@ use crate::refused::NO_CHECKPOINTS;
 use crate::route::{Action, Route};
 use crate::version::Version;
 use crate::{build, buildkit, disk, images, registries, volumes};
-use crate::{configs, logs, networks, nodes, plugins, secrets, services, swarm, system, tasks};
+use crate::{contents, logs, networks, nodes, plugins, services, swarm, system, tasks};
 
 const NO_PLUGINS: &str =
     "there are no managed plugins: run a volume driver as a service of the machine";
@@ -125,16 +126,64 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(GET, "/tasks", 24, LOOK, tasks::list),
     call!(GET, "/tasks/{id}", 24, LOOK, tasks::inspect),
     call!(GET, "/tasks/{id}/logs", 29, LOOK, logs::task),
-    call!(GET, "/secrets", 25, LOOK, secrets::list),
-    call!(POST, "/secrets/create", 25, CHANGE, secrets::create),
-    call!(GET, "/secrets/{id}", 25, LOOK, secrets::inspect),
-    call!(POST, "/secrets/{id}/update", 25, CHANGE, secrets::update),
-    call!(DELETE, "/secrets/{id}", 25, CHANGE, secrets::remove),
-    call!(GET, "/configs", 30, LOOK, configs::list),
-    call!(POST, "/configs/create", 30, CHANGE, configs::create),
-    call!(GET, "/configs/{id}", 30, LOOK, configs::inspect),
-    call!(POST, "/configs/{id}/update", 30, CHANGE, configs::update),
-    call!(DELETE, "/configs/{id}", 30, CHANGE, configs::remove),
+    call!(GET, "/secrets", 25, LOOK, contents::list::<SecretId>),
+    call!(
+        POST,
+        "/secrets/create",
+        25,
+        CHANGE,
+        contents::create::<SecretId>
+    ),
+    call!(
+        GET,
+        "/secrets/{id}",
+        25,
+        LOOK,
+        contents::inspect::<SecretId>
+    ),
+    call!(
+        POST,
+        "/secrets/{id}/update",
+        25,
+        CHANGE,
+        contents::update::<SecretId>
+    ),
+    call!(
+        DELETE,
+        "/secrets/{id}",
+        25,
+        CHANGE,
+        contents::remove::<SecretId>
+    ),
+    call!(GET, "/configs", 30, LOOK, contents::list::<ConfigId>),
+    call!(
+        POST,
+        "/configs/create",
+        30,
+        CHANGE,
+        contents::create::<ConfigId>
+    ),
+    call!(
+        GET,
+        "/configs/{id}",
+        30,
+        LOOK,
+        contents::inspect::<ConfigId>
+    ),
+    call!(
+        POST,
+        "/configs/{id}/update",
+        30,
+        CHANGE,
+        contents::update::<ConfigId>
+    ),
+    call!(
+        DELETE,
+        "/configs/{id}",
+        30,
+        CHANGE,
+        contents::remove::<ConfigId>
+    ),
     call!(GET, "/networks", 24, LOOK, networks::list),
     call!(POST, "/networks/create", 24, CHANGE, networks::create),
     call!(POST, "/networks/prune", 25, LOCAL, networks::prune),

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use proto::control as wire;
 use types::{Config, ConfigId, ConfigSpec};
 
-use crate::commands::content::commands::{ContentKind, Inspect, Ls, Rm, Update};
+use crate::commands::content::commands::{self, ContentKind};
 use crate::commands::content::{self, template_driver};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
@@ -14,50 +14,7 @@ use crate::flags::parse::key_value;
 use crate::output;
 
 /// The subcommands of `swarmctl config`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    Create(Create),
-    /// Display detailed information on one or more configs
-    #[command(mut_arg("keys", |it| it.value_name("CONFIG")), after_help = "Examples:
-  swarmctl config inspect app.conf
-  swarmctl config inspect --pretty app.conf
-  swarmctl config inspect --format '{{.Spec.Labels}}' app.conf")]
-    Inspect(Inspect),
-    /// List configs
-    #[command(
-        alias = "list",
-        after_help = "Examples:
-  swarmctl config ls
-  swarmctl config ls --filter label=owner=ops
-  swarmctl config ls --format '{{.Name}} {{.Version}}'"
-    )]
-    Ls(Ls),
-    /// Remove one or more configs
-    #[command(alias = "remove", mut_arg("keys", |it| it.value_name("CONFIG")), after_help = "Examples:
-  swarmctl config rm app.conf
-  swarmctl config rm one two")]
-    Rm(Rm),
-    /// Update a config's labels, or its content and the services that use it
-    #[command(mut_arg("key", |it| it.value_name("CONFIG")), after_help = "Examples:
-  swarmctl config update app.conf new.txt         Create a version and restart the services
-  swarmctl config update --detach app.conf -      Read standard input and do not wait
-  swarmctl config update --no-restart app.conf new.txt
-  swarmctl config update --service web app.conf   Restart one service with the newest version
-  swarmctl config update --label-add owner=ops app.conf")]
-    Update(Update),
-}
-
-impl Command {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Create(command) => command.run(host).await,
-            Self::Inspect(command) => command.run::<ConfigId>(host).await,
-            Self::Ls(command) => command.run::<ConfigId>(host).await,
-            Self::Rm(command) => command.run::<ConfigId>(host).await,
-            Self::Update(command) => command.run::<ConfigId>(host).await,
-        }
-    }
-}
+pub(crate) type Command = commands::Command<ConfigId>;
 
 /// Create a config from a file or standard input
 #[derive(Args, Debug)]
@@ -100,7 +57,15 @@ impl Create {
 }
 
 impl ContentKind for ConfigId {
+    type Create = Create;
+
     const COMMAND: &'static str = "config";
+    const VALUE_NAME: &'static str = "CONFIG";
+    const EXAMPLE: &'static str = "app.conf";
+
+    async fn create(command: Create, host: &Host) -> Result<(), Error> {
+        command.run(host).await
+    }
 
     async fn list(
         connection: &Connection,

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use proto::control as wire;
 use seal::{Plain, SealKey};
 use types::secret::Driver;
 use types::{Secret, SecretId, SecretSpec};
 
-use crate::commands::content::commands::{ContentKind, Inspect, Ls, Rm, Update};
+use crate::commands::content::commands::{self, ContentKind};
 use crate::commands::content::{self, template_driver};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
@@ -16,50 +16,7 @@ use crate::flags::parse::key_value;
 use crate::output;
 
 /// The subcommands of `swarmctl secret`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    Create(Create),
-    /// Display detailed information on one or more secrets
-    #[command(mut_arg("keys", |it| it.value_name("SECRET")), after_help = "Examples:
-  swarmctl secret inspect db-password
-  swarmctl secret inspect --pretty db-password
-  swarmctl secret inspect --format '{{.Spec.Labels}}' db-password")]
-    Inspect(Inspect),
-    /// List secrets
-    #[command(
-        alias = "list",
-        after_help = "Examples:
-  swarmctl secret ls
-  swarmctl secret ls --filter label=owner=ops
-  swarmctl secret ls --format '{{.Name}} {{.Version}}'"
-    )]
-    Ls(Ls),
-    /// Remove one or more secrets
-    #[command(alias = "remove", mut_arg("keys", |it| it.value_name("SECRET")), after_help = "Examples:
-  swarmctl secret rm db-password
-  swarmctl secret rm one two")]
-    Rm(Rm),
-    /// Update a secret's labels, or its content and the services that use it
-    #[command(mut_arg("key", |it| it.value_name("SECRET")), after_help = "Examples:
-  swarmctl secret update db-password new.txt         Create a version and restart the services
-  swarmctl secret update --detach db-password -      Read standard input and do not wait
-  swarmctl secret update --no-restart db-password new.txt
-  swarmctl secret update --service web db-password   Restart one service with the newest version
-  swarmctl secret update --label-add owner=ops db-password")]
-    Update(Update),
-}
-
-impl Command {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        match self {
-            Self::Create(command) => command.run(host).await,
-            Self::Inspect(command) => command.run::<SecretId>(host).await,
-            Self::Ls(command) => command.run::<SecretId>(host).await,
-            Self::Rm(command) => command.run::<SecretId>(host).await,
-            Self::Update(command) => command.run::<SecretId>(host).await,
-        }
-    }
-}
+pub(crate) type Command = commands::Command<SecretId>;
 
 /// Create a secret from a file or standard input
 #[derive(Args, Debug)]
@@ -127,7 +84,15 @@ impl Create {
 }
 
 impl ContentKind for SecretId {
+    type Create = Create;
+
     const COMMAND: &'static str = "secret";
+    const VALUE_NAME: &'static str = "SECRET";
+    const EXAMPLE: &'static str = "db-password";
+
+    async fn create(command: Create, host: &Host) -> Result<(), Error> {
+        command.run(host).await
+    }
 
     async fn list(
         connection: &Connection,

@@ -1,9 +1,9 @@
 //! The subcommands that `swarmctl secret` and `swarmctl config` share.
 
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use proto::control::{Filter as WireFilter, ServiceSelection};
 use types::secret::{Content, ContentId};
 use types::{Timestamp, filter};
@@ -23,8 +23,17 @@ const STALE_RETRIES_MAX: usize = 10;
 
 /// The ID of a secret or config, and the requests for them.
 pub(crate) trait ContentKind: Copy + Display + Into<ContentId> {
+    /// The arguments of `create`.
+    type Create: Args + Debug;
+
     /// Name of the command.
     const COMMAND: &'static str;
+    /// Placeholder for an object in the help.
+    const VALUE_NAME: &'static str;
+    /// Name of an object in the examples.
+    const EXAMPLE: &'static str;
+
+    async fn create(command: Self::Create, host: &Host) -> Result<(), Error>;
 
     async fn list(
         connection: &Connection,
@@ -44,6 +53,68 @@ pub(crate) trait ContentKind: Copy + Display + Into<ContentId> {
     async fn remove(connection: &Connection, key: String) -> Result<(), tonic::Status>;
 }
 
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command<Id: ContentKind> {
+    Create(Id::Create),
+    #[command(
+        about = text::<Id>("Display detailed information on one or more {kind}s"),
+        mut_arg("keys", |keys| keys.value_name(Id::VALUE_NAME)),
+        after_help = text::<Id>("Examples:
+  swarmctl {kind} inspect {name}
+  swarmctl {kind} inspect --pretty {name}
+  swarmctl {kind} inspect --format '{{.Spec.Labels}}' {name}")
+    )]
+    Inspect(Inspect),
+    #[command(
+        about = text::<Id>("List {kind}s"),
+        alias = "list",
+        after_help = text::<Id>("Examples:
+  swarmctl {kind} ls
+  swarmctl {kind} ls --filter label=owner=ops
+  swarmctl {kind} ls --format '{{.Name}} {{.Version}}'")
+    )]
+    Ls(Ls),
+    #[command(
+        about = text::<Id>("Remove one or more {kind}s"),
+        alias = "remove",
+        mut_arg("keys", |keys| keys.value_name(Id::VALUE_NAME)),
+        after_help = text::<Id>("Examples:
+  swarmctl {kind} rm {name}
+  swarmctl {kind} rm one two")
+    )]
+    Rm(Rm),
+    #[command(
+        about = text::<Id>("Update a {kind}'s labels, or its content and the services that use it"),
+        mut_arg("key", |key| key.value_name(Id::VALUE_NAME)),
+        after_help = text::<Id>("Examples:
+  swarmctl {kind} update {name} new.txt         Create a version and restart the services
+  swarmctl {kind} update --detach {name} -      Read standard input and do not wait
+  swarmctl {kind} update --no-restart {name} new.txt
+  swarmctl {kind} update --service web {name}   Restart one service with the newest version
+  swarmctl {kind} update --label-add owner=ops {name}")
+    )]
+    Update(Update),
+}
+
+impl<Id: ContentKind> Command<Id> {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Create(command) => Id::create(command, host).await,
+            Self::Inspect(command) => command.run::<Id>(host).await,
+            Self::Ls(command) => command.run::<Id>(host).await,
+            Self::Rm(command) => command.run::<Id>(host).await,
+            Self::Update(command) => command.run::<Id>(host).await,
+        }
+    }
+}
+
+/// A text of the help for secrets or for configs.
+fn text<Id: ContentKind>(template: &str) -> String {
+    template
+        .replace("{kind}", Id::COMMAND)
+        .replace("{name}", Id::EXAMPLE)
+}
+
 #[derive(Args, Debug)]
 pub(crate) struct Inspect {
     /// Name, ID or unique ID prefix
@@ -58,7 +129,7 @@ pub(crate) struct Inspect {
 }
 
 impl Inspect {
-    pub(crate) async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
+    async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         let mut contents: Vec<Content<Id>> = vec![];
         let mut errors = vec![];
@@ -81,7 +152,7 @@ pub(crate) struct Ls {
 }
 
 impl Ls {
-    pub(crate) async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
+    async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
         let filters = checked(&self.list.filters, filter::CONTENT)?;
         let list = Id::list(&host.connect().await?, filters).await?;
         self.list.print(&COLUMNS, rows(list, Timestamp::now()))
@@ -96,7 +167,7 @@ pub(crate) struct Rm {
 }
 
 impl Rm {
-    pub(crate) async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
+    async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
         output::each(self.keys, async |key| Id::remove(&connection, key).await).await
     }
@@ -123,7 +194,7 @@ pub(crate) struct Update {
 }
 
 impl Update {
-    pub(crate) async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
+    async fn run<Id: ContentKind>(self, host: &Host) -> Result<(), Error> {
         let changes_services = self.file.is_some() || self.restart.has_services();
         if !changes_services && self.label_add.is_empty() && self.label_rm.is_empty() {
             return Err(Error::Usage(format!(

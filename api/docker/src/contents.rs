@@ -1,0 +1,173 @@
+//! Calls about secrets and configs. The content of a secret never leaves the managers.
+
+use std::sync::Arc;
+
+use control_api::{ControlApi, UpdateContent};
+use http::StatusCode;
+use seal::Plain;
+use serde_json::json;
+use types::filter::Filter;
+use types::secret::{Content, ContentSpec};
+use types::{Config, ConfigId, Secret, SecretId};
+
+use crate::Error;
+use crate::filters::is_selected;
+use crate::request::Request;
+use crate::response::{Answer, empty, json as json_response, ok};
+use crate::wire::content::{Object, Spec};
+
+/// The ID of a secret or config, and the requests for them.
+pub(crate) trait ContentKind: Copy + ToString {
+    const NAME: &'static str;
+
+    /// The content that clients receive.
+    fn shown(content: &Content<Self>) -> &[u8];
+
+    fn list(api: &ControlApi, filters: &[Filter]) -> Result<Vec<Arc<Content<Self>>>, Error>;
+
+    fn get(api: &ControlApi, key: &str) -> Result<Arc<Content<Self>>, Error>;
+
+    async fn create(
+        api: &ControlApi,
+        spec: ContentSpec,
+        data: Option<Vec<u8>>,
+    ) -> Result<Self, Error>;
+
+    async fn update(api: &ControlApi, update: UpdateContent<Self>) -> Result<(), Error>;
+
+    async fn remove(api: &ControlApi, key: &str) -> Result<String, Error>;
+}
+
+pub(crate) async fn list<Id: ContentKind>(request: Request) -> Answer {
+    let api = request.cluster().await?;
+    let mut filters = request.query.filters()?;
+    let names = filters.take("names");
+    let objects: Vec<Object> = Id::list(&api, filters.as_slice())?
+        .iter()
+        .filter(|content| is_selected(&names, |name| content.spec.name == name))
+        .map(|content| Object::new(content, Id::shown(content)))
+        .collect();
+    ok(&objects)
+}
+
+pub(crate) async fn inspect<Id: ContentKind>(request: Request) -> Answer {
+    let content = Id::get(&request.cluster().await?, request.key())?;
+    ok(&Object::new(&content, Id::shown(&content)))
+}
+
+pub(crate) async fn create<Id: ContentKind>(mut request: Request) -> Answer {
+    let api = request.cluster().await?;
+    let (spec, data) = request.json::<Spec>().await?.into_parts()?;
+    let id = Id::create(&api, spec, data).await?.to_string();
+    Ok(json_response(StatusCode::CREATED, &json!({"ID": id})))
+}
+
+pub(crate) async fn update<Id: ContentKind>(mut request: Request) -> Answer {
+    let api = request.cluster().await?;
+    let version = request.query.version(Id::NAME)?;
+    let (spec, data) = request.json::<Spec>().await?.into_parts()?;
+    let stored = Id::get(&api, request.key())?;
+    // Clients send back what they have received.
+    if data.is_some_and(|data| data != Id::shown(&stored)) {
+        return Err(Error::invalid(
+            "rpc error: code = InvalidArgument desc = only updates to Labels are allowed",
+        ));
+    }
+    let update = UpdateContent {
+        id: stored.id,
+        version,
+        spec,
+        data: None,
+        services: None,
+    };
+    Box::pin(Id::update(&api, update)).await?;
+    Ok(empty(StatusCode::OK))
+}
+
+pub(crate) async fn remove<Id: ContentKind>(request: Request) -> Answer {
+    let api = request.cluster().await?;
+    Id::remove(&api, request.key()).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+impl ContentKind for SecretId {
+    const NAME: &'static str = "secret";
+
+    fn shown(_secret: &Secret) -> &[u8] {
+        &[]
+    }
+
+    fn list(api: &ControlApi, filters: &[Filter]) -> Result<Vec<Arc<Secret>>, Error> {
+        Ok(api.list_secrets(filters)?)
+    }
+
+    fn get(api: &ControlApi, key: &str) -> Result<Arc<Secret>, Error> {
+        Ok(api.get_secret(key)?)
+    }
+
+    async fn create(
+        api: &ControlApi,
+        spec: ContentSpec,
+        data: Option<Vec<u8>>,
+    ) -> Result<Self, Error> {
+        let sealed = data
+            // A driver provides the content of the others.
+            .or_else(|| spec.driver.is_none().then(Vec::new))
+            .map(|data| api.seal_key().seal(spec.name.as_bytes(), Plain::new(data)))
+            .transpose()
+            .map_err(|error| Error::internal(error.to_string()))?;
+        Ok(api.create_secret(spec, sealed).await?.id)
+    }
+
+    async fn update(api: &ControlApi, update: UpdateContent<Self>) -> Result<(), Error> {
+        api.update_secret(update).await?;
+        Ok(())
+    }
+
+    async fn remove(api: &ControlApi, key: &str) -> Result<String, Error> {
+        Ok(api.remove_secret(key).await?)
+    }
+}
+
+impl ContentKind for ConfigId {
+    const NAME: &'static str = "config";
+
+    /// The content that new references receive.
+    fn shown(config: &Config) -> &[u8] {
+        config
+            .versions
+            .last()
+            .map_or(&[], |version| version.data.bytes())
+    }
+
+    fn list(api: &ControlApi, filters: &[Filter]) -> Result<Vec<Arc<Config>>, Error> {
+        // The list has no contents. Another client can have removed a config since.
+        let with_content = |config: &Arc<Config>| api.get_config(config.id.as_str()).ok();
+        Ok(api
+            .list_configs(filters)?
+            .iter()
+            .filter_map(with_content)
+            .collect())
+    }
+
+    fn get(api: &ControlApi, key: &str) -> Result<Arc<Config>, Error> {
+        Ok(api.get_config(key)?)
+    }
+
+    async fn create(
+        api: &ControlApi,
+        spec: ContentSpec,
+        data: Option<Vec<u8>>,
+    ) -> Result<Self, Error> {
+        Ok(api.create_config(spec, data.unwrap_or_default()).await?.id)
+    }
+
+    async fn update(api: &ControlApi, update: UpdateContent<Self>) -> Result<(), Error> {
+        api.update_config(update).await?;
+        Ok(())
+    }
+
+    async fn remove(api: &ControlApi, key: &str) -> Result<String, Error> {
+        Ok(api.remove_config(key).await?)
+    }
+}

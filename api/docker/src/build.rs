@@ -248,13 +248,10 @@ impl Printer {
                     .chain(tagged)
                     .collect()
             }
-            (Err(Failure { message, .. }), _) => {
-                let code = message.rsplit_once("exit code: ").map(|(_, rest)| rest);
-                match code.and_then(|rest| rest.split([' ', ':']).next()?.parse().ok()) {
-                    Some(code) => vec![progress::failure(&message, Some(code))],
-                    None => return Err(Error::invalid(message)),
-                }
-            }
+            (Err(failure), _) => match failure.exit_code.and_then(|code| u8::try_from(code).ok()) {
+                Some(code) => vec![progress::failure(&failure.message, Some(code))],
+                None => return Err(Error::invalid(failure.message)),
+            },
         };
         for message in messages {
             progress.send(message).await;
@@ -275,17 +272,13 @@ fn text(event: Event, shown: &mut BTreeSet<u32>) -> String {
             title,
             state,
         } => {
-            // `[stage 1/2] RUN make`; other titles are those of internal steps.
-            let parts = title
-                .split_once("] ")
-                .filter(|(position, _)| position.contains('/'));
-            let Some((position, instruction)) = parts else {
+            // Internal steps are not shown.
+            let Some(at) = title.position else {
                 return String::new();
             };
-            let position = position.rsplit(['[', ' ']).next().unwrap_or_default();
             let title = shown
                 .insert(number)
-                .then(|| format!("Step {position} : {instruction}\n"));
+                .then(|| format!("Step {}/{} : {}\n", at.number, at.total, title.text));
             let cached = if state == StepState::Cached {
                 " ---> Using cache\n"
             } else {

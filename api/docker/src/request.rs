@@ -201,12 +201,9 @@ impl Query {
     /// Like [`Self::flag`], where Docker refuses other words.
     pub(crate) fn strict_flag(&self, name: &str) -> Result<bool, Error> {
         match self.get(name).to_ascii_lowercase().as_str() {
-            "" | "0" | "f" | "false" => Ok(false),
-            "1" | "t" | "true" => Ok(true),
-            other => Err(Error::field(
-                name,
-                format!("{other:?} is not true or false"),
-            )),
+            "" => Ok(false),
+            text => syntax::boolean(text)
+                .map_err(|_| Error::field(name, format!("{text:?} is not true or false"))),
         }
     }
 

@@ -3,6 +3,7 @@
 //! [`check`] finds those that need no values of variables; the planner of a build finds the others.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use crate::rule::Rule;
 use crate::{Command, Dockerfile, Instruction, Lines, Located};
@@ -13,6 +14,13 @@ pub struct Warning {
     pub rule: Rule,
     pub message: String,
     pub lines: Lines,
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (rule, line) = (self.rule.name(), self.lines.first);
+        write!(f, "{rule}: {} (line {line})", self.message)
+    }
 }
 
 /// Finds everything that needs no values of variables.

@@ -24,29 +24,32 @@ impl Ignore {
     /// If a pattern is malformed.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut rules = Vec::new();
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        for (at, line) in text.lines().enumerate() {
-            let line = line.trim();
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
-            let (is_exception, pattern) = match line.strip_prefix('!') {
-                Some(rest) => (true, rest.trim()),
-                None => (false, line),
-            };
-            let parsed = PathPattern::new(pattern).filter(|_| !pattern.is_empty());
-            let pattern =
-                parsed.ok_or_else(|| format!("line {}: invalid pattern {line:?}", at + 1))?;
+        for line in lines(text) {
+            let parsed = PathPattern::new(line.pattern).filter(|_| !line.pattern.is_empty());
+            let invalid = || format!("line {}: invalid pattern {:?}", line.number, line.text);
             rules.push(IgnoreRule {
-                line: at + 1,
-                pattern,
-                is_exception,
+                line: line.number,
+                pattern: parsed.ok_or_else(invalid)?,
+                is_exception: line.is_exception,
             });
             if rules.len() > PATTERNS_MAX {
                 return Err(format!("more than {PATTERNS_MAX} patterns"));
             }
         }
         Ok(Self { rules })
+    }
+
+    /// The patterns of a file in the form that BuildKit's clients apply: relative, and exceptions with `!`.
+    /// These clients check the patterns themselves.
+    #[must_use]
+    pub fn client_patterns(text: &str) -> Vec<String> {
+        lines(text)
+            .map(|line| match line.pattern.trim_start_matches('/') {
+                "" => line.text.to_owned(),
+                path if line.is_exception => format!("!{path}"),
+                path => path.to_owned(),
+            })
+            .collect()
     }
 
     /// The line that leaves a file out; `None` if it belongs to the context.
@@ -69,6 +72,32 @@ impl Ignore {
             found.may_match_below || found.covers
         })
     }
+}
+
+/// A line that is neither empty nor a comment.
+struct Line<'a> {
+    number: usize,
+    text: &'a str,
+    /// The text without the `!` of an exception.
+    pattern: &'a str,
+    is_exception: bool,
+}
+
+fn lines(text: &str) -> impl Iterator<Item = Line<'_>> {
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    text.lines()
+        .map(str::trim)
+        .zip(1..)
+        .filter(|(text, _)| !text.is_empty() && !text.starts_with('#'))
+        .map(|(text, number)| {
+            let exception = text.strip_prefix('!').map(str::trim);
+            Line {
+                number,
+                text,
+                pattern: exception.unwrap_or(text),
+                is_exception: exception.is_some(),
+            }
+        })
 }
 
 #[cfg(test)]
@@ -96,6 +125,12 @@ mod tests {
         }
         assert!(!ignore.skips_below("dir"));
         assert!(ignore.skips_below("other"));
+    }
+
+    #[test]
+    fn client_patterns_have_no_comments_and_no_root() {
+        let text = "\u{feff}# a\r\n /b \r\n\r\n! /c/d\n**/ä";
+        assert_eq!(Ignore::client_patterns(text), ["b", "!c/d", "**/ä"]);
     }
 
     #[test]

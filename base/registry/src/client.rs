@@ -34,7 +34,7 @@ use types::image::Reference;
 #[doc(hidden)]
 pub use self::challenge::parse_challenge;
 pub use self::download::Download;
-pub use self::file::RemoteFile;
+pub use self::file::{FileError, RemoteFile};
 pub use self::proxy::Proxies;
 pub use self::search::FoundRepository;
 pub use self::transport::Timeouts;

@@ -10,7 +10,7 @@ mod error;
 #[doc(hidden)]
 pub use client::parse_challenge;
 pub use client::{
-    Client, Download, FoundRepository, Options, Proxies, RemoteFile, Timeouts, Uploaded,
+    Client, Download, FileError, FoundRepository, Options, Proxies, RemoteFile, Timeouts, Uploaded,
 };
 pub use credentials::Credentials;
 pub use docker_config::{ConfigError, DockerConfig};

@@ -119,13 +119,9 @@ pub(super) fn source(value: &str) -> String {
 }
 
 pub(crate) fn boolean(key: &str, value: Option<&str>) -> Result<bool, String> {
-    match value.map(str::to_ascii_lowercase).as_deref() {
-        None | Some("1" | "true" | "t") => Ok(true),
-        Some("0" | "false" | "f") => Ok(false),
-        Some(other) => Err(format!(
-            "invalid value for {key}: {other:?} must be true or false"
-        )),
-    }
+    let text = value.unwrap_or("true").to_ascii_lowercase();
+    crate::boolean(&text)
+        .map_err(|_| format!("invalid value for {key}: {text:?} must be true or false"))
 }
 
 fn propagation(value: &str) -> Result<Propagation, String> {

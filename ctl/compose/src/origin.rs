@@ -16,6 +16,20 @@ pub enum Object {
     Service,
 }
 
+impl Object {
+    /// The kind with this name in the plans and problems of managers.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        match name {
+            "network" => Some(Self::Network),
+            "secret" => Some(Self::Secret),
+            "config" => Some(Self::Config),
+            "service" => Some(Self::Service),
+            _ => None,
+        }
+    }
+}
+
 /// The position of a value in the files, and the keys that lead to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {

@@ -15,7 +15,9 @@ mod rollback;
 mod services;
 
 use clap::Subcommand;
+use compose::Object;
 use proto::control::{Filter, ListServicesRequest, ServiceView};
+use types::change_plan::ObjectPlan;
 use types::stack::STACK_LABEL;
 
 use crate::connection::connect::{Connection, Host};
@@ -79,4 +81,8 @@ async fn service_ids(connection: &Connection, stack: &str) -> Result<Vec<String>
     } else {
         Ok(ids)
     }
+}
+
+fn is_service(object: &ObjectPlan) -> bool {
+    Object::named(&object.kind) == Some(Object::Service)
 }

@@ -40,7 +40,7 @@ pub(crate) async fn find(
         None => {
             let title = format!("[internal] pull {name}");
             let pulling = Box::pin(pull(job, &name, &platform));
-            read(job.step(job.internal(), &title, pulling).await?).await?
+            read(job.step(job.internal(), title, pulling).await?).await?
         }
     };
     let pinned = parts.layers.iter().map(|layer| {

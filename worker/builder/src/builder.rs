@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use archive::{Descriptors, Ids, Node, Packer};
 use background::blocking;
-use dockerfile::Ignore;
+use dockerfile::{Ignore, MountKind, Network};
 use futures::future::try_join_all;
 use image::{ImageId, ImageParts, ImageStore};
 use image_transfer::ImagePuller;
@@ -175,7 +175,7 @@ async fn empty_caches(resources: &Arc<BuildResources>, plan: &Plan) -> Result<()
             continue;
         };
         for mount in &run.mounts {
-            if mount.kind == "cache" {
+            if mount.kind == MountKind::Cache {
                 let (resources, id) = (Arc::clone(resources), mount.id.clone());
                 blocking(move || resources.caches.remove(&id)).await?;
             }
@@ -186,12 +186,6 @@ async fn empty_caches(resources: &Arc<BuildResources>, plan: &Plan) -> Result<()
 
 fn options(request: &BuildRequest) -> Result<PlanOptions, Error> {
     let own = Platform::current();
-    if !["", "default", "none", "host"].contains(&request.network.as_str()) {
-        return Err(Error::Refused(format!(
-            "network {:?} is not possible: use default, none or host",
-            request.network
-        )));
-    }
     Ok(PlanOptions {
         target: request.target.clone(),
         args: request.args.clone(),
@@ -199,14 +193,13 @@ fn options(request: &BuildRequest) -> Result<PlanOptions, Error> {
         platform: request.platform.clone().unwrap_or_else(|| own.clone()),
         own_platform: own,
         contexts: request.contexts.clone(),
-        // Both are the same, also for the cache.
-        network: request.network.replace("default", ""),
+        network: request.network,
         hosts: request.hosts.clone(),
         ignore: Ignore::parse(&request.ignore).map_err(Error::Refused)?,
         checks_all: request.only_checks,
         allows_insecure: request.allows_insecure || request.only_checks,
         allows_host_network: request.allows_host_network
-            || request.network == "host"
+            || request.network == Network::Host
             || request.only_checks,
     })
 }

@@ -1,6 +1,6 @@
 //! Requests of a build to its client.
 
-use std::io;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use dockerfile::Warning;
@@ -146,7 +146,7 @@ pub enum Event {
     /// A step has started or ended. The numbers are unique in a build, but have gaps.
     Step {
         number: u32,
-        title: String,
+        title: Title,
         state: StepState,
     },
     /// Output of a program.
@@ -156,6 +156,51 @@ pub enum Event {
         bytes: Vec<u8>,
     },
     Warnings(Vec<Warning>),
+}
+
+/// The name of a step for users, such as `[build 2/3] RUN make`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Title {
+    /// `None` unless the step is an instruction of the Dockerfile.
+    pub position: Option<Position>,
+    pub text: String,
+}
+
+/// The place of an instruction among the steps of its stage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Position {
+    /// `None` if the Dockerfile has a single stage.
+    pub stage: Option<String>,
+    /// `FROM` has the number 1.
+    pub number: usize,
+    pub total: usize,
+}
+
+impl From<String> for Title {
+    fn from(text: String) -> Self {
+        Self {
+            position: None,
+            text,
+        }
+    }
+}
+
+impl fmt::Display for Title {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = &self.text;
+        let Some(Position {
+            stage,
+            number,
+            total,
+        }) = &self.position
+        else {
+            return f.write_str(text);
+        };
+        match stage {
+            Some(stage) => write!(f, "[{stage} {number}/{total}] {text}"),
+            None => write!(f, "[{number}/{total}] {text}"),
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,9 +7,17 @@ use dockerfile::Lines;
 /// Error of a build. No image was created.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The Dockerfile is invalid, or one of its steps has failed.
+    /// The Dockerfile is invalid.
     #[error(transparent)]
     Dockerfile(#[from] dockerfile::Error),
+    /// The instruction in these lines has failed.
+    #[error("{}", failure::chain(.cause))]
+    Instruction { lines: Lines, cause: Box<Self> },
+    #[error("process {program:?} did not complete successfully: {reason}")]
+    Program {
+        program: String,
+        reason: ProgramFailure,
+    },
     /// The reason is complete.
     #[error("{0}")]
     Refused(String),
@@ -38,7 +46,41 @@ pub enum Error {
     Client(String),
 }
 
+/// The reason why the program of a step was not successful.
+#[derive(Debug, thiserror::Error)]
+pub enum ProgramFailure {
+    #[error("{0}")]
+    NotStarted(String),
+    #[error("exit code: {0}")]
+    Exited(i32),
+    #[error("exit code: {0} (out of memory)")]
+    OutOfMemory(i32),
+}
+
 impl Error {
+    /// The lines of the Dockerfile that have caused it.
+    #[must_use]
+    pub fn lines(&self) -> Option<Lines> {
+        match self {
+            Self::Dockerfile(error) => error.lines,
+            Self::Instruction { lines, .. } => Some(*lines),
+            _ => None,
+        }
+    }
+
+    /// The exit code of the program that has failed.
+    #[must_use]
+    pub fn exit_code(&self) -> Option<i32> {
+        match self {
+            Self::Instruction { cause, .. } => cause.exit_code(),
+            Self::Program {
+                reason: ProgramFailure::Exited(code) | ProgramFailure::OutOfMemory(code),
+                ..
+            } => Some(*code),
+            _ => None,
+        }
+    }
+
     pub(crate) fn file(
         doing: &'static str,
         path: &Path,
@@ -54,8 +96,44 @@ impl Error {
     /// The same error in these lines of the Dockerfile.
     pub(crate) fn at(self, lines: Lines) -> Self {
         match self {
-            Self::Dockerfile(error) => Self::Dockerfile(error),
-            other => Self::Dockerfile(dockerfile::Error::new(lines, failure::chain(&other))),
+            Self::Dockerfile(_) | Self::Instruction { .. } => self,
+            cause => Self::Instruction {
+                lines,
+                cause: Box::new(cause),
+            },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exit_code_is_that_of_the_program_and_not_of_its_text() {
+        let failed = |reason| {
+            Error::Program {
+                program: "echo exit code: 7 ".to_owned(),
+                reason,
+            }
+            .at(Lines::at(2))
+        };
+        assert_eq!(failed(ProgramFailure::Exited(3)).exit_code(), Some(3));
+        assert_eq!(
+            failed(ProgramFailure::OutOfMemory(137)).exit_code(),
+            Some(137)
+        );
+        assert_eq!(
+            failed(ProgramFailure::NotStarted("no user".to_owned())).exit_code(),
+            None
+        );
+    }
+
+    #[test]
+    fn error_of_an_instruction_has_its_first_lines_and_each_cause_once() {
+        let error = Error::file("read", Path::new("/a"), std::io::Error::other("broken"));
+        let error = error.at(Lines::at(2)).at(Lines::at(5));
+        assert_eq!(error.lines(), Some(Lines::at(2)));
+        assert_eq!(failure::chain(&error), "failed to read /a: broken");
     }
 }

@@ -83,7 +83,7 @@ pub(crate) async fn import(job: &Job<'_>) -> BTreeMap<Digest, StepResult> {
             }
             Ok(())
         };
-        drop(job.step(number, &title, importing).await);
+        drop(job.step(number, title, importing).await);
     }
     results
 }

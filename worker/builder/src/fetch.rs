@@ -12,9 +12,11 @@ use std::time::{Duration, UNIX_EPOCH};
 use background::on_thread;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use dockerfile::Network;
 use files::RemoveOnDrop;
 use image::LayerPin;
 use oci::{Digest, Hasher};
+use registry::FileError;
 use runtime::LayerMount;
 use types::Timestamp;
 use zeroize::Zeroizing;
@@ -111,21 +113,20 @@ async fn download(job: &Job<'_>, remote: &Remote, fetched: Fetched) -> Result<Fe
     };
     let (client, allows_host) = (
         job.resources.puller.registry(),
-        job.request.network == "host",
+        job.request.network == Network::Host,
     );
     let file = client.file(
         &remote.url,
         authorization.as_deref().map(String::as_str),
         allows_host,
     );
-    let mut file = file.await.map_err(|reason| {
-        if reason.ends_with("internal address") {
-            Error::Refused(format!(
-                "{reason}: only builds with `--network host` reach it"
-            ))
-        } else {
-            Error::Refused(reason)
-        }
+    let mut file = file.await.map_err(|error| {
+        Error::Refused(match error {
+            FileError::InternalAddress(reason) => {
+                format!("{reason}: only builds with `--network host` reach it")
+            }
+            FileError::Other(reason) => reason,
+        })
     })?;
     let modified = file.last_modified().and_then(http_time).unwrap_or_default();
     let (chunks, content) = image_transfer::chunk_channel();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use zeroize::Zeroizing;
 
-use crate::client::{Client, Event, StepState};
+use crate::client::{Client, Event, StepState, Title};
 use crate::error::Error;
 use crate::request::BuildRequest;
 use crate::resources::BuildResources;
@@ -41,8 +41,8 @@ impl<'a> Job<'a> {
         self.next_internal.fetch_add(1, Ordering::Relaxed)
     }
 
-    pub(crate) async fn report(&self, number: u32, title: &str, state: StepState) {
-        let title = title.to_owned();
+    pub(crate) async fn report(&self, number: u32, title: &Title, state: StepState) {
+        let title = title.clone();
         self.client
             .report(Event::Step {
                 number,
@@ -68,16 +68,17 @@ impl<'a> Job<'a> {
     pub(crate) async fn step<T>(
         &self,
         number: u32,
-        title: &str,
+        title: impl Into<Title>,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        self.report(number, title, StepState::Started).await;
+        let title = title.into();
+        self.report(number, &title, StepState::Started).await;
         let result = work.await;
         let state = match &result {
             Ok(_) => StepState::Completed,
             Err(error) => StepState::Failed(failure::chain(error)),
         };
-        self.report(number, title, state).await;
+        self.report(number, &title, state).await;
         result
     }
 

@@ -54,8 +54,11 @@ mod sync;
 mod view;
 
 pub use builder::Builder;
-pub use client::{Client, ContextFile, Event, FileChunk, FileKind, Listing, StepState};
-pub use error::Error;
+pub use client::{
+    Client, ContextFile, Event, FileChunk, FileKind, Listing, Position, StepState, Title,
+};
+pub use dockerfile::Network;
+pub use error::{Error, ProgramFailure};
 pub use platform::parse_platform;
 pub use program::ProgramOptions;
 pub use request::{BuildRequest, Built, CacheSource, CacheTarget, ContextSource, ShellOptions};

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use background::blocking;
+use dockerfile::Network;
 use network_services::{ContainerNetworks, Networks, reachable_resolv_conf};
 use runtime::spec::Dns;
 use runtime::user_namespace::IdRange;
@@ -25,7 +26,7 @@ use types::local::LocalSpec;
 use types::{Platform, TaskId};
 
 use crate::client::{Client, Event};
-use crate::error::Error;
+use crate::error::{Error, ProgramFailure};
 use crate::job::Job;
 use crate::request::ShellOptions;
 use crate::step::{RunStep, StepMount};
@@ -187,13 +188,14 @@ impl Program {
             never = agent::serve(&running.mounts.agents, job.client) => match never {},
         }
         let (status, layer) = container.finish_layer().await?;
-        let reason = if status.oom_killed {
-            " (out of memory)"
-        } else {
-            ""
-        };
-        let failure = (status.code != 0 || status.oom_killed)
-            .then(|| unsuccessful(&step, &format!("exit code: {}{reason}", status.code)));
+        let failure = (status.code != 0 || status.oom_killed).then(|| Error::Program {
+            program: step.args.join(" "),
+            reason: if status.oom_killed {
+                ProgramFailure::OutOfMemory(status.code)
+            } else {
+                ProgramFailure::Exited(status.code)
+            },
+        });
         Ok(Ended {
             layer,
             failure,
@@ -234,7 +236,7 @@ impl Program {
         spec.env
             .extend(agent.map(|agent| format!("SSH_AUTH_SOCK={}", agent.target)));
         let (id, has_input) = (TaskId::generate(&mut OsRandom), spec.open_stdin);
-        let has_network = !["none", "host"].contains(&step.network.as_str());
+        let has_network = step.network == Network::Default;
         let mut running = Running {
             id,
             container: None,
@@ -331,12 +333,8 @@ fn not_executed(step: &RunStep, error: &runtime::Error) -> Error {
             step.platform
         ));
     }
-    unsuccessful(step, &reason)
-}
-
-fn unsuccessful(step: &RunStep, reason: &str) -> Error {
-    let program = step.args.join(" ");
-    Error::Refused(format!(
-        "process {program:?} did not complete successfully: {reason}"
-    ))
+    Error::Program {
+        program: step.args.join(" "),
+        reason: ProgramFailure::NotStarted(reason),
+    }
 }

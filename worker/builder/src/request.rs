@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dockerfile::Network;
 use image::ImageId;
 use registry::Credentials;
 use runtime::spec::Resources;
@@ -29,8 +30,8 @@ pub struct BuildRequest {
     /// `None` for that of this node.
     pub platform: Option<Platform>,
     pub contexts: BTreeMap<String, NamedContext>,
-    /// `default`, `none` or `host`.
-    pub network: String,
+    /// Network of programs that select none.
+    pub network: Network,
     /// `NAME:IP`
     pub hosts: Vec<String>,
     /// Whether all steps run again.

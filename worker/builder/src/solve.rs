@@ -138,7 +138,7 @@ impl<'a> Solver<'a> {
             return Ok((key, known));
         }
         let executing = Box::pin(self.execute(step, base, inputs, number));
-        let layer = self.job.step(number, &step.title, executing).await?;
+        let layer = self.job.step(number, step.title.clone(), executing).await?;
         let created = self.inputs.epoch.unwrap_or_else(Timestamp::now);
         let result = StepResult { layer, created };
         cache.put(key, result.clone());

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use dockerfile::{Ignore, Lines};
-use serde::Serialize;
+use dockerfile::{Ignore, Lines, MountKind, Network, Sharing};
+use serde::{Serialize, Serializer};
 use types::Platform;
 
+use crate::client::Title;
 use crate::remote::Remote;
 
 /// Label of an image that describes its layers as results of steps.
@@ -25,7 +26,7 @@ pub(crate) struct PlanOptions {
     /// Contexts with a name, which replace stages and images.
     pub(crate) contexts: BTreeMap<String, NamedContext>,
     /// Network of programs that select none.
-    pub(crate) network: String,
+    pub(crate) network: Network,
     /// `NAME:IP`
     pub(crate) hosts: Vec<String>,
     /// Files that are not in the context.
@@ -69,8 +70,7 @@ pub(crate) enum Source {
 /// A step that changes files. It has a layer in the image, also if it changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// `[build 2/3] RUN make`
-    pub(crate) title: String,
+    pub(crate) title: Title,
     pub(crate) lines: Lines,
     /// The files before the step.
     pub(crate) base: Source,
@@ -125,7 +125,8 @@ pub(crate) struct RunStep {
     pub(crate) cwd: String,
     pub(crate) user: String,
     pub(crate) mounts: Vec<StepMount>,
-    pub(crate) network: String,
+    #[serde(serialize_with = "network_in_key")]
+    pub(crate) network: Network,
     pub(crate) hosts: Vec<String>,
     pub(crate) platform: Platform,
     pub(crate) is_insecure: bool,
@@ -133,7 +134,8 @@ pub(crate) struct RunStep {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct StepMount {
-    pub(crate) kind: &'static str,
+    #[serde(serialize_with = "kind_in_key")]
+    pub(crate) kind: MountKind,
     pub(crate) target: String,
     pub(crate) path: String,
     #[serde(skip)]
@@ -143,7 +145,8 @@ pub(crate) struct StepMount {
     pub(crate) env: String,
     pub(crate) is_read_only: bool,
     pub(crate) is_required: bool,
-    pub(crate) sharing: String,
+    #[serde(serialize_with = "sharing_in_key")]
+    pub(crate) sharing: Option<Sharing>,
     pub(crate) size_bytes: Option<u64>,
     pub(crate) mode: Option<u32>,
     pub(crate) uid: u32,
@@ -184,4 +187,22 @@ pub(crate) struct HistoryText {
     pub(crate) created_by: String,
     /// The step that has created its layer.
     pub(crate) step: Option<usize>,
+}
+
+// With other texts in the keys, builds would miss the results that earlier releases have stored.
+
+fn network_in_key<S: Serializer>(network: &Network, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(match network {
+        Network::Default => "",
+        Network::None => "none",
+        Network::Host => "host",
+    })
+}
+
+fn kind_in_key<S: Serializer>(kind: &MountKind, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(kind.name())
+}
+
+fn sharing_in_key<S: Serializer>(sharing: &Option<Sharing>, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(sharing.map_or("", Sharing::name))
 }

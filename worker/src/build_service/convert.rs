@@ -49,7 +49,7 @@ pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
         labels: start.labels,
         platform: None,
         contexts: contexts.chain(urls).collect(),
-        network: start.network,
+        network: start.network.parse()?,
         hosts: start.hosts,
         ignores_cache: start.ignores_cache,
         uncached_stages: start.uncached_stages,
@@ -148,7 +148,7 @@ pub(super) fn event(event: Event) -> Vec<Response> {
             };
             vec![Response::Step(wire::StepState {
                 number,
-                title,
+                title: title.to_string(),
                 state: state.into(),
                 error,
             })]
@@ -186,10 +186,7 @@ pub(super) fn built(built: &Built) -> wire::Built {
 }
 
 pub(super) fn failure(error: &Error) -> wire::Failure {
-    let lines = match error {
-        Error::Dockerfile(error) => error.lines,
-        _ => None,
-    };
+    let lines = error.lines();
     wire::Failure {
         message: failure::chain(error),
         first_line: lines.map_or(0, |lines| line(lines.first)),

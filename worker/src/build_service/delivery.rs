@@ -199,7 +199,7 @@ async fn step<T>(
 ) -> Result<T, Error> {
     let event = |state| Event::Step {
         number: STEP,
-        title: format!("[internal] {title}"),
+        title: format!("[internal] {title}").into(),
         state,
     };
     client.report(event(StepState::Started)).await;

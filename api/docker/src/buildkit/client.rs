@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use dockerfile::Ignore;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio::net::UnixStream;
@@ -63,7 +64,7 @@ impl Client for Caller {
             "" => self.ignore.clone(),
             _ => lossy(Directory::text(session, name, IGNORE).await?),
         };
-        let patterns = patterns(&ignore);
+        let patterns = Ignore::client_patterns(&ignore);
         let excluded = patterns
             .iter()
             .map(|pattern| ("exclude-patterns", pattern.as_str()));
@@ -156,29 +157,4 @@ async fn send_archive(archive: Archive, chunks: mpsc::Sender<Result<FileChunk, S
 
 pub(super) fn lossy(text: Option<Vec<u8>>) -> String {
     String::from_utf8_lossy(&text.unwrap_or_default()).into_owned()
-}
-
-/// The patterns of a `.dockerignore` file in the form that clients apply.
-fn patterns(ignore: &str) -> Vec<String> {
-    let lines = ignore.trim_start_matches('\u{feff}').lines().map(str::trim);
-    let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let pattern = |line: &str| {
-        let (sign, path) = line.split_at(usize::from(line.starts_with('!')));
-        match path.trim_start().trim_start_matches('/') {
-            "" => line.to_owned(),
-            path => format!("{sign}{path}"),
-        }
-    };
-    lines.map(pattern).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn patterns_have_no_comments_and_no_root() {
-        let text = "\u{feff}# a\r\n /b \r\n\r\n! /c/d\n**/ä";
-        assert_eq!(patterns(text), ["b", "!c/d", "**/ä"]);
-    }
 }

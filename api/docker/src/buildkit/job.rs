@@ -44,6 +44,8 @@ pub(crate) struct Outcome {
 pub(crate) struct Failure {
     pub(crate) message: String,
     pub(crate) lines: Option<Lines>,
+    /// That of the program that has failed.
+    pub(crate) exit_code: Option<i32>,
 }
 
 impl From<String> for Failure {
@@ -51,6 +53,7 @@ impl From<String> for Failure {
         Self {
             message,
             lines: None,
+            exit_code: None,
         }
     }
 }
@@ -59,10 +62,8 @@ impl From<builder::Error> for Failure {
     fn from(error: builder::Error) -> Self {
         Self {
             message: failure::chain(&error),
-            lines: match error {
-                builder::Error::Dockerfile(error) => error.lines,
-                _ => None,
-            },
+            lines: error.lines(),
+            exit_code: error.exit_code(),
         }
     }
 }
@@ -240,7 +241,7 @@ async fn step(
 ) -> Result<(), String> {
     let event = |state| Event::Step {
         number,
-        title: title.clone(),
+        title: title.clone().into(),
         state,
     };
     drop(events.send(event(StepState::Started)).await);

@@ -101,7 +101,7 @@ impl Options {
             ("add-hosts", "") => {
                 request.hosts = list().map(|host| host.replacen('=', ":", 1)).collect()
             }
-            ("force-network-mode", "") => value.clone_into(&mut request.network),
+            ("force-network-mode", "") => request.network = value.parse()?,
             ("image-resolve-mode", "") => request.pulls = value == "pull",
             ("cache-from", "") => request.cache_from.extend(list().filter_map(cache_image)),
             ("cache-imports", "") => {
@@ -271,6 +271,7 @@ mod tests {
             ("cache-imports", r#"[{"Type":"gha"}]"#),
             ("cgroup-parent", "a"),
             ("context:base", "oci-layout://a"),
+            ("force-network-mode", "bridge"),
             ("memory", "-5"),
             ("platform", "linux/amd64,linux/arm64"),
             ("shm-size", "1g"),

@@ -42,7 +42,7 @@ impl Steps {
                 state,
             } => status.vertexes.push(Vertex {
                 digest: self.digest(number),
-                name: title,
+                name: title.to_string(),
                 is_cached: state == StepState::Cached,
                 started: Some(*self.started.entry(number).or_insert(now)),
                 completed: (state != StepState::Started).then_some(now),
@@ -62,16 +62,11 @@ impl Steps {
                 data: bytes,
             }),
             Event::Warnings(warnings) => {
-                let warnings = warnings.iter().map(|it| Warning {
+                let warnings = warnings.iter().map(|warning| Warning {
                     vertex: self.digest(LOAD_STEP),
                     level: 1,
-                    short: format!(
-                        "{}: {} (line {})",
-                        it.rule.name(),
-                        it.message,
-                        it.lines.first
-                    ),
-                    url: it.rule.url(),
+                    short: warning.to_string(),
+                    url: warning.rule.url(),
                 });
                 status.warnings = warnings.collect();
             }

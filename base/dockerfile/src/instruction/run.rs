@@ -1,5 +1,7 @@
 //! Arguments of `RUN`.
 
+use std::str::FromStr;
+
 use super::{Command, Problem, unsupported};
 use crate::Heredoc;
 use crate::flags::{Flags, Takes};
@@ -15,8 +17,8 @@ pub struct Run {
     pub command: Command,
     pub documents: Vec<Heredoc>,
     pub mounts: Vec<Mount>,
-    /// `default`, `none` or `host`; empty for that of the build.
-    pub network: String,
+    /// The default is that of the build.
+    pub network: Network,
     /// Whether it requests all privileges.
     pub is_insecure: bool,
 }
@@ -37,8 +39,8 @@ pub struct Mount {
     pub is_read_only: Option<bool>,
     /// Whether a missing secret is an error.
     pub is_required: bool,
-    /// `shared`, `private` or `locked`; empty for the default.
-    pub sharing: String,
+    /// `None` has the effect of [`Sharing::Shared`].
+    pub sharing: Option<Sharing>,
     pub size_bytes: Option<u64>,
     pub mode: Option<u32>,
     pub uid: u32,
@@ -55,6 +57,24 @@ pub enum MountKind {
     Ssh,
 }
 
+/// How steps that run at the same time use a cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sharing {
+    Shared,
+    Private,
+    Locked,
+}
+
+/// The network of a program.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Network {
+    #[default]
+    Default,
+    /// Only a loopback interface.
+    None,
+    Host,
+}
+
 impl Run {
     pub(super) fn parse(raw: &RawInstruction) -> Result<Self, Problem> {
         let (flags, rest) = Flags::split(&raw.arguments);
@@ -67,12 +87,7 @@ impl Run {
         let reason = "use a service with generic resources for programs that need a device";
         unsupported(&flags, &[("device", reason)])?;
         let rest = super::some("RUN", rest)?;
-        let network = flags.value("network").to_lowercase();
-        if !["", "default", "none", "host"].contains(&network.as_str()) {
-            return Err(
-                format!("invalid network mode {network:?}: use default, none or host").into(),
-            );
-        }
+        let network = flags.value("network").to_lowercase().parse::<Network>()?;
         let security = flags.value("security").to_lowercase();
         if !["", "sandbox", "insecure"].contains(&security.as_str()) {
             return Err(
@@ -158,10 +173,9 @@ impl Mount {
             "mode",
             "uid",
         ];
-        let switch = || match value.map(str::to_lowercase).as_deref() {
-            None | Some("true" | "1") => Ok(true),
-            Some("false" | "0") => Ok(false),
-            Some(other) => Err(format!("invalid value for {key}: {other}")),
+        let switch = || {
+            let text = value.unwrap_or("true").to_lowercase();
+            syntax::boolean(&text).map_err(|_| format!("invalid value for {key}: {text}"))
         };
         match key {
             "readonly" | "ro" => self.is_read_only = Some(switch()?),
@@ -179,9 +193,7 @@ impl Mount {
                     "from" => self.from = value.to_owned(),
                     "id" => self.id = value.to_owned(),
                     "env" => self.env = value.to_owned(),
-                    "sharing" if ["shared", "private", "locked"].contains(&value) => {
-                        self.sharing = value.to_owned();
-                    }
+                    "sharing" => self.sharing = Some(Sharing::parse(value).ok_or_else(invalid)?),
                     "size" => {
                         self.size_bytes = Some(types::size::bytes(value).map_err(|_| invalid())?)
                     }
@@ -192,7 +204,7 @@ impl Mount {
                     }
                     "uid" => self.uid = value.parse().map_err(|_| invalid())?,
                     "gid" => self.gid = value.parse().map_err(|_| invalid())?,
-                    "sharing" => return Err(invalid()),
+
                     _unknown => {
                         let known = proposal(key, KEYS);
                         return Err(format!("unexpected key '{key}' in '{text}'{known}"));
@@ -246,6 +258,39 @@ impl MountKind {
             Self::Tmpfs => "tmpfs",
             Self::Secret => "secret",
             Self::Ssh => "ssh",
+        }
+    }
+}
+
+impl Sharing {
+    fn parse(name: &str) -> Option<Self> {
+        [Self::Shared, Self::Private, Self::Locked]
+            .into_iter()
+            .find(|sharing| sharing.name() == name)
+    }
+
+    /// Its name in a Dockerfile.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Shared => "shared",
+            Self::Private => "private",
+            Self::Locked => "locked",
+        }
+    }
+}
+
+impl FromStr for Network {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "" | "default" => Ok(Self::Default),
+            "none" => Ok(Self::None),
+            "host" => Ok(Self::Host),
+            _ => Err(format!(
+                "invalid network mode {text:?}: use default, none or host"
+            )),
         }
     }
 }

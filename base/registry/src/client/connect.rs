@@ -206,7 +206,10 @@ impl Connector {
 
     /// Resolves the name, unless a proxy does, and checks the zone.
     async fn route(&self, to: &Origin, closest: Zone) -> Result<(Route, Zone), Failure> {
-        let too_close = || Failure::permanent(format!("{to} is an internal address"));
+        let too_close = || Failure {
+            text: format!("{to} is an internal address"),
+            kind: Kind::InternalAddress,
+        };
         let proxy = self.proxies.select(to).map_err(Failure::permanent)?;
         if let Some(proxy) = proxy {
             let zone = to.ip().map_or(Zone::Public, Zone::of);

@@ -19,6 +19,8 @@ pub(crate) enum Kind {
     Permanent,
     /// The server does not use TLS.
     NotTls,
+    /// The server has an address that the request must not reach.
+    InternalAddress,
     /// The server has limited the rate of requests, and receives none for some time.
     Limited,
 }

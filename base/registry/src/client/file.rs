@@ -6,9 +6,30 @@ use http::header::{AUTHORIZATION, HeaderValue, LAST_MODIFIED};
 
 use super::Client;
 use super::connect::{PlainHttp, Rules, Zone};
+use super::failure::{Failure, Kind};
 use super::session::{REDIRECTS_MAX, redirect};
 use super::transport::{Request, Response};
 use super::url::Url;
+
+/// A failed request for a file. The reason does not contain the URL.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// The server, or one that it redirects to, has an address that the request must not reach.
+    #[error("{0}")]
+    InternalAddress(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+impl FileError {
+    fn of(failure: Failure) -> Self {
+        if failure.kind == Kind::InternalAddress {
+            Self::InternalAddress(failure.text)
+        } else {
+            Self::Other(failure.text)
+        }
+    }
+}
 
 /// A file whose content has not been read yet.
 pub struct RemoteFile(Response);
@@ -31,16 +52,18 @@ impl Client {
     /// link-local addresses, where clouds serve credentials, need `allows_host`.
     ///
     /// # Errors
-    /// The reason, which does not contain the URL.
+    /// If the request is invalid, or no server provides the file.
     pub async fn file(
         &self,
         url: &str,
         authorization: Option<&str>,
         allows_host: bool,
-    ) -> Result<RemoteFile, String> {
-        let first = Url::parse(url).ok_or("the URL is invalid")?;
+    ) -> Result<RemoteFile, FileError> {
+        let failed = |reason: &str| FileError::Other(reason.to_owned());
+        let first = Url::parse(url).ok_or_else(|| failed("the URL is invalid"))?;
         let authorization = authorization.map(HeaderValue::from_str).transpose();
-        let authorization = authorization.map_err(|_| "the authorization is not a valid header")?;
+        let authorization =
+            authorization.map_err(|_| failed("the authorization is not a valid header"))?;
         let transport = &self.inner.session.transport;
         let mut rules = Rules {
             tls: transport.connector.system_tls.clone(),
@@ -61,21 +84,21 @@ impl Client {
                 request.headers.extend(header);
             }
             let response = Box::pin(transport.send(&request, &rules)).await;
-            let response = response.map_err(|failure| failure.text)?;
+            let response = response.map_err(FileError::of)?;
             let Some(next) = redirect(&Method::GET, &response, false) else {
                 return if response.status.is_success() {
                     Ok(RemoteFile(response))
                 } else {
-                    Err(format!(
+                    Err(FileError::Other(format!(
                         "invalid response status {}",
                         response.status.as_u16()
-                    ))
+                    )))
                 };
             };
-            url = next?;
+            url = next.map_err(FileError::Other)?;
             rules.closest = response.zone.max(Zone::Private);
             response.discard().await;
         }
-        Err("the server redirects too often".to_owned())
+        Err(failed("the server redirects too often"))
     }
 }

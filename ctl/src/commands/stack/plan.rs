@@ -8,6 +8,7 @@ use proto::control::{ObjectProblem, ResolveImages};
 use types::ChangePlan;
 use types::change_plan::{FieldChange, ObjectEffect};
 
+use super::is_service;
 use super::request::{DeployFlags, outcome};
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -72,11 +73,7 @@ impl Plan {
 
 /// Replaces the label by a change of the image. `built` has the images by service.
 fn show_builds(plan: &mut ChangePlan, built: &BTreeMap<String, &str>) {
-    for object in plan
-        .objects
-        .iter_mut()
-        .filter(|object| object.kind == "service")
-    {
+    for object in plan.objects.iter_mut().filter(|object| is_service(object)) {
         let Some(image) = built.get(&object.name) else {
             continue;
         };

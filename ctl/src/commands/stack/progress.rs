@@ -11,7 +11,7 @@ use types::change_plan::ObjectEffect;
 use types::{ChangePlan, Service};
 
 use super::rm::DetachFlags;
-use super::services;
+use super::{is_service, services};
 use crate::commands::service::Operation;
 use crate::commands::service::progress::Progress;
 use crate::commands::service::wait::{Display, ProgressOutput, watch};
@@ -62,7 +62,7 @@ impl WaitFlags {
         plan: &ChangePlan,
         operation: Operation,
     ) -> Result<(), Error> {
-        let services_of_plan = plan.objects.iter().filter(|it| it.kind == "service");
+        let services_of_plan = plan.objects.iter().filter(|object| is_service(object));
         let effects: BTreeMap<&str, ObjectEffect> = services_of_plan
             .map(|object| (object.name.as_str(), object.effect))
             .collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::ChangePlan;
 use types::change_plan::ObjectEffect;
 
-use super::services;
+use super::{is_service, services};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
@@ -19,12 +19,9 @@ pub(super) async fn changes(
     for warning in &plan.warnings {
         output::note(format!("warning: {warning}"));
     }
-    let is_updated = |kind: &str| {
-        let mut objects = plan.objects.iter();
-        objects.any(|it| it.effect == ObjectEffect::Update && it.kind == kind)
-    };
+    let mut objects = plan.objects.iter();
     let mut ids = BTreeMap::new();
-    if is_updated("service") {
+    if objects.any(|object| object.effect == ObjectEffect::Update && is_service(object)) {
         for view in services(connection, stack, vec![]).await? {
             let service = view.service.unwrap_or_default();
             ids.insert(service.spec.unwrap_or_default().name, service.id);
@@ -34,7 +31,7 @@ pub(super) async fn changes(
         let name = format!("{} {}", object.kind, object.name);
         match (object.effect, ids.get(&object.name)) {
             (ObjectEffect::Create, _) => output::line(format!("Creating {name}"))?,
-            (ObjectEffect::Update, Some(id)) if object.kind == "service" => {
+            (ObjectEffect::Update, Some(id)) if is_service(object) => {
                 output::line(format!("Updating {name} (id: {id})"))?;
             }
             (ObjectEffect::Update, _) => output::line(format!("Updating {name}"))?,

@@ -154,14 +154,7 @@ fn located(project: &Project, problem: &ObjectProblem) -> String {
         value,
         problem,
     } = problem;
-    let object = match kind.as_str() {
-        "network" => Some(Object::Network),
-        "secret" => Some(Object::Secret),
-        "config" => Some(Object::Config),
-        "service" => Some(Object::Service),
-        _ => None,
-    };
-    match object.and_then(|object| project.origin(object, name, field, value)) {
+    match Object::named(kind).and_then(|object| project.origin(object, name, field, value)) {
         Some(origin) => format!("{origin}: {problem}"),
         None => format!("{kind} {name}: {problem}"),
     }

@@ -57,8 +57,12 @@ async fn receive(job: &Job<'_>) -> Result<Option<Fetched>, Error> {
                 let fetched = Fetched::new(job.resources)?;
                 on_thread(move || fetched.unpack(FileReader::new(chunks)).map(|()| fetched)).await
             };
-            job.step(number, "[internal] unpack the context", unpacking)
-                .await
+            job.step(
+                number,
+                "[internal] unpack the context".to_owned(),
+                unpacking,
+            )
+            .await
         }
         ContextSource::Url(url) => {
             let mut remote = Remote::context(url).map_err(Error::Refused)?;
@@ -68,7 +72,7 @@ async fn receive(job: &Job<'_>) -> Result<Option<Fetched>, Error> {
                     keeps.is_some_and(|value| value == "1" || value == "true");
             }
             let title = format!("[internal] download {}", remote.url);
-            job.step(number, &title, fetch(job, &remote, number)).await
+            job.step(number, title, fetch(job, &remote, number)).await
         }
     };
     fetched.map(Some)

@@ -6,6 +6,7 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use dockerfile::Network;
 use runtime::LayerMount;
 use rustix::fs::OFlags;
 use types::Platform;
@@ -90,7 +91,10 @@ async fn program(
         env: ENV.map(str::to_owned).to_vec(),
         proxies: proxies(&job.request.args),
         // `none` is about the programs of the Dockerfile.
-        network: job.request.network.replace("none", ""),
+        network: match job.request.network {
+            Network::Default | Network::None => Network::Default,
+            Network::Host => Network::Host,
+        },
         hosts: job.request.hosts.clone(),
         platform: Platform::current(),
         ..RunStep::default()

@@ -17,6 +17,7 @@ use types::image::Reference;
 
 use super::names::{self, Found};
 use super::scope::{self, Scope};
+use crate::client::Position;
 use crate::platform::parse_platform;
 use crate::remote::split_login;
 use crate::step::{CACHE_LABEL, HistoryText, ImageRequest, Operation, PlanOptions, Source, Step};
@@ -327,7 +328,7 @@ impl<'a> Planner<'a> {
         let title = at.title();
         let words: Vec<String> = title.split(' ').map(|word| split_login(word).0).collect();
         self.steps.push(Step {
-            title: words.join(" "),
+            title: words.join(" ").into(),
             note: files::note(&at.value),
             lines: at.lines,
             base: std::mem::replace(&mut state.files, Source::Step(number)),
@@ -352,11 +353,11 @@ impl<'a> Planner<'a> {
         for step in self.steps.iter_mut().filter(|step| is_own(step)) {
             let number = numbers.entry(step.stage).or_insert(1);
             *number += 1;
-            let (total, title) = (counts[&step.stage], &step.title);
-            step.title = match self.file.stages.len() {
-                1 => format!("[{number}/{total}] {title}"),
-                _ => format!("[{} {number}/{total}] {title}", step.stage_name),
-            };
+            step.title.position = Some(Position {
+                stage: (self.file.stages.len() > 1).then(|| step.stage_name.clone()),
+                number: *number,
+                total: counts[&step.stage],
+            });
         }
     }
 }

@@ -15,7 +15,7 @@ fn options() -> PlanOptions {
         platform: Platform::new("linux", "amd64"),
         own_platform: Platform::new("linux", "amd64"),
         contexts: BTreeMap::new(),
-        network: String::new(),
+        network: dockerfile::Network::Default,
         hosts: Vec::new(),
         ignore: dockerfile::Ignore::default(),
         checks_all: false,
@@ -78,7 +78,11 @@ fn recorded_configurations_and_histories() {
 fn only_needed_stages_are_planned() {
     let text = b"FROM a AS one\nRUN 1\nFROM a AS two\nRUN 2\nFROM a\nCOPY --from=one x .\nRUN 3";
     let plan = planned(text, &options()).unwrap();
-    let titles: Vec<_> = plan.steps.iter().map(|step| step.title.as_str()).collect();
+    let titles: Vec<_> = plan
+        .steps
+        .iter()
+        .map(|step| step.title.to_string())
+        .collect();
     assert_eq!(
         titles,
         [
@@ -92,6 +96,38 @@ fn only_needed_stages_are_planned() {
         ..options()
     };
     assert_eq!(planned(text, &target).unwrap().steps.len(), 1);
+}
+
+#[test]
+fn keys_spell_networks_and_mounts_as_the_last_release() {
+    for (flags, expected) in [
+        ("--mount=target=/a", ["", "bind", ""]),
+        (
+            "--network=default --mount=type=cache,target=/a",
+            ["", "cache", ""],
+        ),
+        (
+            "--network=none --mount=type=cache,target=/a,sharing=shared",
+            ["none", "cache", "shared"],
+        ),
+        (
+            "--network=host --mount=type=cache,target=/a,sharing=locked",
+            ["host", "cache", "locked"],
+        ),
+    ] {
+        let options = PlanOptions {
+            allows_host_network: true,
+            ..options()
+        };
+        let plan = planned(format!("FROM a\nRUN {flags} b").as_bytes(), &options).unwrap();
+        let key = serde_json::to_value(&plan.steps[0].operation).unwrap();
+        let (run, mount) = (&key["Run"], &key["Run"]["mounts"][0]);
+        assert_eq!(
+            json!([run["network"], mount["kind"], mount["sharing"]]),
+            json!(expected),
+            "{flags}"
+        );
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
+use dockerfile::{MountKind, Sharing};
 use oci::Digest;
 use tokio::sync::RwLock;
 use types::Timestamp;
@@ -50,8 +51,8 @@ impl Caches {
     /// Waits until a step can use its caches. All steps lock them in the same order, so none waits forever.
     pub(crate) async fn lock(&self, mounts: &[StepMount]) -> Vec<CacheLock> {
         let mut wanted: BTreeMap<PathBuf, bool> = BTreeMap::new();
-        for mount in mounts.iter().filter(|mount| mount.kind == "cache") {
-            let is_exclusive = ["locked", "private"].contains(&mount.sharing.as_str());
+        for mount in mounts.iter().filter(|mount| mount.kind == MountKind::Cache) {
+            let is_exclusive = matches!(mount.sharing, Some(Sharing::Locked | Sharing::Private));
             *wanted.entry(self.path(&mount.id)).or_default() |= is_exclusive;
         }
         let mut locks = Vec::new();

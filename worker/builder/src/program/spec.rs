@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
+use dockerfile::Network;
 use runtime::RuntimeSpec;
 use runtime::spec::{
     DeviceKind, DeviceRule, HostEntry, LogOptions, Namespace, Rlimit, SHM_SIZE_BYTES, Seccomp,
@@ -28,9 +29,9 @@ pub(super) fn spec(step: &RunStep, request: &BuildRequest) -> Result<RuntimeSpec
         user: step.user.clone(),
         hostname: hostname.map_or(HOSTNAME, String::as_str).to_owned(),
         makes_layer: true,
-        network: match step.network.as_str() {
-            "host" => Namespace::Host,
-            _ => Namespace::Own,
+        network: match step.network {
+            Network::Host => Namespace::Host,
+            Network::Default | Network::None => Namespace::Own,
         },
         extra_hosts: step
             .hosts

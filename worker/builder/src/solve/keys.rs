@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use background::blocking;
-use dockerfile::Ignore;
+use dockerfile::{Ignore, MountKind};
 use image::LayerPin;
 use oci::{Digest, Hasher};
 
@@ -92,7 +92,8 @@ impl Solver<'_> {
     async fn keyed_secrets(&self, run: &RunStep) -> Result<Vec<Digest>, Error> {
         let mut digests = Vec::new();
         for mount in &run.mounts {
-            if mount.kind == "secret" && self.job.request.keyed_secrets.contains(&mount.id) {
+            if mount.kind == MountKind::Secret && self.job.request.keyed_secrets.contains(&mount.id)
+            {
                 let mut hasher = Hasher::default();
                 hasher.update(&self.job.resources.salt);
                 hasher.update(&self.job.secret(&mount.id).await?.unwrap_or_default());

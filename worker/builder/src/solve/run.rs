@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use background::blocking;
+use dockerfile::MountKind;
 use image::LayerPin;
 use runtime::LayerMount;
 
@@ -73,7 +74,7 @@ impl Solver<'_> {
         // The step shows its error, and the build has that of the program.
         drop(
             self.job
-                .step(self.job.internal(), "[internal] shell", shell)
+                .step(self.job.internal(), "[internal] shell".to_owned(), shell)
                 .await,
         );
     }
@@ -92,18 +93,20 @@ impl Solver<'_> {
         for mount in &step.mounts {
             let files = mount.from.as_ref().and_then(|_| inputs.next());
             match (mount.kind, files) {
-                ("bind", Some(files))
+                (MountKind::Bind, Some(files))
                     if !mount.is_read_only && resources.programs.has_user_namespace() =>
                 {
                     self.add_copy(&mut mounts, mount, files).await?;
                 }
-                ("bind", Some(files)) => mounts
+                (MountKind::Bind, Some(files)) => mounts
                     .files
                     .push((mount.clone(), files.directories(resources)?)),
-                ("cache", files) => self.add_cache(&mut mounts, mount, files).await?,
-                ("tmpfs", _) => mounts.memory.push(mount.clone()),
-                ("ssh", _) => mounts.add_agent(self.job, mount).await?,
-                _secret => match self.job.secret(&mount.id).await? {
+                (MountKind::Cache, files) => self.add_cache(&mut mounts, mount, files).await?,
+                (MountKind::Tmpfs, _) => mounts.memory.push(mount.clone()),
+                (MountKind::Ssh, _) => mounts.add_agent(self.job, mount).await?,
+                // The plan gives each of these mounts a source.
+                (MountKind::Bind, None) => {}
+                (MountKind::Secret, _) => match self.job.secret(&mount.id).await? {
                     Some(value) => mounts.secrets.push((mount.clone(), value)),
                     None if mount.is_required => {
                         return Err(Error::Refused(format!("secret {}: not found", mount.id)));

@@ -310,11 +310,9 @@ impl Case {
         let marked: Vec<usize> = marked
             .filter_map(|line| line.split('|').next()?.trim().parse().ok())
             .collect();
-        let lines = match error {
-            Error::Dockerfile(error) => error.lines,
-            _ => None,
-        };
-        let lines = lines.map_or_else(Vec::new, |lines| (lines.first..=lines.last).collect());
+        let lines = error
+            .lines()
+            .map_or_else(Vec::new, |lines| (lines.first..=lines.last).collect());
         let found = failure::chain(error);
         let message = message.replace("ROOT", "");
         if found == message && (marked.is_empty() || lines == marked) {

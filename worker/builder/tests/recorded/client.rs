@@ -125,21 +125,14 @@ impl Client for CaseClient {
             Event::Step { title, state, .. } => {
                 let mut steps = self.steps.lock().unwrap();
                 match state {
-                    StepState::Cached => drop(steps.insert(title, true)),
-                    StepState::Completed => drop(steps.insert(title, false)),
+                    StepState::Cached => drop(steps.insert(title.to_string(), true)),
+                    StepState::Completed => drop(steps.insert(title.to_string(), false)),
                     StepState::Started | StepState::Failed(_) => {}
                 }
             }
             Event::Output { bytes, .. } => self.output.lock().unwrap().extend(bytes),
             Event::Warnings(warnings) => {
-                let texts = warnings.into_iter().map(|it| {
-                    format!(
-                        "{}: {} (line {})",
-                        it.rule.name(),
-                        it.message,
-                        it.lines.first
-                    )
-                });
+                let texts = warnings.iter().map(ToString::to_string);
                 self.warnings.lock().unwrap().extend(texts);
             }
         }

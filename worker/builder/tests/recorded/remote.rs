@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use oci::Digest;
-use swarm_builder::{BuildRequest, ContextSource, NamedContext};
+use swarm_builder::{BuildRequest, ContextSource, NamedContext, Network};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -69,7 +69,7 @@ async fn serve(listener: TcpListener, root: PathBuf) {
 /// Only this network reaches the server.
 fn with_host_network(dockerfile: &str) -> BuildRequest {
     BuildRequest {
-        network: "host".to_owned(),
+        network: Network::Host,
         ..request(dockerfile)
     }
 }

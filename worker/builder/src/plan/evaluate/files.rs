@@ -1,6 +1,6 @@
 //! Instructions that change the files of the image.
 
-use dockerfile::{Copy, Error, Instruction, Lines, Located, Mount, MountKind, Rule, Run};
+use dockerfile::{Copy, Error, Instruction, Lines, Located, Mount, MountKind, Network, Rule, Run};
 
 use super::{Planner, StageState};
 use crate::mode::FileMode;
@@ -152,7 +152,7 @@ impl Planner<'_> {
         }
         self.limits.add_download(lines)?;
         self.steps.push(Step {
-            title,
+            title: title.into(),
             lines,
             base: Source::Scratch,
             operation,
@@ -187,15 +187,15 @@ impl Planner<'_> {
                 "security.insecure is not allowed: allow it with `--allow security.insecure`";
             return Err(Error::new(at.lines, message));
         }
-        let network = match run.network.as_str() {
-            "" | "default" => &self.options.network,
-            network => network,
+        let network = match run.network {
+            Network::Default => self.options.network,
+            Network::None | Network::Host => run.network,
         };
-        if network == "host" && !self.options.allows_host_network {
+        if network == Network::Host && !self.options.allows_host_network {
             let message = "network.host is not allowed: allow it with `--allow network.host`";
             return Err(Error::new(at.lines, message));
         }
-        let network = network.to_owned();
+
         let mounts = run
             .mounts
             .iter()
@@ -265,7 +265,7 @@ impl Planner<'_> {
         };
         let from = has_files.then(|| self.source(state, at, &mount.from));
         Ok(StepMount {
-            kind: mount.kind.name(),
+            kind: mount.kind,
             target,
             path,
             from: from.transpose()?,
@@ -273,7 +273,7 @@ impl Planner<'_> {
             env: mount.env.clone(),
             is_read_only,
             is_required: mount.is_required,
-            sharing: mount.sharing.clone(),
+            sharing: mount.sharing,
             size_bytes: mount.size_bytes,
             mode: mount.mode,
             uid: mount.uid,

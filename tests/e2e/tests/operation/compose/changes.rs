@@ -73,6 +73,7 @@ pub(super) fn check(node: &Node, directory: &Path) {
     up_keeps_data_and_drops_mounts(&user);
     up_recovers_from_an_interruption(&user);
     containers_without_data_return_after_a_failure(&user);
+    orphan_without_its_name_does_not_block_the_next_up(&user);
     up_completes_its_step_despite_signals_and_other_commands(&user);
     dependents_follow_their_dependency(&user);
     deletions_keep_what_is_not_named(&user);
@@ -162,6 +163,23 @@ fn containers_without_data_return_after_a_failure(user: &User) {
     user.write(&format!("\n  vpn: {{{plain}, container_name: other}}"));
     user.succeeds("up -d --remove-orphans");
     assert_eq!(user.names(), "other");
+    user.clear();
+}
+
+fn orphan_without_its_name_does_not_block_the_next_up(user: &User) {
+    let shared = "{<<: *box, image: 'busybox:1', entrypoint: [/bin/busybox, sleep, '999'], container_name: shared}";
+    user.write(&format!("\n  old: {shared}"));
+    user.succeeds("up -d");
+
+    let typo = "typo: {<<: *box, image: 'busybox:1', entrypoint: /typo, depends_on: [new]}";
+    user.write(&format!("\n  new: {shared}\n  {typo}"));
+    let text = user.fails("up -d --remove-orphans");
+    assert!(text.contains("stays stopped as shared."), "{text}");
+    user.write(&format!("\n  new: {shared}"));
+    user.succeeds("up -d --force-recreate");
+    assert!(user.names().starts_with("shared shared."));
+    user.succeeds("up -d --remove-orphans");
+    assert_eq!(user.names(), "shared");
     user.clear();
 }
 

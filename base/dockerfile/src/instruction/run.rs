@@ -173,9 +173,10 @@ impl Mount {
             "mode",
             "uid",
         ];
-        let switch = || {
-            let text = value.unwrap_or("true").to_lowercase();
-            syntax::boolean(&text).map_err(|_| format!("invalid value for {key}: {text}"))
+        let switch = || match value.map(str::to_lowercase).as_deref() {
+            None | Some("true" | "1") => Ok(true),
+            Some("false" | "0") => Ok(false),
+            Some(other) => Err(format!("invalid value for {key}: {other}")),
         };
         match key {
             "readonly" | "ro" => self.is_read_only = Some(switch()?),

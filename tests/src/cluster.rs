@@ -27,7 +27,8 @@ use crate::sim_executor::SimExecutor;
 
 /// Timeout of each condition.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
-const LOOK_PAUSE: Duration = Duration::from_millis(10);
+/// Most checks open a connection, which takes the processor from the daemons for milliseconds.
+const LOOK_PAUSE: Duration = Duration::from_millis(40);
 
 /// A free port on the loopback interface.
 const ANYWHERE: &str = "127.0.0.1:0";

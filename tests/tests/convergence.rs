@@ -2,21 +2,20 @@
 //! the declared state once the events stop.
 //!
 //! A failing test prints its seed; `SEED=n cargo test -p swarm-tests --test convergence` runs it
-//! alone.
+//! alone. `SEEDS=n` runs the first n.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_tests::scenario::{Audit, Machine, World};
+use test_machine::{number_from_env, short_or_long};
 use types::node::{Availability, NodeState};
 use types::service::ServiceMode;
 use types::task::RestartCondition;
 use types::update::{FailureAction, UpdateOrder, UpdateState};
 use types::{NodeId, Schedule, ServiceId, ServiceSpec, TaskState};
 
-/// Default number of seeds; `SEEDS=n` runs the first n.
-const SEEDS: u64 = 50;
 const STEPS: usize = 60;
 
 /// A reproducible random number generator (splitmix64).
@@ -338,16 +337,9 @@ fn run(seed: u64) {
 
 #[test]
 fn random_histories_converge() {
-    let number = |name| {
-        let text = std::env::var(name).ok()?;
-        Some(
-            text.parse::<u64>()
-                .unwrap_or_else(|_| panic!("{name} is not a number")),
-        )
-    };
-    let seeds: Vec<u64> = match number("SEED") {
+    let seeds: Vec<u64> = match number_from_env("SEED") {
         Some(seed) => vec![seed],
-        None => (0..number("SEEDS").unwrap_or(SEEDS)).collect(),
+        None => (0..number_from_env("SEEDS").unwrap_or(short_or_long(8, 50))).collect(),
     };
     let failed: Vec<u64> = seeds
         .into_iter()
@@ -379,7 +371,6 @@ fn expected_runs(days: u64) -> Vec<u64> {
 
 #[test]
 fn scheduled_job_runs_once_at_each_time_of_a_year() {
-    const DAYS: u64 = 365;
     const OUTAGE_SECS_MAX: u64 = 600;
     let mut random = Random(1);
     let mut world = World::default();
@@ -403,7 +394,8 @@ fn scheduled_job_runs_once_at_each_time_of_a_year() {
     };
     Arc::make_mut(&mut spec.task).container.image = "x+exit@60s".into();
     let id = world.create_service(spec).unwrap();
-    let expected = expected_runs(DAYS);
+    // The clocks change on day 48 and on day 202.
+    let expected = expected_runs(short_or_long(55, 365));
     let mut created = BTreeMap::new();
     while created.len() < expected.len() {
         world.advance(Duration::from_secs(random.roll(21_600)));

@@ -17,8 +17,12 @@ struct Ssh(tempfile::TempDir);
 impl Ssh {
     /// Prints why the test is skipped if SSH is missing.
     fn new() -> Option<Self> {
-        if !Path::new(SERVER).exists() || !rustix::process::geteuid().is_root() {
-            println!("skipped: needs root and {SERVER}");
+        if !rustix::process::geteuid().is_root() {
+            println!("skipped: needs root");
+            return None;
+        }
+        if !Path::new(SERVER).exists() {
+            println!("missing: needs {SERVER} (package openssh-server)");
             return None;
         }
         // The server refuses to start without it.

@@ -133,7 +133,7 @@ pub fn download<T>(cargo_tmpdir: &Path, packages: impl FnOnce(&Debian) -> Result
             // The last line of apt-get is the summary.
             let reason = format!("{error:#}");
             let reason = reason.lines().last().unwrap_or_default();
-            println!("skipped: cannot download Debian packages: {reason}");
+            println!("missing: cannot download Debian packages: {reason}");
             None
         }
     }

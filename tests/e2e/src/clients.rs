@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use harness::{run, skip};
+use harness::{missing, run};
 
 const DEBIAN_UNSTABLE: &str = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] \
                                http://deb.debian.org/debian sid main\n";
@@ -58,8 +58,7 @@ impl Client {
     pub fn install(self) -> Option<PathBuf> {
         let (source, path) = self.source();
         let installed = source.install().inspect_err(|error| {
-            let reason = format!("{error:#}").replace('\n', " ");
-            skip(&format!("cannot install {}: {reason}", source.package()));
+            missing(&format!("cannot install {}: {error:#}", source.package()));
         });
         Some(installed.ok()?.join(path))
     }

@@ -16,7 +16,7 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 use harness::image::ImageRecipe;
-use harness::{HostOptions, Lab, LabOptions, Programs, has_containers, skip};
+use harness::{HostOptions, Lab, LabOptions, Programs, has_containers, missing};
 
 /// Creates a lab, or prints why the test is skipped.
 ///
@@ -42,14 +42,13 @@ pub fn lab_with(daemon_args: &[&str]) -> Option<Lab> {
 /// If the machine supports labs, but creating one fails.
 #[must_use]
 pub fn lab_on(host: HostOptions, daemon_args: &[&str]) -> Option<Lab> {
-    if let Some(reason) = host.unavailable() {
-        skip(&reason);
+    if !host.is_testable() {
         return None;
     }
     let programs = match Programs::find() {
         Ok(programs) => programs,
         Err(error) => {
-            skip(&format!("{error:#}; run `cargo xtask test`"));
+            missing(&format!("{error:#}; run `cargo xtask test`"));
             return None;
         }
     };

@@ -44,6 +44,17 @@ impl HostOptions {
         }
     }
 
+    /// Whether the running test can create labs with such hosts. If not, prints why it is skipped.
+    pub fn is_testable(&self) -> bool {
+        test_machine::has_namespaces()
+            && (self.state_disk_mib.is_none()
+                || test_machine::has_package("mkfs.ext4", "e2fsprogs"))
+            && self
+                .unavailable()
+                .inspect(|reason| test_machine::skip(reason))
+                .is_none()
+    }
+
     /// The reason why this machine does not support labs with such hosts, if there is one.
     pub fn unavailable(&self) -> Option<String> {
         if let Some(obstacle) = test_machine::obstacle() {

@@ -3,6 +3,7 @@
 //! The demo, the benchmarks and the end-to-end tests use it. Everything that a [`Lab`] creates
 //! (processes, namespaces, cgroups, files) is removed when it is dropped, also after a panic.
 
+pub mod cases;
 pub mod debian;
 pub mod demo;
 pub mod developer_day;
@@ -23,10 +24,11 @@ pub mod relay;
 pub use host::HostOptions;
 pub use lab::{Lab, LabOptions};
 pub use machine::Machine;
-pub use node::Node;
+pub use node::{Finished, Node, words};
 pub use probe::Probe;
 pub use programs::Programs;
 pub use test_machine::{
-    Namespace, TIMEOUT, busybox, capture, eventually, has_containers, has_program, leftovers, run,
-    skip, uninterrupted, wait_for,
+    Namespace, TIMEOUT, busybox, capture, eventually, has_containers, has_namespaces, has_package,
+    has_program, leftovers, missing, number_from_env, run, short_or_long, skip, uninterrupted,
+    wait_for,
 };

@@ -1,5 +1,6 @@
 //! A node of a lab: a network namespace and a PID namespace with a daemon.
 
+mod commands;
 mod programs;
 
 use std::fs::{File, OpenOptions};
@@ -16,6 +17,8 @@ use test_machine::{Namespace, wait_for};
 
 use crate::lab::NamespaceName;
 use crate::{HostOptions, LabOptions, Programs, host};
+
+pub use commands::{Finished, words};
 
 /// A node of a lab.
 pub struct Node {

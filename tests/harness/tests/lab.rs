@@ -7,15 +7,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use swarm_harness::{HostOptions, Lab, LabOptions, Programs, eventually, ipv6, skip, wait_for};
+use swarm_harness::{HostOptions, Lab, LabOptions, Programs, eventually, ipv6, missing, wait_for};
 
 fn lab(host: HostOptions) -> Option<Lab> {
-    if let Some(reason) = host.unavailable() {
-        skip(&reason);
+    if !host.is_testable() {
         return None;
     }
     let Ok(programs) = Programs::find() else {
-        skip("the programs are not built; run `cargo xtask test`");
+        missing("the programs are not built; run `cargo xtask test`");
         return None;
     };
     // The example service replaces the daemon: it listens on a port and exits on SIGTERM.

@@ -9,8 +9,8 @@ pub mod network;
 mod wait;
 
 use std::io::Write as _;
-use std::path::Path;
 use std::process::Command;
+use std::str::FromStr;
 
 use anyhow::{Context, Result, bail};
 
@@ -52,23 +52,67 @@ pub fn obstacle() -> Option<&'static str> {
 
 /// Whether the running test can create network namespaces. If not, prints why it is skipped.
 pub fn has_namespaces() -> bool {
-    obstacle().inspect(|reason| skip(reason)).is_none()
+    has_root() && has_package("ip", "iproute2")
 }
 
 /// Whether the running test can start containers. If not, prints why it is skipped.
 pub fn has_containers() -> bool {
-    let can = is_root() && Path::new(busybox::PROGRAM).exists();
-    if !can {
-        skip("needs root and busybox (package busybox-static)");
-    }
-    can
+    has_root() && has_package(busybox::PROGRAM, "busybox-static")
 }
 
-/// Prints why the running test is skipped. The test harness does not capture it.
+fn has_root() -> bool {
+    if !is_root() {
+        skip("needs root");
+    }
+    is_root()
+}
+
+/// Whether a program of a Debian package is installed. If not, prints why the test is skipped.
+pub fn has_package(program: &str, package: &str) -> bool {
+    let is_installed = has_program(program);
+    if !is_installed {
+        missing(&format!("needs {program} (package {package})"));
+    }
+    is_installed
+}
+
+/// Prints that the running test is skipped, because the kernel, the hardware or the user lacks
+/// something.
 pub fn skip(reason: &str) {
+    print_uncaptured("skipped", reason);
+}
+
+/// Prints that the running test is skipped, because something is not installed or cannot be
+/// downloaded. With `CI=true`, that fails `cargo xtask test`.
+pub fn missing(reason: &str) {
+    print_uncaptured("missing", reason);
+}
+
+fn print_uncaptured(kind: &str, reason: &str) {
     let thread = std::thread::current();
     let name = thread.name().unwrap_or("a test");
-    let line = format!("skipped: {reason} ({name})\n");
+    let line = format!("{kind}: {} ({name})\n", reason.replace('\n', " "));
     // The other end may be closed.
     let _ = std::io::stdout().write_all(line.as_bytes());
+}
+
+/// Selects the number of repetitions or the variants of a test. `cargo xtask test --all` asks for the
+/// long form with `SWARM_TEST_SIZE=long`.
+pub fn short_or_long<T>(short: T, long: T) -> T {
+    if std::env::var_os("SWARM_TEST_SIZE").is_some_and(|size| size == "long") {
+        long
+    } else {
+        short
+    }
+}
+
+/// The number in an environment variable, with which a developer selects seeds or rounds.
+///
+/// # Panics
+/// If the variable contains something else.
+pub fn number_from_env<T: FromStr>(name: &str) -> Option<T> {
+    let text = std::env::var(name).ok()?;
+    let number = text.parse().ok();
+    assert!(number.is_some(), "{name} is {text:?}, but must be a number");
+    number
 }

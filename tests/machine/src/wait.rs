@@ -31,7 +31,7 @@ pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Result<Result<T, String
             bail!("waited {TIMEOUT:?} for {what}; last: {problem}");
         }
         // On a busy machine, checks must not take the processor from the processes they wait for.
-        let pause = check.elapsed().min(INTERVAL_MAX);
+        let pause = check.elapsed().min(INTERVAL_MAX) * 2;
         std::thread::sleep(interval(start).max(pause));
     }
 }

@@ -9,13 +9,12 @@ use control::{GetClusterRequest, RotateRootRequest, UpdateNodeRequest};
 use proto::control;
 use swarm_tests::cluster::{Cluster, Machine, eventually};
 use swarmd::RaftTiming;
+use test_machine::{number_from_env, short_or_long};
 use types::ClusterSpec;
 
 /// Validity of certificates in the renewal test in seconds; override with `SWARM_TEST_CERT_LIFE`. A
 /// busy machine needs a second or more for a renewal.
 const LIFE_DEFAULT_S: u64 = 8;
-/// Number of renewals per node; override with `SWARM_TEST_RENEWALS`.
-const RENEWALS_DEFAULT: usize = 3;
 
 /// Keeps the leader on a busy machine, because a write fails during an election.
 const TIMING: RaftTiming = RaftTiming {
@@ -23,10 +22,6 @@ const TIMING: RaftTiming = RaftTiming {
     election_min_ms: 5_000,
     election_max_ms: 6_000,
 };
-
-fn from_environment(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().unwrap())
-}
 
 async fn view(machine: &Machine) -> anyhow::Result<control::ClusterView> {
     let response = machine
@@ -146,8 +141,8 @@ async fn nodes_rejoin_after_certificate_expiry() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificate_renewal_interrupts_no_write() {
-    let life = from_environment("SWARM_TEST_CERT_LIFE", LIFE_DEFAULT_S);
-    let wanted = from_environment("SWARM_TEST_RENEWALS", RENEWALS_DEFAULT as u64) as usize;
+    let life = number_from_env("SWARM_TEST_CERT_LIFE").unwrap_or(LIFE_DEFAULT_S);
+    let wanted = number_from_env("SWARM_TEST_RENEWALS").unwrap_or(short_or_long(2, 3));
     let spec = ClusterSpec {
         node_cert_expiry: Duration::from_secs(life),
         ..ClusterSpec::default()

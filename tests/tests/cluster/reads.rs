@@ -5,10 +5,11 @@ use anyhow::ensure;
 use futures::future::join_all;
 use proto::control::GetServiceRequest;
 use swarm_tests::cluster::{Cluster, eventually};
+use test_machine::short_or_long;
 use tonic::Request;
 
 const WRITERS: usize = 6;
-const OBJECTS_PER_WRITER: usize = 50;
+const FAILED_WRITES_MAX: usize = 50;
 
 fn get(name: &str) -> Request<GetServiceRequest> {
     Request::new(GetServiceRequest {
@@ -20,13 +21,14 @@ fn get(name: &str) -> Request<GetServiceRequest> {
 async fn objects_are_found_at_once_through_other_managers() {
     let mut cluster = Cluster::new().managers(3).start().await.unwrap();
     let machines = &cluster.machines;
+    let objects = short_or_long(8, 50);
     let write = async |writer: usize| {
         let mut others = vec![];
         for other in [1, 2] {
             others.push(machines[(writer + other) % 3].control().await.unwrap());
         }
         let mut created = 0;
-        for number in 0..2 * OBJECTS_PER_WRITER {
+        for number in 0..objects + FAILED_WRITES_MAX {
             let name = format!("s{writer}-{number}");
             // On a busy machine, a change of the leader can interrupt a write.
             if machines[writer % 3].create_service(&name, 0).await.is_err() {
@@ -37,7 +39,7 @@ async fn objects_are_found_at_once_through_other_managers() {
                 assert!(found.is_ok(), "{name}: {found:?}");
             }
             created += 1;
-            if created == OBJECTS_PER_WRITER {
+            if created == objects {
                 return;
             }
         }

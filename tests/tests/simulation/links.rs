@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use manager::Manager;
 use swarm_tests::simulation::{Loss, Simulation};
+use test_machine::short_or_long;
 use tokio::time::{Instant, sleep};
 use types::service::ServiceMode;
 use types::{ServiceSpec, TaskState};
@@ -63,7 +64,7 @@ async fn slow_and_lossy_links_keep_their_leader() {
         sleep(SECOND * 30).await;
         let leader = cluster.wait_for_leader().await;
         let term = manager(&cluster, leader).status().raft.term;
-        write_and_read(&cluster, "s", 30, SECOND * 5).await;
+        write_and_read(&cluster, "s", short_or_long(9, 30), SECOND * 5).await;
         let status = manager(&cluster, leader).status().raft;
         assert_eq!((status.is_leader, status.term), (true, term), "{what}");
         let is_enough = |factor: &u32| u64::from(*factor) * 100 > round_trip;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_tests::simulation::{Loss, Simulation};
+use test_machine::short_or_long;
 use tokio::time::Instant;
 use types::container_spec::{Mount, MountKind};
 use types::node::NodeState;
@@ -83,7 +84,7 @@ async fn containers_survive_their_daemon() {
     for (seconds, state) in [
         (5, NodeState::Ready),
         (35, NodeState::Disconnected),
-        (600, NodeState::Disconnected),
+        (short_or_long(90, 600), NodeState::Disconnected),
     ] {
         let what = format!("the daemon is off for {seconds} s");
         cluster.workers[0].kill();
@@ -101,7 +102,7 @@ async fn containers_survive_their_daemon() {
 #[tokio::test(start_paused = true)]
 async fn containers_survive_loss_of_quorum() {
     let (mut cluster, running) = start(3).await;
-    for seconds in [20, 60, 600] {
+    for seconds in short_or_long(vec![60], vec![20, 60, 600]) {
         let what = format!("no quorum for {seconds} s");
         for index in [1, 2] {
             cluster.crash(index, Loss::Process);

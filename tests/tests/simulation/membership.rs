@@ -8,11 +8,10 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use swarm_tests::simulation::{Loss, Simulation};
+use test_machine::{number_from_env, short_or_long};
 use types::service::ServiceMode;
 use types::{Node, NodeId, NodeRole, ServiceSpec};
 
-/// Default number of sequences.
-const SEEDS: u64 = 60;
 /// Number of events in a sequence.
 const EVENTS: usize = 12;
 /// Maximum number of managers.
@@ -261,13 +260,9 @@ async fn run(seed: u64) {
 
 #[test]
 fn random_membership_changes_end_with_the_declared_managers() {
-    let number = |name| {
-        let value = std::env::var(name).ok()?;
-        Some(value.parse::<u64>().expect("the variable is a number"))
-    };
-    let seeds = match number("SEED") {
+    let seeds = match number_from_env::<u64>("SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("SEEDS").unwrap_or(SEEDS),
+        None => 0..number_from_env("SEEDS").unwrap_or(short_or_long(6, 60)),
     };
     // Threads share the sequences, because each of them has its own simulated time.
     let seeds = Mutex::new(seeds);
@@ -348,7 +343,7 @@ async fn promotion_and_immediate_demotion_leave_no_voter() {
     let mut cluster = Simulation::start(1, 0).await;
     cluster.start_manager().await;
     let id = cluster.managers[1].node_id;
-    for pause_ms in (0..400).step_by(20) {
+    for pause_ms in (0..400).step_by(short_or_long(80, 20)) {
         for role in [NodeRole::Manager, NodeRole::Worker] {
             loop {
                 let api = cluster.managers[0].manager().unwrap().api();

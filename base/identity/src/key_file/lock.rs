@@ -215,7 +215,7 @@ mod tests {
             .output();
         match run {
             Ok(output) => assert!(output.status.success(), "{output:?}"),
-            Err(error) => println!("skipped: needs openssl: {error}"),
+            Err(error) => println!("missing: needs openssl: {error}"),
         }
     }
 }

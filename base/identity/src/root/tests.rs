@@ -324,7 +324,7 @@ fn debug_output_omits_keys() {
 #[test]
 fn openssl_verifies_issued_certificates() {
     let Ok(version) = Command::new("openssl").arg("version").output() else {
-        eprintln!("skipped: openssl is not installed");
+        eprintln!("missing: openssl is not installed");
         return;
     };
     assert!(version.status.success());

@@ -18,7 +18,7 @@ impl Files {
     /// Returns nothing if OpenSSL is not installed.
     fn new() -> Option<Self> {
         if Command::new("openssl").arg("version").output().is_err() {
-            eprintln!("skipped: openssl is not installed");
+            eprintln!("missing: openssl is not installed");
             return None;
         }
         Some(Self(tempfile::tempdir().expect("a directory")))

@@ -3,13 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
-use harness::{Lab, Node, wait_for};
+use harness::{Lab, Node, number_from_env, short_or_long, wait_for, words};
 
 const NODES: usize = MANAGERS + WORKERS;
 
@@ -17,20 +16,10 @@ const NODES: usize = MANAGERS + WORKERS;
 const LIFE_DEFAULT_S: u64 = 4;
 /// Interval between writes of the client.
 const WRITE_PAUSE: Duration = Duration::from_millis(20);
-/// Number of renewals per node; override with `SWARM_TEST_RENEWALS`.
-const RENEWALS_DEFAULT: u64 = 5;
-
-fn from_environment(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().unwrap())
-}
 
 /// Waits until a check succeeds.
 fn until(what: &str, mut check: impl FnMut() -> Result<()>) {
     wait_for(what, || Ok(check().map_err(|error| format!("{error:#}")))).unwrap();
-}
-
-fn words(text: &str) -> Vec<&str> {
-    text.split_whitespace().collect()
 }
 
 /// The root certificates on a node's disk.
@@ -55,20 +44,8 @@ fn pids(lab: &Lab, count: usize) -> Vec<(String, Vec<u32>)> {
 }
 
 fn secret(node: &Node, verb: &str, text: &str) {
-    use std::io::Write as _;
-    let mut child = node
-        .ctl_command(&["secret", verb, "pass", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
-    child
-        .stdin
-        .take()
-        .unwrap()
-        .write_all(text.as_bytes())
-        .unwrap();
-    assert!(child.wait().unwrap().success(), "secret {verb}");
+    let finished = node.finish(&format!("secret {verb} pass -"), text);
+    assert_eq!(finished.code, 0, "secret {verb}: {finished:?}");
 }
 
 #[test]
@@ -88,7 +65,7 @@ fn two_root_rotations_restart_no_task() {
     // These tasks must not restart. They run on all nodes except the one that goes down.
     let keep = "service create -d --name keep --replicas 4 --replicas-max-per-node 1 \
                 --constraint node.hostname!=n5 web:1";
-    demo.lab.node(0).ctl(&words(keep)).unwrap();
+    demo.lab.node(0).run(keep);
     demo.wait_replicas("keep", "4/4").unwrap();
     let before = pids(demo.lab, 4);
     let grace = words("update --disconnect-grace 1500ms");
@@ -105,7 +82,7 @@ fn two_root_rotations_restart_no_task() {
     secret(demo.lab.node(0), "create", "one");
     let roll = "service create -d --name roll --replicas 2 --secret pass --update-monitor 200ms \
                 --constraint node.hostname!=n5 web:1";
-    demo.lab.node(0).ctl(&words(roll)).unwrap();
+    demo.lab.node(0).run(roll);
     demo.wait_replicas("roll", "2/2").unwrap();
 
     for round in 1..=2 {
@@ -189,8 +166,8 @@ fn two_root_rotations_restart_no_task() {
 
 #[test]
 fn certificate_renewal_interrupts_no_write() {
-    let life_s = from_environment("SWARM_TEST_CERT_LIFE", LIFE_DEFAULT_S);
-    let renewals = from_environment("SWARM_TEST_RENEWALS", RENEWALS_DEFAULT);
+    let life_s = number_from_env("SWARM_TEST_CERT_LIFE").unwrap_or(LIFE_DEFAULT_S);
+    let renewals = number_from_env("SWARM_TEST_RENEWALS").unwrap_or(short_or_long(2, 5));
     let Some(mut lab) = swarm_e2e::lab_with(&["--cert-expiry-min", "1"]) else {
         return;
     };
@@ -206,10 +183,7 @@ fn certificate_renewal_interrupts_no_write() {
         .unwrap();
     demo.lab
         .node(0)
-        .ctl(&words(
-            "service create -d --name web --replicas 0 --no-resolve-image web:1",
-        ))
-        .unwrap();
+        .run("service create -d --name web --replicas 0 --no-resolve-image web:1");
 
     let lab = &*demo.lab;
     let stop = AtomicBool::new(false);

@@ -5,18 +5,17 @@
 use std::time::Instant;
 
 use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
-use harness::wait_for;
+use harness::{number_from_env, short_or_long, wait_for};
 use swarm_e2e::Random;
 
 /// Number of rounds, each with one kill and one write.
-const ROUNDS: usize = 20;
+fn rounds() -> usize {
+    short_or_long(8, 20)
+}
 
 #[test]
 fn swarm_recovers_from_random_kills_without_lost_writes() {
-    let seed = std::env::var("SWARM_CHAOS_SEED")
-        .ok()
-        .and_then(|s| s.parse().ok())
-        .unwrap_or(1);
+    let seed = number_from_env("SWARM_CHAOS_SEED").unwrap_or(1);
     let Some(mut lab) = swarm_e2e::lab() else {
         return;
     };
@@ -28,7 +27,7 @@ fn swarm_recovers_from_random_kills_without_lost_writes() {
     demo.create_web().unwrap();
     demo.create_second().unwrap();
 
-    for round in 0..ROUNDS {
+    for round in 0..rounds() {
         kill_random_node_and_write(&demo, &mut random, round, seed);
     }
 
@@ -87,7 +86,7 @@ fn every_manager_has_all_writes(demo: &Demo<'_>, seed: u64) {
             &format!("all writes on {} (seed {seed})", manager.name()),
             || {
                 let labels = manager.ctl(&labels)?;
-                let lost: Vec<usize> = (0..ROUNDS)
+                let lost: Vec<usize> = (0..rounds())
                     .filter(|n| !labels.contains(&format!("\"kill-{n}\"")))
                     .collect();
                 Ok(if lost.is_empty() {

@@ -32,8 +32,7 @@ fn start(lab: &mut Lab) -> Vec<Probe> {
         "network create -d overlay net",
         "service create -d --name web --mode global --network net web:1",
     ] {
-        let words: Vec<&str> = command.split(' ').collect();
-        manager.ctl(&words).unwrap();
+        manager.run(command);
     }
     let probes = Probe::of_service(lab, 0, "web", NODES).unwrap();
     for index in 0..NODES {
@@ -197,7 +196,7 @@ fn drop_gossip(node: &Node, is_blocked: bool) {
 #[test]
 fn node_without_gossip_keeps_its_tasks() {
     if Command::new("nft").arg("--version").output().is_err() {
-        println!("skipped: needs the nft program (package nftables)");
+        println!("missing: needs the nft program (package nftables)");
         return;
     }
     let Some(mut lab) = swarm_e2e::lab() else {
@@ -205,8 +204,7 @@ fn node_without_gossip_keeps_its_tasks() {
     };
     let probes = start(&mut lab);
     let only = "service create -d --name only --network net --constraint node.hostname==n4 web:1";
-    let only: Vec<&str> = only.split(' ').collect();
-    lab.node(0).ctl(&only).unwrap();
+    lab.node(0).run(only);
     Probe::of_service(&lab, 0, "only", 1).unwrap();
     let (client, far) = (on(&probes, 1), on(&probes, NODES - 1));
     let (web, all) = (vip(client), probes.iter().collect::<Vec<_>>());

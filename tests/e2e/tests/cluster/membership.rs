@@ -1,7 +1,7 @@
 //! Random membership commands and failures with five daemons. Afterward, the Raft members are
 //! exactly the declared managers, and every manager accepts changes.
 //!
-//! `SWARM_TEST_ROUNDS` (200) is the number of commands, `SWARM_TEST_SEED` (1) selects them.
+//! `SWARM_TEST_ROUNDS` is the number of commands, `SWARM_TEST_SEED` (1) selects them.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,31 +9,26 @@ use std::process::Stdio;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
-use harness::{Lab, wait_for};
+use harness::{Lab, number_from_env, short_or_long, wait_for, words};
 use serde_json::Value;
 use swarm_e2e::Random;
 
 const MACHINES: usize = 5;
 /// Roles, and the names of the files with their join tokens.
 const ROLES: [&str; 2] = ["worker", "manager"];
-const ROUNDS: usize = 200;
-
-fn from_env<T: std::str::FromStr>(name: &str) -> Option<T> {
-    std::env::var(name).ok()?.parse().ok()
-}
 
 #[test]
 fn five_daemons_survive_random_membership_commands() {
     let Some(mut lab) = swarm_e2e::lab() else {
         return;
     };
-    let seed = from_env("SWARM_TEST_SEED").unwrap_or(1);
-    let rounds = from_env("SWARM_TEST_ROUNDS").unwrap_or(ROUNDS);
+    let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
+    let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(15, 200));
     // The output is visible if the test fails.
     println!("SWARM_TEST_SEED={seed} SWARM_TEST_ROUNDS={rounds} cargo xtask test five_daemons");
     lab.form_swarm(3, MACHINES - 3).unwrap();
     let update = "update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms";
-    lab.node(0).ctl(&words(update)).unwrap();
+    lab.node(0).run(update);
     for role in ROLES {
         let token = lab.node(0).ctl(&["join-token", "-q", role]).unwrap();
         std::fs::write(lab.dir().join(role), token).unwrap();
@@ -59,10 +54,6 @@ fn five_daemons_survive_random_membership_commands() {
     sequence.settle();
     println!("converged after {:?}", sequence.start.elapsed());
     sequence.run_services();
-}
-
-fn words(text: &str) -> Vec<&str> {
-    text.split_whitespace().collect()
 }
 
 /// A node object, from `node inspect`.

@@ -1,7 +1,7 @@
 //! Disaster recovery: two of three managers are lost at random moments while services are created,
 //! and one manager continues. Then the swarm moves to a new machine with a backup.
 //!
-//! `SWARM_TEST_ROUNDS` (3) is the number of losses, `SWARM_TEST_SEED` (1) selects their moments.
+//! `SWARM_TEST_ROUNDS` is the number of losses, `SWARM_TEST_SEED` (1) selects their moments.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
@@ -10,27 +10,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use harness::demo::{MANAGERS, WORKERS};
-use harness::{Lab, Node, wait_for};
+use harness::{Lab, Node, number_from_env, short_or_long, wait_for, words};
 use swarm_e2e::{Random, finish};
 
 const NODES: usize = MANAGERS + WORKERS;
-const ROUNDS: usize = 3;
 /// Moment of a loss after the start of the write load.
 const LOSS_MS: std::ops::Range<usize> = 300..2000;
 /// Timeout of a command that may wait for a quorum.
 const COMMAND_MAX: Duration = Duration::from_secs(10);
-
-fn from_env<T: std::str::FromStr>(name: &str) -> Option<T> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
-fn words(text: &str) -> Vec<&str> {
-    text.split_whitespace().collect()
-}
-
-fn ctl(node: &Node, line: &str) -> String {
-    node.ctl(&words(line)).unwrap()
-}
 
 /// Runs a command that must fail, and returns its error.
 fn refused(node: &Node, line: &str) -> String {
@@ -40,10 +27,8 @@ fn refused(node: &Node, line: &str) -> String {
 /// Runs a global service with a container on every node.
 fn run_web(lab: &Lab, node: usize) {
     lab.load_example("1").unwrap();
-    ctl(
-        lab.node(node),
-        "service create --name web --mode global --restart-delay 0s web:1",
-    );
+    lab.node(node)
+        .run("service create --name web --mode global --restart-delay 0s web:1");
 }
 
 /// Waits until these nodes are ready, with the manager status of each.
@@ -138,11 +123,11 @@ fn lose_managers(lab: &Lab, loss: &Loss) -> Vec<String> {
 /// Everything that a recovery must keep.
 fn identity(node: &Node) -> Vec<String> {
     let mut lines = ["worker", "manager"]
-        .map(|role| ctl(node, &format!("join-token -q {role}")))
+        .map(|role| node.run(&format!("join-token -q {role}")))
         .to_vec();
-    lines.push(ctl(node, "swarm ca"));
-    lines.push(ctl(node, "secret ls -q"));
-    lines.push(ctl(node, "network ls -q"));
+    lines.push(node.run("swarm ca"));
+    lines.push(node.run("secret ls -q"));
+    lines.push(node.run("network ls -q"));
     lines
 }
 
@@ -151,16 +136,18 @@ fn survivor_recovers_the_swarm_after_each_loss() {
     let Some(mut lab) = swarm_e2e::lab() else {
         return;
     };
-    let seed = from_env("SWARM_TEST_SEED").unwrap_or(1);
-    let rounds = from_env("SWARM_TEST_ROUNDS").unwrap_or(ROUNDS);
+    let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
+    // The second round also loses the disks.
+    let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(2, 3));
     println!("SWARM_TEST_SEED={seed} SWARM_TEST_ROUNDS={rounds}");
     let mut random = Random::new(seed);
     lab.form_swarm(MANAGERS, WORKERS).unwrap();
     run_web(&lab, 0);
-    ctl(lab.node(0), "network create -d overlay front");
+    lab.node(0).run("network create -d overlay front");
     let key = lab.dir().join("secret");
     std::fs::write(&key, "content").unwrap();
-    ctl(lab.node(0), &format!("secret create key {}", key.display()));
+    lab.node(0)
+        .run(&format!("secret create key {}", key.display()));
 
     let error = refused(lab.node(0), "init --force-new-cluster --yes");
     for other in [1, 2] {
@@ -239,8 +226,8 @@ impl Loss {
             lab.node_mut(*node).power_off();
         }
         let survivor = lab.node(self.survivor);
-        ctl(survivor, "init --force-new-cluster --yes");
-        let names = ctl(survivor, "service ls --format {{.Name}}");
+        survivor.run("init --force-new-cluster --yes");
+        let names = survivor.run("service ls --format {{.Name}}");
         let names: BTreeSet<String> = names.lines().map(str::to_owned).collect();
         let missing: Vec<_> = acknowledged.difference(&names).collect();
         assert!(missing.is_empty(), "{self:?}: lost {missing:?}");
@@ -264,7 +251,7 @@ impl Loss {
         let names = self.lost.iter().map(|node| lab.node(*node).name());
         let names: Vec<_> = names.collect();
         let promote = format!("node promote {}", names.join(" "));
-        ctl(lab.node(self.survivor), &promote);
+        lab.node(self.survivor).run(&promote);
     }
 
     /// Another manager leads while the daemon of the survivor restarts. Returns the service that it
@@ -313,31 +300,27 @@ fn bring_back(lab: &mut Lab, survivor: usize, lost: &[usize]) {
 fn replace(lab: &mut Lab, survivor: usize, lost: &[usize]) {
     for node in lost {
         let name = lab.node(*node).name().to_owned();
-        ctl(
-            lab.node(survivor),
-            &format!("node update --label-add disk={name} --availability pause {name}"),
-        );
-        let token = ctl(
-            lab.node(survivor),
-            &format!("token create -q --node {name}"),
-        );
+        lab.node(survivor).run(&format!(
+            "node update --label-add disk={name} --availability pause {name}"
+        ));
+        let token = lab
+            .node(survivor)
+            .run(&format!("token create -q --node {name}"));
         std::fs::remove_dir_all(lab.node(*node).dir().join("state")).unwrap();
         lab.node_mut(*node).power_on().unwrap();
         lab.node(*node).start_daemon().unwrap();
         let remote = lab.node(survivor).address();
         let join = format!("join --token {} {remote}", token.trim());
-        ctl(lab.node(*node), &join);
+        lab.node(*node).run(&join);
         let format = "{{.Spec.Labels}} {{.Spec.Availability}}";
         let spec = lab
             .node(survivor)
             .ctl(&["node", "inspect", "--format", format, &name]);
         assert_eq!(spec.unwrap().trim(), format!("map[disk:{name}] pause"));
-        ctl(
-            lab.node(survivor),
-            &format!("node update --availability active {name}"),
-        );
+        lab.node(survivor)
+            .run(&format!("node update --availability active {name}"));
     }
-    let nodes = ctl(lab.node(survivor), "node ls -q");
+    let nodes = lab.node(survivor).run("node ls -q");
     assert_eq!(nodes.lines().count(), NODES, "{nodes}");
 }
 
@@ -391,20 +374,19 @@ fn workers_reconnect_to_a_restored_swarm_at_another_address() {
     std::fs::write(&key, "correct horse").unwrap();
     std::fs::write(&wrong, "battery staple").unwrap();
     let file = lab.dir().join("swarm.backup");
-    ctl(
-        lab.node(0),
-        &format!("backup --key-file {} {}", key.display(), file.display()),
-    );
-    ctl(
-        lab.node(0),
-        "service create -d --replicas 0 --name later web:1",
-    );
+    lab.node(0).run(&format!(
+        "backup --key-file {} {}",
+        key.display(),
+        file.display()
+    ));
+    lab.node(0)
+        .run("service create -d --replicas 0 --name later web:1");
     let worker = refused(
         lab.node(1),
         &format!("backup --key-file {} {}", key.display(), file.display()),
     );
     assert!(worker.contains("run this command on a manager"), "{worker}");
-    let token = ctl(lab.node(0), "join-token -q manager");
+    let token = lab.node(0).run("join-token -q manager");
     let running = lab.node(1).container_pids().unwrap();
     lab.node_mut(0).power_off();
 
@@ -422,12 +404,12 @@ fn workers_reconnect_to_a_restored_swarm_at_another_address() {
     assert!(error.contains("wrong passphrase"), "{error}");
     let error = refused(lab.node(1), &restore(&key));
     assert!(error.contains("this node is part of swarm"), "{error}");
-    let info = ctl(lab.node(new), "info --format {{.Swarm.LocalNodeState}}");
+    let info = lab.node(new).run("info --format {{.Swarm.LocalNodeState}}");
     assert_eq!(info, "inactive\n");
-    ctl(lab.node(new), &restore(&key));
+    lab.node(new).run(&restore(&key));
     wait_nodes(&lab, new, &[(1, false), (2, false), (new, true)]);
-    assert_eq!(ctl(lab.node(new), "join-token -q manager"), token);
-    let services = ctl(lab.node(new), "service ls --format {{.Name}}");
+    assert_eq!(lab.node(new).run("join-token -q manager"), token);
+    let services = lab.node(new).run("service ls --format {{.Name}}");
     assert_eq!(
         services, "web\n",
         "the backup is older than the other service"
@@ -480,7 +462,7 @@ fn interrupted_creation_of_a_swarm_is_completed_or_undone() {
         })
         .unwrap();
         if key.exists() {
-            ctl(node, "leave --force");
+            node.run("leave --force");
         }
         node.stop_daemon(15).unwrap();
     }

@@ -10,6 +10,8 @@ use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
 use harness::image::WEB_PORT;
 use harness::{HostOptions, Lab, Node, wait_for};
 
+use crate::rolling::disturbed_nodes;
+
 /// PIDs of all containers. They only change if a container is replaced.
 fn containers(lab: &Lab) -> Result<BTreeMap<String, Vec<u32>>> {
     lab.nodes()
@@ -37,7 +39,7 @@ fn containers_survive_daemon_restarts() {
 
     // Test SIGKILL and SIGTERM.
     for signal in [9, 15] {
-        for index in 0..MANAGERS + WORKERS {
+        for index in disturbed_nodes() {
             demo.lab.node(index).stop_daemon(signal).unwrap();
             demo.lab.node(index).start_daemon().unwrap();
             demo.wait_nodes_ready(MANAGERS + WORKERS).unwrap();
@@ -67,6 +69,8 @@ fn request_pages(lab: &Lab, is_over: &AtomicBool) -> (usize, Vec<String>) {
         requests += 1;
         let page = lab.fetch(lab.node(0).address(), WEB_PORT, "/");
         errors.extend(page.err().map(|error| format!("{error:#}")));
+        // Without a pause, the client would take a core from the daemons.
+        std::thread::sleep(Duration::from_millis(5));
     }
     (requests, errors)
 }
@@ -87,8 +91,7 @@ fn services_do_not_notice_the_loss_of_daemons() {
         "service create -d --name web --mode global --publish 8080:8080 web:1",
         "service create -d --name db --mode global --mount source=db,target=/data web:1",
     ] {
-        let words: Vec<&str> = command.split(' ').collect();
-        demo.lab.node(0).ctl(&words).unwrap();
+        demo.lab.node(0).run(command);
     }
     for service in ["web", "db"] {
         demo.wait_replicas(service, "5/5").unwrap();
@@ -150,10 +153,7 @@ fn container_exit_during_daemon_restart_is_detected() {
     let mut demo = Demo::new(&mut lab, &mut silent, None);
     demo.load_images().unwrap();
     let create = "service create -d --name one --restart-delay 0s web:1";
-    demo.lab
-        .node(0)
-        .ctl(&create.split(' ').collect::<Vec<_>>())
-        .unwrap();
+    demo.lab.node(0).run(create);
     demo.wait_replicas("one", "1/1").unwrap();
 
     let node = demo.lab.node(0);

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
 use harness::image::ImageRecipe;
-use harness::{Lab, eventually, wait_for};
+use harness::{Lab, eventually, short_or_long, wait_for, words};
 use swarm_e2e::calls;
 use swarm_e2e::load::{Load, Outcome};
 
@@ -16,8 +16,9 @@ const PORT: u16 = 8080;
 /// Number of successful requests between two changes.
 const ANSWERS_BETWEEN: u64 = 100;
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
+/// The first leader and a worker, or all nodes.
+pub(super) fn disturbed_nodes() -> Vec<usize> {
+    short_or_long(vec![0, NODES - 1], (0..NODES).collect())
 }
 
 /// Loads four versions of the example image. Only the first two have a health check. The others
@@ -52,7 +53,7 @@ fn serve(lab: &mut Lab) -> Vec<SocketAddr> {
     load_images(demo.lab);
     let create = "service create -d --name web --replicas 5 --publish 8080:8080 \
                   --update-order start-first --update-monitor 500ms --restart-delay 0s checked:1";
-    demo.lab.node(0).ctl(&words(create)).unwrap();
+    demo.lab.node(0).run(create);
     demo.wait_replicas("web", "5/5").unwrap();
     let nodes = lab.nodes().iter();
     let addresses = nodes.flat_map(|node| [node.address(), node.address_v6()]);
@@ -89,7 +90,7 @@ fn rolling_updates_lose_no_request() {
     let load = Load::start(&lab, &at);
     breathe(&load);
     for signal in [15, 9] {
-        for index in 0..NODES {
+        for index in disturbed_nodes() {
             lab.node(index).stop_daemon(signal).unwrap();
             breathe(&load);
             lab.node(index).start_daemon().unwrap();
@@ -106,7 +107,7 @@ fn rolling_updates_lose_no_request() {
         let load = Load::start(&lab, &at);
         breathe(&load);
         let update = format!("service update -d --image checked:{version} web");
-        lab.node(0).ctl(&words(&update)).unwrap();
+        lab.node(0).run(&update);
         wait_for("the update", || {
             let service = lab.node(0).ctl_json(&["service", "inspect", "web"])?;
             let image = &service[0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"];
@@ -148,11 +149,11 @@ fn draining_nodes_loses_no_request() {
     let at = serve(&mut lab);
     let load = Load::start(&lab, &at);
     breathe(&load);
-    for index in 0..NODES {
+    for index in disturbed_nodes() {
         let set = |availability: &str| {
             let node = lab.node(index).name();
             let update = format!("node update --availability {availability} {node}");
-            lab.node(0).ctl(&words(&update)).unwrap();
+            lab.node(0).run(&update);
         };
         set("drain --wait");
         assert!(lab.node(index).container_pids().unwrap().is_empty());

@@ -7,10 +7,6 @@ use harness::{Lab, Node, wait_for};
 /// Validity of certificates: long enough for a join, short enough to wait for a renewal.
 const LIFE: &str = "10s";
 
-fn words(text: &str) -> Vec<&str> {
-    text.split_whitespace().collect()
-}
-
 /// State and error of a node, in one line.
 fn status(node: &Node) -> String {
     let format = "{{.Swarm.LocalNodeState}} {{.Swarm.Error}}";
@@ -44,7 +40,7 @@ fn worker_survives_renewal_through_a_partitioned_manager() {
     demo.load_images().unwrap();
     // Its task must not be replaced while the worker is partitioned.
     let update = format!("update --cert-expiry {LIFE} --disconnect-grace 10m");
-    demo.lab.node(0).ctl(&words(&update)).unwrap();
+    demo.lab.node(0).run(&update);
     let leader = demo.leader().unwrap();
     let lagging = (leader + 1) % MANAGERS;
     let healthy: Vec<usize> = (0..MANAGERS).filter(|it| *it != lagging).collect();
@@ -59,7 +55,7 @@ fn worker_survives_renewal_through_a_partitioned_manager() {
         .unwrap();
     let hostname = node.name();
     let create = format!("service create --constraint node.hostname=={hostname} --name web web:1");
-    manager.ctl(&words(&create)).unwrap();
+    manager.run(&create);
     let containers = node.container_pids().unwrap();
     assert_eq!(containers.len(), 1);
 

@@ -173,7 +173,7 @@ fn volumes(docker: &Docker, node: &Node) {
     let anonymous = docker.sh("docker volume create").unwrap();
     let write =
         "run --name user --network none -v data:/d busybox:1 /bin/busybox cp /bin/busybox /d";
-    node.ctl(&write.split(' ').collect::<Vec<_>>()).unwrap();
+    node.run(write);
     let volume = &docker.json("docker volume inspect data").unwrap()[0][0];
     assert_eq!(volume["Labels"], json!({"team": "shop"}));
     for filter in ["label=team", "name=at", "dangling=false"] {

@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixListener;
 use std::process::Command;
 
-use harness::{Programs, skip};
+use harness::{Programs, missing};
 use serde_json::{Value, json};
 
 fn service(name: &str, stack: &str, mut task: Value) -> Value {
@@ -45,7 +45,7 @@ fn answer(path: &str) -> Value {
 #[test]
 fn docker_check_reports_what_runs_here() {
     let Ok(programs) = Programs::find() else {
-        return skip("the programs are not built: run `cargo xtask test`");
+        return missing("the programs are not built: run `cargo xtask test`");
     };
     let dir = tempfile::tempdir().unwrap();
     let listener = UnixListener::bind(dir.path().join("dockerd.sock")).unwrap();

@@ -14,11 +14,6 @@ use swarm_e2e::calls;
 /// Two subnets with five free addresses each.
 const SUBNETS: [&str; 2] = ["10.61.0.0/29", "10.62.0.0/29"];
 
-fn ctl(lab: &Lab, node: usize, words: &str) -> String {
-    let words: Vec<&str> = words.split_whitespace().collect();
-    lab.node(node).ctl(&words).unwrap()
-}
-
 /// Free addresses of each subnet, from `network inspect`.
 fn free(lab: &Lab, node: usize) -> Vec<u64> {
     let object = lab.node(node).ctl_json(&["network", "inspect", "tight"]);
@@ -55,13 +50,10 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
         "network create -d overlay --subnet {} --subnet {} tight",
         SUBNETS[0], SUBNETS[1]
     );
-    ctl(&lab, 0, &create);
+    lab.node(0).run(&create);
     // Nine addresses: those of the tasks and the virtual IP.
-    ctl(
-        &lab,
-        0,
-        "service create -d --name wide --network tight --replicas 8 web:1",
-    );
+    lab.node(0)
+        .run("service create -d --name wide --network tight --replicas 8 web:1");
     let tasks = Probe::of_service(&lab, 0, "wide", 8).unwrap();
     let placed = addresses(&tasks);
     for subnet in ["10.61.", "10.62."] {
@@ -77,20 +69,18 @@ fn subnets_are_connected_and_exhaustion_is_reported() {
     );
 
     // The virtual IP of the next service takes the last address.
-    ctl(
-        &lab,
-        0,
-        "service create -d --name late --network tight --replicas 2 web:1",
-    );
+    lab.node(0)
+        .run("service create -d --name late --network tight --replicas 2 web:1");
     reports_exhaustion(&lab);
 
     // The new leader continues with the allocations of the old one.
     let manager = (leader + 1) % 3;
     // (Demote instead of power off: tasks of a lost node keep their addresses.)
-    ctl(&lab, manager, &format!("node demote n{}", leader + 1));
+    lab.node(manager)
+        .run(&format!("node demote n{}", leader + 1));
     wait_for_new_leader(&lab, manager, lab.node(leader).name());
     // Two addresses are released.
-    ctl(&lab, manager, "service scale -d wide=6");
+    lab.node(manager).run("service scale -d wide=6");
     let late = Probe::of_service(&lab, manager, "late", 2).unwrap();
     let wide = Probe::of_service(&lab, manager, "wide", 6).unwrap();
     let (late, wide) = (addresses(&late), addresses(&wide));
@@ -186,7 +176,7 @@ fn swarm_within_the_default_address_pool_keeps_its_connections() {
     };
     start(&mut lab, 5, &[]);
     let create = "service create -d --name web --replicas 3 --publish 8080:8080 web:1";
-    ctl(&lab, 0, create);
+    lab.node(0).run(create);
     let tasks = Probe::of_service(&lab, 0, "web", 3).unwrap();
     all_reach(&lab, 8080);
 
@@ -200,7 +190,7 @@ fn swarm_within_the_default_address_pool_keeps_its_connections() {
             node.inside(connect).unwrap();
         }
     }
-    let nodes = ctl(&lab, 0, "node ls --format {{.Status}}");
+    let nodes = lab.node(0).run("node ls --format {{.Status}}");
     assert_eq!(nodes, "Ready\n".repeat(5));
     // The machines have a route to 172.17.0.0/16.
     for task in tasks {
@@ -225,7 +215,7 @@ fn ingress_network_moves_away_from_addresses_of_nodes() {
     };
     start(&mut lab, 3, &["--default-addr-pool", "10.50.0.0/16"]);
     let create = "service create -d --name web --mode global --publish 8080:8080 web:1";
-    ctl(&lab, 0, create);
+    lab.node(0).run(create);
     let ids = || -> BTreeSet<String> {
         let tasks = Probe::of_service(&lab, 0, "web", 3).unwrap();
         tasks.into_iter().map(|task| task.task).collect()

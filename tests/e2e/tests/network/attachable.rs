@@ -13,18 +13,6 @@ fn swarm() -> Option<Lab> {
     Some(lab)
 }
 
-fn ctl(node: &Node, words: &str) -> String {
-    let words: Vec<&str> = words.split_whitespace().collect();
-    node.ctl(&words).unwrap()
-}
-
-#[track_caller]
-fn refused(node: &Node, words: &str, expected: &str) {
-    let words: Vec<&str> = words.split_whitespace().collect();
-    let error = node.ctl(&words).unwrap_err().to_string();
-    assert!(error.contains(expected), "{words:?}: {error}");
-}
-
 /// Waits until a container reaches another one by name at this address.
 #[track_caller]
 fn reaches(node: &Node, container: &str, name: &str, address: &str) {
@@ -54,17 +42,12 @@ fn misses(node: &Node, container: &str, name: &str) {
 fn local_containers_use_attachable_networks() {
     let Some(lab) = swarm() else { return };
     let (manager, worker) = (lab.node(0), lab.node(1));
-    ctl(
-        manager,
-        "network create --attachable --subnet 10.60.0.0/24 front",
-    );
-    ctl(manager, "network create --subnet 10.61.0.0/24 closed");
-    ctl(
-        manager,
-        "service create --name web --network front --constraint node.role==manager busybox:1",
-    );
+    manager.run("network create --attachable --subnet 10.60.0.0/24 front");
+    manager.run("network create --subnet 10.61.0.0/24 closed");
+    manager
+        .run("service create --name web --network front --constraint node.role==manager busybox:1");
     let run = "run -d --network front --ip 10.60.0.77 --network-alias probe --name tool busybox:1";
-    ctl(worker, run);
+    worker.run(run);
     for name in ["tool", "probe"] {
         reaches(manager, "web.1", name, "10.60.0.77");
     }
@@ -72,29 +55,26 @@ fn local_containers_use_attachable_networks() {
 
     // Refused with a reason, and nothing remains.
     let run = "run --rm --network";
-    refused(
-        worker,
+    worker.refuses(
         &format!("{run} closed busybox:1"),
         "closed is not attachable",
     );
-    refused(
-        worker,
+    worker.refuses(
         &format!("{run} nowhere busybox:1"),
         "network nowhere not found",
     );
     let taken = format!("{run} front --ip 10.60.0.77 busybox:1");
-    refused(worker, &taken, "10.60.0.77 on network front is in use");
-    refused(manager, "exec tool true", "No such container");
+    worker.refuses(&taken, "10.60.0.77 on network front is in use");
+    manager.refuses("exec tool true", "No such container");
 
     // While they run, on both kinds of nodes.
     for (node, address) in [(manager, "10.60.0.88"), (worker, "10.60.0.89")] {
-        ctl(node, "run -d --name later busybox:1");
-        ctl(
-            node,
-            &format!("network connect --ip {address} --alias late front later"),
-        );
+        node.run("run -d --name later busybox:1");
+        node.run(&format!(
+            "network connect --ip {address} --alias late front later"
+        ));
         reaches(worker, "tool", "late", address);
-        ctl(node, "network disconnect front later");
+        node.run("network disconnect front later");
         misses(worker, "tool", "late");
     }
 
@@ -104,15 +84,15 @@ fn local_containers_use_attachable_networks() {
         node.start_daemon().unwrap();
     }
     reaches(manager, "web.1", "probe", "10.60.0.77");
-    ctl(manager, "service rm web");
-    refused(manager, "network rm front", "in use by");
+    manager.run("service rm web");
+    manager.refuses("network rm front", "in use by");
     let left = worker.ctl_command(&["leave"]).output().unwrap();
     let notes = String::from_utf8_lossy(&left.stderr);
     assert!(
         notes.contains("disconnected from its networks: tool"),
         "{notes}"
     );
-    assert!(ctl(worker, "ps --format {{.Names}}").contains("tool"));
+    assert!(worker.run("ps --format {{.Names}}").contains("tool"));
     wait_for("a network without containers", || {
         let removed = manager.ctl(&["network", "rm", "front"]);
         Ok(removed.map_err(|error| error.to_string()))

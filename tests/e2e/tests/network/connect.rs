@@ -21,18 +21,9 @@ fn swarm() -> Option<Lab> {
     Some(lab)
 }
 
-fn ctl(lab: &Lab, words: &str) -> String {
-    let words: Vec<&str> = words.split_whitespace().collect();
-    lab.node(0).ctl(&words).unwrap()
-}
-
 #[track_caller]
 fn refused(lab: &Lab, words: &str, expected: &str) {
-    let words: Vec<&str> = words.split_whitespace().collect();
-    let output = lab.node(0).ctl_command(&words).output().unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{words:?}: {stderr}");
-    assert!(stderr.contains(expected), "{words:?}: {stderr}");
+    assert_eq!(lab.node(0).refuses(words, expected).code, 1, "{words}");
 }
 
 fn task(lab: &Lab, service: &str) -> Probe {
@@ -112,29 +103,25 @@ fn running_tasks_are_connected_and_disconnected() {
     let Some(lab) = swarm() else {
         return;
     };
-    ctl(
-        &lab,
-        &format!("network create --attachable --subnet {SIDE} side"),
-    );
-    ctl(&lab, "network create --subnet 10.61.0.0/24 plain");
+    lab.node(0)
+        .run(&format!("network create --attachable --subnet {SIDE} side"));
+    lab.node(0)
+        .run("network create --subnet 10.61.0.0/24 plain");
     let create = "service create -d --constraint";
-    ctl(
-        &lab,
-        &format!("{create} node.hostname==n1 --name bare web:1"),
-    );
+    lab.node(0)
+        .run(&format!("{create} node.hostname==n1 --name bare web:1"));
     let on = "--name on --network plain web:1";
-    ctl(&lab, &format!("{create} node.hostname==n2 {on}"));
+    lab.node(0).run(&format!("{create} node.hostname==n2 {on}"));
     let host = "--name stack --network host --env PORT=9999 web:1";
-    ctl(&lab, &format!("{create} node.hostname==n1 {host}"));
+    lab.node(0)
+        .run(&format!("{create} node.hostname==n1 {host}"));
     let (bare, on) = (task(&lab, "bare"), task(&lab, "on"));
     task(&lab, "stack");
     refusals(&lab);
 
-    ctl(&lab, "network connect side on.1");
-    ctl(
-        &lab,
-        "network connect --alias probe --ip 10.60.0.77 side bare.1",
-    );
+    lab.node(0).run("network connect side on.1");
+    lab.node(0)
+        .run("network connect --alias probe --ip 10.60.0.77 side bare.1");
     refused(
         &lab,
         "network connect side bare.1",
@@ -161,7 +148,7 @@ fn running_tasks_are_connected_and_disconnected() {
         (task(&lab, "bare").pid, task(&lab, "on").pid)
     );
 
-    ctl(&lab, "network disconnect side bare.1");
+    lab.node(0).run("network disconnect side bare.1");
     wait_for("the interface to be removed", || {
         let left = bare.address_in(SIDE);
         Ok(left.map_or(Ok(()), |address| Err(address.to_string())))
@@ -169,7 +156,7 @@ fn running_tasks_are_connected_and_disconnected() {
     .unwrap();
     means(&on, "probe", &[]);
     // The network's devices are removed with the last task.
-    ctl(&lab, "service rm on");
+    lab.node(0).run("service rm on");
     wait_for("the network to be unused", || {
         let removed = lab.node(0).ctl(&["network", "rm", "side"]);
         Ok(removed.map_err(|error| format!("{error:#}")))
@@ -213,12 +200,13 @@ fn service_dns_settings_are_used() {
         return;
     };
     let server = name_server(&lab).ip();
-    ctl(&lab, &format!("network create --subnet {SIDE} plain"));
+    lab.node(0)
+        .run(&format!("network create --subnet {SIDE} plain"));
     let names = format!(
         "--dns {server} --dns-search corp.example --dns-option ndots:2 --host db:192.0.2.9"
     );
     let create = "service create -d --constraint node.hostname==n2 --network plain --name";
-    ctl(&lab, &format!("{create} asking {names} web:1"));
+    lab.node(0).run(&format!("{create} asking {names} web:1"));
     let asking = task(&lab, "asking");
     let found: IpAddr = "192.0.2.53".parse().unwrap();
     means(&asking, "far.example", &[found]);
@@ -237,14 +225,15 @@ fn service_dns_settings_are_used() {
     let inner = address_in(&asking, SIDE);
     let socket = asking.within(|| Ok(UdpSocket::bind((inner, 53))?));
     serve_names(socket.unwrap());
-    ctl(&lab, &format!("{create} inside --dns {inner} web:1"));
+    lab.node(0)
+        .run(&format!("{create} inside --dns {inner} web:1"));
     means(&task(&lab, "inside"), "near.example", &[found]);
     // The restarted daemon uses the same DNS servers.
     lab.node(1).stop_daemon(9).unwrap();
     lab.node(1).start_daemon().unwrap();
     means(&asking, "farther.example", &[found]);
     let update = format!("service update -d --dns-rm {server} --host-rm db:192.0.2.9 asking");
-    ctl(&lab, &update);
+    lab.node(0).run(&update);
     let format = "{{json .Spec.TaskTemplate.ContainerSpec.Hosts}}";
     let inspect = ["service", "inspect", "--format", format, "asking"];
     assert_eq!(lab.node(0).ctl(&inspect).unwrap().trim(), "[]");
@@ -268,7 +257,7 @@ fn host_ports_are_allocated_and_conflicts_rejected() {
     };
     let create = "service create -d --constraint node.hostname==n1 --name";
     let publish = "--publish target=8080,mode=host web:1";
-    ctl(&lab, &format!("{create} chosen {publish}"));
+    lab.node(0).run(&format!("{create} chosen {publish}"));
     let shown = listed(&lab, "chosen", "{{.CurrentState}} {{.Ports}}", "->8080/tcp");
     let port = shown
         .split("*:")
@@ -282,10 +271,10 @@ fn host_ports_are_allocated_and_conflicts_rejected() {
     assert!(page.unwrap().contains("version 1"));
 
     let program = "--network host --env PORT=9999 web:1";
-    ctl(&lab, &format!("{create} program {program}"));
+    lab.node(0).run(&format!("{create} program {program}"));
     task(&lab, "program");
     let publish = "--publish published=9999,target=8080,mode=host --restart-condition none web:1";
-    ctl(&lab, &format!("{create} second {publish}"));
+    lab.node(0).run(&format!("{create} second {publish}"));
     let columns = "{{.CurrentState}} {{.Error}}";
     let rejected = listed(&lab, "second", columns, "Rejected");
     assert!(

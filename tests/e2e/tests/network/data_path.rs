@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use harness::demo::{Demo, Silent};
+use harness::image::WEB_PORT;
 use harness::{HostOptions, Lab, Node, Probe, wait_for};
 
 /// Timeout after which a destination counts as unreachable.
@@ -99,8 +100,7 @@ fn container_traffic_uses_the_data_path_address() {
     demo.wait_nodes_ready(2).unwrap();
     let create = "service create -d --name web --constraint node.hostname==n2 \
                   --publish 8099:8080 web:1";
-    let create: Vec<&str> = create.split_whitespace().collect();
-    demo.lab.node(0).ctl(&create).unwrap();
+    demo.lab.node(0).run(create);
     demo.wait_replicas("web", "1/1").unwrap();
 
     assert_eq!(data_path_of(&lab, "n1"), r#"["10.88.0.1","fd88::1"]"#);
@@ -162,9 +162,8 @@ fn nodes_do_not_route_and_ignore_router_advertisements() {
     demo.load_images().unwrap();
     let node = lab.node(0);
     let create = "network create -d overlay --subnet 10.50.0.0/24 --subnet fd50::/64 --ipv6 front";
-    let create: Vec<&str> = create.split(' ').collect();
-    node.ctl(&create).unwrap();
-    let publish = format!("{PORT}:80");
+    node.run(create);
+    let publish = format!("{PORT}:{WEB_PORT}");
     let create = ["service", "create", "--name", "web", "--network", "front"];
     node.ctl(&[&create[..], &["-p", &publish, "web:1"]].concat())
         .unwrap();

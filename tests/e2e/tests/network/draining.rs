@@ -13,10 +13,6 @@ use swarm_e2e::calls::{self, Conversation};
 
 const NODES: usize = 3;
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
 /// Creates a swarm with one manager and two workers, and an image with a health check.
 fn form(lab: &mut Lab) {
     lab.form_swarm(1, NODES - 1).unwrap();
@@ -99,7 +95,7 @@ fn only_healthy_tasks_receive_requests() {
          --health-start-interval 100ms --health-retries 1 --stop-grace-period 2s checked:1",
         dir.display()
     );
-    lab.node(0).ctl(&words(&create)).unwrap();
+    lab.node(0).run(&create);
     wait_for("all containers to run", || {
         for node in lab.nodes() {
             ensure!(node.pids_of("web")?.len() == 1, "{} has none", node.name());
@@ -132,7 +128,7 @@ fn stopping_tasks_complete_their_requests() {
     let create = "service create -d --name web --replicas 2 --constraint node.hostname!=n1 \
                   --replicas-max-per-node 1 --env NAME={{.Node.Hostname}}/{{.Task.ID}} \
                   --publish 8080:8080 web:1";
-    lab.node(0).ctl(&words(create)).unwrap();
+    lab.node(0).run(create);
     settled_on(&lab, 8080, &[1, 2]);
     // Sends requests through all nodes while the service is scaled down and removed.
     for (command, left) in [("service scale -d web=1", 1), ("service rm web", 0)] {
@@ -148,7 +144,7 @@ fn stopping_tasks_complete_their_requests() {
                 begun.push((at, open.unwrap()));
             }
         }
-        lab.node(0).ctl(&words(command)).unwrap();
+        lab.node(0).run(command);
         settled("requests to reach only the remaining task", || {
             for at in at(&lab, 8080) {
                 if left == 0 {

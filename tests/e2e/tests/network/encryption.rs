@@ -179,7 +179,7 @@ fn tshark(file: &Path, filter: &str, fields: &[&str]) -> Option<Vec<String>> {
     let output = match command.output() {
         Ok(output) => output,
         Err(error) => {
-            println!("skipped: needs the tshark program (package tshark): {error}");
+            println!("missing: needs the tshark program (package tshark): {error}");
             return None;
         }
     };

@@ -28,11 +28,6 @@ fn machine() -> Option<Lab> {
     Some(lab)
 }
 
-fn ctl(node: &Node, words: &str) -> String {
-    let words: Vec<&str> = words.split_whitespace().collect();
-    node.ctl(&words).unwrap()
-}
-
 /// Starts a container with a shell command.
 fn run(node: &Node, options: &str, command: &str) {
     let words = ["run", "-d"].into_iter().chain(options.split_whitespace());
@@ -40,15 +35,6 @@ fn run(node: &Node, options: &str, command: &str) {
         .chain(["busybox:1", BUSYBOX, "sh", "-c", command])
         .collect();
     node.ctl(&words).unwrap();
-}
-
-#[track_caller]
-fn refused(node: &Node, words: &str, expected: &str) {
-    let words: Vec<&str> = words.split_whitespace().collect();
-    let output = node.ctl_command(&words).output().unwrap();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success(), "{words:?}");
-    assert!(stderr.contains(expected), "{words:?}: {stderr}");
 }
 
 /// The probe of a container, whose ID is in the name of its file.
@@ -100,8 +86,8 @@ fn echoes(stream: &mut TcpStream) {
 
 /// Starts containers on two own networks and on the default bridge.
 fn start(node: &Node) {
-    ctl(node, "network create --subnet 10.70.0.0/24 front");
-    ctl(node, "network create back");
+    node.run("network create --subnet 10.70.0.0/24 front");
+    node.run("network create back");
     let serve = "echo hello > index.html; exec busybox httpd -f -p 80";
     let options = "--network front --network-alias www -p 127.0.0.1:8080:80";
     run(node, &format!("--name web {options}"), serve);
@@ -114,12 +100,12 @@ fn start(node: &Node) {
 
 /// Conflicts name the user.
 fn refusals(node: &Node) {
-    refused(node, "network rm front", "in use by client, web");
-    refused(node, "network create front", "already exists");
+    node.refuses("network rm front", "in use by client, web");
+    node.refuses("network create front", "already exists");
     let overlapping = "network create --subnet 10.70.0.128/25 other";
-    refused(node, overlapping, "which network front uses");
+    node.refuses(overlapping, "which network front uses");
     let publishing = "run --rm -p 8080:80 busybox:1 /bin/busybox true";
-    refused(node, publishing, "is in use by container web");
+    node.refuses(publishing, "is in use by container web");
 }
 
 /// A service that is published later leaves a container its port, and the user receives a warning.
@@ -127,7 +113,8 @@ fn keeps_port(lab: &Lab) {
     let node = lab.node(0);
     let serve = "echo shop > index.html; exec busybox httpd -f -p 80";
     run(node, "--name shop -p 8090:80", serve);
-    let create = "service create --name mesh -p 8090:80 busybox:1";
+    let create =
+        "service create --name mesh -p 8090:80 --stop-signal KILL busybox:1 /bin/busybox httpd -f";
     let create: Vec<&str> = create.split(' ').collect();
     let created = node.ctl_command(&create).output().unwrap();
     let warning = String::from_utf8_lossy(&created.stderr);
@@ -146,16 +133,16 @@ fn keeps_port(lab: &Lab) {
         )
     });
     findings.unwrap();
-    ctl(node, "restart -t 0 shop");
+    node.run("restart -t 0 shop");
     let page = wait_for("the page of the container", || {
         let page = lab.fetch(node.address(), 8090, "/");
         Ok(page.map_err(|error| format!("{error:#}")))
     });
     assert_eq!(page.unwrap().trim(), "shop");
-    ctl(node, "stop -t 0 shop");
-    refused(node, "start shop", "is in use by service mesh");
-    ctl(node, "service rm mesh");
-    ctl(node, "rm -f shop");
+    node.run("stop -t 0 shop");
+    node.refuses("start shop", "is in use by service mesh");
+    node.run("service rm mesh");
+    node.run("rm -f shop");
 }
 
 #[test]
@@ -180,34 +167,34 @@ fn local_networks_survive_restart_init_and_leave() {
     assert!(outside.is_err(), "{outside:?}");
     refusals(node);
 
-    ctl(node, "network connect --ip 10.70.0.77 front stranger");
+    node.run("network connect --ip 10.70.0.77 front stranger");
     finds(&stranger, "web");
     let address: IpAddr = "10.70.0.77".parse().unwrap();
     assert_eq!(stranger.address_in("10.70.0.0/24").unwrap(), address);
-    ctl(node, "network disconnect back stranger");
+    node.run("network disconnect back stranger");
     finds(&stranger, "web");
 
     node.stop_daemon(9).unwrap();
     node.start_daemon().unwrap();
     echoes(&mut stream);
     finds(&client, "web");
-    ctl(node, &format!("init --advertise-addr {}", node.address()));
+    node.run(&format!("init --advertise-addr {}", node.address()));
     echoes(&mut stream);
     finds(&client, "www");
     keeps_port(&lab);
     // In a swarm, networks belong to it by default.
-    ctl(node, "network create -d bridge shared");
-    ctl(node, "network create --scope local mine");
-    let scopes = ctl(node, "network ls --format {{.Name}}/{{.Scope}}");
+    node.run("network create -d bridge shared");
+    node.run("network create --scope local mine");
+    let scopes = node.run("network ls --format {{.Name}}/{{.Scope}}");
     for expected in ["front/local", "mine/local", "shared/swarm", "ingress/swarm"] {
         assert!(scopes.contains(expected), "{scopes}");
     }
-    ctl(node, "leave --force");
+    node.run("leave --force");
     echoes(&mut stream);
     finds(&client, "web");
-    ctl(node, "rm -f web client stranger");
-    ctl(node, "network prune --force");
-    let left = ctl(node, "network ls -q");
+    node.run("rm -f web client stranger");
+    node.run("network prune --force");
+    let left = node.run("network ls -q");
     assert_eq!(left.lines().count(), 3, "{left}");
     echoes(&mut stream);
 }
@@ -218,9 +205,9 @@ fn network_commands_do_only_what_was_requested() {
         return;
     };
     let node = lab.node(0);
-    ctl(node, "network create early");
+    node.run("network create early");
     // Also shows that containers start in a swarm without another address.
-    ctl(node, "init --advertise-addr 127.0.0.1");
+    node.run("init --advertise-addr 127.0.0.1");
     removal::names_of_both_scopes_are_not_confused(node);
     removal::network_rm_keeps_other_and_used_networks(node);
     removal::network_prune_keeps_used_and_unselected_networks(node);

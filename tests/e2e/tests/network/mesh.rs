@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
-use harness::{Lab, Node, wait_for};
+use harness::{Lab, Node, wait_for, words};
 use swarm_e2e::calls::{self, Caller};
 
 const NODES: usize = MANAGERS + WORKERS;
@@ -16,10 +16,6 @@ const REPLICAS: usize = 5;
 
 /// Requests of one client to one address of a node.
 const CALLS: usize = 40;
-
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
 
 /// Creates a swarm and loads the example images.
 fn form(lab: &mut Lab) {
@@ -34,7 +30,7 @@ fn create(lab: &mut Lab, name: &str, replicas: &str, flags: &str) {
         "service create -d --name {name} --env NAME={{{{.Node.Hostname}}}}/{{{{.Task.ID}}}} \
          {flags} web:1"
     );
-    lab.node(0).ctl(&words(&line)).unwrap();
+    lab.node(0).run(&line);
     let mut silent = Silent;
     Demo::new(lab, &mut silent, None)
         .wait_replicas(name, replicas)
@@ -168,9 +164,7 @@ fn from_nodes_themselves(lab: &Lab) {
 
 /// A container on another network connects to published ports of all nodes.
 fn from_containers_of_other_networks(lab: &mut Lab) {
-    lab.node(0)
-        .ctl(&words("network create -d overlay --ipv6 apart"))
-        .unwrap();
+    lab.node(0).run("network create -d overlay --ipv6 apart");
     let hostname = lab.node(1).name().to_owned();
     let flags = format!("--network apart --constraint node.hostname=={hostname}");
     let before = lab.node(1).pids_of("web").unwrap();
@@ -332,7 +326,7 @@ fn ports_of_one_node(lab: &mut Lab) {
     // Another service cannot use the port on this node.
     let flags = "--constraint node.hostname==n2 --publish mode=host,published=8120,target=8080";
     let line = format!("service create -d --name second {flags} web:1");
-    lab.node(0).ctl(&words(&line)).unwrap();
+    lab.node(0).run(&line);
     settled("the second service to report the port conflict", || {
         let tasks = ["service", "ps", "--no-trunc", "second"];
         let text = lab.node(0).ctl(&tasks)?;
@@ -344,7 +338,7 @@ fn ports_of_one_node(lab: &mut Lab) {
     create(lab, "program", "1/1", flags);
     let flags = "--constraint node.hostname==n3 --publish mode=host,published=8122,target=8080";
     let line = format!("service create -d --name third --restart-condition none {flags} web:1");
-    lab.node(0).ctl(&words(&line)).unwrap();
+    lab.node(0).run(&line);
     settled("the third service to be rejected", || {
         let tasks = ["service", "ps", "--no-trunc", "third"];
         let text = lab.node(0).ctl(&tasks)?;
@@ -450,9 +444,7 @@ fn large_transfers_work_across_different_mtus() {
     let mut demo = Demo::new(&mut lab, &mut silent, None);
     demo.wait_nodes_ready(3).unwrap();
     demo.load_images().unwrap();
-    lab.node(0)
-        .ctl(&words("network create -d overlay --ipv6 inner"))
-        .unwrap();
+    lab.node(0).run("network create -d overlay --ipv6 inner");
     let flags = "--mode global --network inner --publish 8080:8080";
     create(&mut lab, "web", "3/3", flags);
     let get = format!("GET /bytes/{BULK_BYTES}");

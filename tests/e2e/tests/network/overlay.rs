@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use harness::demo::{Demo, Silent};
 use harness::image::WEB_PORT;
-use harness::{Lab, Node, Probe, eventually, wait_for};
+use harness::{Lab, Node, Probe, eventually, short_or_long, wait_for};
 use swarm_e2e::Random;
 
 fn swarm(managers: usize, workers: usize) -> Option<Lab> {
@@ -21,11 +21,6 @@ fn swarm(managers: usize, workers: usize) -> Option<Lab> {
     demo.wait_nodes_ready(managers + workers).unwrap();
     demo.load_images().unwrap();
     Some(lab)
-}
-
-fn ctl(lab: &Lab, words: &str) -> String {
-    let words: Vec<&str> = words.split_whitespace().collect();
-    lab.node(0).ctl(&words).unwrap()
 }
 
 fn tasks(lab: &Lab, service: &str, count: usize) -> Vec<Probe> {
@@ -100,28 +95,22 @@ fn tasks_on_different_nodes_reach_each_other_by_name() {
     let Some(lab) = swarm(1, 2) else {
         return;
     };
-    ctl(
-        &lab,
-        "network create -d overlay --subnet 10.50.0.0/24 front",
-    );
-    ctl(&lab, "network create -d overlay --subnet 10.51.0.0/24 back");
+    lab.node(0)
+        .run("network create -d overlay --subnet 10.50.0.0/24 front");
+    lab.node(0)
+        .run("network create -d overlay --subnet 10.51.0.0/24 back");
     let create = "service create -d --replicas-max-per-node 1";
-    ctl(
-        &lab,
-        &format!("{create} --name a --replicas 3 --network front web:1"),
-    );
+    lab.node(0).run(&format!(
+        "{create} --name a --replicas 3 --network front web:1"
+    ));
     let aliased = "--network name=front,alias=www,alias=site";
-    ctl(
-        &lab,
-        &format!("{create} --name b --replicas 2 {aliased} web:1"),
-    );
+    lab.node(0)
+        .run(&format!("{create} --name b --replicas 2 {aliased} web:1"));
     let rr = "--replicas 3 --network front --endpoint-mode dnsrr";
-    ctl(&lab, &format!("{create} --name rr {rr} web:1"));
+    lab.node(0).run(&format!("{create} --name rr {rr} web:1"));
     let named = "--hostname other-{{.Task.Slot}} --network back";
-    ctl(
-        &lab,
-        &format!("{create} --name other --replicas 3 {named} web:1"),
-    );
+    lab.node(0)
+        .run(&format!("{create} --name other --replicas 3 {named} web:1"));
     let (a, b) = (tasks(&lab, "a", 3), tasks(&lab, "b", 2));
     let (rr, other) = (tasks(&lab, "rr", 3), tasks(&lab, "other", 3));
     let nodes: BTreeSet<usize> = a.iter().map(|task| task.node).collect();
@@ -162,7 +151,7 @@ fn tasks_on_different_nodes_reach_each_other_by_name() {
     is_unreachable(&other[0], b[0].address_in(FRONT).unwrap());
 
     without_a_daemon(&lab, &a, &b, vip_b);
-    ctl(&lab, "service rm a b rr other");
+    lab.node(0).run("service rm a b rr other");
     remove_network(&lab, "front");
     remove_network(&lab, "back");
     nothing_is_left(&lab);
@@ -217,13 +206,11 @@ fn services_use_ipv4_and_ipv6() {
     let Some(lab) = swarm(1, 1) else {
         return;
     };
-    ctl(
-        &lab,
-        "network create -d overlay --ipv6 --subnet 10.60.0.0/24 --subnet fd60::/64 both",
-    );
+    lab.node(0)
+        .run("network create -d overlay --ipv6 --subnet 10.60.0.0/24 --subnet fd60::/64 both");
     let create = "service create -d --replicas 2 --replicas-max-per-node 1 --network both";
-    ctl(&lab, &format!("{create} --name a web:1"));
-    ctl(&lab, &format!("{create} --name b web:1"));
+    lab.node(0).run(&format!("{create} --name a web:1"));
+    lab.node(0).run(&format!("{create} --name b web:1"));
     let (a, b) = (tasks(&lab, "a", 2), tasks(&lab, "b", 2));
     for task in &a {
         let vips = task.addresses_of("b").unwrap();
@@ -247,29 +234,29 @@ fn services_use_ipv4_and_ipv6() {
             }
         }
     }
-    ctl(&lab, "service rm a b");
+    lab.node(0).run("service rm a b");
     remove_network(&lab, "both");
     nothing_is_left(&lab);
 }
 
 #[test]
 fn killed_daemons_leave_no_network_resources() {
-    const ROUNDS: usize = 6;
     let Some(lab) = swarm(1, 1) else {
         return;
     };
     let mut random = Random::new(0x5eed);
-    for round in 0..ROUNDS {
-        ctl(&lab, "network create -d overlay --ipv6 net");
+    for round in 0..short_or_long(2, 6) {
+        lab.node(0).run("network create -d overlay --ipv6 net");
         let create = "service create -d --name web --restart-delay 0s --network net";
-        ctl(&lab, &format!("{create} -p 8081:8080 --replicas 4 web:1"));
+        lab.node(0)
+            .run(&format!("{create} -p 8081:8080 --replicas 4 web:1"));
         let victim = lab.node(random.below(2));
         // Restart at any point between assignment and running task.
         std::thread::sleep(Duration::from_millis(random.below(400) as u64));
         victim.stop_daemon(9).unwrap();
         victim.start_daemon().unwrap();
         tasks(&lab, "web", 4);
-        ctl(&lab, "service rm web");
+        lab.node(0).run("service rm web");
         std::thread::sleep(Duration::from_millis(random.below(400) as u64));
         victim.stop_daemon(9).unwrap();
         victim.start_daemon().unwrap();
@@ -278,9 +265,9 @@ fn killed_daemons_leave_no_network_resources() {
         nothing_is_left(&lab);
     }
     // A node that leaves the swarm also removes everything.
-    ctl(&lab, "network create -d overlay --ipv6 net");
+    lab.node(0).run("network create -d overlay --ipv6 net");
     let create = "service create -d --name web --network net -p 8081:8080";
-    ctl(&lab, &format!("{create} --replicas 4 web:1"));
+    lab.node(0).run(&format!("{create} --replicas 4 web:1"));
     tasks(&lab, "web", 4);
     lab.node(1).ctl(&["leave"]).unwrap();
     is_clean(lab.node(1));

@@ -1,7 +1,7 @@
 //! Random network partitions while services change. After each partition, every node must match the
 //! store, every endpoint must be reachable, and DNS must be correct.
 //!
-//! `SWARM_TEST_ROUNDS` (12) and `SWARM_TEST_SEED` (1) select the test, `SWARM_TEST_MINUTES` limits
+//! `SWARM_TEST_ROUNDS` and `SWARM_TEST_SEED` (1) select the test, `SWARM_TEST_MINUTES` limits
 //! it by time instead.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use harness::demo::{Demo, MANAGERS, Silent, WORKERS};
 use harness::image::WEB_PORT;
-use harness::{Lab, Probe, wait_for};
+use harness::{Lab, Probe, number_from_env, short_or_long, wait_for};
 use serde_json::Value;
 use swarm_e2e::{Random, finish};
 
@@ -32,18 +32,14 @@ const PASSING_MAX: usize = 3;
 
 type Pairs = BTreeSet<(usize, usize)>;
 
-fn from_env<T: std::str::FromStr>(name: &str) -> Option<T> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
 #[test]
 fn cluster_converges_after_every_partition() {
     let Some(mut lab) = swarm_e2e::lab() else {
         return;
     };
-    let seed = from_env("SWARM_TEST_SEED").unwrap_or(1);
-    let rounds = from_env("SWARM_TEST_ROUNDS").unwrap_or(ROUNDS);
-    let minutes: Option<u64> = from_env("SWARM_TEST_MINUTES");
+    let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
+    let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(2, ROUNDS));
+    let minutes: Option<u64> = number_from_env("SWARM_TEST_MINUTES");
     let mut silent = Silent;
     let mut demo = Demo::new(&mut lab, &mut silent, None);
     demo.form().unwrap();
@@ -52,14 +48,15 @@ fn cluster_converges_after_every_partition() {
     let mut random = Random::new(seed);
     let splits = splits();
     let start = Instant::now();
-    let is_over = |round| match minutes {
+    let is_over = |round, changes| match minutes {
         Some(minutes) => start.elapsed() > Duration::from_secs(60 * minutes),
-        None => round == rounds,
+        // On a busy machine, all changes of a few rounds can time out.
+        None => round >= rounds && (changes > 0 || round >= ROUNDS),
     };
     whole(&lab).unwrap();
     let mut changes = 0;
     for round in 0.. {
-        if is_over(round) {
+        if is_over(round, changes) {
             let took = start.elapsed();
             println!("{round} rounds in {took:?}, {changes} changes of services");
             assert!(changes > 0, "no change was accepted");
@@ -130,10 +127,7 @@ fn pattern(random: &mut Random, splits: &[[usize; NODES]]) -> (String, Pairs) {
 
 /// Creates permanent services: one on every node, one on both networks, one without a virtual IP.
 fn begin(lab: &Lab) {
-    let ctl = |words: &str| {
-        let words: Vec<&str> = words.split_whitespace().collect();
-        lab.node(0).ctl(&words).unwrap()
-    };
+    let ctl = |words: &str| lab.node(0).run(words);
     // With faster failure detection, short partitions also move tasks.
     ctl("update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms");
     for (name, subnet) in NETWORKS {

@@ -9,11 +9,6 @@ use harness::demo::{Demo, Silent};
 use harness::{Lab, Probe, wait_for};
 use serde_json::Value;
 
-fn ctl(lab: &Lab, words: &str) -> Result<String> {
-    let words: Vec<&str> = words.split_whitespace().collect();
-    lab.node(0).ctl(&words)
-}
-
 /// Output per node, and whether the command succeeded.
 fn verify(lab: &Lab, manager: usize, words: &[&str]) -> (Vec<Value>, bool) {
     let words = [&["network", "verify", "--format", "json"], words].concat();
@@ -60,18 +55,15 @@ fn network_verify_reports_and_repairs_differences() {
     let mut demo = Demo::new(&mut lab, &mut silent, None);
     demo.wait_nodes_ready(3).unwrap();
     demo.load_images().unwrap();
-    ctl(
-        &lab,
-        "network create -d overlay --subnet 10.70.0.0/24 front",
-    )
-    .unwrap();
-    ctl(&lab, "network create -d overlay back").unwrap();
+    lab.node(0)
+        .run("network create -d overlay --subnet 10.70.0.0/24 front");
+    lab.node(0).run("network create -d overlay back");
     let create = "service create -d --replicas 3 --replicas-max-per-node 1 --network front";
-    ctl(&lab, &format!("{create} --name web web:1")).unwrap();
+    lab.node(0).run(&format!("{create} --name web web:1"));
     let web = Probe::of_service(&lab, 0, "web", 3).unwrap();
     is_good(&lab);
 
-    let network = ctl(&lab, "network inspect --format {{.Id}} front").unwrap();
+    let network = lab.node(0).run("network inspect --format {{.Id}} front");
     let bridge = format!("sw-o{}", &network.trim()[15..]);
     let on_second = web.iter().find(|task| task.node == 1).unwrap();
     let address = on_second.address_in("10.70.0.0/24").unwrap();
@@ -107,10 +99,10 @@ fn network_verify_reports_and_repairs_differences() {
     // Only nodes with tasks on the network take part.
     assert_eq!(verify(&lab, 0, &["front"]).0.len(), 3);
     assert_eq!(verify(&lab, 0, &["back"]).0.len(), 0);
-    let refused = ctl(&lab, "network verify nope").unwrap_err().to_string();
-    assert!(refused.contains("network nope not found"), "{refused}");
+    lab.node(0)
+        .refuses("network verify nope", "network nope not found");
 
-    ctl(&lab, "update --disconnect-grace 1500ms").unwrap();
+    lab.node(0).run("update --disconnect-grace 1500ms");
     lab.node_mut(2).power_off();
     wait_for("the node to be down", || {
         let (nodes, good) = verify(&lab, 0, &[]);
@@ -123,9 +115,6 @@ fn network_verify_reports_and_repairs_differences() {
         })
     })
     .unwrap();
-    let error = ctl(&lab, "network verify").unwrap_err().to_string();
-    assert!(
-        error.contains("1 of 3 nodes had differences: n3"),
-        "{error}"
-    );
+    let summary = "1 of 3 nodes had differences: n3";
+    lab.node(0).refuses("network verify", summary);
 }

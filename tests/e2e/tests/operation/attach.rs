@@ -1,59 +1,117 @@
 //! Users who are connected to the program of a container, wait for it and inspect it.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use harness::{HostOptions, Node, eventually};
+use harness::{HostOptions, Node, cases, eventually, words};
 
-use super::exec::run;
 use super::terminal::{Terminal, has_terminals};
-
-const SH: [&str; 2] = ["/bin/busybox", "sh"];
-
-fn create(node: &Node, flags: &str, command: &[&str]) {
-    let words = format!("service create --detach {flags} busybox:1");
-    let words: Vec<&str> = words.split(' ').chain(command.iter().copied()).collect();
-    node.ctl(&words).unwrap();
-}
-
-/// Waits until the log of a service contains a text.
-fn until_logged(node: &Node, service: &str, text: &str) {
-    eventually(text, || Ok(node.ctl(&["logs", service])?.contains(text))).unwrap();
-}
 
 #[test]
 fn user_attaches_to_containers_waits_for_them_and_inspects_them() {
     let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
-    let node = lab.node(0);
+    cases!(
+        lab.node(0),
+        [
+            attach_passes_the_streams_and_the_exit_code,
+            ended_container_keeps_its_exit_code_and_logs,
+            ended_container_refuses_attach,
+            inspect_follows_the_state_of_a_container,
+            inspect_finds_objects_of_each_type,
+            inspect_reports_unknown_names_after_the_others,
+            terminals_share_a_container,
+        ]
+    );
+}
+
+/// Starts a service whose program answers a line and exits with 7. It has the volume `NAME-data`.
+fn start_job(node: &Node, name: &str) {
+    let create = format!(
+        "service create --detach --name {name} -i --restart-condition none --label a=b \
+         --mount source={name}-data,target=/db busybox:1 /bin/busybox sh -c"
+    );
     let script = "echo ready; read line; echo got $line; echo error >&2; exit 7";
-    let flags = "--name job -i --restart-condition none --label a=b --mount source=db,target=/db";
-    create(node, flags, &[&SH[..], &["-c", script]].concat());
-    create(node, "--name console -it", &SH);
-    until_logged(node, "job", "ready");
-    let inspect = |format: &str, key| run(node, &["inspect", "--format", format, key], "").1;
-    assert_eq!(inspect("{{.State.Status}}", "job.1"), "running\n");
+    node.ctl(&[words(&create), vec![script]].concat()).unwrap();
+    eventually("the start of the program", || {
+        Ok(node.ctl(&["logs", name])?.contains("ready"))
+    })
+    .unwrap();
+}
+
+/// Lets the program end, and returns the output of `wait`.
+fn end_job(node: &Node, name: &str) -> String {
+    node.finish(&format!("attach {name}"), "it\n");
+    node.finish(&format!("wait {name}.1"), "").output
+}
+
+fn inspect(node: &Node, format: &str, name: &str) -> String {
+    node.ctl(&["inspect", "--format", format, name]).unwrap()
+}
+
+fn attach_passes_the_streams_and_the_exit_code(node: &Node) {
+    start_job(node, "streams");
+    let attached = node.finish("attach streams", "it\n");
+    assert_eq!(
+        (attached.code, &*attached.output, &*attached.errors),
+        (7, "got it\n", "error\n")
+    );
+}
+
+fn ended_container_keeps_its_exit_code_and_logs(node: &Node) {
+    start_job(node, "logged");
+    assert_eq!(end_job(node, "logged"), "7\n");
+    let logs = node.finish("logs --raw logged", "");
+    assert_eq!(
+        (&*logs.output, &*logs.errors),
+        ("ready\ngot it\n", "error\n")
+    );
+}
+
+fn ended_container_refuses_attach(node: &Node) {
+    start_job(node, "ended");
+    end_job(node, "ended");
+    // The manager learns of the end after the clients of the container.
+    eventually("the end of the task", || {
+        let state = node.try_run("service ps --format {{.CurrentState}} ended")?;
+        Ok(state.starts_with("Failed"))
+    })
+    .unwrap();
+    assert_eq!(node.refuses("attach ended", "no running task").code, 1);
+}
+
+fn inspect_follows_the_state_of_a_container(node: &Node) {
+    start_job(node, "state");
+    assert_eq!(inspect(node, "{{.State.Status}}", "state.1"), "running\n");
     let address = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
-    assert!(inspect(address, "job.1").contains('.'));
-
-    let attached = run(node, &["attach", "job"], "it\n");
-    assert_eq!(attached, (7, "got it\n".into(), "error\n".into()));
-    assert_eq!(run(node, &["wait", "job.1"], "").1, "7\n");
-    let (_, logs, errors) = run(node, &["logs", "--raw", "job"], "");
-    assert_eq!((&*logs, &*errors), ("ready\ngot it\n", "error\n"));
+    assert!(inspect(node, address, "state.1").contains('.'));
+    end_job(node, "state");
     let format = "{{.State.Status}} {{.State.ExitCode}} {{.Path}} {{(index .Mounts 0).Name}}";
-    assert_eq!(inspect(format, "job.1"), "exited 7 /bin/busybox db\n");
-    // The same name can mean another type.
-    assert_eq!(inspect("{{.Spec.Name}}", "job"), "job\n");
-    assert_eq!(inspect("{{.Driver}}", "db"), "local\n");
-    let (code, found, errors) = run(node, &["inspect", "busybox:1", "nope"], "");
-    assert!(code == 1 && found.contains("RootFS"), "{found}");
-    assert_eq!(errors, "error: No such object: nope\n");
-    let (code, _, errors) = run(node, &["attach", "job"], "");
-    assert!(code == 1 && errors.contains("no running task"), "{errors}");
+    assert_eq!(
+        inspect(node, format, "state.1"),
+        "exited 7 /bin/busybox state-data\n"
+    );
+}
 
+fn inspect_finds_objects_of_each_type(node: &Node) {
+    start_job(node, "typed");
+    assert_eq!(inspect(node, "{{.Spec.Name}}", "typed"), "typed\n");
+    assert_eq!(inspect(node, "{{.Driver}}", "typed-data"), "local\n");
+}
+
+fn inspect_reports_unknown_names_after_the_others(node: &Node) {
+    let found = node.finish("inspect busybox:1 nope", "");
+    assert!(
+        found.code == 1 && found.output.contains("RootFS"),
+        "{found:?}"
+    );
+    assert_eq!(found.errors, "error: No such object: nope\n");
+}
+
+fn terminals_share_a_container(node: &Node) {
     if !has_terminals() {
         return;
     }
+    node.run("service create --name console -it busybox:1 /bin/busybox sh");
     let [mut first, mut second] = [(); 2].map(|()| Terminal::open(node, &["attach", "console"]));
     first.until("# ");
     second.until("# ");

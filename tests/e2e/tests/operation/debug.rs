@@ -2,11 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs::OpenOptions;
-use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use harness::demo::{Demo, Silent};
@@ -16,16 +14,8 @@ use serde_json::Value;
 
 /// Runs `swarmctl` with data on standard input.
 fn ctl_with(lab: &Lab, line: &str, input: &str) {
-    let words: Vec<&str> = line.split(' ').collect();
-    let mut command = lab.node(0).ctl_command(&words);
-    let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
-    child
-        .stdin
-        .take()
-        .unwrap()
-        .write_all(input.as_bytes())
-        .unwrap();
-    assert!(child.wait().unwrap().success(), "{line}");
+    let finished = lab.node(0).finish(line, input);
+    assert_eq!(finished.code, 0, "{line}: {finished:?}");
 }
 
 /// Base64 lines of all keys in files below a directory.
@@ -97,8 +87,7 @@ fn bundle_contains_the_state_but_no_secrets() {
         "join-token -q manager",
         "unlock-key -q",
     ] {
-        let words: Vec<&str> = line.split(' ').collect();
-        secrets.push(node.ctl(&words).unwrap().trim().to_owned());
+        secrets.push(node.run(line).trim().to_owned());
     }
     let count = secrets.len();
     lab.nodes()

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use harness::image::write_example_image;
-use harness::{Lab, run, wait_for};
+use harness::{Lab, run, short_or_long, wait_for};
 use swarm_e2e::applications::{self, Packages};
 
-const NODES: usize = 5;
 const STACKS: [&str; 4] = ["wiki", "voting", "reverse-proxy", "monitoring"];
 /// Images of the examples, and the variables that select them.
 const IMAGES: [(&str, &str); 5] = [
@@ -18,6 +17,11 @@ const IMAGES: [(&str, &str); 5] = [
     ("prometheus", "PROMETHEUS_IMAGE"),
     ("node-exporter", "EXPORTER_IMAGE"),
 ];
+
+/// The short run deploys the example with the smallest images.
+fn stacks() -> &'static [&'static str] {
+    short_or_long(&["reverse-proxy"][..], &STACKS)
+}
 
 /// A copy of the examples, which the test changes.
 struct Examples<'l> {
@@ -44,8 +48,11 @@ impl<'l> Examples<'l> {
 
     /// Runs `swarmctl stack` in the directory of an example, as its description says.
     fn stack(&self, name: &str, args: &[&str]) -> String {
-        let nodes: Vec<_> = (0..NODES)
-            .map(|index| format!("{}:9323", self.lab.node(index).address()))
+        let nodes: Vec<_> = self
+            .lab
+            .nodes()
+            .iter()
+            .map(|node| format!("{}:9323", node.address()))
             .collect();
         let socket = self.lab.node(0).socket();
         let mut command = Command::new(&self.lab.programs().swarmctl);
@@ -65,7 +72,7 @@ impl<'l> Examples<'l> {
     /// Runs a command for all examples at the same time.
     fn all_stacks(&self, args: &[&str]) {
         std::thread::scope(|scope| {
-            for name in STACKS {
+            for &name in stacks() {
                 scope.spawn(move || self.stack(name, &[args, &[name]].concat()));
             }
         });
@@ -81,7 +88,8 @@ impl<'l> Examples<'l> {
 
     /// Waits until the response of the last node contains a text.
     fn wait_page(&self, curl: &[&str], port: u16, path: &str, text: &str) {
-        let url = format!("http://{}:{port}{path}", self.lab.node(NODES - 1).address());
+        let node = self.lab.nodes().last().unwrap();
+        let url = format!("http://{}:{port}{path}", node.address());
         wait_for(text, || {
             let mut command = Command::new("curl");
             command
@@ -100,56 +108,119 @@ impl<'l> Examples<'l> {
     }
 }
 
-fn check_applications(examples: &Examples<'_>) {
-    examples.wait_page(&["--data", "Hello!"], 8080, "/home", "Saved.");
-    examples.wait_page(&[], 8080, "/home", "Hello!");
-    examples.wait_page(&[], 8081, "/cats", "You voted for cats.");
-    examples.wait_page(&[], 8082, "/", "cats: ");
-    for name in ["blog", "wiki"] {
-        let host = format!("Host: {name}.example");
-        examples.wait_page(&["-H", &host], 8083, "/", "hello from ");
+/// Uses the application of an example, which stores data in some of them.
+fn check_application(examples: &Examples<'_>, name: &str) {
+    match name {
+        "wiki" => examples.wait_page(&["--data", "Hello!"], 8080, "/home", "Saved."),
+        "voting" => examples.wait_page(&[], 8081, "/cats", "You voted for cats."),
+        "reverse-proxy" => {
+            for host in ["Host: blog.example", "Host: wiki.example"] {
+                examples.wait_page(&["-H", host], 8083, "/", "hello from ");
+            }
+        }
+        _ => {
+            // Each of the nodes has two targets that respond: the exporter and the daemon.
+            let targets = format!("\"{}\"]", examples.lab.nodes().len() * 2);
+            examples.wait_page(&[], 9090, "/api/v1/query?query=count(up==1)", &targets);
+            examples.wait_page(&[], 9090, "/api/v1/rules", "SwarmNoLeader");
+        }
     }
-    // Each of the nodes has two targets that respond: the exporter and the daemon.
-    let query = "/api/v1/query?query=count(up==1)";
-    examples.wait_page(&[], 9090, query, &format!("\"{}\"]", NODES * 2));
-    examples.wait_page(&[], 9090, "/api/v1/rules", "SwarmNoLeader");
 }
 
-fn check_update_and_rollback(examples: &Examples<'_>) {
-    for (file, old, new) in [
-        ("wiki/wiki.py", "This page is empty.", "Nothing here yet."),
-        ("voting/vote.py", "You voted for", "Thanks for choosing"),
-        (
-            "reverse-proxy/proxy.conf",
-            "location / {",
-            "location / { return 200 closed;",
-        ),
-        ("monitoring/compose.yaml", "interval: 15s", "interval: 14s"),
+fn check_data(examples: &Examples<'_>) {
+    for (name, port, path, text) in [
+        ("wiki", 8080, "/home", "Hello!"),
+        ("voting", 8082, "/", "cats: "),
     ] {
-        examples.edit(file, old, new);
+        if stacks().contains(&name) {
+            examples.wait_page(&[], port, path, text);
+        }
+    }
+}
+
+/// A change of a file in an example, and the page that shows it.
+struct Change {
+    stack: &'static str,
+    file: &'static str,
+    /// A text in the file, and its replacement.
+    edit: [&'static str; 2],
+    port: u16,
+    path: &'static str,
+    /// A text in the page before and after the change.
+    shown: [&'static str; 2],
+}
+
+const CHANGES: [Change; 4] = [
+    Change {
+        stack: "wiki",
+        file: "wiki.py",
+        edit: ["This page is empty.", "Nothing here yet."],
+        port: 8080,
+        path: "/new",
+        shown: ["is empty.", "Nothing here yet."],
+    },
+    Change {
+        stack: "voting",
+        file: "vote.py",
+        edit: ["You voted for", "Thanks for choosing"],
+        port: 8081,
+        path: "/dogs",
+        shown: ["You voted", "Thanks for"],
+    },
+    Change {
+        stack: "reverse-proxy",
+        file: "proxy.conf",
+        edit: ["location / {", "location / { return 200 closed;"],
+        port: 8083,
+        path: "/",
+        shown: ["hello from ", "closed"],
+    },
+    Change {
+        stack: "monitoring",
+        file: "compose.yaml",
+        edit: ["interval: 15s", "interval: 14s"],
+        port: 9090,
+        path: "/api/v1/status/config",
+        shown: ["interval: 15s", "interval: 14s"],
+    },
+];
+
+fn check_update_and_rollback(examples: &Examples<'_>) {
+    let changes = CHANGES
+        .iter()
+        .filter(|change| stacks().contains(&change.stack));
+    for Change {
+        stack,
+        file,
+        edit: [old, new],
+        ..
+    } in changes.clone()
+    {
+        examples.edit(&format!("{stack}/{file}"), old, new);
     }
     // Only the service that uses the changed file is updated.
-    let plan = examples.stack("wiki", &["plan"]);
-    assert!(plan.contains("service wiki_wiki: updated"), "{plan}");
-    assert!(plan.contains("service wiki_database: unchanged"), "{plan}");
-    let wait_pages = |[wiki, vote, blog, interval]: [&str; 4]| {
-        examples.wait_page(&[], 8080, "/new", wiki);
-        examples.wait_page(&[], 8081, "/dogs", vote);
-        examples.wait_page(&["-H", "Host: blog.example"], 8083, "/", blog);
-        examples.wait_page(&[], 9090, "/api/v1/status/config", interval);
-    };
-    examples.all_stacks(&["deploy", "--wait"]);
-    wait_pages(["Nothing here yet.", "Thanks for", "closed", "interval: 14s"]);
-    examples.all_stacks(&["rollback", "--wait"]);
-    wait_pages(["is empty.", "You voted", "hello from ", "interval: 15s"]);
-    // The data has survived both.
-    examples.wait_page(&[], 8080, "/home", "Hello!");
-    examples.wait_page(&[], 8082, "/", "cats: ");
+    let (name, updated, unchanged) = short_or_long(
+        ("reverse-proxy", "proxy", "blog"),
+        ("wiki", "wiki", "database"),
+    );
+    let plan = examples.stack(name, &["plan"]);
+    for (service, result) in [(updated, "updated"), (unchanged, "unchanged")] {
+        let line = format!("service {name}_{service}: {result}");
+        assert!(plan.contains(&line), "{plan}");
+    }
+    for (command, version) in [("deploy", 1), ("rollback", 0)] {
+        examples.all_stacks(&[command, "--wait"]);
+        for change in changes.clone() {
+            // Only the proxy looks at the name of the host.
+            let host = ["-H", "Host: blog.example"];
+            examples.wait_page(&host, change.port, change.path, change.shown[version]);
+        }
+    }
 }
 
 #[test]
 fn stacks_are_deployed_updated_rolled_back_and_removed() {
-    let names = IMAGES.map(|(name, _)| name);
+    let names = short_or_long(vec!["nginx"], IMAGES.map(|(name, _)| name).to_vec());
     let tmpdir = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let Some(packages) =
         applications::download(tmpdir, |debian| Packages::download(debian, &names))
@@ -159,7 +230,7 @@ fn stacks_are_deployed_updated_rolled_back_and_removed() {
     let Some(mut lab) = swarm_e2e::lab_with(&["--metrics-addr", "0.0.0.0:9323"]) else {
         return;
     };
-    lab.form_swarm(1, NODES - 1).unwrap();
+    lab.form_swarm(1, short_or_long(1, 4)).unwrap();
     let web = lab.dir().join("web.tar");
     write_example_image(&lab.programs().web, "1", &web).unwrap();
     let images = packages.write_images(lab.dir()).unwrap().into_iter();
@@ -170,13 +241,17 @@ fn stacks_are_deployed_updated_rolled_back_and_removed() {
     }
     let examples = Examples::copy(&lab);
     examples.all_stacks(&["deploy", "--wait"]);
-    check_applications(&examples);
-    let again = examples.stack("voting", &["deploy"]);
+    for name in stacks() {
+        check_application(&examples, name);
+    }
+    check_data(&examples);
+    let again = examples.stack(short_or_long("reverse-proxy", "voting"), &["deploy"]);
     assert!(again.contains("nothing changed"), "{again}");
 
     check_update_and_rollback(&examples);
+    check_data(&examples);
 
-    let remove = [&["rm", "--wait"][..], &STACKS].concat();
+    let remove = [&["rm", "--wait"][..], stacks()].concat();
     examples.stack("wiki", &remove);
     for list in [
         &["service", "ls", "-q"][..],
@@ -192,9 +267,9 @@ fn stacks_are_deployed_updated_rolled_back_and_removed() {
     ] {
         assert_eq!(lab.node(0).ctl(list).unwrap().trim(), "", "{list:?}");
     }
-    for index in 0..NODES {
+    for node in lab.nodes() {
         wait_for("containers to disappear", || {
-            let left = lab.node(index).ctl(&["ps", "-aq"])?;
+            let left = node.ctl(&["ps", "-aq"])?;
             Ok(if left.trim().is_empty() {
                 Ok(())
             } else {
@@ -203,8 +278,11 @@ fn stacks_are_deployed_updated_rolled_back_and_removed() {
         })
         .unwrap();
         // Only the data remains.
-        let volumes = lab.node(index).ctl(&["volume", "ls", "-q"]).unwrap();
+        let volumes = node.ctl(&["volume", "ls", "-q"]).unwrap();
         let kept = ["wiki_pages", "voting_votes", "monitoring_metrics"];
-        assert!(volumes.lines().all(|it| kept.contains(&it)), "{volumes}");
+        assert!(
+            volumes.lines().all(|volume| kept.contains(&volume)),
+            "{volumes}"
+        );
     }
 }

@@ -1,12 +1,11 @@
 //! Commands that users execute in running containers.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::io::Write as _;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 
 use harness::image::ImageRecipe;
-use harness::{HostOptions, Lab, Node, eventually, has_containers, wait_for};
+use harness::{Finished, HostOptions, Lab, Node, eventually, has_containers, wait_for};
 
 use super::terminal::{Terminal, has_terminals};
 
@@ -16,8 +15,7 @@ const BUSYBOX: &str = "/bin/busybox";
 fn lab() -> Option<Lab> {
     let lab = swarm_e2e::lab_with_busybox(HostOptions::default(), &[])?;
     let create = "service create --name web --env LEVEL=info busybox:1";
-    let words: Vec<&str> = create.split(' ').collect();
-    lab.node(0).ctl(&words).unwrap();
+    lab.node(0).run(create);
     Some(lab)
 }
 
@@ -31,19 +29,8 @@ pub(super) fn run(node: &Node, args: &[&str], input: &str) -> (i32, String, Stri
 }
 
 fn result(mut command: Command, input: &str) -> (i32, String, String) {
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let (mut stdin, input) = (child.stdin.take().unwrap(), input.to_owned());
-    let writer = std::thread::spawn(move || stdin.write_all(input.as_bytes()));
-    let output = child.wait_with_output().unwrap();
-    writer.join().unwrap().unwrap();
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    let code = output.status.code().unwrap();
-    (code, text(output.stdout), text(output.stderr))
+    let finished = Finished::run(&mut command, input);
+    (finished.code, finished.output, finished.errors)
 }
 
 #[test]
@@ -94,7 +81,7 @@ fn command_runs_in_a_container_of_the_node() {
 fn check_starting_task(node: &Node) {
     let create =
         "service create -d --name sick --health-cmd false --health-start-period 1h busybox:1";
-    node.ctl(&create.split(' ').collect::<Vec<_>>()).unwrap();
+    node.run(create);
     eventually("a command in a task that is not healthy", || {
         Ok(exec(node, &["sick.1", BUSYBOX, "true"], "").0 == 0)
     })
@@ -152,7 +139,7 @@ fn check_terminal(node: &Node) {
 fn check_copy_between_nodes(node: &Node) {
     let create =
         "service create --name db --constraint node.hostname==n3 --restart-delay 0s busybox:1";
-    node.ctl(&create.split(' ').collect::<Vec<_>>()).unwrap();
+    node.run(create);
     node.ctl(&["cp", "web.1:/bin/busybox", "db.1:/busybox"])
         .unwrap();
     let compare = ["db.1", "/busybox", "cmp", "/busybox", BUSYBOX];
@@ -228,8 +215,7 @@ fn command_reaches_every_node_through_every_manager() {
     lab.form_swarm(3, 1).unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     let create = "service create --name web --constraint node.role==worker busybox:1";
-    let words: Vec<&str> = create.split(' ').collect();
-    lab.node(0).ctl(&words).unwrap();
+    lab.node(0).run(create);
     let (follower, worker) = (lab.node(1), lab.node(3));
     let fails = ["web", BUSYBOX, "sh", "-c", "echo out; exit 7"];
     let expected = (7, "out\n".to_owned(), String::new());

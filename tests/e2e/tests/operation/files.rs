@@ -27,8 +27,7 @@ fn files_are_copied_from_and_to_containers() {
     };
     let node = lab.node(0);
     let create = "service create --name web --replicas 2 busybox:1";
-    let words: Vec<&str> = create.split(' ').collect();
-    node.ctl(&words).unwrap();
+    node.run(create);
     let dir = tempfile::tempdir().unwrap();
     let local = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     std::fs::create_dir_all(local("conf/sub")).unwrap();

@@ -12,8 +12,7 @@ use harness::{HostOptions, Lab, Node, TIMEOUT, uninterrupted, wait_for};
 fn lab() -> Option<Lab> {
     let lab = swarm_e2e::lab_with_busybox(HostOptions::default(), &[])?;
     let create = "service create --name web --limit-memory 64m busybox:1";
-    let words: Vec<&str> = create.split(' ').collect();
-    lab.node(0).ctl(&words).unwrap();
+    lab.node(0).run(create);
     Some(lab)
 }
 
@@ -223,7 +222,7 @@ fn check_datagrams(program: &UdpSocket, address: SocketAddr) {
 fn usage_and_processes_of_a_container_are_shown() {
     let Some(lab) = lab() else { return };
     let node = lab.node(0);
-    let run = |words: &str| node.ctl(&words.split(' ').collect::<Vec<_>>());
+    let run = |words: &str| node.try_run(words);
     let stats = run("stats --no-stream").unwrap();
     let lines: Vec<&str> = stats.lines().collect();
     let titles = "CONTAINER ID   NAME      CPU %     MEM USAGE / LIMIT";

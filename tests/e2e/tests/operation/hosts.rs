@@ -21,11 +21,6 @@ fn start(lab: &mut Lab, managers: usize, workers: usize) {
     demo.load_images().unwrap();
 }
 
-fn ctl(lab: &Lab, line: &str) -> String {
-    let words: Vec<&str> = line.split(' ').collect();
-    lab.node(0).ctl(&words).unwrap()
-}
-
 /// Runs `ip` in the namespace of a node.
 fn ip(node: &Node, line: &str) {
     let words = line.split(' ');
@@ -50,11 +45,10 @@ fn changed_addresses_are_used_by_all_nodes() {
         return;
     };
     start(&mut lab, 3, 1);
-    ctl(&lab, "network create -d overlay --subnet 10.50.0.0/24 net");
-    ctl(
-        &lab,
-        "service create -d --name web --mode global --network net web:1",
-    );
+    lab.node(0)
+        .run("network create -d overlay --subnet 10.50.0.0/24 net");
+    lab.node(0)
+        .run("service create -d --name web --mode global --network net web:1");
     let tasks = Probe::of_service(&lab, 0, "web", 4).unwrap();
 
     // A manager, which also changes its address in the Raft group, and a worker.
@@ -177,11 +171,14 @@ fn encrypted_network_without_tunnel_rejects_tasks() {
     // Neither the device nor the right to create it.
     let mut mount = lab.node(1).command("mount").unwrap();
     run(mount.args(["-t", "tmpfs", "-o", "ro", "tmpfs", "/dev/net"])).unwrap();
-    ctl(&lab, "network create -d overlay --opt encrypted net");
+    lab.node(0)
+        .run("network create -d overlay --opt encrypted net");
     let create = "service create -d --name web --network net --constraint node.hostname==n2 web:1";
-    ctl(&lab, create);
+    lab.node(0).run(create);
     wait_for("the reason in the task's status", || {
-        let tasks = ctl(&lab, "service ps --no-trunc --format {{.Error}} web");
+        let tasks = lab
+            .node(0)
+            .run("service ps --no-trunc --format {{.Error}} web");
         Ok(
             if tasks.contains("encrypted network") && tasks.contains("modprobe tun") {
                 Ok(())
@@ -191,12 +188,9 @@ fn encrypted_network_without_tunnel_rejects_tasks() {
         )
     })
     .unwrap();
-    let states = ctl(&lab, "service ps --format {{.CurrentState}} web");
+    let states = lab.node(0).run("service ps --format {{.CurrentState}} web");
     assert!(!states.contains("Running"), "{states}");
-    ctl(
-        &lab,
-        "service update -d --constraint-rm node.hostname==n2 --constraint-add node.hostname==n1 web",
-    );
+    lab.node(0).run("service update -d --constraint-rm node.hostname==n2 --constraint-add node.hostname==n1 web");
     Probe::of_service(&lab, 0, "web", 1).unwrap();
 }
 
@@ -210,11 +204,9 @@ fn overloaded_node_keeps_its_tasks() {
         return;
     };
     start(&mut lab, 1, 1);
-    ctl(&lab, "update --disconnect-grace 4s");
-    ctl(
-        &lab,
-        "service create -d --name web --constraint node.hostname==n2 --replicas 2 web:1",
-    );
+    lab.node(0).run("update --disconnect-grace 4s");
+    lab.node(0)
+        .run("service create -d --name web --constraint node.hostname==n2 --replicas 2 web:1");
     let before = Probe::of_service(&lab, 0, "web", 2).unwrap();
     let node = lab.node(1);
     let daemon = node.pids_of("swarmd").unwrap()[0];
@@ -224,10 +216,12 @@ fn overloaded_node_keeps_its_tasks() {
             node.signal(daemon, signal).unwrap();
             std::thread::sleep(time);
         }
-        let state = ctl(&lab, "node inspect --format {{.Status.State}} n2");
+        let state = lab
+            .node(0)
+            .run("node inspect --format {{.Status.State}} n2");
         assert_eq!(state.trim(), "ready", "after {:?}", start.elapsed());
     }
-    let tasks = ctl(&lab, "service ps -q --no-trunc web");
+    let tasks = lab.node(0).run("service ps -q --no-trunc web");
     let mut tasks: Vec<&str> = tasks.lines().collect();
     let mut expected: Vec<&str> = before.iter().map(|probe| probe.task.as_str()).collect();
     tasks.sort_unstable();
@@ -261,7 +255,7 @@ fn copied_node_does_not_start() {
     let hosts = format!("{} boss\n", lab.node(0).address());
     std::fs::write(etc.join("hosts"), hosts).unwrap();
     node.ctl(&["leave", "--force"]).unwrap();
-    let token = ctl(&lab, "join-token -q worker");
+    let token = lab.node(0).run("join-token -q worker");
     let error = node
         .ctl(&["join", "--token", token.trim(), "nowhere"])
         .unwrap_err();
@@ -271,6 +265,6 @@ fn copied_node_does_not_start() {
     );
     node.ctl(&["join", "--token", token.trim(), "boss"])
         .unwrap();
-    let nodes = ctl(&lab, "node ls --format {{.Status}}");
+    let nodes = lab.node(0).run("node ls --format {{.Status}}");
     assert_eq!(nodes.lines().count(), 3, "{nodes}");
 }

@@ -8,7 +8,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use harness::image::ImageRecipe;
-use harness::{HostOptions, Lab, Node, developer_day, eventually, has_containers, wait_for};
+use harness::{
+    HostOptions, Lab, Node, developer_day, eventually, has_containers, short_or_long, wait_for,
+};
 use serde_json::Value;
 
 use super::terminal::has_terminals;
@@ -23,11 +25,6 @@ fn lab(host: HostOptions) -> Option<Lab> {
     lab.node(0).start_daemon().unwrap();
     lab.load_image(&ImageRecipe::busybox()).unwrap();
     Some(lab)
-}
-
-/// Runs a command whose arguments contain no spaces.
-fn ctl(node: &Node, command: &str) -> anyhow::Result<String> {
-    node.ctl(&command.split(' ').collect::<Vec<_>>())
 }
 
 fn state(node: &Node, name: &str) -> Value {
@@ -52,9 +49,9 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
     };
     let node = lab.node(0);
     let sleep = "run -d --restart unless-stopped -v data:/data busybox:1 /bin/busybox sleep 1000";
-    ctl(node, &sleep.replace("run", "run --name db")).unwrap();
-    ctl(node, &sleep.replace("run", "run --name stopped")).unwrap();
-    ctl(node, "stop -t 0 stopped").unwrap();
+    node.run(&sleep.replace("run", "run --name db"));
+    node.run(&sleep.replace("run", "run --name stopped"));
+    node.run("stop -t 0 stopped");
     let script = "echo run >> /runs; busybox wc -l < /runs; exit 3";
     let job = [
         "run",
@@ -88,14 +85,14 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
         node.start_daemon().unwrap();
         is_same(node, "the next daemon");
     }
-    ctl(node, &format!("init --advertise-addr {}", node.address())).unwrap();
+    node.run(&format!("init --advertise-addr {}", node.address()));
     is_same(node, "a new swarm");
-    ctl(node, "service create --name web busybox:1").unwrap();
+    node.run("service create --name web busybox:1");
     assert_eq!(names(node).len(), 4);
-    ctl(node, "leave --force").unwrap();
+    node.run("leave --force");
     is_same(node, "without the swarm");
-    ctl(node, "image prune --all --force").unwrap();
-    ctl(node, "volume prune --all --force").unwrap();
+    node.run("image prune --all --force");
+    node.run("volume prune --all --force");
     is_same(node, "after a cleanup");
 
     lab.node_mut(0).power_off();
@@ -114,8 +111,8 @@ fn containers_survive_the_daemon_the_swarm_and_a_reboot() {
         (again.status.code(), &again.stdout[..]),
         (Some(3), &b"2\n"[..])
     );
-    assert_eq!(ctl(node, "logs job").unwrap(), "1\n2\n");
-    ctl(node, "rm -f db job stopped").unwrap();
+    assert_eq!(node.run("logs job"), "1\n2\n");
+    node.run("rm -f db job stopped");
     check_clean(node);
 }
 
@@ -146,8 +143,8 @@ fn clients_that_compete_or_disappear_leave_a_working_container() {
         return;
     };
     let node = lab.node(0);
-    ctl(node, "run -d --name db -p 8080:80 -v /own busybox:1").unwrap();
-    ctl(node, "exec db /bin/busybox truncate -s 40M /large").unwrap();
+    node.run("run -d --name db -p 8080:80 -v /own busybox:1");
+    node.run("exec db /bin/busybox truncate -s 40M /large");
     let mut commit = node.ctl_command(&["commit", "db"]).spawn().unwrap();
     while state(node, "db")["Status"] != "paused" && commit.try_wait().unwrap().is_none() {}
     drop(commit.kill());
@@ -201,7 +198,7 @@ fn live(node: &Node) -> bool {
         "start db",
         "rm -f -v db",
     ];
-    commands.iter().all(|command| ctl(node, command).is_ok())
+    commands.iter().all(|command| node.try_run(command).is_ok())
 }
 
 /// Checks that the container of [`live`] exists once or not at all, that it works, and removes it.
@@ -220,13 +217,13 @@ fn check_exists_once(node: &Node) {
     });
     if exists.unwrap() {
         // The daemon may still continue with an interrupted stop.
-        ctl(node, "stop -t 0 db").unwrap();
-        ctl(node, "start db").unwrap();
+        node.run("stop -t 0 db");
+        node.run("start db");
         assert_eq!(node.container_pids().unwrap().len(), 1);
-        ctl(node, "rm -f -v db").unwrap();
+        node.run("rm -f -v db");
     }
     check_clean(node);
-    assert_eq!(ctl(node, "volume ls -q").unwrap(), "");
+    assert_eq!(node.run("volume ls -q"), "");
 }
 
 #[test]
@@ -264,7 +261,8 @@ fn containers_exist_once_after_a_kill_at_any_time() {
         return;
     };
     let node = lab.node(0);
-    for delay in (0..12).map(|step| Duration::from_millis(35 * step)) {
+    let steps = (0..12).step_by(short_or_long(3, 1));
+    for delay in steps.map(|step| Duration::from_millis(35 * step)) {
         std::thread::scope(|scope| {
             scope.spawn(|| live(node));
             std::thread::sleep(delay);
@@ -285,7 +283,7 @@ fn full_disk_does_not_prevent_the_end_of_containers() {
     let node = lab.node(0);
     let run = "run -d --name NAME --restart unless-stopped busybox:1 /bin/busybox sleep 1000";
     for name in ["stopped", "killed", "removed", "running"] {
-        ctl(node, &run.replace("NAME", name)).unwrap();
+        node.run(&run.replace("NAME", name));
     }
     let filler = node.state_dir().join("filler");
     let mut file = File::create(&filler).unwrap();
@@ -293,15 +291,16 @@ fn full_disk_does_not_prevent_the_end_of_containers() {
     assert_eq!(full.unwrap_err().kind(), ErrorKind::StorageFull);
     drop(file);
 
-    let refused = ctl(node, &run.replace("NAME", "new"))
+    let refused = node
+        .try_run(&run.replace("NAME", "new"))
         .unwrap_err()
         .to_string();
     assert!(refused.contains("No space left on device"), "{refused}");
-    ctl(node, "stop -t 0 stopped").unwrap();
-    ctl(node, "kill killed").unwrap();
-    ctl(node, "pause running").unwrap();
+    node.run("stop -t 0 stopped");
+    node.run("kill killed");
+    node.run("pause running");
     // Last, because it frees space.
-    ctl(node, "rm -f removed").unwrap();
+    node.run("rm -f removed");
     node.stop_daemon(KILL).unwrap();
 
     std::fs::remove_file(&filler).unwrap();
@@ -315,7 +314,7 @@ fn full_disk_does_not_prevent_the_end_of_containers() {
             (&"exited".into(), &137.into())
         );
     }
-    ctl(node, "start stopped").unwrap();
-    ctl(node, "rm -f running stopped killed").unwrap();
+    node.run("start stopped");
+    node.run("rm -f running stopped killed");
     check_clean(node);
 }

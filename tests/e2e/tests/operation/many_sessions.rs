@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use harness::{HostOptions, Node, leftovers, wait_for};
+use harness::{HostOptions, Node, leftovers, short_or_long, wait_for};
 
 /// Sessions before the first measurement, after which caches are full.
 const FIRST_SESSIONS: usize = 40;
@@ -26,7 +26,7 @@ fn many_sessions_leave_nothing_behind() {
     let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
         return;
     };
-    check_sessions(lab.node(0), lab.node(0), 200);
+    check_sessions(lab.node(0), lab.node(0), short_or_long(60, 200));
 }
 
 /// Runs sessions through `manager` to a container on `node`.

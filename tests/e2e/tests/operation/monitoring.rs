@@ -31,8 +31,7 @@ fn start(lab: &mut Lab) {
         "service create -d --name web --replicas 2 --network net --publish 8080:8080 web:1",
         "service create -d --name broken --restart-delay 100ms --env PORT=none web:1",
     ] {
-        let words: Vec<&str> = line.split(' ').collect();
-        lab.node(0).ctl(&words).unwrap();
+        lab.node(0).run(line);
     }
 }
 

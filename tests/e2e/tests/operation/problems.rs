@@ -28,11 +28,6 @@ fn start(lab: &mut Lab) {
     wait_until(lab, "node ls --format {{.Hostname}}", "machine-2");
 }
 
-fn ctl(lab: &Lab, line: &str) -> String {
-    let words: Vec<&str> = line.split(' ').collect();
-    lab.node(0).ctl(&words).unwrap()
-}
-
 /// Waits until the output of `swarmctl` contains a text.
 fn wait_until(lab: &Lab, line: &str, text: &str) {
     let words: Vec<&str> = line.split(' ').collect();
@@ -100,7 +95,7 @@ fn full_disk() {
 
     let create =
         "service create -d --name web --restart-delay 1s --constraint node.role==worker web:1";
-    ctl(&lab, create);
+    lab.node(0).run(create);
     wait_until(
         &lab,
         "service ps --no-trunc web",
@@ -120,16 +115,14 @@ fn stuck_update() {
         return;
     };
     start(&mut lab);
-    ctl(
-        &lab,
-        "service create --name web --replicas 2 --update-monitor 1s --restart-delay 1s web:1",
-    );
-    ctl(&lab, "service update -d --env-add PORT=none web");
+    lab.node(0)
+        .run("service create --name web --replicas 2 --update-monitor 1s --restart-delay 1s web:1");
+    lab.node(0).run("service update -d --env-add PORT=none web");
     wait_until(&lab, "service inspect --pretty web", "paused");
     let transcript = follow(&lab, "troubleshooting.md#Stuck update");
     assert!(transcript.contains("Failed"), "{transcript}");
     wait_until(&lab, "service ls", "2/2");
-    let spec = ctl(&lab, "service inspect --format {{.Spec}} web");
+    let spec = lab.node(0).run("service inspect --format {{.Spec}} web");
     assert!(!spec.contains("PORT=none"), "{spec}");
 }
 
@@ -139,8 +132,9 @@ fn flapping_node() {
         return;
     };
     start(&mut lab);
-    ctl(&lab, "service create --name web --mode global web:1");
-    ctl(&lab, "update --disconnect-grace 1s");
+    lab.node(0)
+        .run("service create --name web --mode global web:1");
+    lab.node(0).run("update --disconnect-grace 1s");
     for state in ["Down", "Ready"] {
         lab.node(1).plug(state == "Ready").unwrap();
         let nodes = "node ls --format {{.Hostname}}={{.Status}}";
@@ -154,7 +148,7 @@ fn flapping_node() {
     );
     wait_until(&lab, "service ls", "2/2");
     // A short interruption no longer replaces tasks.
-    let tasks = ctl(&lab, "service ps -q web");
+    let tasks = lab.node(0).run("service ps -q web");
     let losses = || lab.node(1).log_tail(1000).matches("session lost").count();
     let before = losses();
     lab.node(1).plug(false).unwrap();
@@ -165,7 +159,7 @@ fn flapping_node() {
         "node ls --format {{.Hostname}}={{.Status}}",
         "machine-2=Ready",
     );
-    assert_eq!(ctl(&lab, "service ps -q web"), tasks);
+    assert_eq!(lab.node(0).run("service ps -q web"), tasks);
 }
 
 #[test]
@@ -185,10 +179,8 @@ fn address_conflict() {
     });
     let _server = server.join().unwrap().unwrap();
     // Later, managers refuse this subnet.
-    ctl(
-        &lab,
-        "network create -d overlay --subnet 10.50.0.0/24 backend",
-    );
+    lab.node(0)
+        .run("network create -d overlay --subnet 10.50.0.0/24 backend");
     for node in lab.nodes() {
         let route = ["route", "add", "10.50.0.0/24", "via", &router];
         run(Command::new("ip")
@@ -196,15 +188,12 @@ fn address_conflict() {
             .args(route))
         .unwrap();
     }
-    ctl(
-        &lab,
-        "service create --name web --network backend --constraint node.role==worker web:1",
-    );
+    lab.node(0)
+        .run("service create --name web --network backend --constraint node.role==worker web:1");
     let reaches_office = || {
-        let id = ctl(
-            &lab,
-            "service ps -q --no-trunc --filter desired-state=running web",
-        );
+        let id = lab
+            .node(0)
+            .run("service ps -q --no-trunc --filter desired-state=running web");
         let probe = Probe::of_task(&lab, 1, id.trim(), "web.1").unwrap();
         let office: SocketAddr = OFFICE.parse().unwrap();
         let connect = || Ok(TcpStream::connect_timeout(&office, Duration::from_secs(2))?);

@@ -4,7 +4,7 @@
 use std::process::Output;
 
 use harness::demo::{Demo, Silent};
-use harness::{Lab, Node, eventually, wait_for};
+use harness::{Lab, Node, eventually, wait_for, words};
 
 /// Runs swarmctl, and expects this exit code and one of these words.
 #[track_caller]
@@ -17,10 +17,6 @@ fn refused(node: &Node, args: &[&str], code: i32, words: &str) {
         "{args:?} should mention {words:?}: {stderr}"
     );
     assert!(!stderr.contains("panicked"), "{stderr}");
-}
-
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
 }
 
 fn one_manager(lab: &mut Lab) {
@@ -92,8 +88,7 @@ fn services() {
     };
     one_manager(&mut lab);
     let node = lab.node(0);
-    node.ctl(&words("service create -d --name taken --replicas 0 web:1"))
-        .unwrap();
+    node.run("service create -d --name taken --replicas 0 web:1");
     let table = [
         ("service create -d --name taken web:1", 1, "name conflicts"),
         ("service create -d --name under_score! web:1", 1, "name"),
@@ -295,7 +290,7 @@ fn networks() {
         "network create -d macvlan --config-from wire lan",
         "service create -d --name user --network taken --publish 8080:8080 web:1",
     ] {
-        node.ctl(&words(line)).unwrap();
+        node.run(line);
     }
     wait_for("the task to run", || {
         let tasks = node.ctl(&["service", "ps", "user", "--format", "{{.CurrentState}}"])?;
@@ -328,10 +323,20 @@ fn missing_image_rejects_the_task() {
     };
     one_manager(&mut lab);
     let node = lab.node(0);
-    node.ctl(&words(
+    node.run("service create --name found web:1");
+    node.run(
         "service create -d --name ghost --no-resolve-image --restart-condition none nowhere:9",
-    ))
-    .unwrap();
+    );
+    // Each of the three waits for several attempts to reach the registry.
+    std::thread::scope(|scope| {
+        // A command that resolves the image fails before a task exists.
+        for line in [
+            "service create --name lost nowhere:9",
+            "service update --image nowhere:9 found",
+        ] {
+            scope.spawn(move || refused(node, &words(line), 1, "no such image: nowhere:9"));
+        }
+    });
     wait_for("the task to be rejected", || {
         let tasks = ["service", "ps", "--no-trunc", "ghost", "--format"];
         let tasks = node.ctl(&[&tasks[..], &["{{.CurrentState}} {{.Error}}"]].concat())?;
@@ -339,14 +344,6 @@ fn missing_image_rejects_the_task() {
         Ok(if rejected { Ok(()) } else { Err(tasks) })
     })
     .unwrap();
-
-    // A command that resolves the image fails before a task exists.
-    let create = "service create --name lost nowhere:9";
-    refused(node, &words(create), 1, "no such image: nowhere:9");
-    node.ctl(&words("service create --name found web:1"))
-        .unwrap();
-    let update = "service update --image nowhere:9 found";
-    refused(node, &words(update), 1, "no such image: nowhere:9");
 }
 
 #[test]

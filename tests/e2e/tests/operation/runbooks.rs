@@ -158,7 +158,7 @@ fn runbooks_work_as_written() {
         return;
     };
     if Command::new("script").arg("--version").output().is_err() {
-        println!("skipped: needs the script program (package bsdutils)");
+        println!("missing: needs the script program (package bsdutils)");
         return;
     }
     lab.form_swarm(3, 2).unwrap();

@@ -49,7 +49,7 @@ fn stack(lab: &Lab, file: &str, step: &str, words: &str) -> (bool, String) {
 fn check_rejection(lab: &Lab) {
     let node = lab.node(0);
     let create = "service create -d --name other --replicas 0 --publish 8080:80 busybox:1";
-    node.ctl(&create.split(' ').collect::<Vec<_>>()).unwrap();
+    node.run(create);
     let kinds = ["service", "network", "secret", "config"];
     let objects = || kinds.map(|kind| node.ctl(&[kind, "ls", "-q"]).unwrap());
     let before = objects();

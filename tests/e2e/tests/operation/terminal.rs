@@ -4,13 +4,13 @@
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 
-use harness::{Node, eventually, has_program, skip};
+use harness::{Node, eventually, has_program, missing};
 
 /// Whether this machine can run programs in a terminal. Prints the reason if not.
 pub(super) fn has_terminals() -> bool {
     let has_script = has_program("script");
     if !has_script {
-        skip("needs `script` of the Debian package bsdutils");
+        missing("needs `script` of the Debian package bsdutils");
     }
     has_script
 }

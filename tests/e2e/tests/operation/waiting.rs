@@ -21,16 +21,11 @@ fn waiting() -> Vec<String> {
         .collect()
 }
 
-fn ctl(node: &Node, command: &str) -> String {
-    let words: Vec<&str> = command.split_whitespace().collect();
-    node.ctl(&words).unwrap()
-}
-
 /// Waits until the tasks of all services are in one of these states.
 fn wait_states(node: &Node, services: &[String], states: &[&str]) {
     let ps = "service ps --no-trunc --filter desired-state=running --format {{.CurrentState}}:{{.Error}}";
     wait_for(&format!("{states:?}"), || {
-        let tasks = ctl(node, &format!("{ps} {}", services.join(" ")));
+        let tasks = node.run(&format!("{ps} {}", services.join(" ")));
         let is_there = |task: &str| states.iter().any(|state| task.starts_with(state));
         let count = tasks.lines().filter(|task| is_there(task)).count();
         Ok((count == services.len()).then_some(()).ok_or(tasks))
@@ -40,22 +35,19 @@ fn wait_states(node: &Node, services: &[String], states: &[&str]) {
 
 /// Starts a service, kills its container and removes it.
 fn check_others(node: &Node) {
-    ctl(
-        node,
-        "service create -d --name web --restart-delay 0s web:1",
-    );
+    node.run("service create -d --name web --restart-delay 0s web:1");
     let running = |what: &str, before: Option<u32>| {
         wait_for(what, || {
             let pids = node.pids_of("web")?;
             let new = pids.iter().find(|pid| Some(**pid) != before);
-            Ok(new.copied().ok_or_else(|| ctl(node, "service ps web")))
+            Ok(new.copied().ok_or_else(|| node.run("service ps web")))
         })
         .unwrap()
     };
     let first = running("a new service", None);
     node.signal(first, KILL).unwrap();
     running("the replacement of a killed container", Some(first));
-    ctl(node, "service rm web");
+    node.run("service rm web");
     wait_for("the removal", || {
         let pids = node.pids_of("web")?;
         Ok(pids.is_empty().then_some(()).ok_or(format!("{pids:?}")))
@@ -79,7 +71,8 @@ fn write(lab: &Lab, name: &str, program: &Path, check: &[&str]) -> PathBuf {
 
 fn load(lab: &Lab, name: &str, check: &[&str]) {
     let archive = write(lab, name, Path::new(PROGRAM), check);
-    ctl(lab.node(0), &format!("image load -i {}", archive.display()));
+    lab.node(0)
+        .run(&format!("image load -i {}", archive.display()));
 }
 
 /// Adds an image with a layer that no node has.
@@ -133,15 +126,14 @@ fn waiting_tasks_stop_no_others() {
         println!("{kind}");
         for (number, service) in waiting.iter().enumerate() {
             let image = image.replace('N', &number.to_string());
-            ctl(
-                node,
-                &format!("service create -d --name {service} {options} {image}"),
-            );
+            node.run(&format!(
+                "service create -d --name {service} {options} {image}"
+            ));
         }
         wait_states(node, &waiting, &[state]);
         check_others(node);
         wait_states(node, &waiting, &[state]);
-        ctl(node, &format!("service rm {}", waiting.join(" ")));
+        node.run(&format!("service rm {}", waiting.join(" ")));
     }
 }
 
@@ -156,26 +148,22 @@ fn applications_start_before_their_database() {
         &[PROGRAM, "wget", "-q", "-O", "-", url],
     );
     let (node, waiting) = (lab.node(0), waiting());
-    ctl(node, "network create -d overlay back");
+    node.run("network create -d overlay back");
     for service in &waiting {
         let create = "service create -d --network back";
-        ctl(
-            node,
-            &format!("{create} --name {service} {CHECKED} application:1"),
-        );
+        node.run(&format!(
+            "{create} --name {service} {CHECKED} application:1"
+        ));
     }
     wait_states(node, &waiting, &["Starting"]);
     // The reason is visible while the containers run.
     let ps = "service ps --no-trunc --format {{.Error}}";
     wait_for("the output of a check", || {
-        let error = ctl(node, &format!("{ps} {}", waiting[0]));
+        let error = node.run(&format!("{ps} {}", waiting[0]));
         let is_shown = error.contains("health check failed: exit code 1: wget:");
         Ok(is_shown.then_some(()).ok_or(error))
     })
     .unwrap();
-    ctl(
-        node,
-        "service create -d --name database --network back web:1",
-    );
+    node.run("service create -d --name database --network back web:1");
     wait_states(node, &waiting, &["Running"]);
 }

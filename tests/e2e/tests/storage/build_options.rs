@@ -4,21 +4,31 @@
 use std::path::PathBuf;
 
 use harness::registry::{LabRegistry, Settings};
-use harness::{HostOptions, Lab, wait_for};
+use harness::{HostOptions, Lab, cases, wait_for};
+
+/// `ctl` is `swarmctl`. `fails` replaces `!`, whose result `sh -e` ignores.
+const FUNCTIONS: &str = r#"
+ctl() { "$CTL" -H "unix://$SOCKET" "$@"; }
+fails() { if "$@"; then echo "unexpected success: $*"; exit 1; fi; }
+"#;
 
 /// The user of a manager with one worker, in a directory with a context.
 struct User<'a> {
     lab: &'a Lab,
     directory: PathBuf,
+    /// Address of an empty registry.
+    registry: String,
 }
 
 impl User<'_> {
-    /// Runs a script in which `ctl` is `swarmctl`. Returns whether it has succeeded, and all output.
+    /// Runs a script after [`FUNCTIONS`]. Returns whether it has succeeded, and all output.
     fn try_run(&self, script: &str) -> (bool, String) {
         let node = self.lab.node(0);
         let mut command = std::process::Command::new("sh");
-        let start = "exec 2>&1; ctl() { \"$CTL\" -H \"unix://$SOCKET\" \"$@\"; }";
-        command.args(["-ec", &format!("{start}\ncd \"$WORK\"\n{script}")]);
+        command.args([
+            "-ec",
+            &format!("exec 2>&1\n{FUNCTIONS}\ncd \"$WORK\"\n{script}"),
+        ]);
         command
             .env("CTL", &self.lab.programs().swarmctl)
             .env("SOCKET", node.socket());
@@ -60,6 +70,7 @@ fn builds_use_other_nodes_caches_and_outputs() {
     let user = User {
         directory: lab.dir().join("user"),
         lab: &lab,
+        registry: registry.host(),
     };
     std::fs::create_dir_all(user.directory.join("app")).unwrap();
     // Each run of the program has another result.
@@ -67,15 +78,31 @@ fn builds_use_other_nodes_caches_and_outputs() {
                 FROM busybox\nCOPY --from=first /id /\nCOPY f /\nCMD [\"sleep\", \"1000\"]\n";
     std::fs::write(user.directory.join("app/Dockerfile"), text).unwrap();
     user.run(
-        "echo one >app/f; ctl build -t app:1 --iidfile first app",
+        "echo one >app/f; ctl build -t app:1 --iidfile first app; ctl build -q -o out app",
         &["Successfully tagged app:1"],
     );
-    contexts_and_outputs(&user);
-    other_nodes(&user);
-    caches_and_registries(&user, &registry.host());
-    failures(&user);
-    agents(&user);
-    compose_files(&user);
+    // The first cases rely on the cache of the first build, and the last one changes the context.
+    cases!(
+        &user,
+        [
+            archive_is_a_context,
+            results_are_written_as_files_and_archives,
+            progress_is_printed_as_json,
+            copy_of_directories_by_pattern_gets_a_hint,
+            check_fails_with_its_warnings,
+            other_node_uses_the_cache_of_the_manager,
+            constraints_select_the_node,
+            other_node_refuses_insecure_steps,
+            exported_cache_replaces_the_pruned_one,
+            disk_usage_includes_the_cache,
+            pushed_image_contains_its_cache,
+            image_is_pushed_for_several_platforms,
+            failed_step_shows_its_output_and_line,
+            failed_step_opens_a_shell,
+            steps_reach_the_ssh_agent,
+            compose_files_build_their_images,
+        ]
+    );
 }
 
 #[test]
@@ -111,27 +138,42 @@ fn builds_do_not_fill_the_disk() {
     .unwrap();
 }
 
-fn contexts_and_outputs(user: &User) {
+fn archive_is_a_context(user: &User) {
     user.run(
         "tar czf app.tgz -C app .; test $(ctl build -q - <app.tgz) = $(cat first)",
         &[],
     );
-    user.run("ctl build -o out -o type=oci,dest=image.tar app.tgz; cat out/f; ctl image load -i image.tar", &["one"]);
+}
+
+fn results_are_written_as_files_and_archives(user: &User) {
+    let script =
+        "tar czf context.tgz -C app .; ctl build -o files -o type=oci,dest=image.tar context.tgz
+        cat files/f; ctl image load -i image.tar";
+    user.run(script, &["one"]);
     user.run("ctl build -q -o - app | tar xO f", &["one"]);
+}
+
+fn progress_is_printed_as_json(user: &User) {
     user.run(
         "ctl build --progress rawjson app",
         &[r#"{"vertexes":[{"digest":"sha256:"#, r#""cached":true"#],
     );
+}
+
+fn copy_of_directories_by_pattern_gets_a_hint(user: &User) {
     let script = "mkdir app/d; printf 'FROM scratch\\nCOPY d* /' | ctl build -f - app";
     user.run(script, &["COPY --parents keeps"]);
-    let script = "! echo 'FROM busybox AS B' | ctl build --check -";
+}
+
+fn check_fails_with_its_warnings(user: &User) {
+    let script = "echo 'FROM busybox AS B' | fails ctl build --check -";
     user.run(
         script,
         &["WARNING: StageNameCasing", "1 | >>> FROM busybox AS B"],
     );
 }
 
-fn other_nodes(user: &User) {
+fn other_node_uses_the_cache_of_the_manager(user: &User) {
     let manager = user.lab.node(0).name();
     let script = format!(
         "ctl build --node $WORKER --cache-from type=node,name={manager} -t app:2 -o same app; cmp same/id out/id"
@@ -141,24 +183,29 @@ fn other_nodes(user: &User) {
         .node(1)
         .ctl(&["image", "inspect", "app:2"])
         .unwrap();
-    let script =
-        "ctl build --constraint node.role==worker --no-cache -o other app; ! cmp other/id out/id";
+}
+
+fn constraints_select_the_node(user: &User) {
+    let script = "ctl build --constraint node.role==worker --no-cache -o other app; fails cmp other/id out/id";
     user.run(
         script,
         &[&format!("Building on node {}", user.lab.node(1).name())],
     );
     user.run(
-        "! ctl build --constraint node.labels.a==b app",
+        "fails ctl build --constraint node.labels.a==b app",
         &["no active node"],
     );
+}
+
+fn other_node_refuses_insecure_steps(user: &User) {
     user.run(
-        "! ctl build --node $WORKER --allow security.insecure app",
+        "fails ctl build --node $WORKER --allow security.insecure app",
         &["only allowed on the socket"],
     );
 }
 
-fn caches_and_registries(user: &User, registry: &str) {
-    let (image, cache) = (format!("{registry}/app:1"), format!("{registry}/cache:1"));
+fn exported_cache_replaces_the_pruned_one(user: &User) {
+    let cache = format!("{}/cache:1", user.registry);
     for (to, from) in [
         ("type=local,dest=cache", "type=local,src=cache"),
         (&cache, &cache),
@@ -169,11 +216,23 @@ fn caches_and_registries(user: &User, registry: &str) {
         );
         user.run(&script, &["warning: ", "Total reclaimed space"]);
     }
+}
+
+fn disk_usage_includes_the_cache(user: &User) {
+    user.run("ctl system df --format '{{.Type}}'", &["Build Cache"]);
+}
+
+fn pushed_image_contains_its_cache(user: &User) {
+    let image = format!("{}/app:1", user.registry);
     let script = format!(
-        "ctl system df --format '{{{{.Type}}}}'; ctl build --push --cache-to type=inline -t {image} app
+        "ctl build --push --cache-to type=inline -t {image} app
         ctl build --node $WORKER --cache-from {image} app"
     );
-    user.run(&script, &["Build Cache", "push ", "import the cache"]);
+    user.run(&script, &["push ", "import the cache"]);
+}
+
+fn image_is_pushed_for_several_platforms(user: &User) {
+    let registry = &user.registry;
     // The second build finds its base for both platforms in the registry.
     let script = format!(
         "printf 'FROM scratch\\nARG TARGETARCH\\nCOPY f /$TARGETARCH' |
@@ -183,30 +242,39 @@ fn caches_and_registries(user: &User, registry: &str) {
     user.run(&script, &["one"]);
 }
 
-fn failures(user: &User) {
+fn write_failing_dockerfile(user: &User) {
     let text = "FROM busybox\nENV A=variable\nRUN echo file >/left && echo reason && false\n";
     std::fs::write(user.directory.join("failing"), text).unwrap();
+}
+
+fn failed_step_shows_its_output_and_line(user: &User) {
+    write_failing_dockerfile(user);
     user.run(
-        "! ctl build -q -f failing app",
+        "fails ctl build -q -f failing app",
         &["reason", "failing:3", "exit code: 1"],
     );
-    let script = "! echo 'echo $A $(cat /left)' | ctl build --node $WORKER --shell -f failing app";
+}
+
+fn failed_step_opens_a_shell(user: &User) {
+    write_failing_dockerfile(user);
+    let script =
+        "echo 'echo $A $(cat /left)' | fails ctl build --node $WORKER --shell -f failing app";
     user.run(script, &["variable file", "exit code: 1"]);
 }
 
-fn agents(user: &User) {
+fn steps_reach_the_ssh_agent(user: &User) {
     if !harness::has_program("ssh-agent") {
-        return harness::skip("SSH agents need OpenSSH");
+        return harness::missing("SSH agents need OpenSSH");
     }
     let script = "ssh-keygen -q -t ed25519 -N '' -C key-of-the-user -f key
         mkdir ssh; add=$(command -v ssh-add); cp $add $(ldd $add | grep -o '/[^ ]*') ssh
         printf 'FROM busybox\\nRUN --mount=type=ssh,required --mount=target=/c ' >ssh/Dockerfile
         echo '/c/ld-* --library-path /c /c/ssh-add -l' >>ssh/Dockerfile
-        ! ctl build ssh; ctl build --node $WORKER --ssh default=key ssh";
+        fails ctl build ssh; ctl build --node $WORKER --ssh default=key ssh";
     user.run(script, &["use `--ssh default`", "key-of-the-user"]);
 }
 
-fn compose_files(user: &User) {
+fn compose_files_build_their_images(user: &User) {
     let text = "name: shop
 services:
   web:

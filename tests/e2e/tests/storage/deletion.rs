@@ -23,7 +23,7 @@ impl FrontEnd {
     /// Runs either the command or the call. Returns whether it has succeeded.
     fn attempt(self, node: &Node, command: &str, call: &str) -> bool {
         match self {
-            Self::Swarmctl => try_ctl(node, command).is_ok(),
+            Self::Swarmctl => node.try_run(command).is_ok(),
             Self::DockerApi => {
                 let response = http::request(node, &call.replace('"', "%22"), "");
                 response.unwrap().status < 300
@@ -36,12 +36,8 @@ impl FrontEnd {
     }
 }
 
-fn try_ctl(node: &Node, command: &str) -> anyhow::Result<String> {
-    node.ctl(&command.split_whitespace().collect::<Vec<_>>())
-}
-
 fn ctl(node: &Node, command: &str) -> String {
-    try_ctl(node, command).unwrap().trim().to_owned()
+    node.run(command).trim().to_owned()
 }
 
 /// The lines of a list in order. Generated names are `*`, and those of tasks end before the slot.
@@ -157,7 +153,7 @@ fn container_prune_keeps_what_runs_or_is_protected(node: &Node) {
     for (label, expected) in [("keep", "create destroy"), ("app", "create start")] {
         let events = format!("events --since 1h --until 0s --format json --filter label={label}");
         eventually(&events, || {
-            let events = try_ctl(node, &events)?;
+            let events = node.try_run(&events)?;
             let is_reported = |action| events.contains(&format!(r#""Action":"{action}""#));
             Ok(expected.split(' ').all(is_reported))
         })
@@ -166,7 +162,7 @@ fn container_prune_keeps_what_runs_or_is_protected(node: &Node) {
 }
 
 fn volume_prune_keeps_named_used_and_external_volumes(node: &Node) {
-    let refused = try_ctl(node, "volume rm -f named").unwrap_err().to_string();
+    let refused = node.try_run("volume rm -f named").unwrap_err().to_string();
     assert!(refused.contains("in use by container runs"), "{refused}");
     let bind = "-o type=none -o o=bind -o device=";
     let directory = node.dir().join("context");
@@ -259,12 +255,12 @@ fn removal_by_name_keeps_similar_names(node: &Node) {
     FrontEnd::DockerApi.run(node, "", "DELETE /secrets/idle");
     for kind in ["config", "token"] {
         ctl(node, &format!("{kind} rm idle"));
-        try_ctl(node, &format!("{kind} rm use")).unwrap_err();
+        node.try_run(&format!("{kind} rm use")).unwrap_err();
         let names = list(node, &format!("{kind} ls --format {{{{.Name}}}}"));
         assert_eq!(names, "used", "{kind}");
     }
     assert_eq!(list(node, "secret ls --format {{.Name}}"), "used");
-    try_ctl(node, "volume rm dat").unwrap_err();
+    node.try_run("volume rm dat").unwrap_err();
 }
 
 fn leaving_keeps_images_and_volumes(node: &Node) {

@@ -6,11 +6,9 @@ mod slow;
 use std::net::SocketAddr;
 
 use harness::image::{ImageRecipe, WEB_PORT};
-use harness::{Node, eventually, wait_for};
+use harness::{Node, eventually, short_or_long, wait_for};
 use swarm_e2e::calls::whoami;
 use swarm_e2e::load::Load;
-
-const EDITS: u32 = 20;
 
 const DOCKERFILE: &str = r#"
 FROM busybox:1
@@ -20,11 +18,6 @@ COPY version /src/
 RUN read version </src/version && echo "VERSION=$version exec /bin/web" >/start
 CMD ["/bin/busybox", "sh", "/start"]
 "#;
-
-fn ctl(node: &Node, line: &str) -> String {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    node.ctl(&words).unwrap()
-}
 
 #[test]
 fn edits_builds_and_updates_lose_no_request() {
@@ -40,7 +33,7 @@ fn edits_builds_and_updates_lose_no_request() {
     // The tag stays the same, and mostly the size of the file too.
     let edit_and_build = |version: u32| {
         std::fs::write(context.join("version"), format!("{version}\n")).unwrap();
-        ctl(manager, &format!("build -t shop:dev {}", context.display()));
+        manager.run(&format!("build -t shop:dev {}", context.display()));
     };
     let addresses = lab.nodes().iter().map(Node::address);
     let at: Vec<_> = addresses.map(|it| SocketAddr::new(it, WEB_PORT)).collect();
@@ -59,14 +52,14 @@ fn edits_builds_and_updates_lose_no_request() {
     edit_and_build(0);
     let create = "service create --name shop --replicas 2 --publish 8080:8080 --update-order \
                   start-first --update-parallelism 0 --update-monitor 1ms shop:dev";
-    ctl(manager, create);
+    manager.run(create);
     serves(0);
 
     let load = Load::start(&lab, &at);
-    for version in 1..=EDITS {
+    for version in 1..=short_or_long(3, 20) {
         let before = load.responses();
         edit_and_build(version);
-        ctl(manager, "service update -d --image shop:dev shop");
+        manager.run("service update -d --image shop:dev shop");
         serves(version);
         eventually("more responses", || Ok(load.responses() > before)).unwrap();
     }

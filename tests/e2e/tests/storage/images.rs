@@ -15,8 +15,7 @@ fn example(lab: &Lab, version: &str) -> PathBuf {
 
 fn create(lab: &Lab, options: &str, image: &str) -> String {
     let create = format!("service create --detach --network host {options} {image}");
-    let words: Vec<&str> = create.split_whitespace().collect();
-    lab.node(0).ctl(&words).unwrap().trim().to_owned()
+    lab.node(0).run(&create).trim().to_owned()
 }
 
 fn wait_replicas(lab: &Lab, service: &str, replicas: &str) {

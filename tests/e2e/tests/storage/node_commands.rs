@@ -5,10 +5,8 @@ use harness::{HostOptions, Node, wait_for};
 
 /// Returns whether `swarmctl` succeeds, and its output and errors.
 fn run(node: &Node, command: &str) -> (bool, String) {
-    let words: Vec<&str> = command.split_whitespace().collect();
-    let output = node.ctl_command(&words).output().unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat());
-    (output.status.success(), text.unwrap())
+    let finished = node.finish(command, "");
+    (finished.code == 0, finished.text())
 }
 
 /// Repeats a command until it succeeds with this text.

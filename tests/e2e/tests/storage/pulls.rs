@@ -53,8 +53,7 @@ fn downloading(lab: &Lab, registry: &LabRegistry, layer: &str, previous: Option<
 
 fn create(node: &Node, options: &str, image: &str) {
     let line = format!("service create -d --network host {options} {image}");
-    let words: Vec<&str> = line.split(' ').collect();
-    node.ctl(&words).unwrap();
+    node.run(&line);
 }
 
 fn wait_replicas(node: &Node, replicas: &str) {

@@ -3,14 +3,13 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
-use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{BufRead as _, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
 use harness::demo::{Demo, Silent};
-use harness::{Lab, wait_for};
+use harness::{Finished, Lab, wait_for};
 
 const MANAGERS: usize = 3;
 const WORKERS: usize = 1;
@@ -23,22 +22,8 @@ fn marker(name: &str) -> String {
 
 /// Runs `swarmctl` with data on standard input, because a file would be a copy of the secret.
 fn ctl_with(lab: &Lab, args: &[&str], input: &str) -> Result<()> {
-    let mut child = lab
-        .node(0)
-        .ctl_command(args)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()?;
-    let mut stdin = child.stdin.take().context("a pipe")?;
-    stdin.write_all(input.as_bytes())?;
-    drop(stdin);
-    let output = child.wait_with_output()?;
-    ensure!(
-        output.status.success(),
-        "{args:?}: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    let finished = Finished::run(&mut lab.node(0).ctl_command(args), input);
+    ensure!(finished.code == 0, "{args:?}: {}", finished.errors);
     Ok(())
 }
 
@@ -76,14 +61,12 @@ fn seen(lab: &Lab, path: &str) -> Result<PathBuf> {
     Ok(PathBuf::from(format!("/proc/{}/root{path}", pids[0])))
 }
 
-fn holds(haystack: &[u8], needle: &[u8]) -> bool {
-    let first = needle[0];
-    let mut rest = haystack;
-    while let Some(at) = rest.iter().position(|byte| *byte == first) {
-        if rest[at..].starts_with(needle) {
+/// `skip_until` is optimized even in a debug build, and the memory of the daemons is large.
+fn holds(mut haystack: &[u8], needle: &[u8]) -> bool {
+    while haystack.skip_until(needle[0]).unwrap() > 0 {
+        if haystack.starts_with(&needle[1..]) {
             return true;
         }
-        rest = &rest[at + 1..];
     }
     false
 }
@@ -181,8 +164,7 @@ fn secrets_are_only_on_nodes_that_use_them() {
                   --secret source=db,target=/etc/app/pw,uid=33,gid=34,mode=0400 \
                   --config source=app.conf,target=/etc/app/app.conf --update-monitor 1s \
                   --rollback-monitor 1s web:1";
-    let words: Vec<_> = create.split_whitespace().collect();
-    demo.lab.node(0).ctl(&words).unwrap();
+    demo.lab.node(0).run(create);
     demo.wait_replicas("one", "1/1").unwrap();
     let lab = &*demo.lab;
 

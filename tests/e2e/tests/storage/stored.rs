@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
-use harness::{Lab, run, wait_for};
+use harness::{Lab, run, short_or_long, wait_for};
 use serde_json::Value;
 
 /// The image of all services. No registry has this address.
@@ -92,9 +92,7 @@ impl Stored {
     }
 
     fn ctl(&self, node: usize, line: &str) -> Result<String> {
-        self.lab
-            .node(node)
-            .ctl(&line.split(' ').collect::<Vec<_>>())
+        self.lab.node(node).try_run(line)
     }
 
     /// Compares stored objects with the output of `KIND inspect`. Archives contain only what their
@@ -271,7 +269,9 @@ fn locked_manager_continues(stored: &mut Stored) {
 
 #[test]
 fn stored_state_of_earlier_versions_opens() {
-    for archive in stored::archives() {
+    // The crates that own the files open all archives in their own tests.
+    let newest_first = stored::archives().into_iter().rev();
+    for archive in newest_first.take(short_or_long(1, usize::MAX)) {
         let Some(lab) = swarm_e2e::lab() else {
             return;
         };

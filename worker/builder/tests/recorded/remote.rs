@@ -152,7 +152,7 @@ async fn downloads_are_added_and_used_as_contexts() {
 async fn repositories_are_added_and_used_as_contexts() {
     let Some(node) = Node::new() else { return };
     if !test_machine::has_program("git") {
-        return test_machine::skip("needs git");
+        return test_machine::missing("needs git");
     }
     let (server, client) = (Server::start().await, CaseClient::default());
     let script = "git init -q -b main work; cd work; git config user.name a; git config user.email a@example.com

@@ -63,7 +63,7 @@ fn collect(dir: &Path, paths: &mut Vec<PathBuf>) {
 pub(crate) fn is_root(test: &str) -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {
-        eprintln!("skipped {test}: it needs root");
+        eprintln!("skipped: {test} needs root");
     }
     is_root
 }

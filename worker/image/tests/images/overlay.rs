@@ -40,7 +40,7 @@ impl Overlay {
         match mount() {
             Ok(fd) => Some(Self(fd)),
             Err(error @ (rustix::io::Errno::NODEV | rustix::io::Errno::PERM)) => {
-                eprintln!("skipped {test}: no overlayfs here: {error}");
+                eprintln!("skipped: {test} needs overlayfs: {error}");
                 None
             }
             Err(error) => panic!("could not mount {lower:?}: {error}"),

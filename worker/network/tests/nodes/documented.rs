@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use test_machine::{TIMEOUT, has_namespaces, has_program, skip};
+use test_machine::{TIMEOUT, has_namespaces, has_program, missing};
 use types::network::NetworkDriver;
 
 use crate::firewall::delivers;
@@ -59,7 +59,7 @@ fn chains(ruleset: &str) -> BTreeSet<Chain> {
 pub(crate) fn can_list() -> bool {
     let can = has_program("nft");
     if !can {
-        skip("needs the nft program (package nftables)");
+        missing("needs the nft program (package nftables)");
     }
     can
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use swarm_network::ChangeKind;
-use test_machine::{TIMEOUT, has_namespaces};
+use test_machine::{TIMEOUT, has_namespaces, short_or_long};
 
 use crate::lab::{Lab, Namespace};
 
@@ -118,8 +118,6 @@ fn damage(node: &Namespace, random: &mut Random) -> String {
 
 #[tokio::test]
 async fn random_damage_is_repaired() {
-    /// Number of damaged objects.
-    const ROUNDS: usize = 25;
     if !has_namespaces() {
         return;
     }
@@ -138,7 +136,7 @@ async fn random_damage_is_repaired() {
         "{healthy:#?}"
     );
     let mut random = Random(4);
-    for round in 0..ROUNDS {
+    for round in 0..short_or_long(8, 25) {
         let what = damage(&lab.nodes[0].namespace, &mut random);
         let start = Instant::now();
         loop {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use machines::{Machine, Machines, inner, is_outer, is_resolution};
 use test_machine::capture::Capture;
-use test_machine::{eventually, uninterrupted};
+use test_machine::{eventually, short_or_long, uninterrupted};
 use tunnel::PrivateKey;
 
 const MIB: usize = 1 << 20;
@@ -44,6 +44,7 @@ fn transfer(from: &Machine, to: &Machine, address: SocketAddr, len: usize) {
 
 #[test]
 fn streams_are_intact_for_all_address_families() {
+    let bytes = short_or_long(2, 16) * MIB;
     for underlay_v6 in [false, true] {
         let Some(mut machines) = Machines::new() else {
             return;
@@ -52,8 +53,8 @@ fn streams_are_intact_for_all_address_families() {
         for (n, v6) in [false, true].into_iter().enumerate() {
             let port = 7000 + u16::try_from(n).unwrap();
             let (a, b) = (&machines.a, &machines.b);
-            transfer(a, b, SocketAddr::new(inner(2, v6), port), 16 * MIB);
-            transfer(b, a, SocketAddr::new(inner(1, v6), port), 16 * MIB);
+            transfer(a, b, SocketAddr::new(inner(2, v6), port), bytes);
+            transfer(b, a, SocketAddr::new(inner(1, v6), port), bytes);
         }
         let counters = machines.a.tunnel().counters();
         assert!(counters.sealed.load(Ordering::Relaxed) > 1000);

@@ -215,7 +215,7 @@ fn run_with(
     data: &Path,
 ) -> Option<String> {
     if Command::new(runtime).arg("--version").output().is_err() {
-        skip(&format!("{runtime} not installed"));
+        test_machine::missing(&format!("needs the package {runtime}"));
         return None;
     }
     let bundle = host.dir.path().join(format!("{runtime}-{name}"));

@@ -4,9 +4,10 @@
 //! The model executes single steps in random order, so every command, failure and change of leader
 //! can come between any two steps.
 
+use test_machine::{number_from_env, short_or_long};
+
 use super::*;
 
-const SEEDS: u64 = 10_000;
 /// Number of events in a sequence.
 const EVENTS: usize = 80;
 const MACHINES: u64 = 5;
@@ -309,9 +310,8 @@ impl Model {
 
 #[test]
 fn random_sequences_end_with_the_declared_managers() {
-    let only = std::env::var("SEED").ok();
-    let only: Option<u64> = only.map(|seed| seed.parse().expect("SEED is a number"));
-    for seed in only.map_or(0..SEEDS, |seed| seed..seed + 1) {
+    let only: Option<u64> = number_from_env("SEED");
+    for seed in only.map_or(0..short_or_long(500, 10_000), |seed| seed..seed + 1) {
         let mut model = Model::new(seed);
         let run = std::panic::AssertUnwindSafe(|| {
             for _ in 0..EVENTS {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use anyhow::Result;
 use harness::image::ImageRecipe;
 use harness::{Lab, Probe, Programs, busybox, skip, wait_for};
 use swarm_e2e::load::Load;
@@ -14,10 +13,6 @@ use swarm_e2e::{calls, released};
 const MANAGERS: usize = 3;
 const WORKERS: usize = 1;
 const PORT: u16 = 8080;
-
-fn ctl(lab: &Lab, node: usize, line: &str) -> Result<String> {
-    lab.node(node).ctl(&line.split(' ').collect::<Vec<_>>())
-}
 
 /// Replaces the programs of a node and restarts its daemon.
 fn install(lab: &mut Lab, node: usize, programs: &Programs) {
@@ -28,7 +23,7 @@ fn install(lab: &mut Lab, node: usize, programs: &Programs) {
     wait_for("all nodes to be ready", || {
         // The daemon of this node may still have no connection to the leader.
         let other = (node + 1) % MANAGERS;
-        let list = ctl(lab, other, "node ls --format {{.Status}}")?;
+        let list = lab.node(other).try_run("node ls --format {{.Status}}")?;
         let is_ready = list.lines().eq(ready.iter().copied());
         Ok(if is_ready { Ok(()) } else { Err(list) })
     })
@@ -73,7 +68,9 @@ fn enter_containers(lab: &Lab, manager: usize) {
     let program = busybox::PROGRAM;
     for (node, container) in [(manager, "db.1"), (MANAGERS, "local")] {
         wait_for("a command in a container", || {
-            let output = ctl(lab, node, &format!("exec {container} {program} echo here"))?;
+            let output = lab
+                .node(node)
+                .try_run(&format!("exec {container} {program} echo here"))?;
             Ok(if output == "here\n" {
                 Ok(())
             } else {
@@ -108,10 +105,10 @@ fn deploy(lab: &Lab) {
         &format!("service create --name other --publish 8081:8080 {on_worker} web:1"),
         &format!("service create --name db {on_worker} {sleep}"),
     ] {
-        ctl(lab, 0, line).unwrap();
+        lab.node(0).run(line);
     }
     let run = format!("run -d --name local --restart always --network front {sleep}");
-    ctl(lab, MANAGERS, &run).unwrap();
+    lab.node(MANAGERS).run(&run);
 }
 
 #[test]
@@ -145,7 +142,7 @@ fn running_swarm_is_upgraded_and_downgraded() {
     // A part of the swarm is upgraded and goes back, while the others keep the release.
     for (node, programs) in [(0, &new), (1, &new), (1, &old), (0, &old)] {
         install(&mut lab, node, programs);
-        ctl(&lab, node, "service update -d --label-add a=b web").unwrap();
+        lab.node(node).run("service update -d --label-add a=b web");
     }
     for node in 0..MANAGERS {
         install(&mut lab, node, &new);
@@ -166,5 +163,5 @@ fn running_swarm_is_upgraded_and_downgraded() {
     assert!(outcome.lost.is_empty(), "{:#?}", outcome.lost);
     println!("{} requests were answered", outcome.responses);
     assert_eq!(containers(&lab), before, "a container was replaced");
-    ctl(&lab, 2, "service update --env-add A=B web").unwrap();
+    lab.node(2).run("service update --env-add A=B web");
 }

@@ -56,7 +56,7 @@ fn steps_reach_the_ssh_agent_of_the_client() {
         return;
     };
     if !harness::has_program("ssh-add") {
-        return harness::skip("SSH agents need OpenSSH");
+        return harness::missing("SSH agents need OpenSSH");
     }
     let step =
         "--mount=type=ssh,required --mount=target=/c /c/ld-* --library-path /c /c/ssh-add -l";

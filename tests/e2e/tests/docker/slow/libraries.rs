@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use harness::{HostOptions, Lab, run, skip};
+use harness::{HostOptions, Lab, missing, run};
 use swarm_e2e::clients::{self, Client};
 use swarm_e2e::docker::Docker;
 
@@ -60,7 +60,7 @@ fn bollard_decodes_services() {
         command
     };
     if let Err(error) = run(&mut cargo("fetch --locked")) {
-        return skip(&format!("cannot download bollard: {error:#}").replace('\n', " "));
+        return missing(&format!("cannot download bollard: {error:#}"));
     }
     let dir = clients::directory().unwrap().join("bollard");
     let mut install = cargo("install --locked --debug --force --path . --root");

@@ -18,7 +18,7 @@ pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
          ['0.0.0.0:8204:80', {{host_ip: '::', published: 8206, target: 80}}]}}}}"
     );
     std::fs::write(&file, project).unwrap();
-    ctl(node, &format!("compose -p app -f {} up -d", file.display()));
+    node.run(&format!("compose -p app -f {} up -d", file.display()));
     let (ipv4, ipv6) = (node.address(), node.address_v6());
     for (address, port) in [
         (ipv4, 8004),
@@ -56,12 +56,12 @@ pub(super) fn unspecified_address_publishes_one_family(lab: &Lab) {
 pub(super) fn names_have_only_the_families_of_their_network(lab: &Lab) {
     let node = lab.node(0);
     for (name, flag, families) in [("single", "", 1), ("dual", "--ipv6", 2)] {
-        ctl(node, &format!("network create --scope local {flag} {name}"));
+        node.run(&format!("network create --scope local {flag} {name}"));
         let options = format!("--name {name} --hostname own --network {name} -p 80");
         run(node, &options, SLEEP);
         let addresses = probe(lab, name).addresses_of(name).unwrap();
         assert_eq!(addresses.len(), families, "{name}: {addresses:?}");
-        let hosts = ctl(node, &format!("exec {name} {BUSYBOX} grep own /etc/hosts"));
+        let hosts = node.run(&format!("exec {name} {BUSYBOX} grep own /etc/hosts"));
         assert_eq!(hosts.lines().count(), families, "{name}: {hosts}");
     }
 }
@@ -69,11 +69,11 @@ pub(super) fn names_have_only_the_families_of_their_network(lab: &Lab) {
 pub(super) fn network_none_excludes_other_networks(node: &Node) {
     run(node, "--name alone --network none", SLEEP);
     let connect = "network connect bridge alone";
-    refused(node, connect, "disconnect it from network none first");
+    node.refuses(connect, "disconnect it from network none first");
     // A container that has left its last network can join another one.
     for network in ["none", "bridge"] {
-        ctl(node, &format!("network disconnect {network} alone"));
-        ctl(node, connect);
+        node.run(&format!("network disconnect {network} alone"));
+        node.run(connect);
     }
 }
 
@@ -81,14 +81,14 @@ pub(super) fn requested_sysctls_are_kept(node: &Node) {
     const NAME: &str = "net.ipv4.ip_unprivileged_port_start";
     let read = format!("{BUSYBOX} sysctl -n {NAME}");
     run(node, &format!("--name strict --sysctl {NAME}=1024"), SLEEP);
-    ctl(node, "network connect dual strict");
-    assert_eq!(ctl(node, &format!("exec strict {read}")).trim(), "1024");
+    node.run("network connect dual strict");
+    assert_eq!(node.run(&format!("exec strict {read}")).trim(), "1024");
     for (options, expected) in [
         (String::new(), "0"),
         ("--network container:strict".to_owned(), "1024"),
         (format!("--network container:strict --sysctl {NAME}=9"), "9"),
     ] {
-        let value = ctl(node, &format!("run --rm {options} busybox:1 {read}"));
+        let value = node.run(&format!("run --rm {options} busybox:1 {read}"));
         assert_eq!(value.trim(), expected, "{options}");
     }
 }

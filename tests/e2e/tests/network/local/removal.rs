@@ -7,7 +7,7 @@ use swarm_e2e::docker::http::request;
 use super::*;
 
 fn names(node: &Node) -> BTreeSet<String> {
-    let listed = ctl(node, "network ls --format {{.Name}}");
+    let listed = node.run("network ls --format {{.Name}}");
     listed.lines().map(str::to_owned).collect()
 }
 
@@ -28,42 +28,42 @@ fn api(node: &Node, call: &str, body: &str, status: u16) {
 }
 
 fn create(node: &Node, options: &str) -> String {
-    let id = ctl(node, &format!("network create {options}"));
+    let id = node.run(&format!("network create {options}"));
     id.trim().to_owned()
 }
 
 /// The node has had the network `early` since before it was in a swarm.
 pub(super) fn names_of_both_scopes_are_not_confused(node: &Node) {
     let service = "service create -d --name lost --network early busybox:1";
-    refused(node, service, "cannot use networks of a single node");
-    refused(node, "network create early", "already exists on this node");
+    node.refuses(service, "cannot use networks of a single node");
+    node.refuses("network create early", "already exists on this node");
     let local = "network create --scope local ingress";
-    refused(node, local, "already exists in the swarm");
+    node.refuses(local, "already exists in the swarm");
 
     // Stacks and other nodes do not know the networks of this one.
     create(node, "--scope local twin_default");
     let file = node.dir().join("twin.yaml");
     let stack = "services: {idle: {image: 'busybox:1', deploy: {replicas: 0}}}";
     std::fs::write(&file, stack).unwrap();
-    ctl(node, &format!("stack deploy -d -c {} twin", file.display()));
+    node.run(&format!("stack deploy -d -c {} twin", file.display()));
     for words in [
         "run --rm --network twin_default busybox:1 /bin/busybox true",
         "network rm twin_default",
     ] {
-        refused(node, words, "exists on this node and in the swarm");
+        node.refuses(words, "exists on this node and in the swarm");
     }
     let container = r#"{"Image": "busybox:1", "HostConfig": {"NetworkMode": "twin_default"}}"#;
     api(node, "POST /containers/create", container, 400);
     api(node, "DELETE /networks/twin_default", "", 400);
-    ctl(node, "stack rm twin");
+    node.run("stack rm twin");
     removes(node, &["early", "twin_default"], || {
-        ctl(node, "network rm early twin_default");
+        node.run("network rm early twin_default");
     });
 }
 
 pub(super) fn network_rm_keeps_other_and_used_networks(node: &Node) {
     let front_ends: [&dyn Fn(&str); 2] =
-        [&|id| drop(ctl(node, &format!("network rm {id}"))), &|id| {
+        [&|id| drop(node.run(&format!("network rm {id}"))), &|id| {
             api(node, &format!("DELETE /networks/{id}"), "", 204)
         }];
     for remove in front_ends {
@@ -78,7 +78,7 @@ pub(super) fn network_rm_keeps_other_and_used_networks(node: &Node) {
     run(node, "--name user --network of-container", SLEEP);
     create(node, "of-service");
     let service = "service create -d --name user --replicas 0 --network of-service busybox:1";
-    ctl(node, service);
+    node.run(service);
     removes(node, &[], || {
         for (name, reason, status) in [
             ("of-container", "in use", 403),
@@ -86,7 +86,7 @@ pub(super) fn network_rm_keeps_other_and_used_networks(node: &Node) {
             ("bridge", "cannot be removed", 403),
             ("of-", "not found", 404),
         ] {
-            refused(node, &format!("network rm {name}"), reason);
+            node.refuses(&format!("network rm {name}"), reason);
             api(node, &format!("DELETE /networks/{name}"), "", status);
         }
     });
@@ -106,7 +106,7 @@ pub(super) fn network_prune_keeps_used_and_unselected_networks(node: &Node) {
         }
     }
     removes(node, &["local-a", "swarm-a"], || {
-        ctl(node, "network prune --force --filter label=stage=a");
+        node.run("network prune --force --filter label=stage=a");
     });
     removes(node, &[], || prune(r#""until":["1h"]"#));
     removes(node, &[], || prune(r#""label!":["stage"]"#));
@@ -114,6 +114,6 @@ pub(super) fn network_prune_keeps_used_and_unselected_networks(node: &Node) {
     // As in Docker, the API keeps the networks of the swarm.
     removes(node, &["local-c"], || prune(""));
     removes(node, &["swarm-b", "swarm-c"], || {
-        ctl(node, "network prune --force");
+        node.run("network prune --force");
     });
 }

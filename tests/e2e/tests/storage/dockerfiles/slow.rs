@@ -13,8 +13,6 @@ use harness::{Lab, run, wait_for};
 use serde_json::json;
 use swarm_e2e::applications;
 
-use super::ctl;
-
 const PATH: &str = "PATH=/usr/local/bin:/usr/bin:/usr/sbin:/usr/lib/jvm/default-java/bin";
 
 /// Two nodes with the base images of a language.
@@ -44,7 +42,7 @@ impl Swarm {
             let name = format!("{language}-{kind}:1");
             write_image(&name, &json!({"Env": [PATH]}), layers, &archive).unwrap();
             for node in lab.nodes() {
-                ctl(node, &format!("image load {}", archive.display()));
+                node.run(&format!("image load {}", archive.display()));
             }
         }
         Some(Self { lab, language })
@@ -67,10 +65,9 @@ impl Swarm {
             context.display()
         );
         let epoch = "--build-arg SOURCE_DATE_EPOCH=1700000000";
-        ctl(
-            node,
-            &format!("build -t {language}-shop:1 {epoch} {options} {files}"),
-        );
+        node.run(&format!(
+            "build -t {language}-shop:1 {epoch} {options} {files}"
+        ));
         let metadata = std::fs::read(metadata).unwrap();
         let metadata: serde_json::Value = serde_json::from_slice(&metadata).unwrap();
         metadata["containerimage.digest"]
@@ -83,11 +80,11 @@ impl Swarm {
     fn answers(&self) {
         let (lab, language) = (&self.lab, self.language);
         let create = "service create --detach --name shop --mode global --network host";
-        ctl(lab.node(0), &format!("{create} {language}-shop:1"));
+        lab.node(0).run(&format!("{create} {language}-shop:1"));
         for node in lab.nodes() {
             let page = wait_for("an answer", || {
                 let page = lab.fetch(node.address(), WEB_PORT, "/");
-                Ok(page.map_err(|_| ctl(lab.node(0), "service ps --no-trunc shop")))
+                Ok(page.map_err(|_| lab.node(0).run("service ps --no-trunc shop")))
             });
             assert_eq!(page.unwrap().trim(), format!("hello from {language}"));
         }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 use harness::registry::{LabRegistry, Settings};
-use harness::{Lab, run, skip};
+use harness::{Lab, missing, run};
 
 use super::{create, ctl, fails, load, wait_tasks};
 
@@ -25,7 +25,7 @@ fn install(version: &str) -> Option<PathBuf> {
     if !program.exists()
         && let Err(error) = run(create.arg(&dir).arg(format!("cosign={version}")))
     {
-        skip(&format!(
+        missing(&format!(
             "cannot install cosign {version} with micromamba: {error:#}"
         ));
         return None;

@@ -11,7 +11,7 @@ use hickory_proto::rr::{RData, Record, RecordType, rdata::A};
 use std::net::UdpSocket;
 use std::process::Command;
 use std::sync::Arc;
-use test_machine::{TIMEOUT, has_namespaces, has_program, skip, uninterrupted};
+use test_machine::{TIMEOUT, has_namespaces, has_program, missing, uninterrupted};
 
 #[tokio::test]
 async fn names_are_resolved_in_the_sandbox() {
@@ -237,7 +237,7 @@ async fn dig_resolves_names() {
         return;
     }
     if !has_program("dig") {
-        skip("dig is not installed");
+        missing("dig is not installed");
         return;
     }
     let machine = Machine::new();

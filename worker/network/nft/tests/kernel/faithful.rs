@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use swarm_nft::mesh::NodeNat;
 use swarm_nft::{Backend, Balancer, Error, Frontend, Protocol, Service, Services};
-use test_machine::has_namespaces;
+use test_machine::{has_namespaces, short_or_long};
 
 use crate::lab::Namespace;
 
@@ -96,7 +96,7 @@ fn kernel_state_matches_after_random_changes() -> Result<()> {
     }
     let namespace = Namespace::new()?;
     let config = Config {
-        cases: 40,
+        cases: short_or_long(10, 40),
         failure_persistence: None,
         ..Config::default()
     };
@@ -176,7 +176,7 @@ fn node_rules_match_after_random_changes() -> Result<()> {
         (frontend, service.map(limit))
     });
     let config = Config {
-        cases: 30,
+        cases: short_or_long(8, 30),
         failure_persistence: None,
         ..Config::default()
     };

@@ -10,7 +10,7 @@ use swarm_nft::mesh::{NodeBridges, NodeNat, Outbound, ReplyHook, ReturnPath, Sub
 use swarm_nft::plaintext_guard::{EncryptedNetworks, PlaintextGuard, TunnelDevice};
 use swarm_nft::source_guard::{PortPolicy, Sender, SourceGuard};
 use swarm_nft::{Backend, Balancer, Frontend, Protocol, Service, Services};
-use test_machine::{has_namespaces, has_program, skip};
+use test_machine::{has_namespaces, has_program, missing};
 
 use crate::lab::Namespace;
 
@@ -58,7 +58,7 @@ fn nft_lists_the_rules_of_a_task() -> Result<()> {
         return Ok(());
     }
     if !has_program("nft") {
-        skip("needs the nft program (package nftables)");
+        missing("needs the nft program (package nftables)");
         return Ok(());
     }
     let namespace = Namespace::new()?;
@@ -128,7 +128,7 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
         return Ok(());
     }
     if !has_program("nft") {
-        skip("needs the nft program (package nftables)");
+        missing("needs the nft program (package nftables)");
         return Ok(());
     }
     let namespace = Namespace::new()?;

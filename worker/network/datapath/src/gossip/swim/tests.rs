@@ -4,6 +4,7 @@
 use super::*;
 use rand::RngExt;
 use std::collections::BinaryHeap;
+use test_machine::short_or_long;
 
 const SECOND_US: u64 = 1_000_000;
 
@@ -264,17 +265,17 @@ fn crash_is_detected_within_a_second() {
 
 #[test]
 fn packet_loss_causes_no_false_detection() {
-    for (size, minutes) in [(5, 30), (30, 2)] {
+    for (size, seconds) in short_or_long([(5, 180), (30, 20)], [(5, 1800), (30, 120)]) {
         let mut cluster = Cluster::new(size, 11);
         cluster.settle(3 * SECOND_US);
         cluster.loss = 0.1;
         let mut disagreements = 0;
-        for _ in 0..minutes * 60 {
+        for _ in 0..seconds {
             if cluster.run(SECOND_US, |cluster| !cluster.agrees()) {
                 disagreements += 1;
             }
         }
-        println!("{size} nodes: {disagreements} moments of disagreement in {minutes} minutes");
+        println!("{size} nodes: {disagreements} moments of disagreement in {seconds} s");
         assert_eq!(disagreements, 0, "{size} nodes");
     }
 }
@@ -317,7 +318,7 @@ fn partitions() -> Vec<[u8; 5]> {
 fn every_partition_heals() {
     let all = partitions();
     assert_eq!(all.len(), 52);
-    for (index, groups) in all.into_iter().enumerate() {
+    for (index, groups) in all.into_iter().enumerate().step_by(short_or_long(5, 1)) {
         for loss in [0.0, 0.1] {
             let mut cluster = Cluster::new(5, index as u64);
             cluster.settle(3 * SECOND_US);

@@ -1,0 +1,106 @@
+//! Real databases keep their data in volumes.
+
+use std::path::Path;
+
+use harness::{Lab, wait_for};
+use swarm_e2e::applications::{self, Packages};
+
+use super::{node_of, wait_for_volume};
+
+/// Records a visit in both databases, and returns the numbers of visits that they have.
+fn visit(lab: &Lab) -> (u64, u64) {
+    wait_for("a recorded visit", || {
+        let page = lab.fetch(lab.node(0).address(), 8080, "/visits")?;
+        let numbers = page.split_once("visits: ").and_then(|(_, rest)| {
+            let (recorded, counted) = rest.trim().split_once(' ')?;
+            Some((recorded.parse().ok()?, counted.parse().ok()?))
+        });
+        Ok(numbers.ok_or(page))
+    })
+    .unwrap()
+}
+
+fn create_services(lab: &Lab) {
+    let password = lab.dir().join("password");
+    std::fs::write(&password, "correct horse").unwrap();
+    lab.node(0).run(&format!(
+        "secret create database-password {}",
+        password.display()
+    ));
+    lab.node(0).run("network create back");
+    let create = "service create --detach --network back --restart-delay 0s";
+    let worker = "--constraint node.role==worker";
+    lab.node(0).run(&format!(
+        "{create} {worker} --name redis --read-only --volume cache:/data \
+             redis:1 /etc/redis.conf --appendonly yes --appendfsync always"
+    ));
+    lab.node(0).run(&format!(
+        "{create} {worker} --name postgres --mount source=db,target=/data \
+             --secret database-password \
+             --env POSTGRES_PASSWORD_FILE=/run/secrets/database-password postgres:1"
+    ));
+    lab.node(0).run(&format!(
+        "{create} --constraint node.role==manager --name visits --publish 8080:8000 \
+             --secret database-password visits:1"
+    ));
+}
+
+#[test]
+fn databases_return_to_their_data() {
+    let names = ["redis", "postgres", "visits"];
+    let tmpdir = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let packages = applications::download(tmpdir, |debian| Packages::download(debian, &names));
+    let Some(packages) = packages else {
+        return;
+    };
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    lab.form_swarm(1, 2).unwrap();
+    for (_, archive) in packages.write_images(lab.dir()).unwrap() {
+        lab.node(0)
+            .run(&format!("image load {}", archive.display()));
+    }
+    create_services(&lab);
+    let mut visits = visit(&lab);
+    let homes = ["postgres", "redis"].map(|service| node_of(&lab, service));
+    let mut check = |lab: &Lab, event: &str| {
+        let now = visit(lab);
+        assert!(
+            now.0 > visits.0 && now.1 > visits.1,
+            "{event}: {now:?} after {visits:?}"
+        );
+        visits = now;
+        let nodes = ["postgres", "redis"].map(|service| node_of(lab, service));
+        assert_eq!(nodes, homes, "{event}");
+    };
+
+    for (service, program) in [("postgres", "postgres"), ("redis", "redis-server")] {
+        let node = lab.node(node_of(&lab, service));
+        let first = node.pids_of(program).unwrap().into_iter().min().unwrap();
+        node.signal(first, 9).unwrap();
+        wait_for("the replacement", || {
+            let now = node.pids_of(program)?.into_iter().min();
+            Ok(if now.is_some_and(|pid| pid != first) {
+                Ok(())
+            } else {
+                Err(format!("{now:?}"))
+            })
+        })
+        .unwrap();
+        check(&lab, &format!("after kill -9 of {service}"));
+    }
+
+    lab.node(homes[0]).stop_daemon(9).unwrap();
+    lab.node(homes[0]).start_daemon().unwrap();
+    check(&lab, "after a restart of the daemon");
+    let refused = lab.node(homes[0]).ctl(&["volume", "rm", "db"]).unwrap_err();
+    let expected = "volume db is in use by task postgres.1";
+    assert!(refused.to_string().contains(expected), "{refused:#}");
+
+    lab.node_mut(homes[0]).power_off();
+    wait_for_volume(&lab, "postgres", homes[0]);
+    lab.node_mut(homes[0]).power_on().unwrap();
+    lab.node(homes[0]).start_daemon().unwrap();
+    check(&lab, "after a power loss");
+}

@@ -1,0 +1,94 @@
+//! Commands of `swarmctl` as a user types them, for tests.
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use anyhow::Result;
+
+use super::Node;
+
+/// The arguments in a line. None of them can contain a space.
+pub fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+/// The exit code and the output of a command.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Finished {
+    pub code: i32,
+    pub output: String,
+    pub errors: String,
+}
+
+impl Finished {
+    /// Runs a command with this input.
+    ///
+    /// # Panics
+    /// If it cannot be started, does not read its input, or is killed by a signal.
+    #[track_caller]
+    pub fn run(command: &mut Command, input: &str) -> Self {
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("the command starts");
+        let mut stdin = child.stdin.take().expect("the input is a pipe");
+        // The command may fill the pipe of its output before it reads more.
+        let (written, output) = std::thread::scope(|scope| {
+            let writer = scope.spawn(move || stdin.write_all(input.as_bytes()));
+            let output = child.wait_with_output().expect("the command is a child");
+            (writer.join().expect("the writer does not panic"), output)
+        });
+        let text = |bytes| String::from_utf8(bytes).expect("the output is text");
+        let (status, errors) = (output.status, text(output.stderr));
+        assert!(written.is_ok(), "{command:?}: {written:?}: {errors}");
+        let Some(code) = status.code() else {
+            panic!("{command:?}: {status}: {errors}");
+        };
+        Self {
+            code,
+            output: text(output.stdout),
+            errors,
+        }
+    }
+
+    /// The output, and then the errors.
+    pub fn text(&self) -> String {
+        format!("{}{}", self.output, self.errors)
+    }
+}
+
+impl Node {
+    /// Runs `swarmctl` with the [`words`] of a line, and returns its output.
+    ///
+    /// # Panics
+    /// If it fails.
+    #[track_caller]
+    pub fn run(&self, line: &str) -> String {
+        self.try_run(line).expect("the command succeeds")
+    }
+
+    /// Like [`Node::run`], for commands that may fail.
+    pub fn try_run(&self, line: &str) -> Result<String> {
+        self.ctl(&words(line))
+    }
+
+    /// Like [`Node::run`], with any exit code and with input.
+    #[track_caller]
+    pub fn finish(&self, line: &str, input: &str) -> Finished {
+        Finished::run(&mut self.ctl_command(&words(line)), input)
+    }
+
+    /// Runs a command that must fail with this text in its errors.
+    ///
+    /// # Panics
+    /// If it succeeds, or fails for another reason.
+    #[track_caller]
+    pub fn refuses(&self, line: &str, expected: &str) -> Finished {
+        let finished = self.finish(line, "");
+        let is_refused = finished.code != 0 && finished.errors.contains(expected);
+        assert!(is_refused, "{line}: expected {expected:?}: {finished:#?}");
+        finished
+    }
+}

@@ -89,7 +89,8 @@ pub(crate) fn benchmarks() -> Result<PathBuf> {
 pub(crate) fn checked_tests() -> Result<Vec<Executable>> {
     announce("and checking the programs and the tests", TESTS_SECONDS);
     let mut build = cargo_with_progress("build");
-    build.args(["--workspace", "--all-targets"]);
+    // `--all-targets` would compile each crate without tests a second time.
+    build.args(["--workspace", "--lib", "--bins", "--tests", "--examples"]);
     let (executables, warnings) = build_with_messages(build.env(WRAPPER_VAR, "clippy-driver"))?;
     if warnings > 0 {
         bail!("the code has {warnings} warnings: `cargo xtask fix` can repair many of them");

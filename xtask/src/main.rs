@@ -28,15 +28,16 @@ Usage: cargo xtask COMMAND
   demo            Run a five-node swarm on this machine and remove it
                     --image FILE   Run this image archive instead of the example service
                     --keep         Leave the swarm running and print how to use it
-  test            Run all checks and all tests, as CI does
+  test            Run the checks and a test of every feature, as CI does
+                    --all          Add the virtual machines, the tests named slow:: and more
+                                   repetitions
                     NAME...        Only run the tests whose names contain NAME
-                    slow::         Run the tests that download toolchains and clients
                     -p PACKAGE     Only run the tests of this package
   vm              Run the tests of real kernels and hosts on three virtual machines, for Debian 12,
                   11 and 13
                     NAME...        Only run the tests whose names contain NAME
                     --release=R    Only on this release: bookworm, bullseye or trixie
-                    --ci           Only run the tests that CI runs
+                    --basic        Only run the tests that `test --all` runs
                     --keep         Leave the machines running and print how to use them
   check           Run rustfmt, clippy, the project's own rules and cargo-deny; change nothing
   rules           The same without clippy, in seconds

@@ -61,7 +61,6 @@ pub(crate) const VM: &[Tool] = &[IP, BUSYBOX, MMDEBSTRAP, OBJCOPY, DPKG];
 pub(crate) const TEST: &[Tool] = &[
     IP,
     BUSYBOX,
-    MMDEBSTRAP,
     Tool {
         program: "nft",
         package: "nftables",
@@ -99,6 +98,32 @@ pub(crate) const TEST: &[Tool] = &[
         purpose: "checks shell scripts",
     },
     Tool {
+        program: "sshd",
+        package: "openssh-server",
+        purpose: "connects swarmctl to another machine",
+    },
+    Tool {
+        program: "curl",
+        package: "curl",
+        purpose: "requests pages and metrics",
+    },
+    Tool {
+        program: "script",
+        package: "bsdutils",
+        purpose: "runs commands in a terminal",
+    },
+    Tool {
+        program: "mkfs.ext4",
+        package: "e2fsprogs",
+        purpose: "creates disks that tests fill",
+    },
+];
+
+/// The additional tools of `cargo xtask test --all`.
+pub(crate) const SLOW_TEST: &[Tool] = &[
+    MMDEBSTRAP,
+    OBJCOPY,
+    Tool {
         program: "vagrant",
         package: "vagrant-libvirt",
         purpose: "validates the Vagrantfile",
@@ -107,11 +132,6 @@ pub(crate) const TEST: &[Tool] = &[
         program: "cloud-init",
         package: "cloud-init",
         purpose: "validates user data",
-    },
-    Tool {
-        program: "sshd",
-        package: "openssh-server",
-        purpose: "connects swarmctl to another machine",
     },
 ];
 
@@ -170,13 +190,10 @@ pub(crate) fn install(tools: &[Tool]) {
     }
 }
 
-/// The first reason why this machine cannot use the tools.
-pub(crate) fn obstacle(tools: &[Tool]) -> Option<String> {
-    if !is_root() {
-        return Some("needs root".to_owned());
-    }
+/// The package of the first tool that is not installed.
+pub(crate) fn first_missing(tools: &[Tool]) -> Option<&'static str> {
     let missing = tools.iter().find(|tool| !present(tool.program))?;
-    Some(format!("needs the package {}", missing.package))
+    Some(missing.package)
 }
 
 /// Fails unless the user is root, because only root can create network namespaces.
@@ -208,7 +225,7 @@ fn has_mount(mounts: &str, dir: &str) -> bool {
     dirs.any(|it| it == dir)
 }
 
-fn is_root() -> bool {
+pub(crate) fn is_root() -> bool {
     // The owner of this directory is the effective user.
     std::fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0)
 }

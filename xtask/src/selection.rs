@@ -37,7 +37,7 @@ impl<'a> Selection<'a> {
             match *word {
                 "-p" | "--package" => packages.push(*rest.next().context("-p needs a package")?),
                 option if option.starts_with('-') => {
-                    bail!("unknown option {option:?}: the only valid option is -p PACKAGE")
+                    bail!("unknown option {option:?}: valid are --all and -p PACKAGE")
                 }
                 name => names.push(name),
             }

@@ -17,7 +17,7 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     packages::install(packages::VM);
     let tests = Tests::pack(&build::vm_tests()?)?;
     let is_single =
-        |option: &&str| ["--keep", "--ci"].contains(option) || option.starts_with("--release=");
+        |option: &&str| ["--keep", "--basic"].contains(option) || option.starts_with("--release=");
     if options.iter().any(is_single) {
         return build::run(tests.command().args(options));
     }

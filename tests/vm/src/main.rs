@@ -26,8 +26,8 @@ use cluster::Cluster;
 
 struct Test {
     name: &'static str,
-    /// Whether CI runs it, which has five minutes for all of them.
-    in_ci: bool,
+    /// Whether `cargo xtask test --all` runs it, which has five minutes for all of them.
+    is_basic: bool,
     run: fn(&mut Cluster) -> Result<()>,
 }
 
@@ -35,17 +35,17 @@ struct Test {
 const WITHOUT_SWARM: &[Test] = &[
     Test {
         name: "runtime_isolates_and_limits_containers",
-        in_ci: true,
+        is_basic: true,
         run: runtime::runtime_isolates_and_limits_containers,
     },
     Test {
         name: "runtime_passes_other_tests",
-        in_ci: false,
+        is_basic: false,
         run: runtime::runtime_passes_other_tests,
     },
     Test {
         name: "developer_works_for_a_day_without_a_swarm",
-        in_ci: false,
+        is_basic: false,
         run: containers::developer_works_for_a_day_without_a_swarm,
     },
 ];
@@ -54,61 +54,61 @@ const WITHOUT_SWARM: &[Test] = &[
 const ON_ONE_NODE: &[Test] = &[
     Test {
         name: "limits_are_enforced",
-        in_ci: true,
+        is_basic: true,
         run: containers::limits_are_enforced,
     },
     Test {
         name: "service_unit_does_not_restrict_containers",
-        in_ci: true,
+        is_basic: true,
         run: service::service_unit_does_not_restrict_containers,
     },
     Test {
         name: "daemon_starts_when_its_problem_is_solved",
-        in_ci: false,
+        is_basic: false,
         run: service::daemon_starts_when_its_problem_is_solved,
     },
     Test {
         name: "local_containers_survive_a_reboot",
-        in_ci: false,
+        is_basic: false,
         run: containers::local_containers_survive_a_reboot,
     },
     Test {
         name: "install_script_reads_drop_ins",
-        in_ci: false,
+        is_basic: false,
         run: service::install_script_reads_drop_ins,
     },
 ];
 
-/// Tests on three managers. Two processors cannot emulate them reliably in the time that CI has.
+/// Tests on three managers. Two processors cannot emulate them reliably in a few minutes.
 const ON_THREE_NODES: &[Test] = &[
     Test {
         name: "published_port_is_reachable_from_outside",
-        in_ci: false,
+        is_basic: false,
         run: containers::published_port_is_reachable_from_outside,
     },
     Test {
         name: "containers_survive_package_upgrade",
-        in_ci: false,
+        is_basic: false,
         run: containers::containers_survive_package_upgrade,
     },
     Test {
         name: "encrypted_network_uses_wireguard_of_the_kernel",
-        in_ci: false,
+        is_basic: false,
         run: encryption::encrypted_network_uses_wireguard_of_the_kernel,
     },
     Test {
         name: "disconnected_node_returns",
-        in_ci: false,
+        is_basic: false,
         run: failures::disconnected_node_returns,
     },
     Test {
         name: "leader_loses_power",
-        in_ci: false,
+        is_basic: false,
         run: failures::leader_loses_power,
     },
     Test {
         name: "each_node_reboots",
-        in_ci: false,
+        is_basic: false,
         run: failures::each_node_reboots,
     },
 ];
@@ -126,7 +126,7 @@ struct Options {
     /// Only create the disk of the machines.
     create_disk: bool,
     keep: bool,
-    ci: bool,
+    basic: bool,
     names: Vec<String>,
 }
 
@@ -143,7 +143,7 @@ impl Options {
             release: RELEASES[0],
             create_disk: false,
             keep: false,
-            ci: false,
+            basic: false,
             names: vec![],
         };
         for word in words {
@@ -158,14 +158,14 @@ impl Options {
             match word.as_str() {
                 "--create-disk" => options.create_disk = true,
                 "--keep" => options.keep = true,
-                "--ci" => options.ci = true,
+                "--basic" => options.basic = true,
                 name if all_tests().any(|test| test.name.contains(name)) => {
                     options.names.push(word);
                 }
                 _ => {
                     let names: Vec<&str> = all_tests().map(|test| test.name).collect();
                     bail!(
-                        "unknown test {word:?}: valid are --keep, --ci, --release=NAME and {}",
+                        "unknown test {word:?}: valid are --keep, --basic, --release=NAME and {}",
                         names.join(", ")
                     );
                 }
@@ -179,7 +179,7 @@ impl Options {
             .names
             .iter()
             .any(|name| test.name.contains(name.as_str()));
-        is_named || self.names.is_empty() && !self.keep && (test.in_ci || !self.ci)
+        is_named || self.names.is_empty() && !self.keep && (test.is_basic || !self.basic)
     }
 }
 
@@ -192,7 +192,7 @@ fn main() -> Result<()> {
     let base = match Base::create(dir, options.release) {
         Ok(base) => base,
         Err(error) => {
-            println!("skipped: cannot download Debian packages: {error:#} (virtual machines)");
+            println!("missing: cannot download Debian packages: {error:#} (virtual machines)");
             // A skipped test counts as passed.
             let results = Results {
                 passed: 1,

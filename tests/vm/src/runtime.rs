@@ -56,7 +56,9 @@ fn run(cluster: &Cluster, selection: &str) -> Result<()> {
         for run in runs {
             match run.join().expect("a machine does not panic") {
                 // The machines have all that the tests need.
-                Ok(output) if output.contains("skipped: ") => failures += &output,
+                Ok(output) if output.contains("skipped: ") || output.contains("missing: ") => {
+                    failures += &output
+                }
                 Ok(_) => {}
                 Err(error) => failures += &format!("{error:#}\n"),
             }

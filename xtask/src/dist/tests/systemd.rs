@@ -1,74 +1,8 @@
-//! Tests of the systemd units, the AppArmor profile and the daemon's options, with the programs that
-//! read them in several releases of Debian.
+//! The install script reads the options of the daemon as systemd does.
 
 use std::os::unix::fs::symlink;
 
 use super::*;
-
-/// The releases without virtual machines in CI, with systemd 247 and 257, and AppArmor 2.13 and 4.1.
-const RELEASES: [&str; 2] = ["bullseye", "trixie"];
-
-#[test]
-fn units_and_profile_are_valid_on_other_distributions() {
-    if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
-        println!("skipped: needs root");
-        return;
-    }
-    if !has("mmdebstrap") {
-        return;
-    }
-    std::thread::scope(|scope| {
-        let runs = RELEASES.map(|release| scope.spawn(move || check_release(release)));
-        for (release, run) in RELEASES.into_iter().zip(runs) {
-            match run.join().expect("a thread does not panic") {
-                Ok(problems) => assert!(problems.is_empty(), "{release}: {problems:#?}"),
-                Err(error) => println!("skipped: cannot create {release}: {error:#}"),
-            }
-        }
-    });
-}
-
-/// Returns the messages of a release's programs about our files.
-fn check_release(release: &str) -> Result<Vec<String>> {
-    let directory = Directory::new(release);
-    let root = directory.0.join("root");
-    let mut create = Command::new("mmdebstrap");
-    create.args([
-        "--quiet",
-        "--variant=extract",
-        "--include=base-files,systemd,apparmor",
-    ]);
-    output(create.arg(release).arg(&root))?;
-
-    let files = ["swarmd.service", "swarmd-containers.service"];
-    for file in files {
-        let unit = Path::new("deploy/systemd").join(file);
-        tree::copy(unit, &root.join("run/systemd/system").join(file), 0o644)?;
-    }
-    tree::copy(
-        "deploy/apparmor/swarmd-container",
-        &root.join("profile"),
-        0o644,
-    )?;
-    // Without loading or caching the profile.
-    let script = format!(
-        "mount --rbind /proc proc; mount --rbind /sys sys
-         chroot . systemd-analyze verify --man=no {}
-         chroot . apparmor_parser -Q -K /profile || echo swarmd-container is invalid",
-        files.join(" ")
-    );
-    let mut check = Command::new("unshare");
-    check.args(["--mount", "sh", "-c", &format!("({script}) 2>&1")]);
-    let messages = output(check.current_dir(&root)).unwrap();
-    // Proves that the check works: the program is not installed here.
-    assert!(messages.contains("swarmd is not executable"), "{messages}");
-    let is_ours = |line: &&str| line.contains("swarmd") && !line.contains("is not executable");
-    Ok(messages
-        .lines()
-        .filter(is_ours)
-        .map(str::to_owned)
-        .collect())
-}
 
 /// Contents of `/etc/default/swarmd` with equal options for systemd, as people write and save them.
 const OPTIONS: [&str; 11] = [

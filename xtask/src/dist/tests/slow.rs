@@ -1,0 +1,277 @@
+//! Tests of the packages and of the files in `deploy` that create Debian systems or need large tools.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::process::Stdio;
+
+use super::*;
+
+/// Packages of the system in which swarm is installed.
+const SYSTEM_PACKAGES: &str = "openrc,iproute2,kmod,procps";
+
+/// The releases that `test --all` does not boot: systemd 247 and 257, and AppArmor 2.13 and 4.1.
+const RELEASES: [&str; 2] = ["bullseye", "trixie"];
+
+#[test]
+fn installation_upgrade_and_removal() {
+    if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
+        println!("skipped: needs root");
+        return;
+    }
+    if !has("mmdebstrap") {
+        return;
+    }
+    // target/<triple>/<profile>/deps/<test>
+    let exe = std::env::current_exe().unwrap();
+    let beside = exe.ancestors().nth(2).unwrap().to_owned();
+    let programs = std::env::var_os(BIN_DIR_VAR).map_or(beside, PathBuf::from);
+    if let Some(missing) = PROGRAMS
+        .iter()
+        .chain(&["web"])
+        .find(|name| !programs.join(name).exists())
+    {
+        println!("missing: {missing} is not built; run `cargo xtask test`");
+        return;
+    }
+    let system = exe.ancestors().nth(4).unwrap().join("debian-openrc.tar");
+    if let Err(error) = create_system(&system) {
+        println!("missing: cannot create a Debian system: {error:#}");
+        return;
+    }
+
+    let directory = Directory::new("install");
+    let (root, files) = (directory.0.join("root"), directory.0.join("files"));
+    std::fs::create_dir(&root).unwrap();
+    build::run(
+        Command::new("tar")
+            .arg("-xf")
+            .arg(system)
+            .arg("-C")
+            .arg(&root),
+    )
+    .unwrap();
+    pack(&programs, &files, &release()).unwrap();
+    std::fs::copy(programs.join("web"), files.join("web")).unwrap();
+    let sources = build::root().join("xtask/src/dist");
+    let script = files.join("install_test.sh");
+    std::fs::copy(sources.join("install_test.sh"), &script).unwrap();
+    let mut machine = Command::new("unshare");
+    machine
+        .args([
+            "--mount",
+            "--pid",
+            "--fork",
+            "--kill-child",
+            "--net",
+            "--uts",
+            "--ipc",
+            "sh",
+        ])
+        .arg(sources.join("machine.sh"))
+        .args([root, script]);
+    let output = machine.output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{log}");
+}
+
+/// Creates a minimal Debian system with OpenRC, which later runs use again.
+fn create_system(archive: &Path) -> Result<()> {
+    if archive.exists() {
+        return Ok(());
+    }
+    let incomplete = archive.with_extension("new.tar");
+    let mut create = Command::new("mmdebstrap");
+    create
+        .args([
+            "--quiet",
+            "--variant=essential",
+            // Otherwise, dpkg waits for the disk after each file.
+            "--dpkgopt=force-unsafe-io",
+            "--include",
+            SYSTEM_PACKAGES,
+            "bookworm",
+        ])
+        .arg(&incomplete);
+    output(&mut create)?;
+    Ok(std::fs::rename(&incomplete, archive)?)
+}
+
+#[test]
+fn units_and_profile_are_valid_on_other_distributions() {
+    if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
+        println!("skipped: needs root");
+        return;
+    }
+    if !has("mmdebstrap") {
+        return;
+    }
+    std::thread::scope(|scope| {
+        let runs = RELEASES.map(|release| scope.spawn(move || check_release(release)));
+        for (release, run) in RELEASES.into_iter().zip(runs) {
+            match run.join().expect("a thread does not panic") {
+                Ok(problems) => assert!(problems.is_empty(), "{release}: {problems:#?}"),
+                Err(error) => println!("missing: cannot create {release}: {error:#}"),
+            }
+        }
+    });
+}
+
+/// Returns the messages of a release's programs about our files.
+fn check_release(release: &str) -> Result<Vec<String>> {
+    let directory = Directory::new(release);
+    let root = directory.0.join("root");
+    let mut create = Command::new("mmdebstrap");
+    create.args([
+        "--quiet",
+        "--variant=extract",
+        "--include=base-files,systemd,apparmor",
+    ]);
+    output(create.arg(release).arg(&root))?;
+
+    let files = ["swarmd.service", "swarmd-containers.service"];
+    for file in files {
+        let unit = Path::new("deploy/systemd").join(file);
+        tree::copy(unit, &root.join("run/systemd/system").join(file), 0o644)?;
+    }
+    tree::copy(
+        "deploy/apparmor/swarmd-container",
+        &root.join("profile"),
+        0o644,
+    )?;
+    // Without loading or caching the profile.
+    let script = format!(
+        "mount --rbind /proc proc; mount --rbind /sys sys
+         chroot . systemd-analyze verify --man=no {}
+         chroot . apparmor_parser -Q -K /profile || echo swarmd-container is invalid",
+        files.join(" ")
+    );
+    let mut check = Command::new("unshare");
+    check.args(["--mount", "sh", "-c", &format!("({script}) 2>&1")]);
+    let messages = output(check.current_dir(&root)).unwrap();
+    // Proves that the check works: the program is not installed here.
+    assert!(messages.contains("swarmd is not executable"), "{messages}");
+    let is_ours = |line: &&str| line.contains("swarmd") && !line.contains("is not executable");
+    Ok(messages
+        .lines()
+        .filter(is_ours)
+        .map(str::to_owned)
+        .collect())
+}
+
+#[test]
+fn vagrantfile_is_valid() {
+    if !has("vagrant") {
+        return;
+    }
+    let directory = Directory::new("vagrant");
+    let archive = directory.0.join("swarmd.tar.gz");
+    for file in [&archive, &directory.0.join("swarmd.tar.gz.sha256")] {
+        std::fs::write(file, "").unwrap();
+    }
+    let vagrant = |arguments: &[&str]| {
+        let mut vagrant = Command::new("vagrant");
+        vagrant
+            .args(arguments)
+            .current_dir(build::root().join("deploy/vagrant"))
+            .env("VAGRANT_HOME", directory.0.join("home"))
+            .env("VAGRANT_DOTFILE_PATH", directory.0.join("state"))
+            .env("SWARM_ARCHIVE", &archive)
+            .env("SWARM_MANAGERS", "3");
+        output(&mut vagrant).unwrap()
+    };
+    // The plugin also validates the settings of its virtual machines.
+    let has_plugin = vagrant(&["plugin", "list"]).contains("vagrant-libvirt");
+    vagrant(if has_plugin {
+        &["validate"]
+    } else {
+        &["validate", "-p"]
+    });
+}
+
+#[test]
+fn vagrant_machines_join_once() {
+    if !has("ruby") {
+        return;
+    }
+    let mut ruby = Command::new("ruby");
+    ruby.arg("xtask/src/dist/vagrant_test.rb")
+        .arg("./deploy/vagrant/Vagrantfile")
+        .current_dir(build::root())
+        .env("SWARM_ARCHIVE", "/swarmd.tar.gz");
+    output(&mut ruby).unwrap();
+}
+
+#[test]
+fn lima_template_uses_documented_fields() {
+    if !has("ruby") {
+        return;
+    }
+    let template = build::root().join("deploy/lima/swarm.yaml");
+    let convert = "puts YAML.load_file(ARGV[0]).to_json";
+    let mut ruby = Command::new("ruby");
+    let json = output(ruby.args(["-ryaml", "-rjson", "-e", convert]).arg(template)).unwrap();
+    let template: serde_json::Value = serde_json::from_str(&json).unwrap();
+    // Lima rejects unknown fields.
+    for (path, fields) in [
+        (
+            "",
+            "minimumLimaVersion images cpus memory disk mounts networks containerd portForwards",
+        ),
+        ("/images/0", "location arch digest kernel initrd"),
+        (
+            "/networks/0",
+            "lima socket vzNAT macAddress interface metric",
+        ),
+        ("/containerd", "system user"),
+        (
+            "/portForwards/0",
+            "guestPort guestPortRange guestIP guestIPMustBeZero hostPort hostIP proto ignore static",
+        ),
+    ] {
+        let object = template
+            .pointer(path)
+            .and_then(|value| value.as_object())
+            .unwrap();
+        for field in object.keys() {
+            assert!(
+                fields.split(' ').any(|known| known == field),
+                "{path}/{field}"
+            );
+        }
+    }
+}
+
+#[test]
+fn cloud_init_accepts_user_data() {
+    if !has("cloud-init") {
+        return;
+    }
+    let directory = Directory::new("cloud-init");
+    let (token, data) = (directory.0.join("token"), directory.0.join("user-data"));
+    std::fs::write(&token, "SWMTKN-1-secret").unwrap();
+    let mut create = Command::new("deploy/cloud-init/user-data.sh");
+    create
+        .current_dir(build::root())
+        .env("SWARM_ARCHIVE", "https://example.org/swarmd.tar.gz")
+        .env("SWARM_JOIN", "10.0.0.1")
+        .env("SWARM_TOKEN_FILE", token)
+        .stdout(Stdio::from(std::fs::File::create(&data).unwrap()));
+    build::run(&mut create).unwrap();
+    output(Command::new("cloud-init").args(["schema", "-c"]).arg(&data)).unwrap();
+
+    // Amazon EC2 accepts 16 KiB, of which some remain for the user's own settings.
+    let data = std::fs::read_to_string(data).unwrap();
+    assert!(data.len() < (12 << 10), "{} bytes", data.len());
+
+    // The last command reports a failed installation, and removes the token.
+    let files = directory.0.join("files");
+    std::fs::create_dir(&files).unwrap();
+    std::fs::write(files.join("environment"), "").unwrap();
+    std::fs::write(files.join("install.sh"), "#!/bin/sh\nexit 3\n").unwrap();
+    let run = data.lines().last().unwrap();
+    let script = run.split('"').nth(1).unwrap();
+    let script = script.replace("/var/lib/swarm-install", files.to_str().unwrap());
+    let status = Command::new("sh").args(["-c", &script]).status().unwrap();
+    assert_eq!(status.code(), Some(3), "{script}");
+    assert!(!files.exists(), "{script}");
+}

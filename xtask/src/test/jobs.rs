@@ -1,0 +1,337 @@
+//! Divides the tests into jobs, orders them, and runs several at the same time.
+
+use std::fs::File;
+use std::path::PathBuf;
+use std::process::{Command, ExitStatus};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+
+use super::results::{self, Results};
+use crate::build::{BIN_DIR_VAR, Executable};
+
+/// The size of the run, for `short_or_long` in `tests/machine`.
+const SIZE_VAR: &str = "SWARM_TEST_SIZE";
+
+/// The package whose tests run whole swarms. Each of them is a job.
+const SWARMS: &str = "swarm-e2e";
+
+/// Part of the name of tests that download much or take minutes. Each of them is a job.
+const SLOW: &str = "slow::";
+
+/// The packages and tests that take the longest. They start first, so that none of them runs alone
+/// at the end.
+const LONGEST: &[&str] = &[
+    "membership::five_daemons_survive_random_membership_commands",
+    "swarm-shim",
+    "partition::cluster_converges_after_every_partition",
+    "swarm-tests",
+    "examples::stacks_are_deployed_updated_rolled_back_and_removed",
+    "swarm-raft",
+];
+
+/// Time limits of a job. The longest ones take less than half of them on 2 slow and busy cores.
+const SHORT_TIME_MAX: Duration = Duration::from_mins(15);
+pub(super) const LONG_TIME_MAX: Duration = Duration::from_mins(45);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Size {
+    Short,
+    Long,
+}
+
+/// The built tests.
+pub(super) struct Tests {
+    pub(super) programs: Vec<Executable>,
+    /// Directory of `swarmd` and the other programs, unless no test runs them.
+    pub(super) swarm: Option<PathBuf>,
+}
+
+/// One test, or the selected tests of a program that are not slow.
+struct Job<'a> {
+    program: &'a Executable,
+    test: Option<String>,
+}
+
+impl Job<'_> {
+    fn is_slow(&self) -> bool {
+        self.test.as_ref().is_some_and(|test| test.contains(SLOW))
+    }
+
+    /// Jobs with a lower rank start earlier. Most programs are finished in a second, so they fill
+    /// the gaps at the end.
+    fn rank(&self) -> (usize, bool, bool) {
+        let name = self.test.as_deref().unwrap_or(&self.program.package);
+        let position = LONGEST.iter().position(|long| *long == name);
+        let position = position.unwrap_or(LONGEST.len());
+        (position, !self.is_slow(), self.test.is_none())
+    }
+}
+
+/// The jobs of a run, in the order of their start.
+pub(super) struct Plan<'a> {
+    tests: &'a Tests,
+    names: &'a [&'a str],
+    size: Size,
+    jobs: Vec<Job<'a>>,
+    /// Number of slow tests that match, but do not run.
+    pub(super) omitted: usize,
+}
+
+/// Plans the tests whose names contain one of `names`.
+pub(super) fn plan<'a>(tests: &'a Tests, names: &'a [&'a str], size: Size) -> Result<Plan<'a>> {
+    let mut jobs = Vec::new();
+    for program in tests.programs.iter().filter(|built| built.is_test) {
+        jobs.extend(divide(program, list(program, names)?));
+    }
+    ensure!(!jobs.is_empty(), "no test matches {}", names.join(" "));
+    let omitted = select(&mut jobs, size);
+    Ok(Plan {
+        tests,
+        names,
+        size,
+        jobs,
+        omitted,
+    })
+}
+
+/// The tests of a program whose names contain one of `names`.
+fn list(program: &Executable, names: &[&str]) -> Result<Vec<String>> {
+    let path = program.path.display();
+    let output = Command::new(&program.path)
+        .arg("--list")
+        .args(names)
+        .output()
+        .with_context(|| path.to_string())?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{path} --list: {errors}");
+    Ok(String::from_utf8(output.stdout)?
+        .lines()
+        .filter_map(|line| line.strip_suffix(": test"))
+        .map(str::to_owned)
+        .collect())
+}
+
+fn divide(program: &Executable, tests: Vec<String>) -> Vec<Job<'_>> {
+    let (single, together): (Vec<_>, Vec<_>) = tests
+        .into_iter()
+        .partition(|test| program.package == SWARMS || test.contains(SLOW));
+    single
+        .into_iter()
+        .map(Some)
+        .chain((!together.is_empty()).then_some(None))
+        .map(|test| Job { program, test })
+        .collect()
+}
+
+/// Orders the jobs. Removes the slow ones from a short run, unless the user has named only those,
+/// and returns their number.
+fn select(jobs: &mut Vec<Job<'_>>, size: Size) -> usize {
+    let count = jobs.len();
+    if size == Size::Short && !jobs.iter().all(Job::is_slow) {
+        jobs.retain(|job| !job.is_slow());
+    }
+    jobs.sort_by_key(Job::rank);
+    count - jobs.len()
+}
+
+/// Jobs that run at the same time. Some always wait for timers, but many more than cores would make
+/// daemons miss their heartbeats.
+fn parallel_jobs() -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (cores + 2).min(8)
+}
+
+impl Plan<'_> {
+    pub(super) fn has_slow_tests(&self) -> bool {
+        self.jobs.iter().any(Job::is_slow)
+    }
+
+    pub(super) fn run(&self) -> Result<Results> {
+        let queue = Mutex::new(self.jobs.iter());
+        let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let run_queue = || -> Result<Results> {
+            let mut total = Results::default();
+            while let Some(job) = next() {
+                total.add(self.run_job(job)?);
+            }
+            Ok(total)
+        };
+        std::thread::scope(|scope| {
+            let runners: Vec<_> = (0..parallel_jobs())
+                .map(|_| scope.spawn(run_queue))
+                .collect();
+            let mut total = Results::default();
+            for runner in runners {
+                total.add(runner.join().expect("a runner does not panic")?);
+            }
+            Ok(total)
+        })
+    }
+
+    fn run_job(&self, job: &Job<'_>) -> Result<Results> {
+        let program = job.program;
+        let file_name = program.path.file_name().context("a program has a name")?;
+        let mut output = file_name.to_string_lossy().into_owned();
+        let mut name = format!("cargo test -p {} {}", program.package, program.selector);
+        if let Some(test) = &job.test {
+            output = format!("{output}-{}", test.replace("::", "-"));
+            name = format!("{name} {test}");
+        }
+        let limit = if self.size == Size::Long || job.is_slow() {
+            LONG_TIME_MAX
+        } else {
+            SHORT_TIME_MAX
+        };
+        run_command(&name, &mut self.command(job), &output, limit)
+    }
+
+    fn command(&self, job: &Job<'_>) -> Command {
+        let mut command = Command::new(&job.program.path);
+        command.current_dir(&job.program.directory);
+        command.arg("--show-output");
+        match &job.test {
+            Some(test) => command.args(["--exact", test]),
+            None => command.args(["--skip", SLOW]).args(self.names),
+        };
+        match self.size {
+            Size::Short => command.env(SIZE_VAR, "short"),
+            Size::Long => command.env(SIZE_VAR, "long"),
+        };
+        if let Some(directory) = &self.tests.swarm {
+            command.env(BIN_DIR_VAR, directory);
+        }
+        command
+    }
+}
+
+/// Runs the program of a test command that a user would type. Its output stays in a file next to
+/// xtask.
+pub(super) fn run_command(
+    name: &str,
+    command: &mut Command,
+    output: &str,
+    limit: Duration,
+) -> Result<Results> {
+    let start = Instant::now();
+    let directory = std::env::current_exe()?.with_file_name("test-output");
+    std::fs::create_dir_all(&directory)?;
+    let path = directory.join(format!("{output}.txt"));
+    let file = File::create(&path).with_context(|| path.display().to_string())?;
+    command.stdout(file.try_clone()?).stderr(file);
+    let status =
+        run_limited(command, limit).with_context(|| format!("failed to run {command:?}"))?;
+    let seconds = start.elapsed().as_secs_f64();
+    let output = std::fs::read(&path)?;
+    let output = String::from_utf8_lossy(&output);
+    let mut results = Results::read(&output);
+    if !status.success() {
+        println!("{}", results::failure(&output));
+        if results.failed.is_empty() {
+            let reason = format!("({status} after {seconds:.0} s)");
+            results.failed.push(reason);
+        }
+    }
+    println!("{seconds:6.1} s  {name}: {}", results.summary());
+    for test in &mut results.failed {
+        *test = if name.ends_with(test.as_str()) {
+            name.to_owned()
+        } else {
+            format!("{name} {test}")
+        };
+    }
+    Ok(results)
+}
+
+/// Runs a program and kills it if it takes too long.
+fn run_limited(command: &mut Command, limit: Duration) -> Result<ExitStatus> {
+    let start = Instant::now();
+    let mut child = command.spawn()?;
+    loop {
+        if let Some(status) = child.try_wait()? {
+            return Ok(status);
+        }
+        if start.elapsed() > limit {
+            child.kill()?;
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn program(package: &str) -> Executable {
+        Executable {
+            path: package.into(),
+            package: package.to_owned(),
+            directory: ".".into(),
+            selector: "--lib".to_owned(),
+            is_test: true,
+        }
+    }
+
+    fn jobs<'a>(program: &'a Executable, tests: &[&str]) -> Vec<Job<'a>> {
+        divide(program, tests.iter().map(|&test| test.into()).collect())
+    }
+
+    fn names<'a>(jobs: &'a [Job<'_>]) -> Vec<&'a str> {
+        jobs.iter()
+            .map(|job| job.test.as_deref().unwrap_or(&job.program.package))
+            .collect()
+    }
+
+    #[test]
+    fn swarms_and_slow_tests_are_jobs_of_their_own() {
+        let (swarms, other) = (program(SWARMS), program("other"));
+        assert_eq!(names(&jobs(&swarms, &["a", "b"])), ["a", "b"]);
+        let mixed = jobs(&other, &["a", "slow::b", "c"]);
+        assert_eq!(names(&mixed), ["slow::b", "other"]);
+        assert!(jobs(&other, &[]).is_empty());
+    }
+
+    #[test]
+    fn slow_tests_run_with_all_or_if_only_they_are_named() {
+        let swarms = program(SWARMS);
+        for (tests, size, expected, omitted) in [
+            (&["a", "b::slow::c"][..], Size::Short, &["a"][..], 1),
+            (&["a", "b::slow::c"], Size::Long, &["b::slow::c", "a"], 0),
+            (&["b::slow::c"], Size::Short, &["b::slow::c"], 0),
+        ] {
+            let mut jobs = jobs(&swarms, tests);
+            assert_eq!(select(&mut jobs, size), omitted, "{tests:?} {size:?}");
+            assert_eq!(names(&jobs), expected, "{tests:?} {size:?}");
+        }
+    }
+
+    #[test]
+    fn longest_jobs_start_first() {
+        let (swarms, other) = (program(SWARMS), program("other"));
+        let mut all = jobs(&other, &["a"]);
+        all.extend(jobs(&swarms, &["b", LONGEST[0]]));
+        select(&mut all, Size::Short);
+        assert_eq!(names(&all), [LONGEST[0], "b", "other"]);
+    }
+
+    #[test]
+    fn programs_receive_the_size_and_skip_slow_tests() {
+        let tests = Tests {
+            programs: vec![program("other")],
+            swarm: None,
+        };
+        let plan = Plan {
+            tests: &tests,
+            names: &["a"],
+            size: Size::Long,
+            jobs: jobs(&tests.programs[0], &["a"]),
+            omitted: 0,
+        };
+        let command = plan.command(&plan.jobs[0]);
+        let arguments: Vec<_> = command.get_args().collect();
+        assert_eq!(arguments, ["--show-output", "--skip", "slow::", "a"]);
+        let variables: Vec<_> = command.get_envs().collect();
+        assert_eq!(variables, [(SIZE_VAR.as_ref(), Some("long".as_ref()))]);
+    }
+}

@@ -1,0 +1,225 @@
+//! Reads the output of test programs, and decides whether a run has failed.
+//!
+//! Rust's test harness cannot skip a test at run time. A test that cannot run prints a line with the
+//! reason and returns. It is counted as skipped, not as passed.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, bail};
+
+/// The kind of reason why a test cannot run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// The kernel, the hardware or the user lacks something: `skipped: REASON`.
+    Machine,
+    /// Something that can be installed or downloaded is absent: `missing: REASON`.
+    Installation,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Skipped {
+    test: String,
+    obstacle: Obstacle,
+    reason: String,
+}
+
+impl Skipped {
+    /// Reads a line in the output of `test`, which is empty outside of captured output.
+    fn read(line: &str, test: &str) -> Option<Self> {
+        // With one thread, the harness starts the line before the test runs.
+        let line = match line.split_once(" ... ") {
+            Some((start, rest)) if start.starts_with("test ") => rest,
+            _ => line,
+        };
+        let (obstacle, reason) = match line.split_once(": ")? {
+            ("skipped", reason) => (Obstacle::Machine, reason),
+            ("missing", reason) => (Obstacle::Installation, reason),
+            _ => return None,
+        };
+        // A test that wrote this past the harness adds its name.
+        let named = reason
+            .strip_suffix(')')
+            .and_then(|text| text.rsplit_once(" ("));
+        let (reason, test) = named.filter(|_| test.is_empty()).unwrap_or((reason, test));
+        Some(Self {
+            test: test.to_owned(),
+            obstacle,
+            reason: reason.to_owned(),
+        })
+    }
+}
+
+/// The results of one or more test programs.
+#[derive(Debug, Default)]
+pub(super) struct Results {
+    /// Includes the skipped tests.
+    passed: usize,
+    pub(super) failed: Vec<String>,
+    skipped: Vec<Skipped>,
+}
+
+impl Results {
+    pub(super) fn skipped(test: &str, obstacle: Obstacle, reason: &str) -> Self {
+        let skipped = Skipped {
+            test: test.to_owned(),
+            obstacle,
+            reason: reason.to_owned(),
+        };
+        Self {
+            passed: 1,
+            failed: vec![],
+            skipped: vec![skipped],
+        }
+    }
+
+    /// Reads the output of a test program that ran with `--show-output`.
+    pub(super) fn read(output: &str) -> Self {
+        let mut results = Self::default();
+        let mut test = "";
+        let (successes, failures) = match output.rsplit_once("\nfailures:\n") {
+            Some((before, names)) => (before.split("\nfailures:\n").next().unwrap_or(""), names),
+            None => (output, ""),
+        };
+        for line in successes.lines() {
+            if let Some(name) = line.strip_prefix("---- ") {
+                test = name.trim_end_matches(" stdout ----");
+            } else if let Some(skipped) = Skipped::read(line, test)
+                && !results.skipped.contains(&skipped)
+            {
+                results.skipped.push(skipped);
+            }
+        }
+        let names = failures.lines().map_while(|line| line.strip_prefix("    "));
+        results.failed = names.map(str::to_owned).collect();
+        let result = output.rsplit_once("\ntest result: ");
+        let words = result.and_then(|(_, result)| result.split_once(" passed"));
+        let passed = words.and_then(|(before, _)| before.rsplit(' ').next()?.parse().ok());
+        results.passed = passed.unwrap_or(0);
+        results
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.passed += other.passed;
+        self.failed.extend(other.failed);
+        self.skipped.extend(other.skipped);
+    }
+
+    pub(super) fn summary(&self) -> String {
+        let tests: BTreeSet<_> = self.skipped.iter().map(|skipped| &skipped.test).collect();
+        let (failed, skipped) = (self.failed.len(), tests.len());
+        let passed = self.passed.saturating_sub(skipped);
+        format!("{passed} passed, {failed} failed, {skipped} skipped")
+    }
+
+    /// A line for each test that could not run.
+    pub(super) fn report(&self) -> String {
+        self.skipped
+            .iter()
+            .map(|Skipped { test, reason, .. }| format!("skipped {test}: {reason}\n"))
+            .collect::<Vec<_>>()
+            .concat()
+    }
+
+    /// Fails if a test has failed. In CI no one reads the list of skipped tests, so an incomplete
+    /// installation is a failure there too.
+    pub(super) fn check(&self, is_ci: bool) -> Result<()> {
+        let missing = self
+            .skipped
+            .iter()
+            .filter(|skipped| is_ci && skipped.obstacle == Obstacle::Installation)
+            .map(|Skipped { test, reason, .. }| format!("{test} must run with CI=true: {reason}"));
+        let failed: Vec<String> = self.failed.iter().cloned().chain(missing).collect();
+        if !failed.is_empty() {
+            bail!("failed tests:\n  {}", failed.join("\n  "));
+        }
+        Ok(())
+    }
+}
+
+/// The part of a program's output that explains its failure.
+pub(super) fn failure(output: &str) -> &str {
+    match output.find("\nfailures:\n") {
+        Some(start) => &output[start..],
+        None => output,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OUTPUT: &str = "
+running 4 tests
+missing: needs busybox (d)
+test a ... ok
+test b ... ok
+test c ... FAILED
+test d ... ok
+
+successes:
+
+---- a stdout ----
+skipped: needs root
+
+---- b stdout ----
+all is well
+
+successes:
+    a
+    b
+    d
+
+failures:
+
+---- c stdout ----
+it broke
+
+failures:
+    c
+
+test result: FAILED. 3 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out
+";
+
+    #[test]
+    fn skipped_tests_are_not_counted_as_passed() {
+        let results = Results::read(OUTPUT);
+        assert_eq!(results.failed, ["c"]);
+        assert_eq!(results.summary(), "1 passed, 1 failed, 2 skipped");
+    }
+
+    #[test]
+    fn skipped_tests_are_listed_with_their_reason() {
+        let expected = "skipped d: needs busybox\nskipped a: needs root\n";
+        assert_eq!(Results::read(OUTPUT).report(), expected);
+    }
+
+    #[test]
+    fn reason_is_found_behind_the_name_of_a_running_test() {
+        let output = "test a ... missing: needs dig (a)\nmissing: needs dig (a)\nok\n";
+        assert_eq!(Results::read(output).report(), "skipped a: needs dig\n");
+        let output = "test a ... skipped: needs root (a)\nok\n";
+        assert_eq!(Results::read(output).report(), "skipped a: needs root\n");
+    }
+
+    #[test]
+    fn only_the_output_of_failed_tests_is_shown() {
+        assert!(failure(OUTPUT).contains("it broke"));
+        assert!(!failure(OUTPUT).contains("all is well"));
+    }
+
+    #[test]
+    fn failed_test_fails_the_run() {
+        let error = Results::read(OUTPUT).check(false).unwrap_err();
+        assert_eq!(error.to_string(), "failed tests:\n  c");
+    }
+
+    #[test]
+    fn incomplete_installation_fails_only_in_ci() {
+        let read = |line: &str| Results::read(&format!("{line} (a)\n"));
+        let missing = read("missing: needs dig");
+        missing.check(false).unwrap();
+        let error = missing.check(true).unwrap_err().to_string();
+        assert!(error.ends_with("a must run with CI=true: needs dig"));
+        read("skipped: the kernel has no SCTP").check(true).unwrap();
+    }
+}

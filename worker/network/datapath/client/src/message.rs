@@ -1,12 +1,12 @@
 //! Protobuf messages between the daemon and the datapath process.
 //!
-//! [`channel`] frames each [`Request`] and [`Response`]. The protocol can grow: unknown
+//! [`fd_socket`] frames each [`Request`] and [`Response`]. The protocol can grow: unknown
 //! fields are ignored, and a process rejects request kinds it does not know.
 
 mod convert;
-mod convert_tunnel;
+mod field;
 
-pub use convert::Malformed;
+pub use field::Malformed;
 
 /// A request. The response has the same ID.
 #[derive(Clone, PartialEq, prost::Message)]

@@ -455,7 +455,7 @@ impl Waiter {
             }
             (Self::Bound(reply), _) => drop(reply.send(Err(refused("the sandbox was removed")))),
             (Self::Status(reply), ResponseKind::Status(status)) => {
-                let status = status.parse().map(Some);
+                let status = status.clone().parse().map(Some);
                 drop(reply.send(status.map_err(|error| refused(&error.to_string()))));
             }
             (Self::Status(reply), _) => drop(reply.send(Ok(None))),

@@ -115,7 +115,7 @@ impl ProcessState {
     ) -> Result<ResponseKind> {
         let done = Ok(ResponseKind::Done(Empty {}));
         match kind {
-            RequestKind::SetSandbox(sandbox) => return self.set_sandbox(&sandbox, descriptors),
+            RequestKind::SetSandbox(sandbox) => return self.set_sandbox(sandbox, descriptors),
             RequestKind::RemoveSandbox(id) => self.dns.remove(&id.parse()?),
             RequestKind::SetNetwork(network) => self.set_network(network)?,
             RequestKind::RemoveNetwork(network) => {
@@ -142,7 +142,7 @@ impl ProcessState {
     }
 
     /// Serves a sandbox, with only its namespace or also with the sockets of a previous process.
-    fn set_sandbox(&self, sandbox: &Sandbox, descriptors: Vec<OwnedFd>) -> Result<ResponseKind> {
+    fn set_sandbox(&self, sandbox: Sandbox, descriptors: Vec<OwnedFd>) -> Result<ResponseKind> {
         let (id, view) = sandbox.parse()?;
         let mut descriptors = descriptors.into_iter();
         let namespace = descriptors

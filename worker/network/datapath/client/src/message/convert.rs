@@ -1,81 +1,38 @@
 //! Conversions between messages and domain types.
 
-use super::{Gossip, Network, Peer, Peers, Sandbox, Set, Status, Task};
-use crate::{
-    Forwarding, GossipKey, GossipView, Liveness, NetworkRecords, PeerStates, QueryNamespace,
-    RecordSet, SandboxId, SandboxView, TaskRecord,
-};
-use std::fmt::Display;
-use std::net::IpAddr;
-use std::str::FromStr;
 use types::NodeId;
-use zeroize::Zeroizing;
 
-/// A message field with an invalid value.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{field} {value:?}: {reason}")]
-pub struct Malformed {
-    field: &'static str,
-    value: String,
-    reason: String,
+use super::field::{Field, Malformed, decode, messages};
+use super::{
+    Gossip, NeighborEntry, Network, Peer, Peers, Sandbox, Set, Status, Task, Tunnel, TunnelNetwork,
+    TunnelPeer,
+};
+use crate::{
+    Forwarding, GossipView, Liveness, NetworkRecords, PeerStates, RecordSet, SandboxId,
+    SandboxView, TaskRecord,
+};
+
+messages! {
+    RecordSet = Set { owner, version, names, virtual_ips, tasks; fingerprint }
+    TaskRecord = Task { names, addresses, node, is_serving }
+    GossipView = Gossip { node, listen, advertise, peers, keys }
+    crate::Peer = Peer { node, address; liveness }
+    tunnel::DesiredTunnels = Tunnel { index, keys, peers, networks }
+    tunnel::PeerNode = TunnelPeer { index, address, port, keys }
+    tunnel::EncryptedNetwork = TunnelNetwork { vni, device, mtu, neighbors }
+    tunnel::NeighborEntry = NeighborEntry { mac, addresses, peer }
 }
 
-impl Malformed {
-    pub(super) fn new(field: &'static str, value: impl Into<String>, reason: impl Display) -> Self {
-        Self {
-            field,
-            value: value.into(),
-            reason: reason.to_string(),
-        }
+impl Gossip {
+    pub fn parse(self) -> Result<GossipView, Malformed> {
+        decode("gossip", self)
     }
 }
 
-/// Converts all values of a field.
-pub(super) fn all<T, W>(
-    values: impl IntoIterator<Item = W>,
-    convert: impl FnMut(W) -> Result<T, Malformed>,
-) -> Result<Vec<T>, Malformed> {
-    values.into_iter().map(convert).collect()
-}
-
-/// Converts bytes of a fixed length.
-pub(super) fn bytes<const N: usize>(
-    field: &'static str,
-    found: &[u8],
-) -> Result<[u8; N], Malformed> {
-    let wrong = |_| {
-        Malformed::new(
-            field,
-            format!("{found:?}"),
-            format!("it must have {N} bytes"),
-        )
-    };
-    found.try_into().map_err(wrong)
-}
-
-fn parse<T: FromStr<Err: Display>>(field: &'static str, text: &str) -> Result<T, Malformed> {
-    let wrong = |error| Malformed::new(field, text, error);
-    text.parse().map_err(wrong)
-}
-
-pub(super) fn port(field: &'static str, port: u32) -> Result<u16, Malformed> {
-    let wrong = |error| Malformed::new(field, port.to_string(), error);
-    u16::try_from(port).map_err(wrong)
-}
-
-pub(super) fn address_bytes(address: &IpAddr) -> Vec<u8> {
-    match address {
-        IpAddr::V4(address) => address.octets().to_vec(),
-        IpAddr::V6(address) => address.octets().to_vec(),
+impl Tunnel {
+    pub fn parse(self) -> Result<tunnel::DesiredTunnels, Malformed> {
+        decode("tunnel", self)
     }
-}
-
-pub(super) fn address(field: &'static str, bytes: &[u8]) -> Result<IpAddr, Malformed> {
-    if let Ok(bytes) = <[u8; 4]>::try_from(bytes) {
-        return Ok(bytes.into());
-    }
-    let wrong = |_| Malformed::new(field, format!("{bytes:?}"), "an address has 4 or 16 bytes");
-    <[u8; 16]>::try_from(bytes).map(IpAddr::from).map_err(wrong)
 }
 
 impl Sandbox {
@@ -88,30 +45,26 @@ impl Sandbox {
             dns_port,
         } = view;
         Self {
-            id: id.to_string(),
-            networks: networks.iter().map(ToString::to_string).collect(),
-            servers: forwarding.servers.iter().map(ToString::to_string).collect(),
-            queries_from_sandbox: forwarding.origin == QueryNamespace::Sandbox,
+            id: id.encode(),
+            networks: networks.encode(),
+            servers: forwarding.servers.encode(),
+            queries_from_sandbox: forwarding.origin.encode(),
             keeps_single_labels: forwarding.keeps_single_labels,
-            dns_port: u32::from(*dns_port),
+            dns_port: dns_port.encode(),
         }
     }
 
-    pub fn parse(&self) -> Result<(SandboxId, SandboxView), Malformed> {
+    pub fn parse(self) -> Result<(SandboxId, SandboxView), Malformed> {
         let view = SandboxView {
-            networks: all(&self.networks, |id| parse("network", id))?,
+            networks: decode("networks", self.networks)?,
             forwarding: Forwarding {
-                servers: all(&self.servers, |server| parse("server", server))?,
-                origin: if self.queries_from_sandbox {
-                    QueryNamespace::Sandbox
-                } else {
-                    QueryNamespace::Node
-                },
+                servers: decode("servers", self.servers)?,
+                origin: Field::decode(self.queries_from_sandbox)?,
                 keeps_single_labels: self.keeps_single_labels,
             },
-            dns_port: port("DNS port", self.dns_port)?,
+            dns_port: decode("dns_port", self.dns_port)?,
         };
-        Ok((parse("sandbox", &self.id)?, view))
+        Ok((decode("sandbox", self.id)?, view))
     }
 }
 
@@ -127,97 +80,13 @@ impl RecordSet {
     }
 }
 
-impl From<&RecordSet> for Set {
-    fn from(set: &RecordSet) -> Self {
-        Self {
-            owner: set.owner.clone(),
-            version: set.version,
-            names: set.names.clone(),
-            virtual_ips: set.virtual_ips.iter().map(address_bytes).collect(),
-            tasks: set.tasks.iter().map(Task::from).collect(),
-            fingerprint: 0,
-        }
-    }
-}
-
-impl From<&TaskRecord> for Task {
-    fn from(task: &TaskRecord) -> Self {
-        Self {
-            names: task.names.clone(),
-            addresses: task.addresses.iter().map(address_bytes).collect(),
-            node: task.node.map(|node| node.to_string()).unwrap_or_default(),
-            is_serving: task.is_serving,
-        }
-    }
-}
-
-impl Set {
-    fn parse(self) -> Result<RecordSet, Malformed> {
-        Ok(RecordSet {
-            owner: self.owner,
-            version: self.version,
-            names: self.names,
-            virtual_ips: all(&self.virtual_ips, |ip| address("virtual IP", ip))?,
-            tasks: all(self.tasks, Task::parse)?,
-        })
-    }
-}
-
-impl Task {
-    fn parse(self) -> Result<TaskRecord, Malformed> {
-        let node = Some(&self.node).filter(|node| !node.is_empty());
-        Ok(TaskRecord {
-            names: self.names,
-            addresses: all(&self.addresses, |ip| address("task address", ip))?,
-            node: node.map(|node| parse("node", node)).transpose()?,
-            is_serving: self.is_serving,
-        })
-    }
-}
-
 impl Network {
     /// Converts the added and changed records.
     pub fn parse(self) -> Result<NetworkRecords, Malformed> {
         Ok(NetworkRecords {
-            network: parse("network", &self.id)?,
+            network: decode("network", self.id)?,
             name: self.name,
-            sets: all(self.sets, Set::parse)?,
-        })
-    }
-}
-
-impl From<&GossipView> for Gossip {
-    fn from(view: &GossipView) -> Self {
-        let peer = |peer: &crate::Peer| Peer {
-            node: peer.node.to_string(),
-            address: peer.address.to_string(),
-            liveness: 0,
-        };
-        Self {
-            node: view.node.to_string(),
-            listen: view.listen.to_string(),
-            advertise: view.advertise.to_string(),
-            peers: view.peers.iter().map(peer).collect(),
-            keys: view.keys.iter().map(|key| key.0.to_vec()).collect(),
-        }
-    }
-}
-
-impl Gossip {
-    pub fn parse(&self) -> Result<GossipView, Malformed> {
-        let peer = |peer: &Peer| {
-            Ok(crate::Peer {
-                node: parse("peer", &peer.node)?,
-                address: parse("peer's address", &peer.address)?,
-            })
-        };
-        let key = |key: &Vec<u8>| GossipKey(Zeroizing::new(key.clone()));
-        Ok(GossipView {
-            node: parse("node", &self.node)?,
-            listen: parse("listen address", &self.listen)?,
-            advertise: parse("advertise address", &self.advertise)?,
-            peers: all(&self.peers, peer)?,
-            keys: self.keys.iter().map(key).collect(),
+            sets: decode("sets", self.sets)?,
         })
     }
 }
@@ -240,36 +109,132 @@ impl From<&PeerStates> for Peers {
 }
 
 impl Peers {
-    pub fn parse(&self) -> Result<PeerStates, Malformed> {
-        let peer = |peer: &Peer| {
+    pub fn parse(self) -> Result<PeerStates, Malformed> {
+        let peer = |peer: Peer| {
             let liveness = match peer.liveness {
                 1 => Liveness::Up,
                 2 => Liveness::Down,
                 // Values of newer releases have no meaning here.
                 0 | 3.. => Liveness::Unknown,
             };
-            Ok((parse("peer", &peer.node)?, liveness))
+            Ok((decode("peer", peer.node)?, liveness))
         };
-        self.peers.iter().map(peer).collect()
+        self.peers.into_iter().map(peer).collect()
     }
 }
 
 impl Status {
-    pub fn parse(&self) -> Result<crate::Status, Malformed> {
-        let network = |network: &Network| {
-            let sets = network.sets.iter();
-            let sets = sets.map(|set| (set.owner.clone(), set.fingerprint));
-            Ok((parse("network", &network.id)?, sets.collect()))
+    pub fn parse(self) -> Result<crate::Status, Malformed> {
+        let network = |network: Network| {
+            let sets = network
+                .sets
+                .into_iter()
+                .map(|set| (set.owner, set.fingerprint));
+            Ok((decode("network", network.id)?, sets.collect()))
         };
-        let peers = self.peers.as_ref().map(Peers::parse).transpose()?;
+        let peers = self.peers.map(Peers::parse).transpose()?;
         Ok(crate::Status {
-            sandboxes: all(&self.sandboxes, |id| parse("sandbox", id))?,
-            networks: all(&self.networks, network)?.into_iter().collect(),
+            sandboxes: decode("sandboxes", self.sandboxes)?,
+            networks: self
+                .networks
+                .into_iter()
+                .map(network)
+                .collect::<Result<_, _>>()?,
             peers: peers.unwrap_or_default(),
             answered: self.answered,
             forwarded: self.forwarded,
             failed: self.failed,
-            tunnel: self.tunnel.clone(),
+            tunnel: self.tunnel,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    fn desired() -> tunnel::DesiredTunnels {
+        tunnel::DesiredTunnels {
+            index: 3,
+            keys: vec![
+                tunnel::PrivateKey::generate(),
+                tunnel::PrivateKey::generate(),
+            ],
+            peers: vec![tunnel::PeerNode {
+                index: 4,
+                address: "fd00::4".parse().unwrap(),
+                port: tunnel::PORT,
+                keys: vec![tunnel::PrivateKey::generate().public()],
+            }],
+            networks: vec![tunnel::EncryptedNetwork {
+                vni: 4097,
+                device: "sw-t4097".to_owned(),
+                mtu: 1390,
+                neighbors: [None, Some(4)]
+                    .map(|peer| tunnel::NeighborEntry {
+                        mac: [2, 0x42, 10, 0, 0, 5],
+                        addresses: vec!["10.0.0.5".parse().unwrap(), "fd00::5".parse().unwrap()],
+                        peer,
+                    })
+                    .to_vec(),
+            }],
+        }
+    }
+
+    #[test]
+    fn records_keep_their_bytes() {
+        let set = RecordSet {
+            owner: "o".to_owned(),
+            version: 7,
+            names: vec!["n".to_owned()],
+            virtual_ips: vec![[10, 0, 0, 2].into()],
+            tasks: vec![TaskRecord {
+                names: vec!["t".to_owned()],
+                addresses: vec![[10, 0, 0, 3].into()],
+                node: None,
+                is_serving: true,
+            }],
+        };
+        let bytes = b"\x0a\x01o\x10\x07\x1a\x01n\x22\x04\x0a\0\0\x02\
+            \x2a\x0b\x0a\x01t\x12\x04\x0a\0\0\x03\x20\x01";
+        assert_eq!(Set::from(&set).encode_to_vec(), bytes);
+        assert_eq!(decode("set", Set::decode(&bytes[..]).unwrap()), Ok(set));
+    }
+
+    #[test]
+    fn tunnel_configuration_roundtrips() {
+        let desired = desired();
+        assert_eq!(Tunnel::from(&desired).parse().unwrap(), desired);
+    }
+
+    #[test]
+    fn invalid_lengths_are_rejected_without_showing_keys() {
+        let good = Tunnel::from(&desired());
+        let mut short = good.clone();
+        short.keys[1] = vec![77; 31];
+        let error = short.clone().parse().unwrap_err().to_string();
+        assert!(
+            error.contains("keys: it must have 32 bytes") && !error.contains("77"),
+            "{error}"
+        );
+        assert!(!format!("{short:?}").contains("77, 77"));
+        let mut odd = good.clone();
+        odd.peers[0].address = vec![1; 5];
+        assert!(
+            odd.parse()
+                .unwrap_err()
+                .to_string()
+                .contains("peers: address: [1, 1, 1, 1, 1]")
+        );
+        let mut odd = good;
+        odd.networks[0].neighbors[0].mac = vec![1; 7];
+        assert!(
+            odd.parse()
+                .unwrap_err()
+                .to_string()
+                .contains("neighbors: mac")
+        );
     }
 }

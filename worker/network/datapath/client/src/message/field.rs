@@ -1,0 +1,138 @@
+//! Conversions of single fields, and a macro that combines them.
+//!
+//! `proto` has the same design. Its code would bring gRPC into the datapath program, and its
+//! messages contain addresses as text.
+
+use std::fmt::Display;
+use std::net::{IpAddr, SocketAddr};
+
+use types::{NetworkId, NodeId};
+use zeroize::Zeroizing;
+
+use crate::{GossipKey, QueryNamespace, SandboxId};
+
+/// A message field with an invalid value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Malformed(String);
+
+/// A domain value that messages contain as a `W`.
+pub(super) trait Field<W>: Sized {
+    fn encode(&self) -> W;
+
+    fn decode(wire: W) -> Result<Self, Malformed>;
+}
+
+/// Decodes the field `name`.
+pub(super) fn decode<T: Field<W>, W>(name: &str, wire: W) -> Result<T, Malformed> {
+    T::decode(wire).map_err(|problem| Malformed(format!("{name}: {problem}")))
+}
+
+/// Implements both directions between structs and their messages. After a semicolon follow the
+/// fields that only the message has, which keep their default values.
+macro_rules! messages {
+    ($($ours:ty = $wire:ty { $($field:ident),+ $(; $($other:ident),+)? })+) => {$(
+        impl From<&$ours> for $wire {
+            fn from(value: &$ours) -> Self {
+                Self {
+                    $($field: value.$field.encode(),)+
+                    $($($other: Default::default(),)+)?
+                }
+            }
+        }
+
+        impl Field<$wire> for $ours {
+            fn encode(&self) -> $wire {
+                self.into()
+            }
+
+            fn decode(message: $wire) -> Result<Self, Malformed> {
+                Ok(Self { $($field: decode(stringify!($field), message.$field)?,)+ })
+            }
+        }
+    )+};
+}
+pub(super) use messages;
+
+/// Implements [`Field`] with one expression for each direction.
+macro_rules! fields {
+    ($($ours:ty = $wire:ty: |$value:ident| $encode:expr, |$sent:ident| $decode:expr;)+) => {$(
+        impl Field<$wire> for $ours {
+            fn encode(&self) -> $wire {
+                let $value = self;
+                $encode
+            }
+
+            fn decode($sent: $wire) -> Result<Self, Malformed> {
+                $decode
+            }
+        }
+    )+};
+}
+
+fields! {
+    bool = bool: |value| *value, |wire| Ok(wire);
+    u32 = u32: |value| *value, |wire| Ok(wire);
+    u64 = u64: |value| *value, |wire| Ok(wire);
+    String = String: |value| value.clone(), |wire| Ok(wire);
+    u16 = u32: |port| u32::from(*port), |wire| wire.try_into().map_err(|error| invalid(&wire, error));
+    // Zero and the empty text stand for `None`.
+    Option<u32> = u32: |index| index.unwrap_or(0), |wire| Ok((wire != 0).then_some(wire));
+    Option<NodeId> = String:
+        |node| node.as_ref().map(Field::encode).unwrap_or_default(),
+        |wire| (!wire.is_empty()).then(|| parse(&wire)).transpose();
+    NodeId = String: |id| id.to_string(), |wire| parse(&wire);
+    NetworkId = String: |id| id.to_string(), |wire| parse(&wire);
+    SandboxId = String: |id| id.to_string(), |wire| parse(&wire);
+    SocketAddr = String: |address| address.to_string(), |wire| parse(&wire);
+    QueryNamespace = bool:
+        |origin| *origin == Self::Sandbox,
+        |wire| Ok(if wire { Self::Sandbox } else { Self::Node });
+    [u8; 6] = Vec<u8>: |mac| mac.to_vec(), |wire| bytes(&wire);
+    GossipKey = Vec<u8>: |key| key.0.to_vec(), |wire| Ok(Self(Zeroizing::new(wire)));
+    tunnel::PublicKey = Vec<u8>: |key| key.0.to_vec(), |wire| bytes(&wire).map(Self);
+    tunnel::PrivateKey = Vec<u8>:
+        |key| key.to_bytes().to_vec(),
+        |wire| bytes(&wire).map(|key| Self::from_bytes(&key));
+}
+
+impl Field<Vec<u8>> for IpAddr {
+    fn encode(&self) -> Vec<u8> {
+        match self {
+            Self::V4(address) => address.octets().to_vec(),
+            Self::V6(address) => address.octets().to_vec(),
+        }
+    }
+
+    fn decode(wire: Vec<u8>) -> Result<Self, Malformed> {
+        match wire.len() {
+            4 => bytes::<4>(&wire).map(Self::from),
+            16 => bytes::<16>(&wire).map(Self::from),
+            _ => Err(invalid(&wire, "an address has 4 or 16 bytes")),
+        }
+    }
+}
+
+impl<T: Field<W>, W> Field<Vec<W>> for Vec<T> {
+    fn encode(&self) -> Vec<W> {
+        self.iter().map(Field::encode).collect()
+    }
+
+    fn decode(wire: Vec<W>) -> Result<Self, Malformed> {
+        wire.into_iter().map(Field::decode).collect()
+    }
+}
+
+fn invalid(value: &impl std::fmt::Debug, reason: impl Display) -> Malformed {
+    Malformed(format!("{value:?}: {reason}"))
+}
+
+fn parse<T: std::str::FromStr<Err: Display>>(text: &str) -> Result<T, Malformed> {
+    text.parse().map_err(|error| invalid(&text, error))
+}
+
+/// The error does not contain the bytes, which can be a private key.
+fn bytes<const N: usize>(wire: &[u8]) -> Result<[u8; N], Malformed> {
+    wire.try_into()
+        .map_err(|_| Malformed(format!("it must have {N} bytes, not {}", wire.len())))
+}

@@ -3,82 +3,21 @@
 //! Vendors describe them in files on the node: device nodes, libraries, variables, and programs that
 //! prepare the container. Images cannot contain or select such descriptions.
 
+mod description;
+mod yaml;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use runtime::RuntimeSpec;
 use runtime::spec::{DeviceKind, DeviceNode, Hook, MountSource, Propagation, RuntimeMount};
-use serde::Deserialize;
 
 use super::Error;
 use super::host::{add_node, device_error, device_node};
+use description::{Description, Edits};
 
 /// Directories with descriptions. Later ones take precedence.
 pub(super) const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Description {
-    /// `VENDOR/CLASS`.
-    kind: String,
-    devices: Vec<DescribedDevice>,
-    /// Edits for all devices of the file.
-    #[serde(default)]
-    container_edits: Edits,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct DescribedDevice {
-    name: String,
-    #[serde(default)]
-    container_edits: Edits,
-}
-
-/// Changes to a container.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Edits {
-    env: Vec<String>,
-    device_nodes: Vec<Node>,
-    mounts: Vec<Mount>,
-    hooks: Vec<DescribedHook>,
-    #[serde(rename = "additionalGids")]
-    groups: Vec<u32>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Node {
-    path: String,
-    host_path: String,
-    #[serde(rename = "type")]
-    kind: String,
-    major: Option<u32>,
-    minor: Option<u32>,
-    file_mode: Option<u32>,
-    permissions: String,
-    uid: Option<u32>,
-    gid: Option<u32>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Mount {
-    host_path: String,
-    container_path: String,
-    options: Vec<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct DescribedHook {
-    hook_name: String,
-    path: String,
-    args: Vec<String>,
-    env: Vec<String>,
-    timeout: Option<u32>,
-}
 
 /// Whether a name has the form `VENDOR/CLASS=NAME`.
 pub(super) fn is_name(name: &str) -> bool {
@@ -139,8 +78,7 @@ fn read(directories: &[&Path]) -> Result<Vec<Description>, Error> {
             let name = path.display().to_string();
             let text = std::fs::read_to_string(&path);
             let text = text.map_err(|error| device_error(&name, error))?;
-            // JSON is a part of YAML.
-            let description = serde_saphyr::from_str(&text);
+            let description = Description::parse(&text);
             descriptions.push(description.map_err(|error| device_error(&name, error))?);
         }
     }

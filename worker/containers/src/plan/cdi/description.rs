@@ -1,0 +1,113 @@
+//! The fields of CDI files that containers use. Others are ignored.
+
+use super::yaml::{self, Value};
+
+pub(super) struct Description {
+    /// `VENDOR/CLASS`.
+    pub(super) kind: String,
+    pub(super) devices: Vec<Device>,
+    /// Edits for all devices of the file.
+    pub(super) container_edits: Edits,
+}
+
+pub(super) struct Device {
+    pub(super) name: String,
+    pub(super) container_edits: Edits,
+}
+
+/// Changes to a container.
+#[derive(Default)]
+pub(super) struct Edits {
+    pub(super) env: Vec<String>,
+    pub(super) device_nodes: Vec<Node>,
+    pub(super) mounts: Vec<Mount>,
+    pub(super) hooks: Vec<Hook>,
+    pub(super) groups: Vec<u32>,
+}
+
+pub(super) struct Node {
+    pub(super) path: String,
+    pub(super) host_path: String,
+    pub(super) kind: String,
+    pub(super) major: Option<u32>,
+    pub(super) minor: Option<u32>,
+    pub(super) file_mode: Option<u32>,
+    pub(super) permissions: String,
+    pub(super) uid: Option<u32>,
+    pub(super) gid: Option<u32>,
+}
+
+pub(super) struct Mount {
+    pub(super) host_path: String,
+    pub(super) container_path: String,
+    pub(super) options: Vec<String>,
+}
+
+pub(super) struct Hook {
+    pub(super) hook_name: String,
+    pub(super) path: String,
+    pub(super) args: Vec<String>,
+    pub(super) env: Vec<String>,
+    pub(super) timeout: Option<u32>,
+}
+
+impl Description {
+    /// Parses YAML or JSON.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let file = yaml::parse(text)?;
+        Ok(Self {
+            kind: file.required("kind", Value::text)?,
+            devices: file.field("devices", |devices| devices.list(device))?,
+            container_edits: file.field("containerEdits", edits)?,
+        })
+    }
+}
+
+fn device(map: &Value) -> Result<Device, String> {
+    Ok(Device {
+        name: map.required("name", Value::text)?,
+        container_edits: map.field("containerEdits", edits)?,
+    })
+}
+
+fn edits(map: &Value) -> Result<Edits, String> {
+    Ok(Edits {
+        env: map.field("env", Value::texts)?,
+        device_nodes: map.field("deviceNodes", |nodes| nodes.list(node))?,
+        mounts: map.field("mounts", |mounts| mounts.list(mount))?,
+        hooks: map.field("hooks", |hooks| hooks.list(hook))?,
+        groups: map.field("additionalGids", |groups| groups.list(Value::number))?,
+    })
+}
+
+fn node(map: &Value) -> Result<Node, String> {
+    Ok(Node {
+        path: map.field("path", Value::text)?,
+        host_path: map.field("hostPath", Value::text)?,
+        kind: map.field("type", Value::text)?,
+        major: map.optional("major", Value::number)?,
+        minor: map.optional("minor", Value::number)?,
+        file_mode: map.optional("fileMode", Value::number)?,
+        permissions: map.field("permissions", Value::text)?,
+        uid: map.optional("uid", Value::number)?,
+        gid: map.optional("gid", Value::number)?,
+    })
+}
+
+fn mount(map: &Value) -> Result<Mount, String> {
+    Ok(Mount {
+        host_path: map.field("hostPath", Value::text)?,
+        container_path: map.field("containerPath", Value::text)?,
+        options: map.field("options", Value::texts)?,
+    })
+}
+
+fn hook(map: &Value) -> Result<Hook, String> {
+    Ok(Hook {
+        hook_name: map.field("hookName", Value::text)?,
+        path: map.field("path", Value::text)?,
+        args: map.field("args", Value::texts)?,
+        env: map.field("env", Value::texts)?,
+        timeout: map.optional("timeout", Value::number)?,
+    })
+}

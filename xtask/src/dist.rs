@@ -146,10 +146,7 @@ fn check_package(files: &[PathBuf]) -> Result<()> {
 
 /// Builds the programs and returns their directory.
 fn compile(release: &Release) -> Result<PathBuf> {
-    eprintln!(
-        "Building {} with the release-small profile",
-        PROGRAMS.join(", ")
-    );
+    eprintln!("Building {} with the release profile", PROGRAMS.join(", "));
     let target = format!("{}-unknown-linux-gnu", release.architecture);
     let mut build = build::cargo_with_progress("build");
     build.args(["--target", &target]);
@@ -168,7 +165,10 @@ fn compile(release: &Release) -> Result<PathBuf> {
         let linker = format!("target.{target}.linker={:?}", release.tool("gcc"));
         build.args(["--config", &linker]);
     }
-    build.args(["--bins", "--profile", "release-small"]);
+    // These change no optimization. `pack` moves the debug information to separate files.
+    build.args(["--config", "profile.release.debug='line-tables-only'"]);
+    build.args(["--config", "profile.release.strip=false"]);
+    build.args(["--bins", "--release"]);
     build.args(PROGRAMS.iter().flat_map(|name| ["-p", name]));
     build::directory(&build::executables(&mut build)?)
 }

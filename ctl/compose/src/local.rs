@@ -103,7 +103,7 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
     }
 }
 
-/// What a stack reads of these keys. `unsupported` reports the others, and other network modes: if the
+/// The settings that a stack has. `unsupported` reports the others, and other network modes: if the
 /// user ignores that, the service is on its networks.
 fn of_stack(fields: &mut Fields, network_mode: NetworkMode) -> Local {
     let mut local = Local::default();
@@ -137,15 +137,10 @@ fn userns_mode(fields: &mut Fields) -> HostMode {
     let Some(item) = fields.requested("userns_mode") else {
         return HostMode::default();
     };
-    item.text()
-        .unwrap_or_default()
-        .parse()
-        .unwrap_or_else(|error| {
-            item.unsupported(format_args!(
-                "user namespaces are a setting of the node: {error}"
-            ));
-            HostMode::default()
-        })
+    item.text().unwrap_or_default().parse().unwrap_or_else(|_| {
+        item.unsupported("user namespaces are a setting of the node: remove it");
+        HostMode::default()
+    })
 }
 
 fn storage_bytes(fields: &mut Fields) -> u64 {

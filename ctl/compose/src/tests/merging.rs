@@ -35,7 +35,8 @@ fn later_files_change_earlier_ones() {
     let project = machine
         .load_files(Dialect::Compose, &["compose.yaml", "later.yaml"])
         .unwrap();
-    assert_eq!(project.stack().services[0].endpoint.ports.len(), 5);
+    let container = project.container(&project.services[0], 1);
+    assert_eq!(container.spec.ports.len(), 5);
 }
 
 #[test]

@@ -169,6 +169,8 @@ pub const RULES: &[Rule] = &[
         LOOK_OR_FORWARDED,
     ),
     ("/swarm.containers.v1.Containers/Wait", LOOK_OR_FORWARDED),
+    ("/swarm.containers.v1.Containers/Stop", CHANGE_OR_FORWARDED),
+    ("/swarm.containers.v1.Containers/Kill", CHANGE_OR_FORWARDED),
     ("/swarm.local.v1.LocalContainers/Create", LOCAL),
     ("/swarm.local.v1.LocalContainers/Start", LOCAL),
     ("/swarm.local.v1.LocalContainers/Stop", LOCAL),

@@ -11,9 +11,7 @@ use tokio_util::sync::CancellationToken;
 use transport::identity::NodeFiles;
 use types::{Activity, NodeId, Timestamp};
 use worker::events::Journal;
-use worker::{
-    Files, Images, ImagesService, NodeEvents, PluginOptions, VolumeStore, VolumesService,
-};
+use worker::{Files, Images, NodeEvents, PluginOptions, VolumeStore};
 
 use crate::advertise::listen;
 use crate::containers::ContainerRouter;
@@ -58,24 +56,17 @@ impl Daemon {
         let image_service = images.service_for_nodes();
         let registry = wireguard.is_some().then(|| images.registry().clone());
         let records = Files::in_dir(state_dir.task_records());
-        let images = images.for_users(records, &engine);
-        let services = (
-            ImagesService::new(images.clone()),
-            VolumesService::new(volumes.clone()),
-        );
+        let machine = engine.api(&images, volumes, records, journal);
         let view = watch::Sender::new(LocalNodeStatus::default());
         let control = ControlProxy::new(view.subscribe());
-        let containers = engine.service_for_users(Files::in_dir(state_dir.task_records()));
         let events = EventSource::start(&control, outgoing, &tasks);
         let nodes = (&control, &image_transfer);
-        let builds = engine.build_service(images.clone());
-        let containers = ContainerRouter::new((containers, builds), nodes, &events, &tasks);
+        let containers = ContainerRouter::new(&machine, nodes, &events, &tasks);
         let environment = Arc::new(Environment {
             state_dir,
             files,
             engine,
-            images,
-            volumes,
+            machine,
             events,
             control,
             containers,
@@ -107,7 +98,7 @@ impl Daemon {
             membership.announce_resume();
             let docker = (options.docker_socket, docker);
             let sockets = (options.socket, docker, options.socket_gid);
-            serve(&membership, services, sockets, &stop)?;
+            serve(&membership, sockets, &stop)?;
             // Boxed here and below, so that callers do not contain these large futures.
             Box::pin(membership.resume_into(&mut node)).await;
             membership.has_started.send_replace(true);
@@ -199,10 +190,9 @@ fn open_volumes(state_dir: &StateDir, journal: &Journal) -> Result<VolumeStore, 
 /// Serves local users on the own socket, and Docker's clients on theirs.
 fn serve(
     membership: &Arc<Membership>,
-    services: (ImagesService, VolumesService),
     (own, docker, gid): (PathBuf, (Option<PathBuf>, Option<Listener>), Option<u32>),
     stop: &CancellationToken,
 ) -> Result<(), Error> {
-    local_socket::serve(membership, services, &own, gid, stop)?;
+    local_socket::serve(membership, &own, gid, stop)?;
     docker_api::serve(membership, docker, gid, stop)
 }

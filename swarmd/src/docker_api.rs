@@ -55,9 +55,7 @@ pub(crate) fn serve(
     let parts = Parts {
         daemon: Arc::new(DockerDaemon(membership.clone())),
         builds: api_docker::Builds::default(),
-        images: environment.images.clone(),
-        volumes: environment.volumes.clone(),
-        engine: environment.engine.clone(),
+        machine: environment.machine.clone(),
         containers: environment.containers.for_docker(),
         events: environment.events.journal.clone(),
         state_dir: environment.state_dir.path().to_owned(),

@@ -14,6 +14,7 @@ use transport::tls::{Connections, Registry};
 use types::host_check::Finding;
 use types::{Activity, Timestamp};
 use worker::{Engine, ImageTransferService};
+use worker_api::MachineApi;
 
 use crate::containers::ContainerRouter;
 use crate::control_proxy::ControlProxy;
@@ -28,8 +29,7 @@ pub(crate) struct Environment {
     pub(crate) state_dir: StateDir,
     pub(crate) files: NodeFiles,
     pub(crate) engine: Engine,
-    pub(crate) images: worker::NodeImages,
-    pub(crate) volumes: worker::VolumeStore,
+    pub(crate) machine: MachineApi,
     pub(crate) control: ControlProxy,
     /// Containers of all nodes.
     pub(crate) containers: ContainerRouter,

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_grpc_machine::{ImagesService, LocalContainersService, NetworksService, VolumesService};
 use futures::Stream;
 use proto::daemon::daemon_server::{Daemon as Rpc, DaemonServer};
 use proto::daemon::images_server::ImagesServer;
@@ -30,7 +31,6 @@ use transport::tls::CertificateStatus;
 use transport::unix::Access;
 use types::ClusterSpec;
 use types::node::Availability;
-use worker::{Files, ImagesService, VolumesService};
 
 use crate::advertise::Addresses;
 use crate::audit::Gate;
@@ -70,7 +70,6 @@ pub(crate) fn create_parent(socket: &Path) -> std::io::Result<()> {
 /// Creates the socket and serves it until `stop`.
 pub(crate) fn serve(
     membership: &Arc<Membership>,
-    (images, volumes): (ImagesService, VolumesService),
     socket: &Path,
     gid: Option<u32>,
     stop: &CancellationToken,
@@ -91,10 +90,13 @@ pub(crate) fn serve(
     )
     .expect("a test holds that no RPC has two rules");
     let layer = Gate::new(policy, &environment.events.audit);
-    let records = Files::in_dir(environment.state_dir.task_records());
-    let containers = environment.engine.service_for_users(records);
-    let local = environment.engine.local_service(containers);
-    let networks = environment.engine.networks_for_users();
+    let machine = environment.machine.clone();
+    let (images, volumes) = (
+        ImagesService::new(machine.images),
+        VolumesService(machine.volumes),
+    );
+    let local = LocalContainersService(machine.containers);
+    let networks = NetworksService(machine.networks);
     let router = Server::builder()
         .initial_connection_window_size(UNREAD_BYTES_MAX)
         .layer(layer)
@@ -234,8 +236,11 @@ impl Rpc for DaemonService {
         request: Request<LeaveRequest>,
     ) -> Result<Response<LeaveResponse>, Status> {
         let (membership, force) = (self.membership.clone(), request.into_inner().force);
-        let local = membership.environment.engine.local.as_ref();
-        let disconnected_containers = local.map_or_else(Vec::new, |local| local.on_swarm());
+        let disconnected_containers = membership
+            .environment
+            .machine
+            .networks
+            .containers_on_swarm();
         self.membership
             .complete(async move { membership.leave(force).await })
             .await?;

@@ -195,11 +195,9 @@ impl Membership {
             .nodename()
             .to_string_lossy()
             .into_owned();
-        let volumes = self.environment.volumes.clone();
-        let decode = move || {
-            let volumes = volumes.describe();
-            RestoredState::new(state, &hostname, &volumes, cert_expiry_min, System::host())
-        };
+        let volumes = self.environment.machine.volumes.describe().await;
+        let decode =
+            move || RestoredState::new(state, &hostname, &volumes, cert_expiry_min, System::host());
         let restored = tokio::task::spawn_blocking(decode)
             .await
             .map_err(|_| Error::Stopping)??;

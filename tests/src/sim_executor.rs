@@ -45,9 +45,6 @@ impl SimExecutor {
             executor: Arc::new(self.clone()),
             networks: Arc::new(NoNetworks::default()),
             containers: None,
-            local: None,
-            builder: None,
-            local_networks: None,
         }
     }
 

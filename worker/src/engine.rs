@@ -19,11 +19,9 @@ use types::id::OsRandom;
 use types::network::MANAGER_PORT_DEFAULT;
 use types::{Labels, LogDriver, NodeId};
 use volume::VolumeStore;
+use worker_api::{ContainerParts, MachineApi};
 
-use crate::{
-    BuildsService, ContainersService, Error, Images, LocalContainersService, NetworksService,
-    NodeImages,
-};
+use crate::{Error, Images};
 
 /// ID of the installed system.
 const MACHINE_ID: &str = "/etc/machine-id";
@@ -34,13 +32,7 @@ pub struct Engine {
     pub executor: Arc<dyn Executor>,
     pub networks: Arc<dyn NodeNetworks>,
     /// `None` if the tasks are no containers.
-    pub containers: Option<ContainerExecutor>,
-    /// Containers without a service; `None` as well.
-    pub local: Option<LocalContainers>,
-    /// Builds images; `None` as well.
-    pub builder: Option<Builder>,
-    /// Networks for containers without a service; `None` if the tasks are no containers.
-    pub local_networks: Option<Arc<Networks>>,
+    pub containers: Option<ContainerParts>,
 }
 
 /// Options for an [`Engine`] that runs containers.
@@ -129,33 +121,34 @@ impl Engine {
         let local = LocalContainers::open(&local_dir, executor.clone(), tasks)?;
         local.resume();
         Ok(Self {
-            containers: Some(executor.clone()),
-            local: Some(local),
-            builder: Some(builder),
-            executor: Arc::new(executor),
+            executor: Arc::new(executor.clone()),
             networks: networks.clone(),
-            local_networks: Some(networks),
+            containers: Some(ContainerParts {
+                executor,
+                local,
+                builder,
+                networks,
+            }),
         })
     }
 
-    /// Service for users of this machine. Finds tasks in the agent's `records`.
-    pub fn service_for_users(&self, records: Files) -> ContainersService {
-        ContainersService::new(self.containers.clone(), self.local.clone(), records)
-    }
-
-    /// Service for the local containers.
-    pub fn local_service(&self, containers: ContainersService) -> LocalContainersService {
-        LocalContainersService::new(self.local.clone(), containers)
-    }
-
-    /// Service for the networks of this node only.
-    pub fn networks_for_users(&self) -> NetworksService {
-        NetworksService::new(self.local_networks.clone(), self.local.clone())
-    }
-
-    /// Service for image builds.
-    pub fn build_service(&self, images: NodeImages) -> BuildsService {
-        BuildsService::new(self.builder.clone(), images)
+    /// Creates the API for users of this machine. It finds tasks in the agent's `records`.
+    pub fn api(
+        &self,
+        images: &Images,
+        volumes: VolumeStore,
+        records: Files,
+        events: Journal,
+    ) -> MachineApi {
+        MachineApi::new(worker_api::Parts {
+            containers: self.containers.clone(),
+            records,
+            images: images.store.clone(),
+            puller: images.puller.clone(),
+            registry: images.registry.clone(),
+            volumes,
+            events,
+        })
     }
 
     /// Configures the networks of a machine that is in no swarm.
@@ -174,7 +167,7 @@ impl Engine {
     pub async fn resume_without_swarm(&self) -> Result<(), executor::Error> {
         self.use_without_swarm();
         match &self.containers {
-            Some(containers) => containers.resume_networks().await,
+            Some(parts) => parts.executor.resume_networks().await,
             None => Ok(()),
         }
     }
@@ -200,8 +193,8 @@ impl Engine {
     /// # Errors
     /// If a container cannot be removed. All others are removed.
     pub async fn clear(&self) -> Result<(), executor::Error> {
-        if let Some(local) = &self.local {
-            local.leave_swarm().await;
+        if let Some(parts) = &self.containers {
+            parts.local.leave_swarm().await;
         }
         self.use_without_swarm();
         self.executor.retain(&BTreeSet::new()).await

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use agent::Files;
 use background::TaskGroup;
 use events::Journal;
 use image::ImageStore;
@@ -12,15 +11,14 @@ use image_transfer::{
 };
 use registry::Client;
 
-use crate::image_use::images_in_use;
-use crate::{Engine, Error, NodeImages};
+use crate::Error;
 
 /// Image store, and the sources and permissions for transfers.
 pub struct Images {
     pub(crate) store: ImageStore,
     pub(crate) puller: ImagePuller,
     pub(crate) permissions: ImagePermissions,
-    registry: Client,
+    pub(crate) registry: Client,
 }
 
 impl Images {
@@ -56,13 +54,5 @@ impl Images {
     /// Service for other nodes, which may read images that the managers have permitted.
     pub fn service_for_nodes(&self) -> ImageTransferService {
         ImageTransferService::new(self.store.clone(), self.permissions.clone())
-    }
-
-    /// Operations for users of this machine. Images of the tasks in `records` and of local containers cannot
-    /// be removed.
-    pub fn for_users(&self, records: Files, engine: &Engine) -> NodeImages {
-        let (store, puller) = (self.store.clone(), self.puller.clone());
-        let in_use = images_in_use(records, store.clone(), engine);
-        NodeImages::new(store, in_use, puller, self.registry.clone())
     }
 }

@@ -9,6 +9,11 @@ use crate::build::cargo;
 /// Crates that add no code to a program, so that each crate may use them.
 const EVERYWHERE: [&str; 2] = ["swarm-features", "swarm-boxed"];
 
+/// The only crate below `worker` that front ends use.
+const MACHINE_API: &str = "worker/api";
+/// The exception: this front end connects streams to this crate. A [`Ban`] limits it to their files.
+const STREAMS: (&str, &str) = ("api/grpc/machine", "worker/runtime");
+
 /// The crates of the workspace that a crate may use. Other crates are free to choose.
 const INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-types", &[]),
@@ -28,8 +33,8 @@ const INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-compose", &["swarm-types", "swarm-syntax"]),
     ("swarm-docker-wire", &["swarm-types", "swarm-syntax"]),
     (
-        "swarm-container-list",
-        &["swarm-types", "swarm-proto", "swarm-syntax"],
+        "swarm-selection",
+        &["swarm-types", "swarm-syntax", "swarm-dockerfile"],
     ),
     ("swarm-identity", &["swarm-types", "swarm-files"]),
     ("swarm-transport", &["swarm-types", "swarm-identity"]),
@@ -122,8 +127,10 @@ const INTERNAL: &[(&str, &[&str])] = &[
             "swarm-transport",
             "swarm-api-docker",
             "swarm-api-grpc",
+            "swarm-api-grpc-machine",
             "swarm-manager",
             "swarm-worker",
+            "swarm-worker-api",
         ],
     ),
     (
@@ -142,19 +149,21 @@ const INTERNAL: &[(&str, &[&str])] = &[
         "swarm-api-docker",
         &[
             "swarm-background",
-            "swarm-container-list",
+            "swarm-selection",
             "swarm-control-api",
             "swarm-docker-wire",
             "swarm-dockerfile",
+            "swarm-events",
             "swarm-failure",
             "swarm-oci",
             "swarm-proto",
+            "swarm-registry",
             "swarm-seal",
             "swarm-store",
             "swarm-syntax",
             "swarm-transport",
             "swarm-types",
-            "swarm-worker",
+            "swarm-worker-api",
         ],
     ),
     (
@@ -178,7 +187,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
             "swarm-signature",
             "swarm-syntax",
             "swarm-compose",
-            "swarm-container-list",
+            "swarm-selection",
         ],
     ),
 ];
@@ -201,6 +210,7 @@ const EXTERNAL: &[(&str, &[&str])] = &[
     // Nothing for I/O.
     ("swarm-oci", &["serde", "serde_json", "sha2", "thiserror"]),
     ("swarm-syntax", &["serde_json"]),
+    ("swarm-selection", &["regex-lite", "thiserror"]),
     (
         "swarm-docker-wire",
         &["base64", "ipnet", "serde", "serde_json", "thiserror"],
@@ -294,6 +304,23 @@ const BANS: &[Ban] = &[
         except: &[],
     },
     Ban {
+        reason: "front ends in api/ call the API of the machine, which knows none of their protocols",
+        expressions: &["tonic::", "http::", "proto::"],
+        within: &["worker/api/src"],
+        except: &[],
+    },
+    Ban {
+        reason: "front ends call worker/api: only streams use the container runtime",
+        expressions: &[" runtime::", "(runtime::", "<runtime::", "&runtime::"],
+        within: &["api/"],
+        except: &[
+            "api/grpc/machine/src/streams/",
+            // The shell in a failed step is an exec stream.
+            "api/grpc/machine/src/builds/client.rs",
+            "api/grpc/machine/src/builds/shells.rs",
+        ],
+    },
+    Ban {
         reason: "the agent uses the clock and the random source of its `System`, which tests simulate",
         expressions: &[
             "SystemTime",
@@ -383,6 +410,13 @@ pub(crate) fn check_dependencies(packages: &[Package], problems: &mut Vec<String
                     "{name} uses {used}: managers and workers are separate"
                 ));
             }
+            let is_allowed =
+                directory == MACHINE_API || (&*package.directory, &**directory) == STREAMS;
+            if matches!(sides, [Some("api" | "ctl"), Some("worker")]) && !is_allowed {
+                problems.push(format!(
+                    "{name} uses {used}: front ends only call {MACHINE_API}"
+                ));
+            }
         }
         let internal: Vec<&String> = package.internal.iter().map(|(_, name)| name).collect();
         let external: Vec<&String> = package.external.iter().collect();
@@ -461,6 +495,37 @@ mod tests {
         let mut problems = Vec::new();
         check_dependencies(&packages, &mut problems);
         assert_eq!(problems.len(), 2, "{problems:#?}");
+    }
+
+    #[test]
+    fn front_ends_only_use_the_api_of_the_machine() {
+        for (front_end, used, is_allowed) in [
+            ("api/docker", "worker/api", true),
+            ("api/docker", "worker", false),
+            ("api/docker", "worker/runtime", false),
+            ("api/new", "worker/image", false),
+            ("api/grpc/machine", "worker/runtime", true),
+            ("api/grpc/machine", "worker/local", false),
+        ] {
+            let package = Package {
+                name: "front-end".to_owned(),
+                directory: front_end.to_owned(),
+                internal: vec![(used.to_owned(), "used".to_owned())],
+                external: vec![],
+            };
+            let mut problems = Vec::new();
+            check_dependencies(&[package], &mut problems);
+            assert_eq!(problems.is_empty(), is_allowed, "{front_end} {used}");
+        }
+    }
+
+    #[test]
+    fn only_streams_use_the_runtime() {
+        for (file, is_allowed) in [("streams/exec.rs", true), ("local.rs", false)] {
+            let (file, mut problems) = (format!("api/grpc/machine/src/{file}"), Vec::new());
+            check_source(&file, "use runtime::Container;", &mut problems);
+            assert_eq!(problems.is_empty(), is_allowed, "{file}");
+        }
     }
 
     #[test]

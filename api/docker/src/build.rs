@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use types::container_spec::Ulimit;
 use types::{Labels, Timestamp};
-use worker::builder::{Event, StepState};
-use worker::image::ImageId;
+use worker_api::builds::{Event, StepState};
+use worker_api::images::ImageId;
 
 use crate::api::Parts;
 use crate::buildkit::job::{EVENTS_MAX, Failure, Job};

@@ -1,15 +1,12 @@
 //! Calls about the disk space of this machine.
 
-use background::blocking;
-use serde_json::{Value, json};
+use serde_json::json;
 use types::Timestamp;
-use worker::builder::KeptCache;
+use worker_api::builds::KeptCache;
 
 use crate::api::Parts;
 use crate::buildkit::options::number;
 use crate::containers::list::summaries;
-use crate::filters::points;
-use crate::images::Sizes;
 use crate::request::Request;
 use crate::response::{Answer, ok};
 use crate::wire::image::Summary;
@@ -30,12 +27,13 @@ pub(crate) async fn usage(request: Request) -> Answer {
         return Err(Error::field("type", problem));
     }
     let is_wanted = |kind| given.is_empty() || given.contains(&kind);
+    let machine = &request.api.machine;
     let mut usage = json!({
         "LayersSize": 0, "Images": null, "Containers": null, "Volumes": null, "BuildCache": null,
     });
     if is_wanted("image") {
-        let images = request.api.images.list().await?.images.into_iter();
-        let sizes = Sizes::of(request.api.images.store());
+        let images = machine.images.list().await?.images.into_iter();
+        let sizes = machine.images.layer_sizes();
         let images = images.map(|listed| {
             let shared = sizes.shared(listed.image.id);
             json!(Summary::new(listed, Some(shared), request.version))
@@ -44,28 +42,16 @@ pub(crate) async fn usage(request: Request) -> Answer {
         usage["LayersSize"] = sizes.total().into();
     }
     if is_wanted("container") {
-        let all = container_list::Selection::new(&[], true, None)?;
-        usage["Containers"] = json!(summaries(&request.api, &all, true, false).await?);
+        let all = selection::container::Selection::new(&[], true, None)?;
+        usage["Containers"] = json!(summaries(&request.api, &all, true).await?);
     }
     if is_wanted("volume") {
-        let store = request.api.volumes.clone();
-        let volumes = blocking(move || {
-            let volumes = store.list().into_iter().map(|summary| {
-                let size = store.size(&summary.volume);
-                json!(with_usage(summary, size))
-            });
-            volumes.collect::<Value>()
-        });
-        usage["Volumes"] = volumes.await;
+        let volumes = machine.volumes.list(true).await.into_iter();
+        let volumes = volumes.map(|(summary, size)| json!(with_usage(summary, size)));
+        usage["Volumes"] = volumes.collect();
     }
-    if let Some(builder) = request
-        .api
-        .engine
-        .builder
-        .clone()
-        .filter(|_| is_wanted("build-cache"))
-    {
-        let cache = blocking(move || builder.usage()).await;
+    if is_wanted("build-cache") {
+        let cache = machine.builds.usage().await;
         let record = json!({
             "ID": CACHE_ID, "Type": "regular", "Description": CACHE_DESCRIPTION, "InUse": false, "Shared": false,
             "Size": cache.bytes, "CreatedAt": Timestamp::now(), "LastUsedAt": null, "UsageCount": 0,
@@ -82,7 +68,7 @@ pub(crate) async fn prune_builds(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
     let times = [filters.take("until"), filters.take("unused-for")].concat();
     let mut kept = KeptCache {
-        used_since: points(&times, Timestamp::now())?.into_iter().min(),
+        used_since: selection::prune::until(times.iter().map(String::as_str), Timestamp::now())?,
         bytes: None,
     };
     // `docker system prune` sends the filters of all objects. No part of the cache has labels.
@@ -106,7 +92,5 @@ pub(crate) async fn prune_builds(request: Request) -> Answer {
 
 /// Returns the number of bytes that became free.
 pub(crate) async fn prune_cache(api: &Parts, kept: KeptCache) -> Result<u64, Error> {
-    let builder = api.builder().map_err(Error::unsupported)?.clone();
-    let pruned = blocking(move || builder.prune_except(kept)).await;
-    pruned.map_err(|error| Error::internal(failure::chain(&error)))
+    Ok(api.machine.builds.prune(kept).await?)
 }

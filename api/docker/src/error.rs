@@ -5,7 +5,7 @@ use http::StatusCode;
 use store::{ProposeError, RefusalReason};
 use tonic::{Code, Status};
 use transport::authorize::Denial;
-use worker::{LocalNetworkError, local};
+use worker_api::ErrorKind;
 
 /// Docker's text for a cluster without a leader.
 const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are online. \
@@ -142,7 +142,7 @@ impl From<ControlError> for Error {
 }
 
 impl From<Status> for Error {
-    /// Errors of containers, images and volumes.
+    /// Errors of the requests that the router sends to a container.
     fn from(status: Status) -> Self {
         let code = match status.code() {
             Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
@@ -158,43 +158,39 @@ impl From<Status> for Error {
     }
 }
 
-impl From<local::Error> for Error {
-    fn from(error: local::Error) -> Self {
-        let text = failure::chain(&error);
-        match error {
-            local::Error::Network(error) => error.into(),
+impl From<worker_api::Error> for Error {
+    fn from(error: worker_api::Error) -> Self {
+        let worker_api::Error { kind, message } = error;
+        let status = match kind {
             // Clients derive the exit code of `docker run` from these words.
-            local::Error::Start { exit_code, .. } => Self::invalid(match exit_code {
-                Some(127) => format!("{text}: executable file not found in $PATH"),
-                Some(126) => format!("{text}: permission denied"),
-                _ => text,
-            }),
-            local::Error::Unknown(_) | local::Error::NoImage(_) => Self::not_found(text),
-            local::Error::Ambiguous { .. }
-            | local::Error::InvalidName(_)
-            | local::Error::Invalid(_)
-            | local::Error::InvalidNetworks(_) => Self::invalid(text),
-            local::Error::NameInUse { .. } | local::Error::Conflict { .. } => Self::conflict(text),
-            local::Error::Stopping => Self::new(StatusCode::SERVICE_UNAVAILABLE, text),
-            local::Error::Runtime(_)
-            | local::Error::Executor(_)
-            | local::Error::Volume(_)
-            | local::Error::Unrecorded { .. }
-            | local::Error::File(_) => Self::internal(text),
-        }
+            ErrorKind::NotStarted { exit_code } => {
+                return Self::invalid(match exit_code {
+                    Some(127) => format!("{message}: executable file not found in $PATH"),
+                    Some(126) => format!("{message}: permission denied"),
+                    _ => message,
+                });
+            }
+            ErrorKind::Invalid => StatusCode::BAD_REQUEST,
+            ErrorKind::NotFound => StatusCode::NOT_FOUND,
+            ErrorKind::Exists | ErrorKind::Conflict | ErrorKind::VolumeInUse { .. } => {
+                StatusCode::CONFLICT
+            }
+            ErrorKind::NetworkRefused => StatusCode::FORBIDDEN,
+            ErrorKind::Unsupported => StatusCode::NOT_IMPLEMENTED,
+            ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            ErrorKind::Interrupted
+            | ErrorKind::NoSpace
+            | ErrorKind::TimedOut
+            | ErrorKind::External
+            | ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self::new(status, message)
     }
 }
 
-impl From<LocalNetworkError> for Error {
-    fn from(error: LocalNetworkError) -> Self {
-        let text = failure::chain(&error);
-        match error {
-            LocalNetworkError::NotFound(_) => Self::not_found(text),
-            LocalNetworkError::Ambiguous(_) | LocalNetworkError::Invalid(_) => Self::invalid(text),
-            LocalNetworkError::Predefined(_) | LocalNetworkError::Node(_) => {
-                Self::new(StatusCode::FORBIDDEN, text)
-            }
-        }
+impl From<selection::Error> for Error {
+    fn from(error: selection::Error) -> Self {
+        worker_api::Error::from(error).into()
     }
 }
 

@@ -5,10 +5,10 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use events::Recorded;
 use futures::{StreamExt as _, stream};
 use serde::Serialize;
 use types::{Event, EventFilter, EventKind, EventQuery, Timestamp};
-use worker::events::Recorded;
 
 use crate::request::{Query, Request};
 use crate::response::{self, Answer};

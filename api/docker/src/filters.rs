@@ -1,11 +1,9 @@
 //! The parameter `filters` of lists: `{"name":{"web":true}}`, or `{"name":["web"]}` from other clients.
 
 use serde_json::Value;
-use types::Timestamp;
 use types::filter::Filter;
 
 use crate::Error;
-use crate::time::point;
 
 /// Maximum number of values.
 const VALUES_MAX: usize = 10_000;
@@ -77,6 +75,13 @@ impl Filters {
         &self.0
     }
 
+    pub(crate) fn add(&mut self, key: &str, value: &str) {
+        self.0.push(Filter {
+            key: key.to_owned(),
+            value: value.to_owned(),
+        });
+    }
+
     /// Removes the filters with this key, and returns their values.
     pub(crate) fn take(&mut self, key: &str) -> Vec<String> {
         let taken = self.0.extract_if(.., |filter| filter.is(key));
@@ -99,25 +104,6 @@ impl Filters {
         }
         Ok(flag)
     }
-}
-
-/// The times of the filter `until`: dates, seconds since 1970, or durations until now.
-pub(crate) fn points(values: &[String], now: Timestamp) -> Result<Vec<Timestamp>, Error> {
-    let point = |text: &String| {
-        if let Ok(at) = point(text) {
-            return Ok(at);
-        }
-        let ago = types::duration::parse(text);
-        let ago = ago
-            .map_err(|problem| Error::invalid(format!("invalid filter 'until={text}': {problem}")));
-        ago.map(|ago| {
-            Timestamp(
-                now.0
-                    .saturating_sub(u64::try_from(ago.as_nanos()).unwrap_or(u64::MAX)),
-            )
-        })
-    };
-    values.iter().map(point).collect()
 }
 
 /// Whether a value is one of those of a filter; all are if there is none.

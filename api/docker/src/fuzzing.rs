@@ -5,7 +5,7 @@ use http::Method;
 use crate::request::{Query, decode, parse_object};
 use crate::version::Version;
 use crate::wire::{container, content, host_config, network, node, service, swarm};
-use crate::{Error, filters, logs, refused, server};
+use crate::{Error, logs, refused, server};
 
 /// Parses the target of a request, such as `/v1.41/tasks?filters={}`, as any call would.
 pub fn parse_target(target: &str) {
@@ -19,7 +19,10 @@ pub fn parse_target(target: &str) {
     drop((logs::options(&query), query.version("service")));
     if let Ok(mut filters) = query.filters() {
         let until = filters.take("until");
-        drop(filters::points(&until, types::Timestamp::from_secs(1)));
+        drop(selection::prune::until(
+            until.iter().map(String::as_str),
+            types::Timestamp::from_secs(1),
+        ));
         drop(filters.take_flag("dangling"));
     }
 }

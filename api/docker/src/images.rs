@@ -1,16 +1,15 @@
 //! Calls about the images of this machine.
 
 mod archives;
-mod filter;
 pub(crate) mod name;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use http::StatusCode;
 use serde_json::json;
-use tonic::{Code, Status};
 use types::image::Reference;
-use worker::image::{Digest, ImageId, ImageStore};
+use worker_api::ErrorKind;
+use worker_api::images::{HistoryEntry, ImageDetails, ImageId};
 
 pub(crate) use self::archives::{load, save};
 use crate::request::Request;
@@ -20,51 +19,24 @@ use crate::{Error, parameters, registries};
 
 pub(crate) async fn list(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
-    let mut patterns = filters.take("reference");
     // Clients before 1.25 have a parameter for it.
-    let older = request.query.all("filter").filter(|text| !text.is_empty());
-    patterns.extend(older.map(str::to_owned));
-    let known = ["before", "dangling", "label", "label!", "since", "until"];
-    let mut images = filter::selected(&request.api.images, &filters, &known).await?;
-    filter::retain_names(&mut images, &patterns)?;
-    let sizes = match request.query.flag("shared-size") {
-        true => Some(Sizes::of(request.api.images.store())),
-        false => None,
-    };
+    for pattern in request.query.all("filter").filter(|text| !text.is_empty()) {
+        filters.add("reference", pattern);
+    }
+    let machine = &request.api.machine;
+    let images = machine
+        .images
+        .select(filters.checked(selection::image::KEYS)?)
+        .await?;
+    let sizes = request
+        .query
+        .flag("shared-size")
+        .then(|| machine.images.layer_sizes());
     let images = images.into_iter().map(|listed| {
         let shared = sizes.as_ref().map(|sizes| sizes.shared(listed.image.id));
         Summary::new(listed, shared, request.version)
     });
     ok(&images.collect::<Vec<_>>())
-}
-
-/// The sizes of the files of layers.
-pub(crate) struct Sizes {
-    images: BTreeMap<ImageId, BTreeMap<Digest, u64>>,
-    /// Bytes and number of images.
-    layers: BTreeMap<Digest, (u64, usize)>,
-}
-
-impl Sizes {
-    pub(crate) fn of(store: &ImageStore) -> Self {
-        let (images, mut layers) = (store.layer_sizes(), BTreeMap::new());
-        for (layer, bytes) in images.values().flatten() {
-            layers.entry(*layer).or_insert((*bytes, 0)).1 += 1;
-        }
-        Self { images, layers }
-    }
-
-    /// Bytes of all layers.
-    pub(crate) fn total(&self) -> u64 {
-        self.layers.values().map(|(bytes, _)| bytes).sum()
-    }
-
-    /// Bytes of an image that others have too.
-    pub(crate) fn shared(&self, image: ImageId) -> u64 {
-        let layers = self.images.get(&image).into_iter().flatten();
-        let shared = layers.filter(|(layer, _)| self.layers[layer].1 > 1);
-        shared.map(|(_, bytes)| bytes).sum()
-    }
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
@@ -78,22 +50,14 @@ pub(crate) async fn history(request: Request) -> Answer {
     ok(&wire::history(&details, history))
 }
 
-async fn described(
-    request: &Request,
-) -> Result<
-    (
-        worker::image::ImageDetails,
-        Vec<worker::image::HistoryEntry>,
-    ),
-    Error,
-> {
-    let key = request.key().to_owned();
-    let found = request.api.images.with_store(move |store| {
-        let details = store.inspect(&key)?;
-        let history = store.history(&details.id.to_string())?;
-        Ok((details, history))
-    });
-    let (details, history) = found.await.map_err(|it| error(request.key(), it))?;
+async fn described(request: &Request) -> Result<(ImageDetails, Vec<HistoryEntry>), Error> {
+    let (key, images) = (request.key(), &request.api.machine.images);
+    let failed = |cause| error(key, cause);
+    let details = images.inspect(key.to_owned()).await.map_err(failed)?;
+    let history = images
+        .history(details.id.to_string())
+        .await
+        .map_err(failed)?;
     name::require_platform(&request.query, &details)?;
     Ok((details, history))
 }
@@ -114,39 +78,47 @@ pub(crate) async fn create(request: Request) -> Answer {
 
 pub(crate) async fn tag(request: Request) -> Answer {
     let name = name::parse(request.query.get("repo"), request.query.get("tag"))?;
-    let (key, images) = (request.key().to_owned(), &request.api.images);
-    let tagged = images.with_store(move |store| store.tag(&key, name)).await;
-    tagged.map_err(|status| error(request.key(), status))?;
+    let (key, images) = (request.key().to_owned(), &request.api.machine.images);
+    let tagged = images.tag(key, name).await;
+    tagged.map_err(|cause| error(request.key(), cause))?;
     Ok(empty(StatusCode::CREATED))
 }
 
 pub(crate) async fn remove(request: Request) -> Answer {
     parameters::check(&request)?;
     let (key, force) = (request.key(), request.query.flag("force"));
-    let removed = request.api.images.remove(key.to_owned(), force).await;
-    ok(&wire::removals(&removed.map_err(|it| error(key, it))?))
+    let removed = request
+        .api
+        .machine
+        .images
+        .remove(key.to_owned(), force)
+        .await;
+    ok(&wire::removals(
+        &removed.map_err(|cause| error(key, cause))?,
+    ))
 }
 
 pub(crate) async fn prune(request: Request) -> Answer {
     let mut filters = request.query.filters()?;
     let all = filters.take_flag("dangling")? == Some(false);
-    let images = &request.api.images;
-    let selected = filter::selected(images, &filters, &["label", "label!", "until"]).await?;
-    let selected: BTreeSet<ImageId> = selected.iter().map(|it| it.image.id).collect();
+    let images = &request.api.machine.images;
+    let selected = images
+        .select(filters.checked(selection::prune::KEYS)?)
+        .await?;
+    let selected: BTreeSet<ImageId> = selected.iter().map(|listed| listed.image.id).collect();
     let (removed, bytes) = images.prune(all, move |id| selected.contains(id)).await?;
     let removed = Some(wire::removals(&removed)).filter(|removed| !removed.is_empty());
     ok(&json!({"ImagesDeleted": removed, "SpaceReclaimed": bytes}))
 }
 
 /// The error about an image, with the words that clients search for.
-fn error(key: &str, status: Status) -> Error {
-    match status.code() {
-        Code::NotFound => unknown(key),
-        Code::FailedPrecondition => Error::conflict(format!(
-            "conflict: unable to remove {key}: {}",
-            status.message()
-        )),
-        _ => status.into(),
+fn error(key: &str, cause: worker_api::Error) -> Error {
+    match cause.kind {
+        ErrorKind::NotFound => unknown(key),
+        ErrorKind::Conflict => {
+            Error::conflict(format!("conflict: unable to remove {key}: {cause}"))
+        }
+        _ => cause.into(),
     }
 }
 

@@ -3,8 +3,8 @@
 //! Each call is one line in the table of [`routes`] and one function in the module of its object. The
 //! router, the authorization rules and the compatibility page are derived from this table. Everything that
 //! clients depend on is in this crate and in [`docker_wire`]: the structs, the texts of errors, and the
-//! formats of streams. The rules are elsewhere: [`control_api::ControlApi`] answers for the
-//! cluster, and `worker` for this machine.
+//! formats of streams. The rules are elsewhere: [`control_api::ControlApi`] answers for the cluster, and
+//! [`worker_api::MachineApi`] for this machine.
 //!
 //! | spawned task | ends |
 //! |---|---|

@@ -1,20 +1,18 @@
 //! Calls about networks: those of this machine, and on managers those of the cluster.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use control_api::ControlApi;
 use http::StatusCode;
+use selection::network::{Candidate, Keys, canonical_key};
 use serde::Deserialize;
 use serde_json::json;
 use transport::authorize::Caller;
+use types::NetworkId;
 use types::filter::{self, Filters as Checked};
-use types::id::ID_LEN;
 use types::local::NetworkEndpoint;
-use types::network::NetworkDriver;
-use types::{NetworkId, ServiceId, Timestamp};
-use worker::local::LocalContainers;
-use worker::{LocalNetwork, Networks};
+use worker_api::containers::container_id;
+use worker_api::networks::LocalNetwork;
 
 use crate::Error;
 use crate::api::Parts;
@@ -23,16 +21,14 @@ use crate::response::{Answer, empty, json as json_response, ok};
 use crate::wire::cluster::with_details;
 use crate::wire::network::{Endpoint, EndpointSettings, Network, NewNetwork};
 
-/// How long the removal of a network waits for tasks that stop.
-const TASKS_STOP_MAX: Duration = Duration::from_mins(2);
-/// Time between two attempts.
-const REMOVAL_INTERVAL: Duration = Duration::from_millis(200);
-
 /// A network, and who answers for it.
 #[derive(Clone)]
 struct Found {
+    network: Arc<types::Network>,
     wire: Network,
+    /// Whether it exists on every node.
     is_predefined: bool,
+    is_used: bool,
     place: NetworkScope,
 }
 
@@ -42,31 +38,30 @@ enum NetworkScope {
     Cluster(NetworkId),
 }
 
-impl Parts {
-    fn networks(&self) -> Result<&Networks, Error> {
-        let networks = self.engine.local_networks.as_deref();
-        networks.ok_or_else(|| Error::unsupported("this node runs no containers"))
-    }
-
-    pub(crate) fn local(&self) -> Result<&LocalContainers, Error> {
-        let local = self.engine.local.as_ref();
-        local.ok_or_else(|| Error::unsupported("this node runs no containers"))
+impl Found {
+    fn candidate(&self) -> Candidate<'_> {
+        Candidate {
+            network: &self.network,
+            is_predefined: self.is_predefined,
+            is_local: self.place == NetworkScope::Machine,
+            is_used: self.is_used,
+        }
     }
 }
 
 /// All networks that this machine knows.
 fn all(api: &Parts, cluster: Option<&ControlApi>) -> Result<Vec<Found>, Error> {
-    let networks = api.engine.local_networks.iter();
-    let mut all: Vec<Found> = networks
-        .flat_map(|it| it.list_networks())
-        .map(local)
-        .collect();
+    // A machine that runs no containers has none.
+    let own = api.machine.networks.list().unwrap_or_default();
+    let mut all: Vec<Found> = own.into_iter().map(local).collect();
     if let Some(cluster) = cluster {
         let stored = cluster.list_networks(&[])?;
         let stored = stored.iter().filter(|view| !view.predefined);
         all.extend(stored.map(|view| Found {
             wire: Network::new(&view.network, false),
-            is_predefined: view.network.spec.ingress,
+            network: Arc::clone(&view.network),
+            is_predefined: false,
+            is_used: view.in_use,
             place: NetworkScope::Cluster(view.network.id),
         }));
     }
@@ -75,12 +70,7 @@ fn all(api: &Parts, cluster: Option<&ControlApi>) -> Result<Vec<Found>, Error> {
 
 fn local(local: LocalNetwork) -> Found {
     let mut wire = Network::new(&local.network, true);
-    // The default bridge has the lowest ID.
-    match local.network.spec.driver {
-        NetworkDriver::Host if local.is_predefined => wire.id = "1".repeat(ID_LEN),
-        NetworkDriver::None if local.is_predefined => wire.id = "2".repeat(ID_LEN),
-        _ => {}
-    }
+    let is_used = !local.endpoints.is_empty();
     for endpoint in local.endpoints {
         let address = |is_ipv4| {
             let mut addresses = endpoint.addresses.iter();
@@ -95,18 +85,28 @@ fn local(local: LocalNetwork) -> Found {
             ipv4_address: address(true),
             ipv6_address: address(false),
         };
-        let id = worker::container_id(endpoint.container);
+        let id = container_id(endpoint.container);
         wire.containers.insert(id, wire_endpoint);
     }
     Found {
         wire,
+        network: local.network,
         is_predefined: local.is_predefined,
+        is_used,
         place: NetworkScope::Machine,
     }
 }
 
 fn select<'a>(all: impl IntoIterator<Item = &'a Found>, key: &str) -> Vec<&'a Found> {
-    syntax::key::select(all, key, |found| (&found.wire.id, &found.wire.name))
+    selection::network::select(all, key, |found| Keys {
+        id: if found.is_predefined {
+            ""
+        } else {
+            found.network.id.as_str()
+        },
+        name: &found.network.spec.name,
+        is_local: found.place == NetworkScope::Machine,
+    })
 }
 
 /// Finds a network by ID, name, or unique ID prefix. An empty scope stands for all.
@@ -130,7 +130,7 @@ fn find<'a>(all: &'a [Found], key: &str, scope: &str) -> Result<&'a Found, Error
 /// Finds the network in the path of a request, with the cluster if it was needed. The networks of this
 /// machine are also found without a quorum.
 async fn lookup(request: &Request, scope: &str) -> Result<(Found, Option<ControlApi>), Error> {
-    let (api, key) = (&request.api, request.key());
+    let (api, key) = (&request.api, canonical_key(request.key()));
     // The cluster can have a network that the key names better, or as well.
     let known = all(api, request.unconfirmed_cluster().as_ref())?;
     let own = match find(&known, key, scope) {
@@ -159,7 +159,7 @@ fn key_for_container(all: &[Found], found: &Found, preferred: &str) -> String {
         .filter(|other| other.place == NetworkScope::Machine);
     let mut selected = select(own, preferred).into_iter();
     if selected.all(|other| other.wire.id == found.wire.id) {
-        preferred.to_owned()
+        canonical_key(preferred).to_owned()
     } else {
         found.wire.id.clone()
     }
@@ -196,21 +196,7 @@ pub(crate) async fn list(request: Request) -> Answer {
     let filters = Checked::new(filters.as_slice(), filter::NETWORK);
     let filters = filters.map_err(|error| Error::invalid(error.to_string()))?;
     let mut all = all(&request.api, cluster.as_ref())?;
-    all.retain(|it| {
-        let kind = if it.is_predefined {
-            "builtin"
-        } else {
-            "custom"
-        };
-        let is_unused = it.wire.containers.is_empty() && !it.is_predefined;
-        filters.any("id", |value| it.wire.id.starts_with(value))
-            && filters.any("name", |value| it.wire.name.contains(value))
-            && filters.any("driver", |value| it.wire.driver == value)
-            && filters.any("scope", |value| it.wire.scope == value)
-            && filters.any("type", |value| kind == value)
-            && filters.flag("dangling", is_unused)
-            && filters.labels("label", &it.wire.labels)
-    });
+    all.retain(|found| found.candidate().matches(&filters));
     for found in &mut all {
         // Only the description of a single network contains them.
         found.wire.containers.clear();
@@ -235,9 +221,9 @@ pub(crate) async fn inspect(request: Request) -> Answer {
 }
 
 async fn hide_local_containers(api: &Parts, network: &mut Network) {
-    let tasks = api.containers.service.tasks().await;
+    let tasks = api.machine.containers.tasks().await;
     let tasks = tasks.iter().filter(|task| !task.is_local());
-    let ids: Vec<String> = tasks.map(|task| worker::container_id(task.id)).collect();
+    let ids: Vec<String> = tasks.map(|task| container_id(task.id)).collect();
     network.containers.retain(|id, _| ids.contains(id));
 }
 
@@ -267,7 +253,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
         let created = Box::pin(cluster.create_network(spec)).await?;
         (created.network.id, created.warnings)
     } else {
-        (request.api.networks()?.create_network(spec).await?, vec![])
+        (request.api.machine.networks.create(spec).await?, vec![])
     };
     let answer = json!({"Id": id, "Warning": warnings.join("; ")});
     Ok(json_response(StatusCode::CREATED, &answer))
@@ -277,7 +263,9 @@ pub(crate) async fn remove(request: Request) -> Answer {
     let (found, cluster) = lookup(&request, "").await?;
     let name = &found.wire.name;
     match (found.place, cluster) {
-        (NetworkScope::Cluster(id), Some(cluster)) => remove_global(&cluster, id.as_str()).await?,
+        (NetworkScope::Cluster(id), Some(cluster)) => {
+            cluster.remove_network_after_tasks(id.as_str()).await?;
+        }
         _ if found.is_predefined => {
             let text = format!("{name} is a pre-defined network and cannot be removed");
             return Err(Error::new(StatusCode::FORBIDDEN, text));
@@ -289,66 +277,20 @@ pub(crate) async fn remove(request: Request) -> Answer {
             );
             return Err(Error::new(StatusCode::FORBIDDEN, text));
         }
-        _ => drop(
-            request
-                .api
-                .networks()?
-                .remove_network(&found.wire.id)
-                .await?,
-        ),
+        _ => request.api.machine.networks.remove(&found.wire.id).await?,
     }
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
-/// Removes a network of the cluster. Waits for the tasks of removed services, because clients remove the
-/// networks of a stack right after its services.
-async fn remove_global(cluster: &ControlApi, id: &str) -> Result<(), Error> {
-    let waited = tokio::time::Instant::now();
-    loop {
-        let in_use = match cluster.remove_network(id).await {
-            Err(error @ control_api::Error::Precondition(_)) => error,
-            removed => return removed.map(drop).map_err(Into::into),
-        };
-        let services = cluster.get_network(id)?.services;
-        let exists = |id: &ServiceId| cluster.get_service(id.as_str()).is_ok();
-        let is_used = services.iter().any(|service| exists(&service.id));
-        if is_used || services.is_empty() || waited.elapsed() > TASKS_STOP_MAX {
-            return Err(in_use.into());
-        }
-        tokio::time::sleep(REMOVAL_INTERVAL).await;
-    }
-}
-
 /// Removes the unused networks of this machine. Those of the cluster remain, as in Docker.
 pub(crate) async fn prune(request: Request) -> Answer {
-    let mut filters = request
-        .query
-        .filters()?
-        .allow(&["label", "label!", "until"])?;
-    let until = filters.take("until");
-    let now = Timestamp::now();
-    let networks = request.api.networks()?;
-    if until.is_empty() {
-        let names = networks.prune_networks(filters.as_slice()).await?;
-        return ok(&json!({"NetworksDeleted": (!names.is_empty()).then_some(names)}));
-    }
-    let before = crate::filters::points(&until, now)?;
-    let checked = Checked::new(filters.as_slice(), &["label", "label!"]);
-    let checked = checked.map_err(|error| Error::invalid(error.to_string()))?;
-    let mut names = vec![];
-    for local in networks.list_networks() {
-        let network = Arc::clone(&local.network);
-        let labels = &network.spec.labels;
-        let is_selected = !local.is_predefined
-            && local.endpoints.is_empty()
-            && before.iter().all(|until| network.meta.created_at < *until)
-            && checked.labels("label", labels)
-            && checked.no_labels("label!", labels);
-        // A container can use it since a moment ago.
-        if is_selected && networks.remove_network(network.id.as_str()).await.is_ok() {
-            names.push(network.spec.name.clone());
-        }
-    }
+    let filters = request.query.filters()?.allow(selection::prune::KEYS)?;
+    let names = request
+        .api
+        .machine
+        .networks
+        .prune(filters.as_slice())
+        .await?;
     ok(&json!({"NetworksDeleted": (!names.is_empty()).then_some(names)}))
 }
 
@@ -368,7 +310,8 @@ pub(crate) async fn connect(mut request: Request) -> Answer {
     let endpoint = settings.into_endpoint(network)?;
     let connected = request
         .api
-        .local()?
+        .machine
+        .networks
         .connect(&connection.container, endpoint);
     connected.await?;
     Ok(empty(StatusCode::OK))
@@ -382,15 +325,11 @@ pub(crate) async fn disconnect(mut request: Request) -> Answer {
     let all = all(&request.api, cluster.as_ref())?;
     let found = find(&all, request.key(), "")?;
     let network = key_for_container(&all, found, &found.wire.name);
-    match request
+    request
         .api
-        .local()?
-        .disconnect(&connection.container, &network)
-        .await
-    {
-        // Its removal has already disconnected it.
-        Err(worker::local::Error::Unknown(_)) if connection.force => {}
-        disconnected => disconnected?,
-    }
+        .machine
+        .networks
+        .disconnect(&connection.container, &network, connection.force)
+        .await?;
     Ok(empty(StatusCode::OK))
 }

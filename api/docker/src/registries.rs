@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use http::StatusCode;
 use oci::manifest::{Descriptor, Document, PlatformFields};
+use registry::{self, Client, Credentials};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use types::image::Reference;
-use worker::NodeImages;
-use worker::image::{self, Digest};
-use worker::registry::{self, Client, Credentials};
+use worker_api::images::{self as image, Digest, Images, PushedLayer};
 
 use crate::Error;
 use crate::credentials::{self, AuthConfig};
@@ -29,7 +28,7 @@ const RESULTS_MAX: usize = 100;
 pub(crate) async fn pull(request: Request) -> Answer {
     let name = name::parse(request.query.get("fromImage"), request.query.get("tag"))?;
     let (images, credentials) = (
-        request.api.images.clone(),
+        request.api.machine.images.clone(),
         credentials::of(&request.headers),
     );
     let mut names = vec![name.clone()];
@@ -45,7 +44,7 @@ pub(crate) async fn pull(request: Request) -> Answer {
     let pulling = progress::answer(|progress| async move {
         let mut is_newer = false;
         for name in &names {
-            let before = images.store().find(name);
+            let before = images.find(name);
             is_newer |=
                 Some(pull_one(&images, name, credentials.as_ref(), &progress).await?) != before;
         }
@@ -60,7 +59,7 @@ pub(crate) async fn pull(request: Request) -> Answer {
 }
 
 async fn pull_one(
-    images: &NodeImages,
+    images: &Images,
     name: &Reference,
     credentials: Option<&Credentials>,
     progress: &Progress,
@@ -106,14 +105,13 @@ fn of_layer(layer: Digest, status: &str, detail: &Value) -> Value {
 pub(crate) async fn push(request: Request) -> Answer {
     let name = name::parse(request.key(), request.query.get("tag"))?;
     let (images, credentials) = (
-        request.api.images.clone(),
+        request.api.machine.images.clone(),
         credentials::of(&request.headers),
     );
-    let mut names = name::of_repository(images.store(), &name);
+    let mut names = images.names_in(&name);
     names.retain(|known| name::is_repository(&name) || *known == name);
     for name in &names {
-        let key = name.canonical();
-        let details = images.with_store(move |store| store.inspect(&key)).await?;
+        let details = images.inspect(name.canonical()).await?;
         name::require_platform(&request.query, &details)?;
     }
     let pushing = progress::answer(|progress| async move {
@@ -136,13 +134,13 @@ pub(crate) async fn push(request: Request) -> Answer {
 }
 
 async fn push_one(
-    images: &NodeImages,
+    images: &Images,
     name: &Reference,
     credentials: Option<&Credentials>,
     progress: &Progress,
 ) -> Result<(), Error> {
-    let configuration = images.store().find(name).map(|id| id.0);
-    let (sender, mut layers) = mpsc::channel::<worker::PushedLayer>(1);
+    let configuration = images.find(name).map(|id| id.0);
+    let (sender, mut layers) = mpsc::channel::<PushedLayer>(1);
     let reporting = async {
         while let Some(layer) = layers.recv().await {
             let status = layer.status.replace("Already", "Layer already");
@@ -172,7 +170,13 @@ pub(crate) async fn login(mut request: Request) -> Answer {
         let problem = "username and password, or a token are required";
         Error::new(StatusCode::UNAUTHORIZED, problem)
     })?;
-    let checked = request.api.images.registry().login(&server, &given).await;
+    let checked = request
+        .api
+        .machine
+        .images
+        .registry()
+        .login(&server, &given)
+        .await;
     let token = match &checked.map_err(|it| error(&it))? {
         Credentials::IdentityToken { token, .. } => token.clone(),
         Credentials::Password { .. } | Credentials::RegistryToken(_) => String::new(),
@@ -184,7 +188,13 @@ pub(crate) async fn login(mut request: Request) -> Answer {
 /// digest that it has on the nodes, so that all tasks of a service run an image that one of them has built.
 pub(crate) async fn describe(request: Request) -> Answer {
     let name = name::parse(request.key(), "")?;
-    let client = request.api.images.registry().clone().with_single_attempt();
+    let client = request
+        .api
+        .machine
+        .images
+        .registry()
+        .clone()
+        .with_single_attempt();
     let credentials = credentials::of(&request.headers);
     let describing = description(&client, &name, credentials.as_ref());
     let described = tokio::time::timeout(DESCRIPTION_TIMEOUT, describing).await;
@@ -259,7 +269,7 @@ pub(crate) async fn search(request: Request) -> Answer {
         _ => ("docker.io", term),
     };
     let (client, credentials) = (
-        request.api.images.registry(),
+        request.api.machine.images.registry(),
         credentials::of(&request.headers),
     );
     let found = client

@@ -13,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 use tower::util::BoxCloneSyncService;
-use worker::ContainersService;
 
 use crate::Error;
 
@@ -26,8 +25,6 @@ pub type Router = BoxCloneSyncService<http::Request<Body>, http::Response<Body>,
 
 /// The containers that the daemon reaches, and the sessions of clients with them.
 pub struct Containers {
-    /// Those of this machine.
-    pub(crate) service: ContainersService,
     pub(crate) router: Router,
     pub(crate) execs: execs::Execs,
     pub(crate) terminals: terminals::Terminals,
@@ -46,9 +43,8 @@ pub(crate) struct Slot {
 impl Containers {
     /// All sessions end with `stop`.
     #[must_use]
-    pub fn new(service: ContainersService, router: Router, stop: CancellationToken) -> Self {
+    pub fn new(router: Router, stop: CancellationToken) -> Self {
         Self {
-            service,
             router,
             execs: execs::Execs::default(),
             terminals: terminals::Terminals::default(),

@@ -12,8 +12,6 @@ pub const SERVICE: &[&str] = &["id", "name", "label", "mode"];
 pub const TASK: &[&str] = &["id", "name", "node", "desired-state"];
 /// Keys of network filters.
 pub const NETWORK: &[&str] = &["id", "name", "driver", "label", "scope", "type", "dangling"];
-/// Keys of filters for the networks to prune.
-pub const NETWORK_PRUNE: &[&str] = &["label"];
 /// Keys of secret and config filters.
 pub const CONTENT: &[&str] = &["id", "name", "label"];
 

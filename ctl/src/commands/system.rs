@@ -85,6 +85,7 @@ impl Df {
         let request = ListRequest {
             all: true,
             with_size: true,
+            with_details: false,
         };
         let list = connection.local_containers()?.list(request).await?;
         let containers = list.into_inner().containers;

@@ -9,7 +9,7 @@ mod update;
 
 use clap::Subcommand;
 use proto::daemon::{ListVolumesRequest, Volume};
-use types::volume::{ANONYMOUS_LABEL, LOCAL_DRIVER};
+use selection::volume::Candidate;
 
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
@@ -41,20 +41,15 @@ impl Command {
     }
 }
 
-/// Whether a volume matches the filters `dangling`, `driver`, `label`, `label!` and `name`.
-fn matches(volume: &Volume, filters: &Filters<'_>) -> bool {
-    filters.flag("dangling", volume.tasks.is_empty())
-        && filters.any("driver", |value| volume.driver == value)
-        && filters.any("name", |value| volume.name.contains(value))
-        && filters.labels("label", &volume.labels)
-        && filters.no_labels("label!", &volume.labels)
-}
-
-/// Whether pruning removes a volume once it is unused. Without `all`, it must have been created without a name.
-/// The daemon never prunes volumes of plugins and those with options.
-pub(crate) fn is_prunable(volume: &Volume, all: bool) -> bool {
-    let has_own_files = volume.driver == LOCAL_DRIVER && volume.options.is_empty();
-    has_own_files && (all || volume.labels.contains_key(ANONYMOUS_LABEL))
+/// The properties of a volume that filters compare.
+pub(crate) fn candidate(volume: &Volume) -> Candidate<'_> {
+    Candidate {
+        name: &volume.name,
+        driver: &volume.driver,
+        options: &volume.options,
+        labels: &volume.labels,
+        is_used: !volume.tasks.is_empty(),
+    }
 }
 
 /// The names of the prunable volumes that no task uses and that match the filters.
@@ -66,9 +61,7 @@ pub(crate) async fn unused(
     let mut client = connection.volumes()?;
     let list = client.list(ListVolumesRequest::default()).await?;
     let mut volumes = list.into_inner().volumes;
-    volumes.retain(|volume| {
-        volume.tasks.is_empty() && is_prunable(volume, all) && matches(volume, filters)
-    });
+    volumes.retain(|volume| candidate(volume).is_pruned(all, filters));
     Ok(volumes.into_iter().map(|volume| volume.name).collect())
 }
 

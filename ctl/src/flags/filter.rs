@@ -11,6 +11,12 @@ impl From<InvalidFilter> for Error {
     }
 }
 
+impl From<selection::Error> for Error {
+    fn from(error: selection::Error) -> Self {
+        Self::Usage(error.to_string())
+    }
+}
+
 /// Checks the keys before the program connects, and converts the filters to messages.
 pub(crate) fn checked(filters: &[Filter], known: &[&str]) -> Result<Vec<wire::Filter>, Error> {
     Filters::new(filters, known)?;

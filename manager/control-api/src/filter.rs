@@ -56,21 +56,13 @@ pub(crate) fn check_nodes(filters: &Filters<'_>, state: &State) -> Result<(), Er
 }
 
 pub(crate) fn network(filters: &Filters<'_>, view: &NetworkView) -> bool {
-    let spec = &view.network.spec;
-    let scope = if view.predefined { "local" } else { "swarm" };
-    let kind = if view.predefined || spec.ingress {
-        "builtin"
-    } else {
-        "custom"
+    let candidate = selection::network::Candidate {
+        network: &view.network,
+        is_predefined: view.predefined,
+        is_local: view.predefined,
+        is_used: view.in_use,
     };
-    let is_dangling = !view.in_use && !view.predefined;
-    filters.any("id", |value| view.network.id.as_str().starts_with(value))
-        && filters.any("name", |value| spec.name.contains(value))
-        && filters.any("driver", |value| spec.driver.to_string() == value)
-        && filters.any("scope", |value| value.eq_ignore_ascii_case(scope))
-        && filters.any("type", |value| value.eq_ignore_ascii_case(kind))
-        && filters.flag("dangling", is_dangling)
-        && filters.labels("label", &spec.labels)
+    candidate.matches(filters)
 }
 
 /// Selects secrets and configs.

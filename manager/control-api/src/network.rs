@@ -6,10 +6,11 @@ mod verify;
 mod view;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use store::{Action, Kind, Object, ObjectId, PREDEFINED, State, TRANSACTION_ACTIONS_MAX};
 use types::filter::{self, Filter, Filters};
-use types::{Meta, Network, NetworkId, NetworkSpec, Node, address_conflict};
+use types::{Meta, Network, NetworkId, NetworkSpec, Node, ServiceId, address_conflict};
 
 use crate::api::STALE_RETRIES_MAX;
 use crate::{ControlApi, Error, key, validate};
@@ -19,6 +20,11 @@ pub(crate) use target::resolve;
 pub use view::{
     NetworkDetails, NetworkPeer, NetworkService, NetworkTask, NetworkView, SubnetUsage,
 };
+
+/// How long the removal of a network waits for tasks that stop.
+const TASKS_STOP_MAX: Duration = Duration::from_mins(2);
+/// Time between two attempts.
+const REMOVAL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl ControlApi {
     /// Creates a network.
@@ -132,17 +138,44 @@ impl ControlApi {
         Ok(network)
     }
 
+    /// Like [`Self::remove_network`], but waits for the tasks of removed services: Docker's clients remove the
+    /// networks of a stack right after its services.
+    #[boxed::future]
+    pub async fn remove_network_after_tasks(&self, key: &str) -> Result<Arc<Network>, Error> {
+        let waited = tokio::time::Instant::now();
+        loop {
+            let in_use = match self.remove_network(key).await {
+                Err(error @ Error::Precondition(_)) => error,
+                removed => return removed,
+            };
+            let services = self.get_network(key)?.services;
+            let exists = |id: &ServiceId| self.get_service(id.as_str()).is_ok();
+            let is_used = services.iter().any(|service| exists(&service.id));
+            if is_used || services.is_empty() || waited.elapsed() > TASKS_STOP_MAX {
+                return Err(in_use);
+            }
+            tokio::time::sleep(REMOVAL_INTERVAL).await;
+        }
+    }
+
     /// Removes all networks without services and tasks, except for the ingress network. Returns
     /// their names.
     pub async fn prune_networks(&self, filters: &[Filter]) -> Result<Vec<String>, Error> {
-        let filters = Filters::new(filters, filter::NETWORK_PRUNE)?;
+        let filters = Filters::new(filters, selection::prune::KEYS)?;
+        let selection =
+            selection::prune::Selection::new(filters, self.system.now()).map_err(|error| {
+                Error::Invalid(crate::Invalid {
+                    field: "filters".to_owned(),
+                    problem: error.to_string(),
+                })
+            })?;
         let mut removed = vec![];
         let mut tries = 0;
         loop {
             let state = self.state();
             let is_unused = |network: &&Arc<Network>| {
                 !network.spec.ingress
-                    && filters.labels("label", &network.spec.labels)
+                    && selection.matches(&network.spec.labels, network.meta.created_at)
                     && state.check_network_removal(network.id).is_ok()
             };
             let unused = state.networks().filter(is_unused);

@@ -12,6 +12,8 @@ match path {
     "/swarm.containers.v1.Containers/Inspect" => Some(crate::packages::swarm::containers::v1::InspectRequest::decode(bytes).map(drop)),
     "/swarm.containers.v1.Containers/ReadLogs" => Some(crate::packages::swarm::containers::v1::ReadLogsRequest::decode(bytes).map(drop)),
     "/swarm.containers.v1.Containers/Wait" => Some(crate::packages::swarm::containers::v1::WaitRequest::decode(bytes).map(drop)),
+    "/swarm.containers.v1.Containers/Stop" => Some(crate::packages::swarm::containers::v1::StopRequest::decode(bytes).map(drop)),
+    "/swarm.containers.v1.Containers/Kill" => Some(crate::packages::swarm::containers::v1::KillRequest::decode(bytes).map(drop)),
     "/swarm.builds.v1.Builds/Build" => Some(crate::packages::swarm::builds::v1::BuildRequest::decode(bytes).map(drop)),
     "/swarm.builds.v1.Builds/Shell" => Some(crate::packages::swarm::containers::v1::ExecRequest::decode(bytes).map(drop)),
     "/swarm.builds.v1.Builds/ReadStep" => Some(crate::packages::swarm::builds::v1::ReadStepRequest::decode(bytes).map(drop)),

@@ -12,6 +12,8 @@
     "/swarm.containers.v1.Containers/Inspect",
     "/swarm.containers.v1.Containers/ReadLogs",
     "/swarm.containers.v1.Containers/Wait",
+    "/swarm.containers.v1.Containers/Stop",
+    "/swarm.containers.v1.Containers/Kill",
     "/swarm.builds.v1.Builds/Build",
     "/swarm.builds.v1.Builds/Shell",
     "/swarm.builds.v1.Builds/ReadStep",

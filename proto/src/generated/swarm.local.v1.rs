@@ -217,6 +217,9 @@ pub struct ListRequest {
     pub all: bool,
     #[prost(bool, tag = "2")]
     pub with_size: bool,
+    /// Adds the fields that only filters need, which takes the descriptions of all containers.
+    #[prost(bool, tag = "3")]
+    pub with_details: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListResponse {
@@ -270,9 +273,14 @@ pub struct Container {
     /// With its image, if requested.
     #[prost(uint64, tag = "18")]
     pub total_size_bytes: u64,
-    /// Published on the host; not a list of Docker's own field.
     #[prost(uint32, tag = "19")]
     pub restart_count: u32,
+    /// Names and IDs of its networks, with details.
+    #[prost(string, repeated, tag = "20")]
+    pub network_keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Paths of its mounts in the container, with details.
+    #[prost(string, repeated, tag = "21")]
+    pub mount_targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PruneRequest {

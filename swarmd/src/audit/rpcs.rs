@@ -203,6 +203,8 @@ struct Pair {
 async fn object(service: &str, method: &str, body: Body) -> Result<(Object, Body), Status> {
     let (kind, has_name) = match service {
         "LocalContainers" => (EventKind::Container, true),
+        // A header names the container.
+        "Containers" => (EventKind::Container, false),
         "LocalNetworks" => (EventKind::Network, true),
         "Volumes" => (EventKind::Volume, true),
         "Images" => (EventKind::Image, method != "Load"),

@@ -1,5 +1,6 @@
 //! The containers of this node, for requests that are permitted.
 
+use api_grpc_machine::{BuildsService, ContainersService, ExitCode, status};
 use http::HeaderValue;
 use http_body_util::BodyExt as _;
 use proto::builds::builds_server::BuildsServer;
@@ -11,7 +12,7 @@ use tonic::{Code, Status};
 use tower::Service as _;
 use types::ContainerRequest;
 use worker::events::Journal;
-use worker::{BuildsService, ContainersService, ExitCode, FoundContainer};
+use worker_api::containers::{Containers, FoundContainer};
 
 use super::is_for_builds;
 use super::response::ResponseBody;
@@ -24,6 +25,7 @@ const BUILD_MESSAGE_BYTES_MAX: usize = 9 << 20;
 /// The containers of this node. Records the sessions of users.
 #[derive(Clone)]
 pub(crate) struct LocalContainers {
+    pub(crate) api: Containers,
     pub(crate) service: ContainersService,
     pub(crate) builds: BuildsService,
     pub(crate) journal: Journal,
@@ -31,7 +33,7 @@ pub(crate) struct LocalContainers {
 
 impl LocalContainers {
     pub(super) async fn find(&self, key: &str) -> Result<Option<FoundContainer>, Status> {
-        self.service.find(key).await
+        self.api.find(key).await.map_err(status::of)
     }
 
     /// Responds to a request, until `stop`.
@@ -52,7 +54,7 @@ impl LocalContainers {
         request.extensions_mut().insert(exit_code.clone());
         let request = request.map(|body| Body::new(body.map_err(interrupted)));
         let container = match permitted.task {
-            Some(id) => self.service.event(id, "").await,
+            Some(id) => self.api.event(id, "").await,
             None => None,
         };
         let session = Session::start(&self.journal, permitted, container, exit_code);

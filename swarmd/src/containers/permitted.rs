@@ -1,11 +1,12 @@
 //! Requests of managers to the containers of this node.
 
+use api_grpc_machine::TasksOnly;
 use proto::PERMISSION_KEY;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 use transport::authorize::Origin;
-use worker::{ContainerPermissions, TasksOnly};
+use worker::ContainerPermissions;
 
 use super::{LocalContainers, Respond, method};
 

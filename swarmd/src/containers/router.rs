@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api_grpc::status;
+use api_grpc_machine::{BuildsService, ContainersService, TasksOnly};
 use failure::chain;
 use http::{HeaderMap, HeaderValue};
 use manager::TaskGroup;
@@ -15,7 +16,7 @@ use tonic::body::Body;
 use tower::ServiceExt as _;
 use transport::authorize::{Caller, CallerIdentity, Origin};
 use types::{ContainerRequest, TaskId};
-use worker::{BuildsService, ContainersService, TasksOnly};
+use worker_api::MachineApi;
 
 use super::first_message::subject;
 use super::response::ResponseBody;
@@ -64,15 +65,16 @@ impl ContainerRouter {
     /// Creates a router for the containers of this node, and those of others while `control` has a
     /// manager. All responses end with `tasks`.
     pub(crate) fn new(
-        (service, builds): (ContainersService, BuildsService),
+        machine: &MachineApi,
         (control, nodes): (&ControlProxy, &ImageTransfer),
         events: &EventSource,
         tasks: &TaskGroup,
     ) -> Self {
         Self {
             containers: LocalContainers {
-                service,
-                builds,
+                api: machine.containers.clone(),
+                service: ContainersService::new(machine.containers.clone()),
+                builds: BuildsService::new(machine.clone()),
                 journal: events.journal.clone(),
             },
             audit: events.audit.clone(),
@@ -96,7 +98,7 @@ impl ContainerRouter {
             ..self.clone()
         };
         let router = api_docker::Router::new(super::Server::<_>(router));
-        api_docker::Containers::new(self.containers.service.clone(), router, self.stop.clone())
+        api_docker::Containers::new(router, self.stop.clone())
     }
 
     async fn target(&self, headers: &HeaderMap, is_local: bool) -> Result<Target, Status> {

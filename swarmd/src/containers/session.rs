@@ -1,8 +1,8 @@
 //! Events of the sessions of users in containers: those of Docker, and those of the audit log.
 
+use api_grpc_machine::ExitCode;
 use types::id::{OsRandom, RandomSource as _};
 use types::{ContainerRequest, Event, EventKind, Timestamp};
-use worker::ExitCode;
 use worker::events::Journal;
 
 /// A session, which ends when it is dropped.

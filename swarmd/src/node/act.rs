@@ -251,14 +251,8 @@ impl NodeActor {
                 // Connections to the manager can outlast the daemon, and must not keep its store locked.
                 let environment = Arc::downgrade(&self.environment);
                 Arc::new(move |name| {
-                    Some(
-                        environment
-                            .upgrade()?
-                            .images
-                            .store()
-                            .find(name)?
-                            .to_string(),
-                    )
+                    let image = environment.upgrade()?.machine.images.find(name)?;
+                    Some(image.to_string())
                 })
             },
             nodes: Arc::new(self.environment.image_transfer.clone()),

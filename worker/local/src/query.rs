@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use background::blocking;
+use selection::prune;
 use tokio::sync::watch;
 use types::filter::{Filter, Filters};
 use types::{Task, TaskId, Timestamp};
@@ -84,24 +85,17 @@ impl LocalContainers {
         filters: &[Filter],
         now: Timestamp,
     ) -> Result<(Vec<String>, u64), Error> {
-        let invalid = |problem: String| Error::Invalid(problem);
-        let filters = Filters::new(filters, &["label", "label!", "until"]);
-        let filters = filters.map_err(|error| invalid(error.to_string()))?;
-        let until = filters.values("until").map(|text| {
-            let at = types::timestamp::point(text, now);
-            at.map_err(|problem| invalid(format!("invalid filter until={text}: {problem}")))
-        });
-        let until: Vec<Timestamp> = until.collect::<Result<_, _>>()?;
+        let selection = Filters::new(filters, prune::KEYS)
+            .map_err(selection::Error::from)
+            .and_then(|filters| prune::Selection::new(filters, now))
+            .map_err(|error| Error::Invalid(error.to_string()))?;
         let (mut removed, mut reclaimed_bytes) = (vec![], 0);
         for container in self.list() {
             let is_stopped = matches!(
                 container.state(),
                 State::Created | State::Exited | State::Dead
             );
-            let is_selected = is_stopped
-                && until.iter().all(|until| container.created_at < until.0)
-                && self.has_selected_labels(&container, &filters).await;
-            if !is_selected {
+            if !is_stopped || !self.is_selected(&container, &selection).await {
                 continue;
             }
             let (this, id) = (self.clone(), container.id);
@@ -119,16 +113,20 @@ impl LocalContainers {
         Ok((removed, reclaimed_bytes))
     }
 
-    /// Whether the labels of a container, with those of its image, match the filters `label` and `label!`.
-    async fn has_selected_labels(&self, container: &LocalContainer, filters: &Filters<'_>) -> bool {
+    /// Whether the filters select a container. It also has the labels of its image.
+    async fn is_selected(
+        &self,
+        container: &LocalContainer,
+        selection: &prune::Selection<'_>,
+    ) -> bool {
         let (images, image) = (self.shared.executor.images().clone(), container.image);
         let config = blocking(move || images.config(&image)).await;
-        if config.is_err() && filters.values("label!").next().is_some() {
+        if config.is_err() && selection.filters().values("label!").next().is_some() {
             // The unreadable image may have a label that protects the container.
             return false;
         }
         let own = container.spec.task.container.labels.clone();
         let labels = config.unwrap_or_default().labels_with(own);
-        filters.labels("label", &labels) && filters.no_labels("label!", &labels)
+        selection.matches(&labels, Timestamp(container.created_at))
     }
 }

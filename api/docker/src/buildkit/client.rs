@@ -7,11 +7,11 @@ use bytes::Bytes;
 use dockerfile::Ignore;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use registry::Credentials;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use worker::builder::{Client, Event, FileChunk, Listing};
-use worker::registry::Credentials;
+use worker_api::builds::{Client, Event, FileChunk, Listing};
 use zeroize::Zeroizing;
 
 use super::directory::{Directory, reason};

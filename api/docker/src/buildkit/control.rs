@@ -21,7 +21,7 @@ use tonic::body::Body;
 use tonic::{Response, Status};
 use tonic_prost::ProstCodec;
 use types::{Platform, Timestamp};
-use worker::builder::{CacheTarget, Event, KeptCache};
+use worker_api::builds::{CacheTarget, Event, KeptCache};
 
 use super::job::{EVENTS_MAX, Job};
 use super::messages::{self as wire, Attributes, Name, Typed};

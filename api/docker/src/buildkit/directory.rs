@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::channel::mpsc as requests;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
-use worker::builder::{ContextFile, FileChunk, FileKind};
+use worker_api::builds::{ContextFile, FileChunk, FileKind};
 
 use super::messages::{Packet, Stat};
 use super::session::Session;

@@ -11,7 +11,7 @@ use futures::channel::mpsc;
 use futures::{SinkExt as _, StreamExt as _, stream};
 use tar::EntryType;
 use tonic::Status;
-use worker::image::ImageId;
+use worker_api::images::ImageId;
 
 use super::directory::reason;
 use super::messages::{Data, Packet, Stat};

@@ -6,8 +6,8 @@ use std::sync::Mutex;
 use dockerfile::Lines;
 use futures::StreamExt as _;
 use tokio::sync::mpsc;
-use worker::builder::{self, Builder, Event, StepState};
-use worker::image::ImageId;
+use worker_api::builds::{self as builder, Builder, Event, StepState};
+use worker_api::images::ImageId;
 
 use super::client::{Archive, Caller, IGNORE, lossy};
 use super::directory::{Directory, reason};
@@ -70,8 +70,7 @@ impl From<builder::Error> for Failure {
 
 impl Parts {
     pub(crate) fn builder(&self) -> Result<&Builder, String> {
-        let builder = self.engine.builder.as_ref();
-        builder.ok_or_else(|| "this node runs no containers".to_owned())
+        self.machine.builds.builder().map_err(|error| error.message)
     }
 }
 
@@ -109,8 +108,7 @@ impl Job {
             step(&events, LOAD_STEP, title, self.load(&session, caller)).await?;
             caller.session = Some(session);
         }
-        let known = api.images.store().list().into_iter().map(|image| image.id);
-        let known: BTreeSet<ImageId> = known.collect();
+        let known: BTreeSet<ImageId> = api.machine.images.ids().into_iter().collect();
         let names = self.options.request.names.clone();
         let Some(image) = api
             .builder()?
@@ -157,8 +155,9 @@ impl Job {
             false => step(&caller.events, EXPORT_STEP, title.to_owned(), exporting).await,
         };
         if !is_kept && !known.contains(&image) {
-            let pruned = api.images.prune(false, move |id| *id == image).await;
-            pruned.map_err(|it| reason(&it))?;
+            let images = &api.machine.images;
+            let pruned = images.prune(false, move |id| *id == image).await;
+            pruned.map_err(|error| error.message)?;
         }
         exported?;
         Ok(is_kept.then_some(image))

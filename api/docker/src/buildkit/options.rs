@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 use types::image::Reference;
-use worker::builder::{
+use worker_api::builds::{
     BuildRequest, CacheSource, ContextSource, CpuQuota, NamedContext, parse_platform,
 };
 

@@ -10,6 +10,7 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use prost::Message;
+use registry::Credentials;
 use std::future::ready;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
@@ -19,7 +20,6 @@ use tonic::body::Body;
 use tonic::metadata::{AsciiMetadataKey, MetadataMap, MetadataValue};
 use tonic::{Code, Extensions, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
-use worker::registry::Credentials;
 
 use super::SILENCE_TIMEOUT;
 use super::messages::{CredentialsResponse, Data, Name};

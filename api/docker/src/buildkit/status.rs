@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use oci::Digest;
 use types::Timestamp;
-use worker::builder::{Event, StepState};
+use worker_api::builds::{Event, StepState};
 
 use super::job::LOAD_STEP;
 use super::messages::{Log, StatusResponse, Time, Vertex, Warning};

@@ -44,7 +44,7 @@ pub(crate) async fn attach(mut request: Request) -> Answer {
         true => api
             .containers
             .terminals
-            .of(target.id, api.engine.local.as_ref()),
+            .of(target.id, &api.machine.containers),
         false => watch::Sender::default(),
     };
     let sizes = size.subscribe();
@@ -125,7 +125,7 @@ pub(crate) async fn resize(mut request: Request) -> Answer {
     let size = api
         .containers
         .terminals
-        .of(target.id, api.engine.local.as_ref());
+        .of(target.id, &api.machine.containers);
     size.send_replace(Some(new));
     if described.config.tty && size.receiver_count() == 0 {
         // Only attached clients reach the terminal.

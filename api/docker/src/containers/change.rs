@@ -1,10 +1,11 @@
 //! Calls that start, stop, change and remove the containers of this machine.
 
 use http::StatusCode;
+use proto::containers::{KillRequest, StopRequest};
 use serde_json::json;
+use tonic::Status;
 use types::container_spec::Signal;
-use types::{Event, EventKind, Timestamp};
-use worker::local::StopOptions;
+use worker_api::containers::{Containers, StopOptions};
 
 use super::lookup::Target;
 use super::session;
@@ -28,24 +29,35 @@ pub(crate) async fn start(mut request: Request) -> Answer {
     parameters::check(&request)?;
     session::detach_keys(request.query.get("detachKeys"))?;
     let target = Target::of(&mut request).await?;
-    done(target.api.local()?.start(target.own_key()?).await?)
+    done(target.containers().start(target.own_key()?).await?)
 }
 
 pub(crate) async fn stop(mut request: Request) -> Answer {
     let options = stop_options(&request.query)?;
     let target = Target::of(&mut request).await?;
-    done(match target.local {
-        Some(_) => target.api.local()?.stop(target.own_key()?, options).await?,
-        None => here(&target).await?.stop_task(target.id, options).await?,
-    })
+    if target.local.is_some() {
+        return done(target.containers().stop(target.own_key()?, options).await?);
+    }
+    let stop = target.request(StopRequest {
+        signal: options.signal.map(Signal::number),
+        grace_period: options
+            .grace
+            .map(|grace| u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX)),
+    });
+    let stopped = target.client().stop(stop).await;
+    done(
+        stopped
+            .map_err(|status| refusal(&target, status))?
+            .into_inner()
+            .was_running,
+    )
 }
 
 pub(crate) async fn restart(mut request: Request) -> Answer {
     let options = stop_options(&request.query)?;
     let target = Target::of(&mut request).await?;
     target
-        .api
-        .local()?
+        .containers()
         .restart(target.own_key()?, options)
         .await?;
     done(true)
@@ -54,22 +66,43 @@ pub(crate) async fn restart(mut request: Request) -> Answer {
 pub(crate) async fn kill(mut request: Request) -> Answer {
     let signal = signal(&request.query)?.unwrap_or(Signal::KILL);
     let target = Target::of(&mut request).await?;
-    match target.local {
-        Some(_) => target.api.local()?.kill(target.own_key()?, signal).await?,
-        None => here(&target).await?.kill_task(target.id, signal).await?,
+    if target.local.is_some() {
+        target.containers().kill(target.own_key()?, signal).await?;
+        return done(true);
     }
+    let kill = target.request(KillRequest {
+        signal: signal.number(),
+    });
+    target
+        .client()
+        .kill(kill)
+        .await
+        .map_err(|status| refusal(&target, status))?;
     done(true)
 }
 
+/// The error of a signal to a task. Nodes of earlier versions deny these RPCs, because they have no rule for them.
+fn refusal(target: &Target, status: Status) -> Error {
+    let mut error = Error::from(status);
+    if error.status == StatusCode::FORBIDDEN {
+        error.message = format!("{}: {}", elsewhere(target), error.message);
+    }
+    error
+}
+
+fn elsewhere(target: &Target) -> String {
+    format!(
+        "container {} is on another node: send this request there",
+        target.key
+    )
+}
+
 /// The containers of this machine, if the target is one of them.
-pub(super) async fn here(target: &Target) -> Result<&worker::ContainersService, Error> {
-    let service = &target.api.containers.service;
-    match service.find(target.id.as_str()).await? {
-        Some(_) => Ok(service),
-        None => Err(Error::conflict(format!(
-            "container {} is on another node: send this request there",
-            target.key
-        ))),
+pub(super) async fn here(target: &Target) -> Result<&Containers, Error> {
+    let containers = target.containers();
+    match containers.find(target.id.as_str()).await? {
+        Some(_) => Ok(containers),
+        None => Err(Error::conflict(elsewhere(target))),
     }
 }
 
@@ -84,8 +117,7 @@ pub(crate) async fn unpause(request: Request) -> Answer {
 async fn set_paused(mut request: Request, is_paused: bool) -> Answer {
     let target = Target::of(&mut request).await?;
     target
-        .api
-        .local()?
+        .containers()
         .pause(target.own_key()?, is_paused)
         .await?;
     done(true)
@@ -94,7 +126,7 @@ async fn set_paused(mut request: Request, is_paused: bool) -> Answer {
 pub(crate) async fn rename(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let name = request.query.get("name");
-    target.api.local()?.rename(target.own_key()?, name).await?;
+    target.containers().rename(target.own_key()?, name).await?;
     done(true)
 }
 
@@ -102,8 +134,8 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     let new: HostConfig = refused::decode(request.object().await?, refused::CONTAINER_UPDATE)?;
     let restart = new.restart()?;
     let target = Target::of(&mut request).await?;
-    let (local, key) = (target.api.local()?, target.own_key()?);
-    let mut resources = local.get(key)?.spec.task.resources.clone();
+    let (local, key) = (target.containers(), target.own_key()?);
+    let mut resources = local.get_local(key)?.spec.task.resources.clone();
     new.apply_resources(&mut resources)?;
     control_api::validate::resources(&resources)?;
     local
@@ -114,31 +146,26 @@ pub(crate) async fn update(mut request: Request) -> Answer {
 
 pub(crate) async fn remove(mut request: Request) -> Answer {
     if request.query.flag("link") {
-        request.api.local()?.unlink(request.key()).await?;
+        request.api.machine.containers.unlink(request.key()).await?;
         return done(true);
     }
     let (force, with_volumes) = (request.query.flag("force"), request.query.flag("v"));
     let target = Target::of(&mut request).await?;
     target
-        .api
-        .local()?
+        .containers()
         .remove(target.own_key()?, force, with_volumes)
         .await?;
     done(true)
 }
 
 pub(crate) async fn prune(request: Request) -> Answer {
-    let filters = request
-        .query
-        .filters()?
-        .allow(&["label", "label!", "until"])?;
+    let filters = request.query.filters()?.allow(selection::prune::KEYS)?;
     let (ids, bytes) = request
         .api
-        .local()?
-        .prune(filters.as_slice(), Timestamp::now())
+        .machine
+        .containers
+        .prune(filters.as_slice())
         .await?;
-    let event = Event::local(Timestamp::now(), EventKind::Container, "prune", "");
-    request.api.events.report(event.with("reclaimed", bytes));
     ok(&json!({"ContainersDeleted": (!ids.is_empty()).then_some(ids), "SpaceReclaimed": bytes}))
 }
 

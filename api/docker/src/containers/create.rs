@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use background::blocking;
 use http::StatusCode;
 use serde_json::json;
 use types::local::LocalSpec;
 use types::{Platform, platform};
-use worker::{ExecutorError, local, volume};
 
 use super::session::console_size;
 use crate::api::Parts;
@@ -36,20 +34,14 @@ pub(crate) async fn create(mut request: Request) -> Answer {
         compare_with_image(api, &mut spec, platform, keeps_cmd).await?;
     }
     crate::networks::resolve(&request, &mut spec.networks)?;
-    let local = api.local()?;
-    let created = match local.create(request.query.get("name"), spec).await {
-        Err(local::Error::Executor(ExecutorError::Fatal(problem))) => Err(Error::invalid(problem)),
-        Err(local::Error::Volume(
-            error @ (volume::Error::InvalidName(_) | volume::Error::InvalidDriver { .. }),
-        )) => Err(Error::invalid(error.to_string())),
-        created => created.map_err(Error::from),
-    }?;
+    let containers = &api.machine.containers;
+    let created = containers.create(request.query.get("name"), spec).await?;
     if size.is_some()
-        && let Ok(container) = local.get(&created.id)
+        && let Ok(container) = containers.get_local(&created.id)
     {
         api.containers
             .terminals
-            .of(container.id, Some(local))
+            .of(container.id, containers)
             .send_replace(size);
     }
     let answer = json!({"Id": created.id, "Warnings": created.warnings});
@@ -63,12 +55,8 @@ async fn compare_with_image(
     wanted: &str,
     keeps_cmd: bool,
 ) -> Result<(), Error> {
-    let (executor, name) = (
-        api.engine.containers.clone(),
-        spec.task.container.image.to_string(),
-    );
-    let key = name.clone();
-    let Some(image) = blocking(move || executor?.images().inspect(&key).ok()).await else {
+    let name = spec.task.container.image.to_string();
+    let Ok(image) = api.machine.images.inspect(name.clone()).await else {
         // The creation reports it.
         return Ok(());
     };

@@ -15,12 +15,12 @@ use proto::containers::write_files_request::Part;
 use proto::containers::{
     GetFileRequest, ListChangesRequest, ReadFilesRequest, WriteFilesOptions, WriteFilesRequest,
 };
-use proto::local::CommitRequest;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use types::Timestamp;
+use worker_api::containers::Commit;
 
 use super::change::here;
 use super::lookup::Target;
@@ -103,10 +103,14 @@ pub(crate) async fn read(mut request: Request) -> Answer {
 }
 
 /// Waits for the first part, so that early errors have their status.
-async fn archive(
+async fn archive<E>(
     kind: &'static str,
-    mut parts: impl Stream<Item = Result<Vec<u8>, Status>> + Send + Unpin + 'static,
-) -> Answer {
+    mut parts: impl Stream<Item = Result<Vec<u8>, E>> + Send + Unpin + 'static,
+) -> Answer
+where
+    E: std::error::Error + Send + Sync + 'static,
+    Error: From<E>,
+{
     let first = parts.try_next().await?;
     let parts = stream::iter(first.map(Ok)).chain(parts);
     let parts = parts.try_filter(|part| ready(!part.is_empty()));
@@ -170,7 +174,7 @@ pub(crate) async fn export(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let parts = here(&target).await?.export(target.id.as_str()).await?;
     target.report("export").await;
-    archive("application/octet-stream", parts.map_ok(|part| part.data)).await
+    archive("application/octet-stream", parts).await
 }
 
 pub(crate) async fn commit(mut request: Request) -> Answer {
@@ -182,8 +186,7 @@ pub(crate) async fn commit(mut request: Request) -> Answer {
     let lines = lines
         .filter(|line| !line.trim().is_empty())
         .map(str::to_owned);
-    let commit = CommitRequest {
-        key: target.id.to_string(),
+    let commit = Commit {
         image: match (query.get("repo"), query.get("tag")) {
             (name @ "", _) | (name, "") => name.to_owned(),
             (repository, tag) => format!("{repository}:{tag}"),
@@ -197,7 +200,10 @@ pub(crate) async fn commit(mut request: Request) -> Answer {
             .collect(),
         pause: query.get("pause").is_empty() || query.flag("pause"),
     };
-    let id = here(&target).await?.commit(commit).await?;
+    let id = here(&target)
+        .await?
+        .commit(target.id.as_str(), commit)
+        .await?;
     target.report("commit").await;
     Ok(json_response(
         StatusCode::CREATED,

@@ -10,8 +10,7 @@ use serde::Deserialize;
 use tonic::metadata::MetadataValue;
 use transport::authorize::{Caller, Origin};
 use types::TaskId;
-use worker::container_id;
-use worker::local::{self, LocalContainer};
+use worker_api::containers::{Containers, LocalContainer, container_id};
 
 use crate::Error;
 use crate::api::Parts;
@@ -97,11 +96,10 @@ impl Target {
     pub(super) async fn find(api: Arc<Parts>, origin: Origin, key: String) -> Result<Self, Error> {
         // As in the router, readers only reach the containers of tasks.
         let is_local = matches!(origin.peer.caller(), Caller::Local | Caller::Operator);
-        let local = api.engine.local.as_ref().filter(|_| is_local);
-        let local = match local.map(|local| local.get(&key)) {
-            Some(Ok(found)) => Some(found).filter(|it| is_named(it, &key)),
-            None | Some(Err(local::Error::Unknown(_))) => None,
-            Some(Err(error)) => return Err(error.into()),
+        let local = if is_local {
+            api.machine.containers.find_local(&key)?
+        } else {
+            None
         };
         let id = match &local {
             Some(found) => Some(found.id),
@@ -126,6 +124,11 @@ impl Target {
                 self.key
             ))),
         }
+    }
+
+    /// The containers of this machine.
+    pub(super) fn containers(&self) -> &Containers {
+        &self.api.machine.containers
     }
 
     pub(super) fn client(&self) -> ContainersClient<Router> {
@@ -157,20 +160,13 @@ impl Target {
 
     /// Reports something that has happened to the container, if it is on this machine.
     pub(super) async fn report(&self, action: &str) {
-        if let Some(event) = self.api.containers.service.event(self.id, action).await {
-            self.api.events.report(event);
-        }
+        self.containers().report(self.id, action).await;
     }
-}
-
-/// Whether Docker knows a container by this key. The worker also accepts its own IDs.
-fn is_named(container: &LocalContainer, key: &str) -> bool {
-    container.name == key.trim_start_matches('/') || container.container_id().starts_with(key)
 }
 
 /// Finds a task by its name or its complete container ID, and on this machine by the start of this ID.
 async fn task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
-    let (service, cluster) = (&api.containers.service, api.daemon.cluster());
+    let (containers, cluster) = (&api.machine.containers, api.daemon.cluster());
     // Clients also ask for images here, whose names have further characters.
     if key.contains('.') && !key.contains([':', '/', '@']) {
         // The managers know the latest task of a slot. Without a quorum, only this machine's are certain.
@@ -181,7 +177,7 @@ async fn task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
             None | Some(Err(control_api::Error::NotFound { .. })) => {}
             Some(Err(error)) => return Err(error.into()),
         }
-        return match service.find(key).await? {
+        return match containers.find(key).await? {
             Some(found) => Ok(Some(found.id)),
             None => confirmed.map(|_| None),
         };
@@ -189,21 +185,14 @@ async fn task(api: &Parts, key: &str) -> Result<Option<TaskId>, Error> {
     if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok(None);
     }
-    let is_match = |id| container_id(id).starts_with(key);
-    let here = service.tasks().await.into_iter().map(|task| task.id);
-    match here.filter(|id| is_match(*id)).collect::<Vec<_>>()[..] {
-        [] if key.len() == ID_DIGITS => {
-            let confirmed = confirmed(cluster.clone()).await;
-            // Without a quorum, clients must still learn that a container of this machine was removed.
-            let found = cluster.and_then(|cluster| cluster.find_task_id(is_match));
-            found.map(|id| confirmed.map(|_| id)).transpose()
-        }
-        [] => Ok(None),
-        [id] => Ok(Some(id)),
-        _ => Err(Error::invalid(format!(
-            "multiple IDs found with provided prefix: {key}"
-        ))),
+    let here = containers.find_task(key).await?;
+    if here.is_some() || key.len() != ID_DIGITS {
+        return Ok(here);
     }
+    let confirmed = confirmed(cluster.clone()).await;
+    // Without a quorum, clients must still learn that a container of this machine was removed.
+    let found = cluster.and_then(|cluster| cluster.find_task_id(|id| container_id(id) == key));
+    found.map(|id| confirmed.map(|_| id)).transpose()
 }
 
 async fn confirmed(cluster: Option<ControlApi>) -> Result<Option<ControlApi>, Error> {

@@ -17,7 +17,7 @@ use serde_json::json;
 use tonic::Code;
 use types::Timestamp;
 use types::logs::LogOptions;
-use worker::local;
+use worker_api::containers as local;
 
 use super::lookup::Target;
 use crate::logs::{self, Format};
@@ -166,7 +166,10 @@ pub(crate) async fn wait(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let ended = async move {
         if target.local.is_some() {
-            let exit = target.api.local()?.wait(target.id.as_str(), own).await?;
+            let exit = target
+                .containers()
+                .wait_local(target.id.as_str(), own)
+                .await?;
             return Ok::<_, Error>(exit.code);
         }
         let request = target.request(WaitRequest {

@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use types::Timestamp;
 use types::image::Reference;
-use worker::image::{ImportChanges, Progress};
+use worker_api::images::ImportChanges;
 
 use super::{error, name};
 use crate::request::Request;
@@ -23,12 +23,12 @@ const CHUNKS_MAX: usize = 4;
 
 /// `GET /images/get` and `GET /images/{name}/get`
 pub(crate) async fn save(request: Request) -> Answer {
-    let images = &request.api.images;
+    let images = &request.api.machine.images;
     let given = request.params.iter().map(String::as_str);
     let mut keys = vec![];
     for key in given.chain(request.query.all("names")) {
         let repository = key.parse().ok().filter(name::is_repository);
-        let names = repository.map(|it| name::of_repository(images.store(), &it));
+        let names = repository.map(|repository| images.names_in(&repository));
         match names.filter(|names| !names.is_empty()) {
             Some(names) => keys.extend(names.iter().map(Reference::canonical)),
             None => keys.push(key.to_owned()),
@@ -38,19 +38,16 @@ pub(crate) async fn save(request: Request) -> Answer {
         return Err(Error::field("names", "at least one image is required"));
     }
     for key in &keys {
-        let owned = key.clone();
-        let found = images.with_store(move |store| store.inspect(&owned)).await;
-        name::require_platform(&request.query, &found.map_err(|it| error(key, it))?)?;
+        let found = images.inspect(key.clone()).await;
+        name::require_platform(&request.query, &found.map_err(|cause| error(key, cause))?)?;
     }
     let (sender, mut chunks) = mpsc::channel(CHUNKS_MAX);
-    let saving = images.with_store_on_thread(move |store| {
-        store.save(&keys, BufWriter::with_capacity(CHUNK_BYTES, Chunks(sender)))
-    });
+    let saving = images.save(keys, BufWriter::with_capacity(CHUNK_BYTES, Chunks(sender)));
     let chunks = stream::poll_fn(move |context| chunks.poll_recv(context)).map(Ok);
     // An error closes the connection, so that the client does not take the archive for complete.
     let end = stream::once(saving).map(|saved| match saved {
         Ok(()) => Ok(Bytes::new()),
-        Err(status) => Err(io::Error::other(status.message().to_owned())),
+        Err(error) => Err(io::Error::other(error)),
     });
     Ok(response::stream(
         Some("application/x-tar"),
@@ -75,30 +72,26 @@ impl Write for Chunks {
 
 pub(crate) async fn load(request: Request) -> Answer {
     name::require_own_platform(&request.query)?;
-    let images = request.api.images.clone();
+    let images = request.api.machine.images.clone();
     let loading = upload::receive(request.body.into_data_stream(), |archive| {
-        images.with_store_on_thread(|store| {
-            let mut lines = vec![];
-            let loaded = store.load(archive, &mut |step| {
-                if let Progress::Skipped { image, reason } = step {
-                    lines.push(format!("Skipped {image}: {reason}\n"));
-                }
-            })?;
-            for image in loaded {
-                lines.extend(
-                    image
-                        .names
-                        .iter()
-                        .map(|name| format!("Loaded image: {name}\n")),
-                );
-                if image.names.is_empty() {
-                    lines.push(format!("Loaded image ID: {}\n", image.id));
-                }
-            }
-            Ok(lines)
-        })
+        images.load(archive)
     });
-    let lines = loading.await?;
+    let (loaded, skipped) = loading.await?;
+    let mut lines: Vec<_> = skipped
+        .iter()
+        .map(|text| format!("Skipped {text}\n"))
+        .collect();
+    for image in loaded {
+        lines.extend(
+            image
+                .names
+                .iter()
+                .map(|name| format!("Loaded image: {name}\n")),
+        );
+        if image.names.is_empty() {
+            lines.push(format!("Loaded image ID: {}\n", image.id));
+        }
+    }
     let reporting = progress::answer(|progress| async move {
         for line in lines {
             progress.send(json!({"stream": line})).await;
@@ -127,9 +120,9 @@ pub(super) async fn import(request: Request) -> Answer {
         let applied = changes.config.apply(instruction);
         applied.map_err(|problem| Error::field("changes", problem))?;
     }
-    let images = request.api.images.clone();
+    let images = request.api.machine.images.clone();
     let importing = upload::receive(request.body.into_data_stream(), |archive| {
-        images.with_store_on_thread(|store| store.import(archive, name, changes, &mut |_| {}))
+        images.import(archive, name, changes)
     });
     ok(&json!({"status": importing.await?.to_string()}))
 }

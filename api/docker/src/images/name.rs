@@ -3,7 +3,7 @@
 use oci::manifest::PlatformFields;
 use types::Platform;
 use types::image::Reference;
-use worker::image::{ImageDetails, ImageStore};
+use worker_api::images::ImageDetails;
 
 use crate::Error;
 use crate::request::Query;
@@ -24,16 +24,6 @@ pub(crate) fn parse(name: &str, tag: &str) -> Result<Reference, Error> {
 /// Whether a name means all tags of a repository.
 pub(crate) fn is_repository(name: &Reference) -> bool {
     name.tag().is_none() && name.digest().is_none()
-}
-
-/// All names of a repository on this machine.
-pub(crate) fn of_repository(store: &ImageStore, repository: &Reference) -> Vec<Reference> {
-    let names = store.list().into_iter().flat_map(|image| image.names);
-    let mut names: Vec<_> = names
-        .filter(|it| it.is_same_repository(repository))
-        .collect();
-    names.sort();
-    names
 }
 
 /// The platforms that a request selects: `os/architecture/variant` or its beginning, or a JSON object.

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use proto::containers::TerminalSize;
 use tokio::sync::watch;
 use types::TaskId;
-use worker::local::LocalContainers;
+use worker_api::containers::Containers;
 
 type Sizes = BTreeMap<TaskId, watch::Sender<Option<TerminalSize>>>;
 
@@ -24,13 +24,9 @@ impl Terminals {
     pub(crate) fn of(
         &self,
         id: TaskId,
-        local: Option<&LocalContainers>,
+        containers: &Containers,
     ) -> watch::Sender<Option<TerminalSize>> {
-        let existing: BTreeSet<TaskId> = local
-            .iter()
-            .flat_map(|it| it.list())
-            .map(|it| it.id)
-            .collect();
+        let existing: BTreeSet<TaskId> = containers.local_ids().into_iter().collect();
         let mut sizes = self.sizes();
         sizes.retain(|id, size| size.sender_count() > 1 || existing.contains(id));
         sizes.entry(id).or_default().clone()

@@ -60,7 +60,11 @@ pub(crate) fn service(view: &ServiceView, with_status: bool) -> Service {
 }
 
 pub(crate) fn task(task: &types::Task, networks: &Networks) -> Task {
-    Task::new(task, worker::container_id(task.id), networks)
+    Task::new(
+        task,
+        worker_api::containers::container_id(task.id),
+        networks,
+    )
 }
 
 /// Adds the nodes of a cluster network, and its services if requested.

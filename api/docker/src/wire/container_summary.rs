@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use proto::local::Container;
-use proto::objects::{Protocol, PublishedPort};
+use docker_wire::inspect::{ContainerDocument, EndpointSettings, MountPoint};
+use selection::container::Container;
 use serde::Serialize;
+use types::network::{Protocol, PublishedPort};
 use types::{Labels, Timestamp};
-use worker::inspect::{ContainerDocument, EndpointSettings, MountPoint};
 
 use super::is_default;
 
@@ -40,9 +40,9 @@ pub(crate) struct ContainerSummary {
 struct Port {
     #[serde(rename = "IP", skip_serializing_if = "is_default")]
     ip: String,
-    private_port: u32,
+    private_port: u16,
     #[serde(skip_serializing_if = "is_default")]
-    public_port: u32,
+    public_port: u16,
     #[serde(rename = "Type")]
     protocol: &'static str,
 }
@@ -76,12 +76,12 @@ impl ContainerSummary {
         Self {
             names: [format!("/{}", container.name)],
             command: words.collect::<Vec<_>>().join(" "),
-            created: container.created / 1_000_000_000,
+            created: container.created.0 / 1_000_000_000,
             ports: container.ports.iter().flat_map(ports).collect(),
             size_rw: with_size.then_some(container.size_bytes),
             size_root_fs: with_size.then_some(container.total_size_bytes),
-            state: container_list::state(container.state()),
-            status: container_list::status(&container, now),
+            state: container.state.name(),
+            status: container.status(now),
             host_config: HostConfig {
                 network_mode: document.host_config.network_mode,
             },
@@ -99,16 +99,16 @@ impl ContainerSummary {
 
 /// A port on each of its addresses.
 fn ports(port: &PublishedPort) -> impl Iterator<Item = Port> {
-    let addresses = match (port.published_port, port.host_ip.as_str()) {
-        (0, _) => vec![""],
-        (_, "") => vec!["0.0.0.0", "::"],
-        (_, ip) => vec![ip],
+    let addresses = match (port.published_port, port.host_ip) {
+        (0, _) => vec![String::new()],
+        (_, None) => vec!["0.0.0.0".to_owned(), "::".to_owned()],
+        (_, Some(ip)) => vec![ip.to_string()],
     };
     addresses.into_iter().map(|ip| Port {
-        ip: ip.to_owned(),
+        ip,
         private_port: port.target_port,
         public_port: port.published_port,
-        protocol: match port.protocol() {
+        protocol: match port.protocol {
             Protocol::Tcp => "tcp",
             Protocol::Udp => "udp",
             Protocol::Sctp => "sctp",

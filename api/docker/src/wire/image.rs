@@ -4,8 +4,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use types::image::Reference;
 use types::{Labels, Timestamp};
-use worker::ListedImage;
-use worker::image::{HistoryEntry, ImageDetails, Removed};
+use worker_api::images::ListedImage;
+use worker_api::images::{HistoryEntry, ImageDetails, Removed};
 
 use super::null_if_empty;
 use crate::version::Version;

@@ -4,7 +4,7 @@ use docker_wire::volume::Usage;
 pub(crate) use docker_wire::volume::{Create, Volume};
 use types::Timestamp;
 use types::volume::DriverConfig;
-use worker::volume::{NewVolume, VolumeSummary};
+use worker_api::volumes::{NewVolume, VolumeSummary};
 
 pub(crate) fn described(summary: VolumeSummary) -> Volume {
     let volume = summary.volume;

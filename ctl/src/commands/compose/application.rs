@@ -184,7 +184,7 @@ pub(super) async fn all_containers(
 ) -> Result<Vec<local::Container>, Error> {
     let request = ListRequest {
         all: true,
-        with_size: false,
+        ..ListRequest::default()
     };
     let listed = connection.local_containers()?.list(request).await?;
     let mut containers = listed.into_inner().containers;

@@ -1,9 +1,8 @@
 //! `swarmctl container ls`
 
 use clap::Args;
-pub(crate) use container_list::is_running;
-use container_list::{InvalidSelection, Selection, state, status};
-use proto::local::{Container, ListRequest};
+use proto::local::{self as wire, ListRequest};
+use selection::container::{Container, Selection, State};
 use types::Timestamp;
 
 use super::ports;
@@ -96,17 +95,24 @@ impl Ls {
             true => Some(1),
             false => usize::try_from(self.last).ok().filter(|last| *last > 0),
         };
-        let usage = |error: InvalidSelection| Error::Usage(error.to_string());
-        let selection = Selection::new(&self.list.filters, self.all, count_max).map_err(usage)?;
+        let selection = Selection::new(&self.list.filters, self.all, count_max)?;
         let request = ListRequest {
             all: selection.needs_all(),
             with_size: self.size,
+            with_details: selection.needs_details(),
         };
         let mut client = host.connect().await?.local_containers()?;
-        let mut containers = client.list(request).await?.into_inner().containers;
-        selection.apply(&mut containers).map_err(usage)?;
+        let messages = client.list(request).await?.into_inner().containers;
+        let mut containers = messages
+            .into_iter()
+            .map(listed)
+            .collect::<Result<Vec<_>, _>>()?;
+        selection.apply(&mut containers)?;
         let now = Timestamp::now();
-        let rows = containers.iter().map(|it| self.row(it, now)).collect();
+        let rows = containers
+            .iter()
+            .map(|container| self.row(container, now))
+            .collect();
         let mut columns = COLUMNS;
         if self.size {
             columns[COLUMNS.len() - 1] = shown("Size", "SIZE");
@@ -131,7 +137,7 @@ impl Ls {
             true => format!("{} (task)", container.name),
             false => container.name.clone(),
         };
-        let created = Timestamp(container.created);
+        let created = container.created;
         let mounts = container.mounts.iter().map(|it| cut(it, MOUNT_LEN));
         let volumes = container.mounts.iter().filter(|it| !it.starts_with('/'));
         let cells = [
@@ -139,12 +145,12 @@ impl Ls {
             image.into(),
             format!("\"{}\"", cut(&container.command.join(" "), COMMAND_LEN)).into(),
             human::ago(now, created).into(),
-            status(container, now).into(),
+            container.status(now).into(),
             ports::summary(&container.ports).into(),
             marked.into(),
             container.name.clone().into(),
             created.to_string().into(),
-            state(container.state()).into(),
+            container.state.name().into(),
             container.health.clone().into(),
             container.networks.join(",").into(),
             mounts.collect::<Vec<_>>().join(",").into(),
@@ -155,6 +161,53 @@ impl Ls {
         ];
         row(&COLUMNS, cells)
     }
+}
+
+/// Whether a container has a process, or will have one again.
+pub(crate) fn is_running(container: &wire::Container) -> bool {
+    state(container.state()).is_running()
+}
+
+fn state(state: wire::State) -> State {
+    match state {
+        wire::State::Created => State::Created,
+        wire::State::Running => State::Running,
+        wire::State::Paused => State::Paused,
+        wire::State::Restarting => State::Restarting,
+        wire::State::Exited => State::Exited,
+        wire::State::Removing => State::Removing,
+        wire::State::Dead => State::Dead,
+    }
+}
+
+fn listed(message: wire::Container) -> Result<Container, Error> {
+    Ok(Container {
+        state: state(message.state()),
+        ports: message
+            .ports
+            .into_iter()
+            .map(TryInto::try_into)
+            .collect::<Result<_, _>>()?,
+        created: Timestamp(message.created),
+        started: Timestamp(message.started),
+        finished: Timestamp(message.finished),
+        id: message.id,
+        name: message.name,
+        image: message.image,
+        image_id: message.image_id,
+        command: message.command,
+        exit_code: message.exit_code,
+        health: message.health,
+        labels: message.labels,
+        networks: message.networks,
+        mounts: message.mounts,
+        is_task: message.is_task,
+        size_bytes: message.size_bytes,
+        total_size_bytes: message.total_size_bytes,
+        restart_count: message.restart_count,
+        network_keys: message.network_keys,
+        mount_targets: message.mount_targets,
+    })
 }
 
 /// The size of the written files, and that of the image with them.

@@ -1,8 +1,9 @@
 //! Published ports of containers, in Docker's format.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
-use proto::objects::{Protocol, PublishedPort};
+use types::network::{Protocol, PublishedPort};
 
 /// Addresses of a port that is published on all of them.
 const ALL: [&str; 2] = ["0.0.0.0", "[::]"];
@@ -10,14 +11,14 @@ const ALL: [&str; 2] = ["0.0.0.0", "[::]"];
 /// The ports in a list: `0.0.0.0:8080->80/tcp, 443/tcp`. Consecutive ports are shown as a range if
 /// they are only exposed, or published under their own numbers.
 pub(super) fn summary(ports: &[PublishedPort]) -> String {
-    let mut ranges: BTreeMap<(String, &str), Vec<(u32, u32)>> = BTreeMap::new();
+    let mut ranges: BTreeMap<(String, &str), Vec<(u16, u16)>> = BTreeMap::new();
     let mut others = vec![];
     let mut sorted: Vec<&PublishedPort> = ports.iter().collect();
     sorted.sort_by_key(|port| (port.target_port, port.published_port));
     for port in sorted {
         let (protocol, target) = (protocol(port), port.target_port);
         if port.published_port != 0 && port.published_port != target {
-            let addresses = addresses(&port.host_ip).into_iter();
+            let addresses = addresses(port.host_ip).into_iter();
             others.extend(
                 addresses.map(|address| {
                     format!("{address}:{}->{target}/{protocol}", port.published_port)
@@ -27,7 +28,7 @@ pub(super) fn summary(ports: &[PublishedPort]) -> String {
         }
         let addresses = match port.published_port {
             0 => vec![String::new()],
-            _ => addresses(&port.host_ip),
+            _ => addresses(port.host_ip),
         };
         for address in addresses {
             let ranges = ranges.entry((address, protocol)).or_default();
@@ -57,7 +58,7 @@ pub(super) fn summary(ports: &[PublishedPort]) -> String {
 }
 
 fn protocol(port: &PublishedPort) -> &'static str {
-    match port.protocol() {
+    match port.protocol {
         Protocol::Tcp => "tcp",
         Protocol::Udp => "udp",
         Protocol::Sctp => "sctp",
@@ -65,11 +66,11 @@ fn protocol(port: &PublishedPort) -> &'static str {
 }
 
 /// The addresses on which a port is published, as in URLs.
-fn addresses(host_ip: &str) -> Vec<String> {
+fn addresses(host_ip: Option<IpAddr>) -> Vec<String> {
     match host_ip {
-        "" => ALL.map(str::to_owned).to_vec(),
-        ip if ip.contains(':') => vec![format!("[{ip}]")],
-        ip => vec![ip.to_owned()],
+        None => ALL.map(str::to_owned).to_vec(),
+        Some(IpAddr::V6(ip)) => vec![format!("[{ip}]")],
+        Some(IpAddr::V4(ip)) => vec![ip.to_string()],
     }
 }
 
@@ -77,11 +78,11 @@ fn addresses(host_ip: &str) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn port(target_port: u32, published_port: u32, host_ip: &str) -> PublishedPort {
+    fn port(target_port: u16, published_port: u16, host_ip: &str) -> PublishedPort {
         PublishedPort {
             target_port,
             published_port,
-            host_ip: host_ip.to_owned(),
+            host_ip: host_ip.parse().ok(),
             ..PublishedPort::default()
         }
     }
@@ -89,7 +90,7 @@ mod tests {
     #[test]
     fn consecutive_ports_are_ranges() {
         let udp = PublishedPort {
-            protocol: Protocol::Udp.into(),
+            protocol: Protocol::Udp,
             ..port(53, 0, "")
         };
         for (ports, expected) in [

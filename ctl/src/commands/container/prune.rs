@@ -20,7 +20,7 @@ pub(crate) struct Prune {
 
 impl Prune {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        self.flags.filters(&["until", "label", "label!"])?;
+        self.flags.filters(selection::prune::KEYS)?;
         let what = "This will remove all stopped containers.";
         if !self.flags.confirm(what)? {
             return Ok(());

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use proto::containers::exec_request::Request;
-use proto::containers::{DetachExec, StartAttach, WaitRequest};
-use tonic::Code;
+use proto::containers::{DetachExec, KillRequest, StartAttach, StopRequest, WaitRequest};
+use tonic::{Code, Status};
 use types::ContainerSpec;
 use types::container_spec::Signal;
 
@@ -65,6 +65,14 @@ impl TaskContainer {
 
     /// Sends a signal to its program. Waits for the end after SIGKILL.
     pub(super) async fn kill(&mut self, signal: Signal) -> Result<(), Error> {
+        self.check_is_no_service()?;
+        let request = KillRequest {
+            signal: signal.number(),
+        };
+        match self.containers.kill(request).await {
+            Err(status) if is_unknown_rpc(&status) => {}
+            killed => return Ok(killed.map(drop)?),
+        }
         self.signal(signal).await?;
         match signal {
             Signal::KILL => self.wait().await,
@@ -81,6 +89,33 @@ impl TaskContainer {
         if !self.is_running {
             return Ok(());
         }
+        self.check_is_no_service()?;
+        let request = StopRequest {
+            signal: signal.map(Signal::number),
+            grace_period: grace.map(|grace| u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX)),
+        };
+        match self.containers.stop(request).await {
+            Err(status) if is_unknown_rpc(&status) => self.stop_by_signals(signal, grace).await,
+            // The service has already removed it.
+            Err(status) if status.code() == Code::NotFound => Ok(()),
+            stopped => Ok(stopped.map(drop)?),
+        }
+    }
+
+    /// A user who names a service wants it to stay stopped.
+    fn check_is_no_service(&self) -> Result<(), Error> {
+        if self.key == self.service {
+            return Err(self.refusal());
+        }
+        Ok(())
+    }
+
+    /// Stops it on a node of an earlier version.
+    async fn stop_by_signals(
+        &mut self,
+        signal: Option<Signal>,
+        grace: Option<Duration>,
+    ) -> Result<(), Error> {
         self.signal(signal.unwrap_or(self.stop_signal)).await?;
         let grace = grace.unwrap_or(self.stop_grace);
         if let Ok(ended) = tokio::time::timeout(grace, self.wait()).await {
@@ -96,10 +131,6 @@ impl TaskContainer {
 
     /// Like `swarmctl attach`, with its permission and its audit event.
     async fn signal(&mut self, signal: Signal) -> Result<(), Error> {
-        // Who names a service wants it to stay stopped.
-        if self.key == self.service {
-            return Err(self.refusal());
-        }
         let requests = [
             Request::Attach(StartAttach::default()),
             Request::Signal(signal.number()),
@@ -118,6 +149,12 @@ impl TaskContainer {
             ended => Ok(ended.map(drop)?),
         }
     }
+}
+
+/// Whether a daemon of an earlier version can have refused a request: it denies each RPC without a rule. If the
+/// caller lacks the permission, the older way fails too.
+fn is_unknown_rpc(status: &Status) -> bool {
+    matches!(status.code(), Code::PermissionDenied | Code::Unimplemented)
 }
 
 /// Explains why a request to the containers of this node has failed, if another node has the container.

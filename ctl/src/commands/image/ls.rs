@@ -2,9 +2,11 @@
 
 use clap::Args;
 use proto::daemon::{ImageSummary, ListImagesRequest};
+use selection::image::Patterns;
+use selection::prune::Selection;
 use types::Timestamp;
 
-use super::filter::{self, matches};
+use super::filter;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::Filters;
@@ -58,12 +60,17 @@ pub(crate) struct Ls {
 
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let filters = Filters::new(&self.list.filters, &filter::KEYS)?;
+        let filters = Filters::new(&self.list.filters, selection::image::KEYS)?;
+        let patterns = [
+            Patterns::new(self.reference.as_deref())?,
+            Patterns::new(filters.values("reference"))?,
+        ];
+        let now = Timestamp::now();
+        let selection = Selection::new(filters, now)?;
         let mut images = host.connect().await?.images()?;
         let mut list = images.list(ListImagesRequest {}).await?.into_inner().images;
-        let now = Timestamp::now();
-        filter::select(&mut list, &filters, now)?;
-        let rows = self.rows(list, &filters, now);
+        filter::retain(&mut list, &selection)?;
+        let rows = self.rows(list, &patterns, now);
         let mut columns = COLUMNS;
         if self.digests {
             columns[2] = shown("Digest", "DIGEST");
@@ -74,7 +81,7 @@ impl Ls {
     fn rows(
         &self,
         mut images: Vec<ImageSummary>,
-        filters: &Filters<'_>,
+        patterns: &[Patterns],
         now: Timestamp,
     ) -> Vec<Row> {
         images.sort_by(|a, b| {
@@ -84,16 +91,22 @@ impl Ls {
         });
         let mut rows = vec![];
         for image in images {
-            let mut names: Vec<(&str, &str)> = image.names.iter().map(|name| split(name)).collect();
-            if names.is_empty() {
+            let is_selected = |name: &&String| {
+                name.parse().is_ok_and(|name| {
+                    patterns
+                        .iter()
+                        .all(|patterns| patterns.matches(&name, &image.digests))
+                })
+            };
+            let mut names: Vec<_> = image
+                .names
+                .iter()
+                .filter(is_selected)
+                .map(|name| split(name))
+                .collect();
+            if image.names.is_empty() && patterns.iter().all(Patterns::is_empty) {
                 names.push((NONE, NONE));
             }
-            names.retain(|name| {
-                self.reference
-                    .as_deref()
-                    .is_none_or(|reference| matches(reference, *name))
-                    && filters.any("reference", |reference| matches(reference, *name))
-            });
             if self.list.quiet {
                 // Images with several names are listed once.
                 names.truncate(1);
@@ -168,8 +181,8 @@ mod tests {
                 digests: false,
                 no_trunc: false,
             };
-            let filters = Filters::new(&[], &[]).unwrap();
-            let rows = ls.rows(images.clone(), &filters, Timestamp::from_secs(130));
+            let patterns = [Patterns::new(reference).unwrap()];
+            let rows = ls.rows(images.clone(), &patterns, Timestamp::from_secs(130));
             list(&COLUMNS, rows, None, quiet).unwrap()
         };
         assert_eq!(

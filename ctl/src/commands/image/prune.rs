@@ -2,6 +2,7 @@
 
 use clap::Args;
 use proto::daemon::{ListImagesRequest, PruneImagesRequest, PruneImagesResponse};
+use selection::prune;
 use types::Timestamp;
 
 use super::filter;
@@ -46,10 +47,10 @@ impl Prune {
         let others: Vec<Filter> = others.cloned().collect();
         if !others.is_empty() {
             let mut list = images.list(ListImagesRequest {}).await?.into_inner().images;
-            filter::select(
+            let filters = Filters::new(&others, prune::KEYS)?;
+            filter::retain(
                 &mut list,
-                &Filters::new(&others, &filter::KEYS)?,
-                Timestamp::now(),
+                &prune::Selection::new(filters, Timestamp::now())?,
             )?;
             request.ids = list.into_iter().map(|image| image.id).collect();
         }

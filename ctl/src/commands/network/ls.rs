@@ -3,6 +3,7 @@
 use clap::Args;
 use proto::ConvertError;
 use proto::control::{ListNetworksRequest, NetworkView};
+use selection::network::Candidate;
 use serde_json::Value;
 use types::{Network, filter};
 
@@ -89,19 +90,13 @@ struct Listed {
 impl Listed {
     /// Whether the filters select a network of the local node, as managers select others.
     fn matches(&self, filters: &Filters<'_>, is_used: bool) -> bool {
-        let Network { id, spec, .. } = &self.network;
-        let kind = if self.is_predefined {
-            "builtin"
-        } else {
-            "custom"
+        let candidate = Candidate {
+            network: &self.network,
+            is_predefined: self.is_predefined,
+            is_local: self.is_local,
+            is_used,
         };
-        filters.any("id", |value| id.as_str().starts_with(value))
-            && filters.any("name", |value| spec.name.contains(value))
-            && filters.any("driver", |value| spec.driver.to_string() == value)
-            && filters.any("scope", |value| value.eq_ignore_ascii_case("local"))
-            && filters.any("type", |value| value.eq_ignore_ascii_case(kind))
-            && filters.flag("dangling", !is_used && !self.is_predefined)
-            && filters.labels("label", &spec.labels)
+        candidate.matches(filters)
     }
 
     /// Both the node and the managers know the predefined networks.
@@ -132,11 +127,7 @@ fn rows(mut networks: Vec<Listed>, no_trunc: bool) -> Vec<Row> {
             is_local,
         } = listed;
         let spec = &network.spec;
-        // Predefined networks have no ID. Their name is also valid for other commands.
-        let id = match is_predefined {
-            true => spec.name.clone(),
-            false => network.id.to_string(),
-        };
+        let id = selection::network::id(&network, is_predefined).to_string();
         let created = network.meta.created_at;
         row(
             &COLUMNS,
@@ -188,37 +179,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn local_networks_are_selected_like_others() {
-        let listed = |is_predefined| Listed {
-            network: Network::try_from(
-                view(10, "tools", NetworkDriver::Bridge, false)
-                    .network
-                    .unwrap(),
-            )
-            .unwrap(),
-            is_predefined,
-            is_local: true,
-        };
-        for (text, is_predefined, expected) in [
-            ("id=00000", false, true),
-            ("name=ool", false, true),
-            ("name=web", false, false),
-            ("driver=bridge", false, true),
-            ("scope=swarm", false, false),
-            ("scope=local", false, true),
-            ("type=custom", true, false),
-            ("dangling=true", false, true),
-            ("dangling=true", true, false),
-            ("label=a", false, false),
-        ] {
-            let filters = [text.parse().unwrap()];
-            let filters = Filters::new(&filters, filter::NETWORK).unwrap();
-            let found = listed(is_predefined).matches(&filters, false);
-            assert_eq!(found, expected, "{text} {is_predefined}");
-        }
-    }
-
     fn show(format: &str) -> String {
         let views = vec![
             view(2, "web", NetworkDriver::Overlay, true),
@@ -236,7 +196,7 @@ mod tests {
         let expected = [
             "NETWORK ID     NAME      DRIVER    SCOPE",
             "000000000000   db        overlay   swarm",
-            "host           host      host      local",
+            "111111111111   host      host      local",
             "000000000000   web       overlay   swarm",
         ];
         assert_eq!(show("table").lines().collect::<Vec<_>>(), expected);

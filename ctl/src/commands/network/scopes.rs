@@ -8,6 +8,7 @@ use proto::daemon::get_status_response::State;
 use proto::local::local_networks_client::LocalNetworksClient;
 use proto::local::{ListNetworksRequest, LocalNetwork};
 use proto::objects::{self, NodeRole};
+use selection::network::{Keys, canonical_key};
 use tonic::Code;
 use tonic::transport::Channel;
 use types::Network;
@@ -125,6 +126,7 @@ impl Scopes {
 
     /// Finds a network by its ID, name or unique ID prefix.
     pub(super) async fn find(&mut self, key: &str) -> Result<Found, Error> {
+        let key = canonical_key(key);
         let local = self.find_local(key).await?;
         let swarm = if is_predefined(&local) {
             None
@@ -144,6 +146,7 @@ impl Scopes {
     /// The key with which a container of this node gets the network that the user means. The node itself
     /// prefers its own networks, because it does not know all of the swarm.
     pub(crate) async fn key_for_container(&mut self, key: &str) -> Result<String, Error> {
+        let key = canonical_key(key);
         let local = self.find_local(key).await?;
         if local.is_empty() || is_predefined(&local) {
             return Ok(key.to_owned());
@@ -206,14 +209,11 @@ fn is_predefined(networks: &[Found]) -> bool {
 }
 
 fn select(networks: impl IntoIterator<Item = Found>, key: &str) -> Vec<Found> {
-    // Only the swarm ignores the case of names.
-    let named = networks.into_iter().map(|found| {
-        let is_named = matches!(found, Found::Swarm(_)) && found.name().eq_ignore_ascii_case(key);
-        let name = if is_named { key } else { found.name() };
-        (name.to_owned(), found)
-    });
-    let selected = syntax::key::select(named, key, |(name, found)| (found.id(), name));
-    selected.into_iter().map(|(_, found)| found).collect()
+    selection::network::select(networks, key, |found| Keys {
+        id: found.id(),
+        name: found.name(),
+        is_local: matches!(found, Found::Local(_)),
+    })
 }
 
 /// The network that a key names, if there is only one.
@@ -293,6 +293,7 @@ mod tests {
             ("ef", "gh90"),
             ("ab3", "ab34"),
             ("0000", "none"),
+            ("000000000000", "bridge"),
             ("fro", "none"),
             ("", "none"),
             ("ab", "2 networks have an ID that starts with ab"),

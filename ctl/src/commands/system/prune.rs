@@ -12,12 +12,12 @@ use proto::local::{
     Container, ListNetworksRequest, ListRequest, LocalNetwork, PruneNetworksRequest, PruneRequest,
     State,
 };
-use types::{Labels, Timestamp};
+use selection::prune::{KEYS, Selection};
+use types::Timestamp;
 
 use crate::commands::volume;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
-use crate::flags::filter::Filters;
 use crate::flags::prune::{PruneFlags, help, print_deleted, print_reclaimed};
 use crate::output;
 use crate::output::human;
@@ -48,7 +48,7 @@ pub(crate) struct Prune {
 
 impl Prune {
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
-        let selection = Selection::new(&self.flags, Timestamp::now())?;
+        let selection = Selection::new(self.flags.filters(KEYS)?, Timestamp::now())?;
         let connection = host.connect().await?;
         if !self.flags.force {
             let unused = Unused::find(&connection, &self, &selection).await?;
@@ -72,7 +72,7 @@ impl Prune {
         let pruned = connection.local_networks()?.prune(request).await?;
         print_deleted("Networks", &pruned.into_inner().names)?;
         if self.volumes {
-            let names = volume::unused(&connection, self.all, &selection.filters).await?;
+            let names = volume::unused(&connection, self.all, selection.filters()).await?;
             let request = PruneVolumesRequest { names };
             let pruned = connection.volumes()?.prune(request).await?.into_inner();
             print_deleted("Volumes", &pruned.removed)?;
@@ -101,7 +101,7 @@ impl Prune {
         if !self.flags.filters.is_empty() {
             let list = images.list(ListImagesRequest {}).await?.into_inner();
             let found = list.images.into_iter();
-            let found = found.filter(|it| selection.matches(&it.labels, it.created));
+            let found = found.filter(|it| selection.matches(&it.labels, Timestamp(it.created)));
             ids = found.map(|image| image.id).collect();
             if ids.is_empty() {
                 // Without IDs, the request would select all images.
@@ -110,32 +110,6 @@ impl Prune {
         }
         let request = PruneImagesRequest { all: self.all, ids };
         Ok(images.prune(request).await?.into_inner())
-    }
-}
-
-/// The filters of the command.
-struct Selection<'a> {
-    filters: Filters<'a>,
-    until: Vec<Timestamp>,
-}
-
-impl<'a> Selection<'a> {
-    fn new(flags: &'a PruneFlags, now: Timestamp) -> Result<Self, Error> {
-        let filters = flags.filters(&["label", "label!", "until"])?;
-        let until = filters.values("until").map(|text| {
-            let at = types::timestamp::point(text, now);
-            at.map_err(|problem| Error::Usage(format!("invalid filter until={text}: {problem}")))
-        });
-        Ok(Self {
-            until: until.collect::<Result<_, _>>()?,
-            filters,
-        })
-    }
-
-    fn matches(&self, labels: &Labels, created: u64) -> bool {
-        self.filters.labels("label", labels)
-            && self.filters.no_labels("label!", labels)
-            && self.until.iter().all(|until| created < until.0)
     }
 }
 
@@ -168,7 +142,7 @@ impl Unused {
     ) -> Result<Self, Error> {
         let request = ListRequest {
             all: true,
-            with_size: false,
+            ..ListRequest::default()
         };
         let containers = connection.local_containers()?.list(request).await?;
         let networks = connection
@@ -196,7 +170,7 @@ impl Unused {
         let is_stopped = |it: &&Container| {
             !it.is_task
                 && matches!(it.state(), State::Created | State::Exited | State::Dead)
-                && selection.matches(&it.labels, it.created)
+                && selection.matches(&it.labels, Timestamp(it.created))
         };
         let containers = objects.containers.iter();
         let (stopped, others): (Vec<_>, Vec<_>) = containers.partition(is_stopped);
@@ -207,19 +181,19 @@ impl Unused {
             let is_free = !image.in_use || (stopped.iter().any(uses) && !others.iter().any(uses));
             is_free
                 && (prune.all || image.names.is_empty())
-                && selection.matches(&image.labels, image.created)
+                && selection.matches(&image.labels, Timestamp(image.created))
         };
         let is_unused_volume = |volume: &&Volume| {
             let mut users = volume.tasks.iter();
             let is_free = users.all(|user| stopped_names.contains(user.as_str()));
-            prune.volumes && is_free && volume::is_prunable(volume, prune.all)
+            prune.volumes && is_free && volume::candidate(volume).is_prunable(prune.all)
         };
         let network = |it: &LocalNetwork| {
             let network = it.network.as_ref()?;
             let spec = network.spec.as_ref()?;
             let is_unused = !it.predefined && it.endpoints.is_empty();
             let created = network.meta.as_ref().map_or(0, |meta| meta.created_at);
-            let is_selected = is_unused && selection.matches(&spec.labels, created);
+            let is_selected = is_unused && selection.matches(&spec.labels, Timestamp(created));
             is_selected.then(|| spec.name.clone())
         };
         let images = objects.images.iter().filter(is_unused_image);
@@ -268,9 +242,14 @@ fn image_name(image: &ImageSummary) -> String {
 mod tests {
     use proto::local::LocalEndpoint;
     use proto::objects;
+    use types::filter::Filters;
     use types::volume::{ANONYMOUS_LABEL, LOCAL_DRIVER};
 
     use super::*;
+
+    fn unfiltered() -> Selection<'static> {
+        Selection::new(Filters::new(&[], KEYS).unwrap(), Timestamp::default()).unwrap()
+    }
 
     fn container(name: &str, state: State, image_id: &str) -> Container {
         Container {
@@ -362,7 +341,7 @@ mod tests {
                 volumes: with_volumes,
                 ..Prune::default()
             };
-            let selection = Selection::new(&prune.flags, Timestamp::default()).unwrap();
+            let selection = unfiltered();
             let found = Unused::new(&prune, &selection, &objects);
             let expected =
                 format!("This will remove from this node:\n  stopped containers: {expected}");

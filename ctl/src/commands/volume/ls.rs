@@ -3,7 +3,7 @@
 use clap::Args;
 use proto::daemon::{ListVolumesRequest, Volume};
 
-use super::{matches, scope};
+use super::{candidate, scope};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::Filters;
@@ -36,7 +36,7 @@ pub(crate) struct Ls {
 
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let filters = Filters::new(&self.list.filters, &["dangling", "driver", "label", "name"])?;
+        let filters = Filters::new(&self.list.filters, selection::volume::KEYS)?;
         let mut volumes = host.connect().await?.volumes()?;
         let is_default = matches!(self.list.format, None | Some(Format::Table(None)));
         // The default table has no sizes.
@@ -49,7 +49,7 @@ impl Ls {
 }
 
 fn select(mut volumes: Vec<Volume>, filters: &Filters<'_>) -> Vec<Volume> {
-    volumes.retain(|volume| matches(volume, filters));
+    volumes.retain(|volume| candidate(volume).matches(filters));
     volumes.sort_by(|a, b| natural::order(&a.name, &b.name));
     volumes
 }

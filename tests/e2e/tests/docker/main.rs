@@ -1,6 +1,7 @@
 //! End-to-end tests of Docker's API, with real clients.
 
 mod audit;
+mod both_sockets;
 mod builds;
 mod cluster;
 mod container_requests;

@@ -1,7 +1,6 @@
 //! Tests for the table of containers.
 
 use clap::Parser as _;
-use proto::local::State;
 
 use super::*;
 use crate::output::format::{Format, list};
@@ -12,8 +11,8 @@ struct Line {
     ls: Ls,
 }
 
-fn at(seconds: u64) -> u64 {
-    Timestamp::from_secs(seconds).0
+fn at(seconds: u64) -> Timestamp {
+    Timestamp::from_secs(seconds)
 }
 
 fn web() -> Container {
@@ -26,7 +25,7 @@ fn web() -> Container {
             .into(),
         created: at(100),
         started: at(110),
-        state: State::Running.into(),
+        state: State::Running,
         labels: [("tier".to_owned(), "front".to_owned())].into(),
         mounts: vec!["/srv/www".to_owned(), "b".repeat(20)],
         ..Container::default()
@@ -112,13 +111,13 @@ fn status_names_state_and_duration() {
     ];
     for (state, health, expected) in table {
         let container = Container {
-            state: state.into(),
+            state,
             health: health.to_owned(),
             exit_code: 3,
             finished: at(165),
             ..web()
         };
-        assert_eq!(status(&container, Timestamp::from_secs(170)), expected);
+        assert_eq!(container.status(Timestamp::from_secs(170)), expected);
     }
     let sized = Container {
         size_bytes: 1234,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use network::{DEFAULT_BRIDGE, ISOLATION_OPTION, NodeOnlyNetworks, RunningSandboxes, Sandbox};
+use selection::prune;
 use types::filter::{Filter, Filters};
 use types::id::OsRandom;
 use types::network::{AddressPool, NetworkDriver};
@@ -160,23 +161,13 @@ impl Networks {
 
     /// Removes all networks that no running container uses and that match the filters. Returns their names.
     pub async fn prune_networks(&self, filters: &[Filter]) -> Result<Vec<String>> {
-        let filters = Filters::new(filters, &["label", "label!", "until"]);
-        let filters = filters.map_err(|error| LocalNetworkError::Invalid(error.to_string()))?;
-        let now = Timestamp::now();
-        let until = filters.values("until").map(|text| {
-            let at = types::timestamp::point(text, now);
-            at.map_err(|problem| {
-                LocalNetworkError::Invalid(format!("invalid filter until={text}: {problem}"))
-            })
-        });
-        let until: Vec<Timestamp> = until.collect::<Result<_>>()?;
+        let selection = Filters::new(filters, prune::KEYS)
+            .map_err(selection::Error::from)
+            .and_then(|filters| prune::Selection::new(filters, Timestamp::now()))
+            .map_err(|error| LocalNetworkError::Invalid(error.to_string()))?;
         let mut removed = Vec::new();
         for network in self.network.networks().values() {
-            let labels = &network.spec.labels;
-            let is_selected = filters.labels("label", labels)
-                && filters.no_labels("label!", labels)
-                && until.iter().all(|until| network.meta.created_at < *until);
-            if !is_selected {
+            if !selection.matches(&network.spec.labels, network.meta.created_at) {
                 continue;
             }
             match self.network.remove_network(network.id).await {

@@ -1,0 +1,235 @@
+//! The client of a build at the other end of a connection.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use proto::builds as wire;
+use proto::builds::build_request::Request as Part;
+use proto::builds::build_response::Response;
+use runtime::ExecProcess;
+use tokio::net::UnixStream;
+use tokio::sync::{OwnedMutexGuard, mpsc, oneshot};
+use tonic::{Status, Streaming};
+use worker_api::builds::{Client, Event, FILES_MAX, FileChunk, Listing};
+use worker_api::images::Digest;
+use zeroize::Zeroizing;
+
+use super::agents::Agents;
+use super::convert;
+use super::shells::Shells;
+
+/// Maximum number of chunks that the build has not written.
+const CHUNKS_MAX: usize = 64;
+/// Maximum size of the paths of a context in bytes.
+const PATHS_BYTES_MAX: usize = 256 << 20;
+const UNEXPECTED: &str = "it sent something that was not requested";
+const GONE: &str = "it has disconnected";
+
+type Chunks = mpsc::Receiver<Result<FileChunk, String>>;
+
+/// Sends the requests of a build, one at a time, and waits for the answers.
+pub(super) struct RemoteClient {
+    pub(super) responses: mpsc::Sender<Result<wire::BuildResponse, Status>>,
+    turn: Arc<tokio::sync::Mutex<()>>,
+    /// The open request, with its turn. It is answered completely, also if its step was canceled.
+    waiting: Mutex<Option<(Waiting, OwnedMutexGuard<()>)>>,
+    agent_ids: Vec<String>,
+    agents: Agents,
+    shells: Shells,
+    asks_for_steps: bool,
+}
+
+/// Where the next answer goes.
+enum Waiting {
+    /// With the size of its paths.
+    Listing(Listing, usize, oneshot::Sender<Result<Listing, String>>),
+    /// With the last requested file.
+    Content(mpsc::Sender<Result<FileChunk, String>>, u32),
+    Secret(oneshot::Sender<Result<Option<Zeroizing<Vec<u8>>>, String>>),
+}
+
+impl RemoteClient {
+    pub(super) fn new(
+        responses: mpsc::Sender<Result<wire::BuildResponse, Status>>,
+        start: &wire::Start,
+        shells: Shells,
+    ) -> Self {
+        Self {
+            responses,
+            turn: Arc::default(),
+            waiting: Mutex::default(),
+            agent_ids: start.agents.clone(),
+            agents: Agents::default(),
+            shells,
+            asks_for_steps: start.asks_for_steps,
+        }
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Option<(Waiting, OwnedMutexGuard<()>)>> {
+        // Each change is a single assignment.
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The end of the connection ends the build.
+    pub(super) async fn send(&self, response: Response) {
+        let response = Some(response);
+        drop(
+            self.responses
+                .send(Ok(wire::BuildResponse { response }))
+                .await,
+        );
+    }
+
+    async fn request(&self, question: Response, waiting: Waiting) {
+        let turn = Arc::clone(&self.turn).lock_owned().await;
+        if let Ok(room) = self.responses.reserve().await {
+            *self.waiting() = Some((waiting, turn));
+            let response = Some(question);
+            room.send(Ok(wire::BuildResponse { response }));
+        }
+    }
+
+    async fn request_files(&self, question: Response, last: u32) -> Chunks {
+        let (chunks, received) = mpsc::channel(CHUNKS_MAX);
+        self.request(question, Waiting::Content(chunks, last)).await;
+        received
+    }
+
+    /// Receives all answers. Returns the reason for the end of the connection.
+    pub(super) async fn receive(&self, mut requests: Streaming<wire::BuildRequest>) -> String {
+        loop {
+            let part = match requests.message().await {
+                Ok(Some(message)) => message.request,
+                Ok(None) => return "it has closed the connection".to_owned(),
+                Err(status) => return status.message().to_owned(),
+            };
+            if let Some(Part::Agent(data)) = part {
+                self.agents.receive(data);
+                continue;
+            }
+            let open = self.waiting().take();
+            let Some((waiting, turn)) = open else {
+                return UNEXPECTED.to_owned();
+            };
+            match waiting.answer(part).await {
+                Ok(next) => *self.waiting() = next.map(|next| (next, turn)),
+                Err(problem) => return problem,
+            }
+        }
+    }
+}
+
+impl Waiting {
+    /// Passes an answer on. Returns what is missing. An error of a receiver ends the build.
+    async fn answer(self, part: Option<Part>) -> Result<Option<Self>, String> {
+        match (self, part) {
+            (Self::Listing(_, _, done), Some(Part::Failure(reason))) => {
+                drop(done.send(Err(reason)))
+            }
+            (Self::Content(chunks, _), Some(Part::Failure(reason))) => {
+                drop(chunks.send(Err(reason)).await)
+            }
+            (Self::Secret(done), Some(Part::Failure(reason))) => drop(done.send(Err(reason))),
+            (Self::Listing(mut listing, mut bytes, done), Some(Part::Listing(part))) => {
+                if !part.origin.is_empty() {
+                    (listing.origin, listing.listed_at_ns) = (part.origin, part.listed_at);
+                }
+                for file in part.files {
+                    bytes += file.path.len() + file.link_target.len();
+                    listing.files.push(convert::file(file)?);
+                }
+                if listing.files.len() > FILES_MAX || bytes > PATHS_BYTES_MAX {
+                    return Err(format!(
+                        "the context has more than {FILES_MAX} files or {PATHS_BYTES_MAX} bytes of \
+                         paths: add a .dockerignore file"
+                    ));
+                }
+                if !part.is_last {
+                    return Ok(Some(Self::Listing(listing, bytes, done)));
+                }
+                drop(done.send(Ok(listing)));
+            }
+            (Self::Content(chunks, last), Some(Part::Content(content))) => {
+                let is_complete = content
+                    .parts
+                    .last()
+                    .is_some_and(|it| it.is_last && it.file == last);
+                for part in content.parts {
+                    let chunk = FileChunk {
+                        file: part.file,
+                        data: part.data.into(),
+                        is_last: part.is_last,
+                    };
+                    drop(chunks.send(Ok(chunk)).await);
+                }
+                return Ok((!is_complete).then_some(Self::Content(chunks, last)));
+            }
+            (Self::Secret(done), Some(Part::Secret(secret))) => {
+                drop(done.send(Ok(secret.exists.then(|| Zeroizing::new(secret.value)))));
+            }
+            _ => return Err(UNEXPECTED.to_owned()),
+        }
+        Ok(None)
+    }
+}
+
+#[boxed::future]
+impl Client for RemoteClient {
+    async fn list(&self, context: &str) -> Result<Listing, String> {
+        let (done, listing) = oneshot::channel();
+        let waiting = Waiting::Listing(Listing::default(), 0, done);
+        self.request(Response::List(context.to_owned()), waiting)
+            .await;
+        listing.await.unwrap_or_else(|_| Err(GONE.to_owned()))
+    }
+
+    async fn read(&self, context: &str, files: Vec<u32>) -> Result<Chunks, String> {
+        let (last, context) = (
+            files.last().copied().unwrap_or_default(),
+            context.to_owned(),
+        );
+        let question = Response::Read(wire::ReadFiles { context, files });
+        Ok(self.request_files(question, last).await)
+    }
+
+    async fn secret(&self, id: &str) -> Result<Option<Zeroizing<Vec<u8>>>, String> {
+        let (done, secret) = oneshot::channel();
+        self.request(Response::Secret(id.to_owned()), Waiting::Secret(done))
+            .await;
+        secret.await.unwrap_or_else(|_| Err(GONE.to_owned()))
+    }
+
+    async fn report(&self, event: Event) {
+        for response in convert::event(event) {
+            self.send(response).await;
+        }
+    }
+
+    async fn dockerfile(&self, text: &[u8]) {
+        self.send(Response::Dockerfile(text.to_vec())).await;
+    }
+
+    async fn has_agent(&self, id: &str) -> bool {
+        self.agent_ids.iter().any(|known| known == id)
+    }
+
+    async fn forward_agent(&self, id: &str, program: UnixStream) {
+        let send = |data| self.send(Response::Agent(data));
+        self.agents.forward(id, program, send).await;
+    }
+
+    async fn find_step(&self, key: Digest) -> Option<Chunks> {
+        match self.asks_for_steps {
+            true => Some(
+                self.request_files(Response::FindStep(key.to_string()), 0)
+                    .await,
+            ),
+            false => None,
+        }
+    }
+
+    async fn shell(&self, shell: ExecProcess) {
+        self.shells
+            .offer(shell, |key| self.send(Response::Shell(key)))
+            .await;
+    }
+}

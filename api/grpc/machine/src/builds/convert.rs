@@ -1,0 +1,198 @@
+//! Converts the messages of builds.
+
+use proto::builds as wire;
+use proto::builds::build_response::Response;
+use proto::builds::start::{CacheTo, Source};
+use types::container_spec::Ulimit;
+use types::image::Reference;
+use worker_api::builds::{
+    BuildRequest, Built, CacheSource, CacheTarget, ContextFile, ContextSource, Error, Event,
+    FileKind, NamedContext, Resources, ShellOptions, StepState,
+};
+
+const TYPE_MASK: u32 = 0o170_000;
+const DIRECTORY: u32 = 0o040_000;
+const FILE: u32 = 0o100_000;
+const SYMLINK: u32 = 0o120_000;
+
+/// The request without its platform.
+pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
+    let (cache_from, cache_to) = caches(&start)?;
+    let names = start.names.iter().map(|name| reference(name));
+    let urls = start.context_urls.into_iter();
+    let urls = urls.map(|(name, url)| (name, NamedContext::Url(url)));
+    let ulimits = start.ulimits.iter().map(|limit| Ulimit {
+        name: limit.name.as_str().into(),
+        soft: limit.soft,
+        hard: limit.hard,
+    });
+    let credentials = start.credentials.into_iter().map(|(registry, json)| {
+        let credentials = serde_json::from_slice(&json);
+        let credentials =
+            credentials.map_err(|_| format!("the credentials for {registry} are malformed"));
+        Ok((registry, credentials?))
+    });
+    let contexts = start.contexts.into_iter().map(|(name, image)| {
+        let context = match image.is_empty() {
+            true => NamedContext::Files,
+            false => NamedContext::Image(image),
+        };
+        (name, context)
+    });
+    Ok(BuildRequest {
+        dockerfile: start.dockerfile,
+        ignore: start.ignore,
+        target: start.target,
+        names: names.collect::<Result<_, _>>()?,
+        args: start.args,
+        labels: start.labels,
+        platform: None,
+        contexts: contexts.chain(urls).collect(),
+        network: start.network.parse()?,
+        hosts: start.hosts,
+        ignores_cache: start.ignores_cache,
+        uncached_stages: start.uncached_stages,
+        pulls: start.pulls,
+        credentials: credentials.collect::<Result<_, String>>()?,
+        only_checks: start.only_checks,
+        dockerfile_path: start.dockerfile_path,
+        context: match start.source {
+            Some(Source::Url(url)) => ContextSource::Url(url),
+            Some(Source::IsArchive(_)) => ContextSource::Archive,
+            None => ContextSource::Files,
+        },
+        shm_bytes: Some(start.shm_bytes).filter(|bytes| *bytes > 0),
+        ulimits: ulimits.collect(),
+        resources: Resources {
+            memory_bytes: Some(start.memory_bytes).filter(|bytes| *bytes > 0),
+            ..Resources::default()
+        },
+        allows_insecure: start.allows_insecure,
+        allows_host_network: start.allows_host_network,
+        squashes: start.squashes,
+        keyed_secrets: start.keyed_secrets,
+        cache_from,
+        cache_to,
+        shell: start.shell.map(|it| ShellOptions {
+            has_terminal: it.has_terminal,
+        }),
+    })
+}
+
+fn caches(start: &wire::Start) -> Result<(Vec<CacheSource>, Option<CacheTarget>), String> {
+    let images = start
+        .cache_images
+        .iter()
+        .map(|name| reference(name).map(CacheSource::Image));
+    let archives = start
+        .cache_archives
+        .iter()
+        .cloned()
+        .map(CacheSource::Archive);
+    let target = match &start.cache_to {
+        Some(CacheTo::CacheToImage(_)) => Some(CacheTarget::Inline),
+        Some(CacheTo::CacheToRegistry(name)) => Some(CacheTarget::Image(Some(reference(name)?))),
+        Some(CacheTo::CacheToClient(_)) => Some(CacheTarget::Image(None)),
+        None => None,
+    };
+    Ok((
+        images.chain(archives.map(Ok)).collect::<Result<_, _>>()?,
+        target,
+    ))
+}
+
+fn reference(name: &str) -> Result<Reference, String> {
+    name.parse()
+        .map_err(|error| format!("{name:?} is not an image name: {error}"))
+}
+
+pub(super) fn file(file: wire::ContextFile) -> Result<ContextFile, String> {
+    let kind = match file.mode & TYPE_MASK {
+        DIRECTORY => FileKind::Directory,
+        FILE => FileKind::File { size: file.size },
+        SYMLINK => FileKind::Symlink {
+            target: file.link_target,
+        },
+        _ => {
+            return Err(format!(
+                "{:?} is neither a file, a directory nor a link",
+                file.path
+            ));
+        }
+    };
+    Ok(ContextFile {
+        path: file.path,
+        kind,
+        mode: file.mode & !TYPE_MASK,
+        modified_ns: file.modified_at,
+        changed_ns: file.changed_at,
+        inode: file.inode,
+    })
+}
+
+/// The responses for an event.
+pub(super) fn event(event: Event) -> Vec<Response> {
+    match event {
+        Event::Step {
+            number,
+            title,
+            state,
+        } => {
+            use wire::step_state::State;
+            let (state, error) = match state {
+                StepState::Started => (State::Started, String::new()),
+                StepState::Completed => (State::Completed, String::new()),
+                StepState::Cached => (State::Cached, String::new()),
+                StepState::Failed(error) => (State::Failed, error),
+            };
+            vec![Response::Step(wire::StepState {
+                number,
+                title: title.to_string(),
+                state: state.into(),
+                error,
+            })]
+        }
+        Event::Output {
+            step,
+            is_error,
+            bytes,
+        } => vec![Response::Output(wire::Output {
+            step,
+            is_error,
+            data: bytes,
+        })],
+        Event::Warnings(warnings) => {
+            let warnings = warnings.into_iter().map(|warning| {
+                Response::Warning(wire::Warning {
+                    rule: warning.rule.name(),
+                    url: warning.rule.url(),
+                    message: warning.message,
+                    first_line: line(warning.lines.first),
+                    last_line: line(warning.lines.last),
+                })
+            });
+            warnings.collect()
+        }
+    }
+}
+
+pub(super) fn built(built: &Built) -> wire::Built {
+    let id = built.image.as_ref();
+    wire::Built {
+        id: id.map(ToString::to_string).unwrap_or_default(),
+        digest: built.digest.clone(),
+    }
+}
+
+pub(super) fn failure(error: &Error) -> wire::Failure {
+    let lines = error.lines();
+    wire::Failure {
+        message: failure::chain(error),
+        first_line: lines.map_or(0, |lines| line(lines.first)),
+        last_line: lines.map_or(0, |lines| line(lines.last)),
+    }
+}
+
+fn line(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}

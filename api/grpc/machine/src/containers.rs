@@ -1,0 +1,294 @@
+//! Requests to the containers of this node.
+
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use proto::CONTAINER_KEY;
+use proto::containers as wire;
+use proto::containers::containers_server::Containers as Rpc;
+use proto::logs::{LogLine, LogStream};
+use tokio::time::{MissedTickBehavior, interval};
+use tonic::{Request, Response, Status, Streaming};
+use types::container_spec::Signal;
+use worker_api::containers::{Containers, StatisticsQuery, StopOptions, Usage, WaitCondition};
+
+use crate::status;
+use crate::streams::{ExitCode, Responses, Streams, respond};
+
+/// Marks requests of clients that may not control this machine: containers without a service do not exist
+/// for them.
+#[derive(Clone, Copy, Debug)]
+pub struct TasksOnly;
+
+/// Serves the containers of this node.
+#[derive(Clone)]
+pub struct ContainersService {
+    api: Containers,
+    streams: Streams,
+}
+
+impl ContainersService {
+    #[must_use]
+    pub fn new(api: Containers) -> Self {
+        Self {
+            streams: Streams::new(api.clone()),
+            api,
+        }
+    }
+}
+
+/// The container that a request selects.
+fn key<T>(request: &Request<T>) -> Result<String, Status> {
+    let key = request.metadata().get(CONTAINER_KEY);
+    let key = key.and_then(|key| key.to_str().ok());
+    let missing = || {
+        Status::invalid_argument(format!(
+            "the header {CONTAINER_KEY} must select a container"
+        ))
+    };
+    key.map(str::to_owned).ok_or_else(missing)
+}
+
+#[boxed::future]
+impl Rpc for ContainersService {
+    type ExecStream = Responses<wire::ExecResponse>;
+    type AttachStream = Responses<wire::ExecResponse>;
+    type ForwardStream = Responses<wire::ForwardResponse>;
+    type ReadFilesStream = Responses<wire::ReadFilesResponse>;
+    type ListChangesStream = Responses<wire::ListChangesResponse>;
+    type WatchStatisticsStream = Responses<wire::WatchStatisticsResponse>;
+    type ReadLogsStream = Responses<wire::ReadLogsResponse>;
+
+    async fn exec(
+        &self,
+        request: Request<Streaming<wire::ExecRequest>>,
+    ) -> Result<Response<Self::ExecStream>, Status> {
+        let (key, exit_code) = (key(&request)?, ExitCode::of(&request));
+        let responses = self
+            .streams
+            .execute(&key, request.into_inner(), exit_code)
+            .await;
+        responses.map(Response::new)
+    }
+
+    async fn attach(
+        &self,
+        request: Request<Streaming<wire::ExecRequest>>,
+    ) -> Result<Response<Self::AttachStream>, Status> {
+        let (key, exit_code) = (key(&request)?, ExitCode::of(&request));
+        let responses = self
+            .streams
+            .attach_client(&key, request.into_inner(), exit_code)
+            .await;
+        responses.map(Response::new)
+    }
+
+    async fn forward(
+        &self,
+        request: Request<Streaming<wire::ForwardRequest>>,
+    ) -> Result<Response<Self::ForwardStream>, Status> {
+        let key = key(&request)?;
+        let responses = self
+            .streams
+            .connect_to_port(&key, request.into_inner())
+            .await;
+        responses.map(Response::new)
+    }
+
+    async fn get_file(
+        &self,
+        request: Request<wire::GetFileRequest>,
+    ) -> Result<Response<wire::GetFileResponse>, Status> {
+        let key = key(&request)?;
+        let file = self
+            .streams
+            .describe_file(&key, request.into_inner().path)
+            .await;
+        file.map(Response::new)
+    }
+
+    async fn read_files(
+        &self,
+        request: Request<wire::ReadFilesRequest>,
+    ) -> Result<Response<Self::ReadFilesStream>, Status> {
+        let key = key(&request)?;
+        let responses = self.streams.send_files(key, request.into_inner()).await;
+        responses.map(Response::new)
+    }
+
+    async fn write_files(
+        &self,
+        request: Request<Streaming<wire::WriteFilesRequest>>,
+    ) -> Result<Response<wire::WriteFilesResponse>, Status> {
+        let key = key(&request)?;
+        let written = self.streams.receive_files(&key, request.into_inner()).await;
+        written.map(Response::new)
+    }
+
+    async fn list_changes(
+        &self,
+        request: Request<wire::ListChangesRequest>,
+    ) -> Result<Response<Self::ListChangesStream>, Status> {
+        let responses = self.streams.send_changes(&key(&request)?).await;
+        responses.map(Response::new)
+    }
+
+    async fn watch_statistics(
+        &self,
+        request: Request<wire::WatchStatisticsRequest>,
+    ) -> Result<Response<Self::WatchStatisticsStream>, Status> {
+        let selected = key(&request).ok();
+        let tasks_only = request.extensions().get::<TasksOnly>().is_some();
+        let request = request.into_inner();
+        let query = StatisticsQuery {
+            keys: request.containers.into_iter().chain(selected).collect(),
+            interval: Duration::from_nanos(request.interval),
+            tasks_only,
+        };
+        let first = self.api.measure_first(&query).await.map_err(status::of)?;
+        let api = self.api.clone();
+        Ok(Response::new(respond(
+            &self.streams.connections,
+            |responses| async move {
+                if query.interval.is_zero() {
+                    return Ok(Some(statistics(first)));
+                }
+                let mut ticks = interval(query.period());
+                ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+                loop {
+                    ticks.tick().await;
+                    let latest = api.measure(&query).await.map_err(status::of)?;
+                    // Without a client, this task ends.
+                    drop(responses.send(Ok(statistics(latest))).await);
+                }
+            },
+        )))
+    }
+
+    async fn list_processes(
+        &self,
+        request: Request<wire::ListProcessesRequest>,
+    ) -> Result<Response<wire::ListProcessesResponse>, Status> {
+        let key = key(&request)?;
+        let list = self
+            .api
+            .processes(&key, &request.get_ref().ps_args)
+            .await
+            .map_err(status::of)?;
+        let processes = list
+            .processes
+            .into_iter()
+            .map(|values| wire::Process { values });
+        Ok(Response::new(wire::ListProcessesResponse {
+            titles: list.titles,
+            processes: processes.collect(),
+        }))
+    }
+
+    async fn inspect(
+        &self,
+        request: Request<wire::InspectRequest>,
+    ) -> Result<Response<wire::InspectResponse>, Status> {
+        let with_size = request.get_ref().with_size;
+        let document = self
+            .api
+            .describe(&key(&request)?, with_size)
+            .await
+            .map_err(status::of)?;
+        let json = serde_json::to_string(&document);
+        let json = json.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(wire::InspectResponse { json }))
+    }
+
+    async fn read_logs(
+        &self,
+        request: Request<wire::ReadLogsRequest>,
+    ) -> Result<Response<Self::ReadLogsStream>, Status> {
+        let key = key(&request)?;
+        let options = request.into_inner().options.unwrap_or_default();
+        let batches = self
+            .api
+            .logs(&key, options.into())
+            .await
+            .map_err(status::of)?;
+        let batches = batches.map_ok(|lines| wire::ReadLogsResponse {
+            lines: lines.into_iter().map(log_line).collect(),
+        });
+        Ok(Response::new(batches.map_err(status::of).boxed()))
+    }
+
+    async fn wait(
+        &self,
+        request: Request<wire::WaitRequest>,
+    ) -> Result<Response<wire::WaitResponse>, Status> {
+        let key = key(&request)?;
+        let condition = match request.get_ref().condition() {
+            wire::WaitCondition::NotRunning => WaitCondition::NotRunning,
+            wire::WaitCondition::NextExit => WaitCondition::NextExit,
+            wire::WaitCondition::Removed => WaitCondition::Removed,
+        };
+        let exit = self.api.wait(&key, condition).await.map_err(status::of)?;
+        Ok(Response::new(wire::WaitResponse {
+            exit_code: exit.code,
+            error: exit.error,
+        }))
+    }
+
+    async fn stop(
+        &self,
+        request: Request<wire::StopRequest>,
+    ) -> Result<Response<wire::StopResponse>, Status> {
+        let (key, request) = (key(&request)?, request.into_inner());
+        let options = StopOptions {
+            signal: request.signal.map(signal).transpose()?,
+            grace: request.grace_period.map(Duration::from_nanos),
+        };
+        let was_running = self.api.stop_any(&key, options).await.map_err(status::of)?;
+        Ok(Response::new(wire::StopResponse { was_running }))
+    }
+
+    async fn kill(
+        &self,
+        request: Request<wire::KillRequest>,
+    ) -> Result<Response<wire::KillResponse>, Status> {
+        let (key, signal) = (key(&request)?, signal(request.get_ref().signal)?);
+        self.api.kill_any(&key, signal).await.map_err(status::of)?;
+        Ok(Response::new(wire::KillResponse {}))
+    }
+}
+
+fn signal(number: i32) -> Result<Signal, Status> {
+    crate::local::signal(&number.to_string())
+}
+
+fn log_line(line: types::logs::LogLine) -> LogLine {
+    LogLine {
+        timestamp: line.timestamp.0,
+        stream: LogStream::from(line.stream).into(),
+        line: line.text,
+        details: line.details,
+        ..LogLine::default()
+    }
+}
+
+fn statistics(containers: Vec<Usage>) -> wire::WatchStatisticsResponse {
+    let containers = containers
+        .into_iter()
+        .map(|usage| wire::ContainerStatistics {
+            id: usage.id,
+            name: usage.name,
+            time: usage.time.0,
+            cpu_nanos: usage.cpu_nanos,
+            nano_cpus: usage.nano_cpus,
+            memory_bytes: usage.memory_bytes,
+            memory_limit_bytes: usage.memory_limit_bytes,
+            received_bytes: usage.received_bytes,
+            sent_bytes: usage.sent_bytes,
+            read_bytes: usage.read_bytes,
+            written_bytes: usage.written_bytes,
+            processes: usage.processes,
+        });
+    wire::WatchStatisticsResponse {
+        containers: containers.collect(),
+    }
+}

@@ -1,0 +1,25 @@
+//! gRPC as a front end of this machine: it translates messages, and [`worker_api::MachineApi`] decides.
+//!
+//! Only `streams` and the shells of builds use the container runtime: they connect a client to a container
+//! that the API has selected.
+//!
+//! | spawned task | ends |
+//! |---|---|
+//! | responses of a stream | with its request |
+
+mod builds;
+mod containers;
+mod images;
+mod local;
+mod networks;
+pub mod status;
+mod streams;
+mod volumes;
+
+pub use builds::BuildsService;
+pub use containers::{ContainersService, TasksOnly};
+pub use images::ImagesService;
+pub use local::LocalContainersService;
+pub use networks::NetworksService;
+pub use streams::ExitCode;
+pub use volumes::VolumesService;

@@ -1,0 +1,41 @@
+//! The gRPC codes of errors.
+
+use proto::EXIT_CODE_KEY;
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Status};
+use worker_api::{Error, ErrorKind};
+
+/// Converts an error. If a program was not executed, the metadata contains the exit code.
+pub fn of(error: impl Into<Error>) -> Status {
+    let Error { kind, message } = error.into();
+    let code = match kind {
+        ErrorKind::Invalid => Code::InvalidArgument,
+        ErrorKind::NotFound => Code::NotFound,
+        ErrorKind::Exists => Code::AlreadyExists,
+        ErrorKind::Conflict | ErrorKind::VolumeInUse { .. } | ErrorKind::NetworkRefused => {
+            Code::FailedPrecondition
+        }
+        ErrorKind::NotStarted { .. } | ErrorKind::Interrupted => Code::Aborted,
+        ErrorKind::NoSpace => Code::ResourceExhausted,
+        ErrorKind::TimedOut => Code::DeadlineExceeded,
+        ErrorKind::Unsupported => Code::Unimplemented,
+        ErrorKind::Unavailable => Code::Unavailable,
+        ErrorKind::External => Code::Unknown,
+        ErrorKind::Internal => Code::Internal,
+    };
+    let mut status = Status::new(code, message);
+    if let ErrorKind::NotStarted {
+        exit_code: Some(code),
+    } = kind
+    {
+        status
+            .metadata_mut()
+            .insert(EXIT_CODE_KEY, MetadataValue::from(code));
+    }
+    status
+}
+
+/// The error of a message that cannot be converted.
+pub(crate) fn invalid(error: impl ToString) -> Status {
+    Status::invalid_argument(error.to_string())
+}

@@ -1,0 +1,126 @@
+//! Connections to the programs of containers.
+
+use std::io;
+
+use background::blocking;
+use proto::containers::exec_request::Request as Part;
+use proto::containers::exec_response::Response as Event;
+use proto::containers::{ExecRequest, ExecResponse, StartAttach};
+use runtime::log::{Reader, Start, Stream};
+use runtime::{Container, ExecProcess};
+use tokio::sync::mpsc;
+use tonic::{Status, Streaming};
+use worker_api::containers::Attachment;
+
+use super::exec::{connect, response, size};
+use super::{ExitCode, Responses, Streams, respond};
+use crate::status;
+
+/// Size of the earlier output in a response, except for a single longer line.
+const LOGS_BYTES_MAX: usize = 32 << 10;
+
+impl Streams {
+    /// Connects a client to the program of a container. When this returns, the client receives all further
+    /// output.
+    pub(crate) async fn attach_client(
+        &self,
+        key: &str,
+        mut requests: Streaming<ExecRequest>,
+        exit_code: ExitCode,
+    ) -> Result<Responses<ExecResponse>, Status> {
+        let first = requests.message().await?.and_then(|it| it.request);
+        let Some(Part::Attach(start)) = first else {
+            let problem = "the first message must attach to the program";
+            return Err(Status::invalid_argument(problem));
+        };
+        let (running, next_run) = match self.api.for_attach(key).await.map_err(status::of)? {
+            Attachment::Next(run) => (None, Some(run)),
+            Attachment::Running(container) => {
+                let process = attach(&container, &start).await?;
+                (Some((container, process)), None)
+            }
+        };
+        Ok(respond(&self.connections, |responses| async move {
+            let (container, process) = match (running, next_run) {
+                (Some(running), _) => running,
+                (None, Some(run)) => {
+                    let run = run.await;
+                    let run = run.map_err(|_| Status::aborted("the container was removed"))?;
+                    let process = attach(&run.container, &start).await?;
+                    // The program starts now.
+                    (run.container.clone(), process)
+                }
+                (None, None) => return Ok(None),
+            };
+            if let Some(at_ns) = process.attached_at_ns().filter(|_| start.with_logs) {
+                send_logs(&container, at_ns, &responses).await?;
+            }
+            let mut result = connect(process, requests, &responses, &exit_code).await?;
+            // Without a record, the container was removed or runs.
+            let exit = container.exit_status().ok().flatten();
+            let fault = exit.and_then(|exit| exit.error);
+            result.error = fault.map_or_else(String::new, |fault| fault.to_string());
+            Ok(Some(response(Event::Result(result))))
+        }))
+    }
+}
+
+/// Connects to the program of a container.
+async fn attach(container: &Container, start: &StartAttach) -> Result<ExecProcess, Status> {
+    let process = container.attach(start.has_input).await;
+    let process = process.map_err(status::of)?;
+    if let Some(terminal) = start.terminal {
+        // A container that has just exited has no terminal.
+        drop(process.resize(size(terminal)));
+    }
+    Ok(process)
+}
+
+/// Sends the output until a time, as the program has written it.
+async fn send_logs(
+    container: &Container,
+    until_ns: u64,
+    responses: &mpsc::Sender<Result<ExecResponse, Status>>,
+) -> Result<(), Status> {
+    let failed = |error| Status::internal(format!("failed to read the logs: {error}"));
+    let dir = container.log_dir();
+    let opened = blocking(move || Reader::open(&dir, Start::Oldest, 0)).await;
+    let mut reader = opened.map_err(failed)?.until(until_ns);
+    loop {
+        let (next, events) = blocking(move || {
+            let events = read(&mut reader);
+            (reader, events)
+        })
+        .await;
+        reader = next;
+        let events = events.map_err(failed)?;
+        if events.is_empty() {
+            return Ok(());
+        }
+        for event in events {
+            // The client may have disconnected, which ends this.
+            drop(responses.send(Ok(response(event))).await);
+        }
+    }
+}
+
+/// Reads the next output. Blocks.
+fn read(reader: &mut Reader) -> io::Result<Vec<Event>> {
+    let (mut events, mut size) = (Vec::new(), 0);
+    while size < LOGS_BYTES_MAX
+        && let Some(record) = reader.next()?
+    {
+        let mut text = record.text;
+        if !record.partial {
+            text.push(b'\n');
+        }
+        size += text.len();
+        match (record.stream, events.last_mut()) {
+            (Stream::Stdout, Some(Event::Output(last))) => last.append(&mut text),
+            (Stream::Stdout, _) => events.push(Event::Output(text)),
+            (Stream::Stderr | Stream::Notice, Some(Event::Errors(last))) => last.append(&mut text),
+            (Stream::Stderr | Stream::Notice, _) => events.push(Event::Errors(text)),
+        }
+    }
+    Ok(events)
+}

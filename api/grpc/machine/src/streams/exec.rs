@@ -1,0 +1,167 @@
+//! Programs that users execute in containers.
+
+use std::io;
+
+use proto::EXEC_INPUT_BYTES_MAX;
+use proto::containers::exec_request::Request as Part;
+use proto::containers::exec_response::Response as Event;
+use proto::containers::{self as wire, ExecRequest, ExecResponse, ExecResult, StartExec};
+use runtime::spec::{ExecSpec, TerminalSize};
+use runtime::{Container, ExecEvent, ExecProcess};
+use tokio::sync::mpsc;
+use tonic::{Status, Streaming};
+
+use super::{ExitCode, Responses, Streams, respond};
+use crate::status;
+
+/// Exit code of a shell for a program that exists but cannot be executed.
+const NOT_EXECUTABLE: i32 = 126;
+/// Exit code of a fault that does not concern the program itself.
+const RUNTIME_FAULT: i32 = 125;
+
+impl Streams {
+    pub(crate) async fn execute(
+        &self,
+        key: &str,
+        mut requests: Streaming<ExecRequest>,
+        exit_code: ExitCode,
+    ) -> Result<Responses<ExecResponse>, Status> {
+        let first = requests.message().await?.and_then(|it| it.request);
+        let Some(Part::Start(start)) = first else {
+            let problem = "the first message must start the program";
+            return Err(Status::invalid_argument(problem));
+        };
+        let container = self.api.for_exec(key).await.map_err(status::of)?;
+        let is_detached = start.is_detached;
+        let program = program(start);
+        Ok(respond(&self.connections, |responses| async move {
+            let result = match execute(&container, &program, is_detached).await? {
+                Ok(process) => connect(process, requests, &responses, &exit_code).await?,
+                Err(result) => {
+                    if !result.error.is_empty() {
+                        exit_code.set(result.exit_code);
+                    }
+                    result
+                }
+            };
+            Ok(Some(response(Event::Result(result))))
+        }))
+    }
+}
+
+fn program(start: StartExec) -> ExecSpec {
+    ExecSpec {
+        args: start.args,
+        env: start.env,
+        cwd: start.cwd,
+        user: start.user,
+        privileged: start.privileged,
+        terminal: start.terminal.map(size),
+        has_input: start.has_input,
+    }
+}
+
+pub(super) fn size(size: wire::TerminalSize) -> TerminalSize {
+    let limited = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
+    TerminalSize {
+        rows: limited(size.rows),
+        columns: limited(size.columns),
+    }
+}
+
+/// Executes a program. Returns the result if it is detached, or was not executed.
+async fn execute(
+    container: &Container,
+    program: &ExecSpec,
+    is_detached: bool,
+) -> Result<Result<ExecProcess, ExecResult>, Status> {
+    let executed = if is_detached {
+        let detached = container.spawn_detached(program).await;
+        detached.map(|()| Err(ExecResult::default()))
+    } else {
+        container.spawn(program).await.map(Ok)
+    };
+    executed.or_else(|error| match error.fault() {
+        Some(fault) => Ok(Err(ExecResult {
+            exit_code: match fault.exit_code() {
+                RUNTIME_FAULT => NOT_EXECUTABLE,
+                code => code,
+            },
+            error: fault.to_string(),
+        })),
+        None => Err(status::of(error)),
+    })
+}
+
+/// Connects a program to a client until it exits or is detached.
+pub(crate) async fn connect(
+    mut process: ExecProcess,
+    mut requests: Streaming<ExecRequest>,
+    responses: &mpsc::Sender<Result<ExecResponse, Status>>,
+    result: &ExitCode,
+) -> Result<ExecResult, Status> {
+    let failed = |error: io::Error| {
+        Status::internal(format!("failed to communicate with the program: {error}"))
+    };
+    let mut has_requests = true;
+    let mut input_bytes = 0;
+    loop {
+        // Clients that follow the limit can always send signals.
+        let has_room = process.pending_input() < 2 * EXEC_INPUT_BYTES_MAX;
+        let event = tokio::select! {
+            event = process.next() => event.map_err(failed)?,
+            request = requests.message(), if has_requests && has_room => {
+                match request?.map(|it| it.request) {
+                    Some(Some(Part::Input(bytes))) => {
+                        input_bytes += bytes.len();
+                        process.write(&bytes);
+                    }
+                    Some(Some(Part::CloseInput(_))) => process.close_input(),
+                    Some(Some(Part::Resize(new))) => process.resize(size(new)).map_err(failed)?,
+                    Some(Some(Part::Signal(signal))) => {
+                        process.signal(signal).await.map_err(failed)?;
+                    }
+                    Some(Some(Part::Detach(_))) => {
+                        process.detach().await.map_err(failed)?;
+                        return Ok(ExecResult::default());
+                    }
+                    // A request of a newer client.
+                    Some(Some(Part::Start(_) | Part::Attach(_)) | None) => {}
+                    None => {
+                        has_requests = false;
+                        process.close_input();
+                    }
+                }
+                continue;
+            }
+        };
+        let event = match event {
+            ExecEvent::Output(bytes) => Event::Output(bytes),
+            ExecEvent::Errors(bytes) => Event::Errors(bytes),
+            ExecEvent::InputWritten => {
+                let written = std::mem::take(&mut input_bytes);
+                Event::InputWritten(u32::try_from(written).unwrap_or(u32::MAX))
+            }
+            ExecEvent::Disconnected => {
+                let problem = "disconnected, because the program writes faster than its output is \
+                               read: it continues";
+                return Err(Status::resource_exhausted(problem));
+            }
+            ExecEvent::Exited(exit_code) => {
+                result.set(exit_code);
+                return Ok(ExecResult {
+                    exit_code,
+                    error: String::new(),
+                });
+            }
+        };
+        // The client may have disconnected, which ends this.
+        drop(responses.send(Ok(response(event))).await);
+    }
+}
+
+pub(crate) fn response(event: Event) -> ExecResponse {
+    ExecResponse {
+        response: Some(event),
+    }
+}

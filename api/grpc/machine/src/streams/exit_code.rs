@@ -1,0 +1,25 @@
+//! The exit code of a program to which a request is connected.
+
+use std::sync::{Arc, OnceLock};
+
+use tonic::Request;
+
+/// The exit code of the program to which a request is connected. A server that needs it adds it to the
+/// extensions of the request.
+#[derive(Clone, Debug, Default)]
+pub struct ExitCode(Arc<OnceLock<i32>>);
+
+impl ExitCode {
+    /// `None` while the program runs, and if its client has disconnected.
+    pub fn get(&self) -> Option<i32> {
+        self.0.get().copied()
+    }
+
+    pub(super) fn set(&self, code: i32) {
+        self.0.get_or_init(|| code);
+    }
+
+    pub(crate) fn of<T>(request: &Request<T>) -> Self {
+        request.extensions().get().cloned().unwrap_or_default()
+    }
+}

@@ -1,0 +1,217 @@
+//! Copies of files from and to containers, and the files that containers have changed.
+
+use std::io::{self, Read, Write as _};
+
+use background::blocking;
+use bytes::Bytes;
+use proto::containers::write_files_request::Part;
+use proto::containers::{
+    Change, ChangeKind, GetFileResponse, ListChangesResponse, ReadFilesRequest, ReadFilesResponse,
+    WriteFilesRequest, WriteFilesResponse,
+};
+use runtime::files::{FileError, FileRequest};
+use runtime::{Error, FileTransfer};
+use tokio_util::task::TaskTracker;
+use tonic::{Status, Streaming};
+use worker_api::containers::ContainerFiles;
+use worker_api::images::{ChunkReader, chunk_channel, decompress};
+
+use super::{Responses, Streams, respond};
+use crate::status;
+
+/// Size of the buffer between a client and the process that writes files, in bytes.
+const BUFFER_BYTES: usize = 256 << 10;
+
+impl Streams {
+    pub(crate) async fn describe_file(
+        &self,
+        key: &str,
+        path: String,
+    ) -> Result<GetFileResponse, Status> {
+        let files = self.api.files(key).await.map_err(status::of)?;
+        let file = files.container().describe_file(path.clone()).await;
+        let file = file.map_err(|error| file_status(&error, key, &path))?;
+        Ok(GetFileResponse {
+            name: file.name,
+            size: file.size,
+            mode: file.mode,
+            modified: file.modified_ns,
+            link_target: file.link_target,
+        })
+    }
+
+    pub(crate) async fn send_files(
+        &self,
+        key: String,
+        request: ReadFilesRequest,
+    ) -> Result<Responses<ReadFilesResponse>, Status> {
+        let files = self.api.files(&key).await.map_err(status::of)?;
+        let path = request.path;
+        let request = FileRequest::Read {
+            path: path.clone(),
+            follow_link: request.follow_link,
+            name: request.name,
+        };
+        let message = |data| ReadFilesResponse { data };
+        let failed = move |error: &Error| file_status(error, &key, &path);
+        let connections = &self.connections;
+        Ok(archive(connections, files, request, message, failed))
+    }
+
+    pub(crate) async fn receive_files(
+        &self,
+        key: &str,
+        mut requests: Streaming<WriteFilesRequest>,
+    ) -> Result<WriteFilesResponse, Status> {
+        let first = requests.message().await?.and_then(|it| it.part);
+        let Some(Part::Options(options)) = first else {
+            let problem = "the first message must contain the options";
+            return Err(Status::invalid_argument(problem));
+        };
+        let files = self.api.files(key).await.map_err(status::of)?;
+        let failed = |error: &Error| file_status(error, key, &options.path);
+        let transfer = files.container().transfer_files(&FileRequest::Write {
+            path: options.path.clone(),
+            keep_owners: options.keep_owners,
+            keep_kinds: options.keep_kinds,
+        });
+        let mut transfer = transfer.map_err(|error| failed(&error))?;
+        let copied = copy(&mut transfer, &mut requests).await;
+        let finished = transfer.finish().await.map_err(|error| failed(&error));
+        match copied {
+            // The process has ended, and knows the reason.
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(
+                Status::invalid_argument(format!("failed to copy files: {error}")),
+            ),
+            _ => finished.map(|()| WriteFilesResponse {}),
+        }
+    }
+
+    pub(crate) async fn send_changes(
+        &self,
+        key: &str,
+    ) -> Result<Responses<ListChangesResponse>, Status> {
+        let container = self.api.existing(key).await.map_err(status::of)?;
+        Ok(respond(&self.connections, |responses| async move {
+            let transfer = container.transfer_files(&FileRequest::Changes);
+            let mut transfer = transfer.map_err(status::of)?;
+            let mut begun = Vec::new();
+            while let Some(data) = transfer.next().await.map_err(status::of)? {
+                begun.extend(data);
+                let changes = changes(&mut begun);
+                // The client may have disconnected, which ends this.
+                drop(responses.send(Ok(ListChangesResponse { changes })).await);
+            }
+            Ok(None)
+        }))
+    }
+}
+
+/// Sends the archive that a request returns.
+fn archive<T: Send + 'static>(
+    connections: &TaskTracker,
+    files: ContainerFiles,
+    request: FileRequest,
+    message: impl Fn(Vec<u8>) -> T + Send + 'static,
+    failed: impl Fn(&Error) -> Status + Send + Sync + 'static,
+) -> Responses<T> {
+    respond(connections, |responses| async move {
+        let failed = |error| failed(&error);
+        let mut transfer = files.container().transfer_files(&request).map_err(failed)?;
+        while let Some(data) = transfer.next().await.map_err(failed)? {
+            // The client may have disconnected, which ends this.
+            drop(responses.send(Ok(message(data))).await);
+        }
+        Ok(None)
+    })
+}
+
+/// Passes an archive of a client on. It can be compressed.
+async fn copy(
+    transfer: &mut FileTransfer,
+    requests: &mut Streaming<WriteFilesRequest>,
+) -> io::Result<()> {
+    let mut input = transfer.take_input()?;
+    let (chunks, archive) = chunk_channel();
+    let writing = blocking(move || write(archive, &mut input));
+    // The end of the chunks ends the writing thread.
+    let receiving = async move {
+        loop {
+            let chunk = match requests.message().await {
+                Ok(Some(WriteFilesRequest {
+                    part: Some(Part::Data(data)),
+                })) => Ok(Bytes::from(data)),
+                Ok(Some(_)) => continue,
+                Ok(None) => return,
+                Err(status) => Err(io::Error::other(status.to_string())),
+            };
+            if chunks.send(chunk).await.is_err() {
+                return;
+            }
+        }
+    };
+    let (written, ()) = tokio::join!(writing, receiving);
+    written
+}
+
+fn write(archive: ChunkReader, input: &mut std::fs::File) -> io::Result<()> {
+    let mut archive = decompress(archive)?;
+    let mut buffer = vec![0; BUFFER_BYTES];
+    loop {
+        match archive.read(&mut buffer)? {
+            0 => return Ok(()),
+            count => input.write_all(&buffer[..count])?,
+        }
+    }
+}
+
+/// Removes the complete lines from the output of [`FileRequest::Changes`].
+fn changes(output: &mut Vec<u8>) -> Vec<Change> {
+    let end = output.iter().rposition(|&byte| byte == 0);
+    let complete: Vec<u8> = output.drain(..end.map_or(0, |end| end + 1)).collect();
+    let lines = complete.split(|&byte| byte == 0);
+    let changes = lines.filter_map(|line| {
+        let (kind, path) = line.split_first()?;
+        let kind = match kind {
+            b'A' => ChangeKind::Added,
+            b'D' => ChangeKind::Deleted,
+            _ => ChangeKind::Modified,
+        };
+        Some(Change {
+            kind: kind.into(),
+            path: String::from_utf8_lossy(path).into_owned(),
+        })
+    });
+    changes.collect()
+}
+
+/// Maps an error to a gRPC code, with Docker's text for a missing file.
+fn file_status(error: &Error, key: &str, path: &str) -> Status {
+    match error {
+        Error::Files {
+            source: FileError::NotFound,
+            ..
+        } => Status::not_found(format!("Could not find the file {path} in container {key}")),
+        Error::Files {
+            source: FileError::Refused(reason),
+            ..
+        } => Status::invalid_argument(format!("{path}: {reason}")),
+        error => status::of(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_are_complete_lines() {
+        let mut output = b"A/a\nb\0D/c\0C/d".to_vec();
+        let shown: Vec<_> = { changes(&mut output).into_iter() }
+            .map(|change| (change.kind(), change.path))
+            .collect();
+        let expected = [(ChangeKind::Added, "/a\nb"), (ChangeKind::Deleted, "/c")];
+        assert_eq!(shown, expected.map(|(kind, path)| (kind, path.to_owned())));
+        assert_eq!(output, b"C/d");
+    }
+}

@@ -1,0 +1,329 @@
+//! Connections to the ports of programs in containers.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+
+use background::blocking;
+use proto::containers::forward_request::Request as Part;
+use proto::containers::{ForwardRequest, ForwardResponse, StartForward};
+use runtime::ContainerNetwork;
+use rustix::net::{AddressFamily, SocketType, sockopt};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tonic::{Status, Streaming};
+use types::network::Protocol;
+use worker_api::containers::listening;
+
+use super::{Responses, Streams, respond};
+use crate::status;
+
+/// Time limit for a TCP connection, which does not leave the node.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after which a UDP client without datagrams ends.
+const UDP_IDLE_MAX: Duration = Duration::from_secs(60);
+/// Time in which the last data of a container that has exited must arrive.
+const REST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Largest part of a TCP connection in a message.
+const DATA_BYTES_MAX: usize = 32 << 10;
+const DATAGRAM_BYTES_MAX: usize = 64 << 10;
+
+type Sender = mpsc::Sender<Result<ForwardResponse, Status>>;
+
+impl Streams {
+    pub(crate) async fn connect_to_port(
+        &self,
+        key: &str,
+        mut requests: Streaming<ForwardRequest>,
+    ) -> Result<Responses<ForwardResponse>, Status> {
+        let first = requests.message().await?.and_then(|it| it.request);
+        let Some(Part::Start(StartForward { is_udp, port })) = first else {
+            let problem = "the first message must select a port";
+            return Err(Status::invalid_argument(problem));
+        };
+        let port = u16::try_from(port).ok().filter(|port| *port > 0);
+        let port = port.ok_or_else(|| Status::invalid_argument("a port is between 1 and 65535"))?;
+        let container = self.api.running(key).await.map_err(status::of)?;
+        let target = Target {
+            network: container.network().map_err(status::of)?,
+            pid: container.pid(),
+            protocol: if is_udp { Protocol::Udp } else { Protocol::Tcp },
+            port,
+        };
+        Ok(respond(&self.connections, |responses| async move {
+            let ended = async {
+                target.network.ended().await;
+                sleep(REST_TIMEOUT).await;
+            };
+            tokio::select! {
+                transferred = target.transfer(requests, &responses) => transferred?,
+                () = ended => {}
+            }
+            Ok(None)
+        }))
+    }
+}
+
+/// A port of a running container.
+struct Target {
+    network: ContainerNetwork,
+    /// Its init process.
+    pid: i32,
+    protocol: Protocol,
+    port: u16,
+}
+
+impl Target {
+    async fn transfer(
+        &self,
+        requests: Streaming<ForwardRequest>,
+        responses: &Sender,
+    ) -> Result<(), Status> {
+        if self.protocol == Protocol::Udp {
+            let socket = self.connect_udp().await?;
+            let _ = responses.send(Ok(ForwardResponse::default())).await;
+            return transfer_datagrams(&socket, requests, responses).await;
+        }
+        let stream = self.connect_tcp().await?;
+        let _ = responses.send(Ok(ForwardResponse::default())).await;
+        transfer_stream(stream, requests, responses).await
+    }
+
+    async fn connect_tcp(&self) -> Result<TcpStream, Status> {
+        let loopback = [
+            IpAddr::from(Ipv4Addr::LOCALHOST),
+            Ipv6Addr::LOCALHOST.into(),
+        ];
+        for ip in loopback {
+            if let Some(stream) = self.try_connect(SocketAddr::new(ip, self.port)).await? {
+                return Ok(stream);
+            }
+        }
+        for address in self.addresses().await {
+            if let Some(stream) = self.try_connect(address).await? {
+                return Ok(stream);
+            }
+        }
+        Err(self.refused())
+    }
+
+    /// Connects to an address, on which the program may not listen.
+    async fn try_connect(&self, address: SocketAddr) -> Result<Option<TcpStream>, Status> {
+        match self.connect_to(address).await {
+            Ok(stream) => Ok(Some(stream)),
+            // The program has accepted the connection and must not receive another one.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Err(closed(&error)),
+            Err(_) => Ok(None),
+        }
+    }
+
+    async fn connect_to(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        let socket = self.network.socket(family(address), SocketType::STREAM);
+        let socket = TcpSocket::from_std_stream(socket.await?.into());
+        let connected = timeout(CONNECT_TIMEOUT, socket.connect(address)).await;
+        let stream = connected.map_err(|_| io::ErrorKind::TimedOut)??;
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+
+    async fn connect_udp(&self) -> Result<UdpSocket, Status> {
+        let mut problem = self.refused();
+        for address in self.addresses().await {
+            let connected = async {
+                let socket = self.network.socket(family(address), SocketType::DGRAM);
+                let socket = UdpSocket::from_std(socket.await?.into())?;
+                socket.connect(address).await.map(|()| socket)
+            };
+            match connected.await {
+                Ok(socket) => return Ok(socket),
+                Err(error) => problem = self.failed(&error),
+            }
+        }
+        Err(problem)
+    }
+
+    /// Addresses at which a program listens on the port.
+    async fn addresses(&self) -> Vec<SocketAddr> {
+        let (net, protocol) = (format!("/proc/{}/net", self.pid), self.protocol);
+        let sockets = blocking(move || listening(Path::new(&net), protocol)).await;
+        reachable(&sockets, self.port)
+    }
+
+    fn refused(&self) -> Status {
+        let Self { protocol, port, .. } = self;
+        let problem = format!("no program in the container listens on port {port}/{protocol}");
+        Status::failed_precondition(problem)
+    }
+
+    fn failed(&self, error: &io::Error) -> Status {
+        let Self { protocol, port, .. } = self;
+        let problem = format!("failed to connect to port {port}/{protocol} of the container");
+        Status::failed_precondition(format!("{problem}: {error}"))
+    }
+}
+
+fn closed(error: &io::Error) -> Status {
+    Status::aborted(format!("the program has closed the connection: {error}"))
+}
+
+fn family(address: SocketAddr) -> AddressFamily {
+    match address {
+        SocketAddr::V4(_) => AddressFamily::INET,
+        SocketAddr::V6(_) => AddressFamily::INET6,
+    }
+}
+
+/// The addresses of programs that listen on a port, beginning with loopback addresses.
+fn reachable(listening: &[SocketAddr], port: u16) -> Vec<SocketAddr> {
+    let (ipv4, ipv6) = (Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into());
+    let mut addresses = vec![];
+    for address in listening.iter().filter(|address| address.port() == port) {
+        let ips = match address.ip() {
+            IpAddr::V4(ip) if ip.is_unspecified() => vec![ipv4],
+            // Without IPv6, it can still accept IPv4.
+            IpAddr::V6(ip) if ip.is_unspecified() => vec![ipv6, ipv4],
+            ip => vec![ip],
+        };
+        addresses.extend(ips.into_iter().map(|ip| SocketAddr::new(ip, port)));
+    }
+    addresses.sort_by_key(|address| !address.ip().is_loopback());
+    addresses
+}
+
+/// Transfers both directions of a TCP connection until both are closed.
+async fn transfer_stream(
+    mut stream: TcpStream,
+    requests: Streaming<ForwardRequest>,
+    responses: &Sender,
+) -> Result<(), Status> {
+    let broken = |error: io::Error| closed(&error);
+    // If the client disconnects or a transfer fails, the program receives a reset.
+    let reset = Some(Duration::ZERO);
+    sockopt::set_socket_linger(&stream, reset).map_err(|errno| broken(errno.into()))?;
+    let (reader, writer) = stream.split();
+    let receiving = async { receive(&reader, responses).await.map_err(broken) };
+    let (sent, ()) = tokio::try_join!(send(writer, requests), receiving)?;
+    sent.map_err(broken)?;
+    sockopt::set_socket_linger(&stream, None).map_err(|errno| broken(errno.into()))
+}
+
+/// Sends the data of the client to the program. The inner error means that the program no longer reads,
+/// but what it has sent can still arrive.
+async fn send(
+    mut writer: WriteHalf<'_>,
+    mut requests: Streaming<ForwardRequest>,
+) -> Result<io::Result<()>, Status> {
+    while let Some(message) = requests.message().await? {
+        let Some(Part::Data(data)) = message.request else {
+            continue;
+        };
+        if data.is_empty() {
+            return Err(Status::cancelled("the client has reset the connection"));
+        }
+        if let Err(error) = writer.write_all(&data).await {
+            return Ok(Err(error));
+        }
+    }
+    Ok(writer.shutdown().await)
+}
+
+/// Sends the data of the program to the client. The last message is empty.
+async fn receive(reader: &ReadHalf<'_>, responses: &Sender) -> io::Result<()> {
+    loop {
+        // Idle connections need no buffer.
+        reader.readable().await?;
+        let mut data = Vec::with_capacity(DATA_BYTES_MAX);
+        match reader.try_read_buf(&mut data) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
+            read => read?,
+        };
+        let is_last = data.is_empty();
+        data.shrink_to_fit();
+        // Without a client, this task ends.
+        let _ = responses.send(Ok(ForwardResponse { data })).await;
+        if is_last {
+            return Ok(());
+        }
+    }
+}
+
+/// Transfers datagrams until there were none for some time.
+async fn transfer_datagrams(
+    socket: &UdpSocket,
+    mut requests: Streaming<ForwardRequest>,
+    responses: &Sender,
+) -> Result<(), Status> {
+    let mut has_requests = true;
+    loop {
+        let result = tokio::select! {
+            received = receive_datagram(socket) => match received {
+                Ok(data) => {
+                    let _ = responses.send(Ok(ForwardResponse { data })).await;
+                    Ok(())
+                }
+                Err(error) => Err(error),
+            },
+            request = requests.message(), if has_requests => match request?.map(|it| it.request) {
+                Some(Some(Part::Data(data))) => socket.send(&data).await.map(drop),
+                Some(Some(Part::Start(_)) | None) => Ok(()),
+                None => {
+                    has_requests = false;
+                    Ok(())
+                }
+            },
+            () = sleep(UDP_IDLE_MAX) => return Ok(()),
+        };
+        // Other errors concern a single datagram.
+        if result.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+            let problem = "the program in the container no longer listens";
+            return Err(Status::aborted(problem));
+        }
+    }
+}
+
+async fn receive_datagram(socket: &UdpSocket) -> io::Result<Vec<u8>> {
+    let receive = || -> io::Result<Vec<u8>> {
+        let mut data = Vec::with_capacity(DATAGRAM_BYTES_MAX);
+        socket.try_recv_buf(&mut data)?;
+        data.shrink_to_fit();
+        Ok(data)
+    };
+    loop {
+        socket.readable().await?;
+        match receive() {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            received => return received,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn programs_are_reached_at_their_own_addresses() {
+        for (listening, expected) in [
+            (
+                &["0.0.0.0:53", "10.0.1.2:53"][..],
+                &["127.0.0.1:53", "10.0.1.2:53"][..],
+            ),
+            (&["[::]:53"], &["[::1]:53", "127.0.0.1:53"]),
+            (&["127.0.0.53:53"], &["127.0.0.53:53"]),
+            (&["10.0.1.2:53", "[::1]:53"], &["[::1]:53", "10.0.1.2:53"]),
+            (&["0.0.0.0:54"], &[]),
+        ] {
+            let listening: Vec<SocketAddr> =
+                listening.iter().map(|it| it.parse().unwrap()).collect();
+            let found: Vec<String> = reachable(&listening, 53)
+                .iter()
+                .map(SocketAddr::to_string)
+                .collect();
+            assert_eq!(found, expected, "{listening:?}");
+        }
+    }
+}

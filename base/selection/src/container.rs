@@ -1,0 +1,97 @@
+//! Containers in lists: which ones a user selects, and the texts of their states.
+
+mod filter;
+
+use types::network::PublishedPort;
+use types::{Labels, Timestamp};
+
+pub use filter::Selection;
+
+/// The state of a container, as in Docker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum State {
+    #[default]
+    Created,
+    Running,
+    Paused,
+    Restarting,
+    Exited,
+    Removing,
+    Dead,
+}
+
+impl State {
+    /// Whether a container has a process, or will have one again.
+    pub fn is_running(self) -> bool {
+        matches!(self, Self::Running | Self::Paused | Self::Restarting)
+    }
+
+    /// Its name in filters and templates.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Created => "created",
+            Self::Running => "running",
+            Self::Paused => "paused",
+            Self::Restarting => "restarting",
+            Self::Exited => "exited",
+            Self::Removing => "removing",
+            Self::Dead => "dead",
+        }
+    }
+}
+
+/// A container in a list. Times are zero if something has not happened.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Container {
+    pub id: String,
+    pub name: String,
+    /// As requested.
+    pub image: String,
+    pub image_id: String,
+    pub command: Vec<String>,
+    pub created: Timestamp,
+    pub started: Timestamp,
+    pub finished: Timestamp,
+    pub state: State,
+    pub exit_code: i32,
+    /// `starting`, `healthy` or `unhealthy`; empty without a health check.
+    pub health: String,
+    /// The published ports, and the exposed ones with the number 0.
+    pub ports: Vec<PublishedPort>,
+    pub labels: Labels,
+    pub networks: Vec<String>,
+    /// Volumes and paths on the host.
+    pub mounts: Vec<String>,
+    pub is_task: bool,
+    /// Written by the container, if requested.
+    pub size_bytes: u64,
+    /// With its image, if requested.
+    pub total_size_bytes: u64,
+    pub restart_count: u32,
+    /// Names and IDs of its networks, if [`Selection::needs_details`].
+    pub network_keys: Vec<String>,
+    /// Paths of its mounts in the container, if [`Selection::needs_details`].
+    pub mount_targets: Vec<String>,
+}
+
+impl Container {
+    /// The state with its duration, as in Docker.
+    pub fn status(&self, now: Timestamp) -> String {
+        let since = |at| syntax::duration::rounded(now.since(at));
+        let up = format!("Up {}", since(self.started));
+        let code = self.exit_code;
+        match self.state {
+            State::Created => "Created".to_owned(),
+            State::Running => match self.health.as_str() {
+                "" => up,
+                "starting" => format!("{up} (health: starting)"),
+                health => format!("{up} ({health})"),
+            },
+            State::Paused => format!("{up} (Paused)"),
+            State::Restarting => format!("Restarting ({code}) {} ago", since(self.finished)),
+            State::Exited => format!("Exited ({code}) {} ago", since(self.finished)),
+            State::Removing => "Removal In Progress".to_owned(),
+            State::Dead => "Dead".to_owned(),
+        }
+    }
+}

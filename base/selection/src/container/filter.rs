@@ -1,0 +1,306 @@
+//! Filters for containers, as in Docker.
+
+use regex_lite::Regex;
+use types::Timestamp;
+use types::filter::{Filter, Filters};
+use types::network::Protocol;
+
+use super::Container;
+use crate::{Error, invalid};
+
+/// Keys of the filters.
+const KEYS: &[&str] = &[
+    "ancestor", "before", "exited", "expose", "health", "id", "is-task", "label", "name",
+    "network", "publish", "since", "status", "volume",
+];
+
+/// Names of the states.
+const STATES: &[&str] = &[
+    "created",
+    "running",
+    "paused",
+    "restarting",
+    "exited",
+    "removing",
+    "dead",
+];
+
+/// The containers that a user requests.
+pub struct Selection<'a> {
+    filters: Filters<'a>,
+    names: Vec<Regex>,
+    ids: Vec<Regex>,
+    /// Whether containers that do not run are listed.
+    shows_all: bool,
+    count_max: Option<usize>,
+}
+
+impl<'a> Selection<'a> {
+    /// Checks the filters. `all` and `count_max` include containers that do not run.
+    pub fn new(filters: &'a [Filter], all: bool, count_max: Option<usize>) -> Result<Self, Error> {
+        let filters = Filters::new(filters, KEYS)?;
+        if let Some(text) = filters.values("status").find(|text| !STATES.contains(text)) {
+            return Err(invalid(
+                "status",
+                text,
+                &format!("it must be one of {}", STATES.join(", ")),
+            ));
+        }
+        let patterns = |key| {
+            let patterns = filters.values(key).map(|text| {
+                let pattern = Regex::new(text);
+                pattern.map_err(|error| invalid(key, text, &error.to_string()))
+            });
+            patterns.collect::<Result<Vec<_>, _>>()
+        };
+        for text in filters.values("exited") {
+            let number = text.parse::<i32>();
+            number.map_err(|_| invalid("exited", text, "it must be an exit code"))?;
+        }
+        for (key, text) in ["expose", "publish"]
+            .into_iter()
+            .flat_map(|key| filters.values(key).map(move |text| (key, text)))
+        {
+            PortRange::parse(text)
+                .ok_or_else(|| invalid(key, text, "it must be PORT[-PORT][/PROTOCOL]"))?;
+        }
+        Ok(Self {
+            names: patterns("name")?,
+            ids: patterns("id")?,
+            shows_all: all || count_max.is_some() || filters.values("status").next().is_some(),
+            count_max,
+            filters,
+        })
+    }
+
+    /// Whether [`Self::apply`] needs the containers that do not run. Filters can refer to them.
+    pub fn needs_all(&self) -> bool {
+        let mut others = self
+            .filters
+            .values("before")
+            .chain(self.filters.values("since"));
+        self.shows_all || others.next().is_some()
+    }
+
+    /// Whether [`Self::apply`] needs the IDs of networks and the targets of mounts.
+    pub fn needs_details(&self) -> bool {
+        ["network", "volume"]
+            .iter()
+            .any(|key| self.filters.values(key).next().is_some())
+    }
+
+    /// Keeps the containers that match all filters, the newest first.
+    pub fn apply(&self, containers: &mut Vec<Container>) -> Result<(), Error> {
+        let created = |key| -> Result<Vec<Timestamp>, Error> {
+            let keys = self.filters.values(key);
+            keys.map(|key| created(containers, key)).collect()
+        };
+        let (before, since) = (created("before")?, created("since")?);
+        containers.retain(|container| {
+            before.iter().all(|at| container.created < *at)
+                && since.iter().all(|at| container.created > *at)
+                && (self.shows_all || container.state.is_running())
+                && self.matches(container)
+        });
+        containers.sort_by(|a, b| b.created.cmp(&a.created).then_with(|| a.name.cmp(&b.name)));
+        containers.truncate(self.count_max.unwrap_or(usize::MAX));
+        Ok(())
+    }
+
+    fn matches(&self, container: &Container) -> bool {
+        let filters = &self.filters;
+        let has = |key, shown: &[String], details: &[String]| {
+            filters.any(key, |value| {
+                shown.iter().chain(details).any(|known| known == value)
+            })
+        };
+        let matches = |patterns: &[Regex], texts: &[&str]| {
+            let is_match = |pattern: &Regex| texts.iter().any(|text| pattern.is_match(text));
+            patterns.is_empty() || patterns.iter().any(is_match)
+        };
+        let health = match container.health.as_str() {
+            "" => "none",
+            health => health,
+        };
+        // Docker's names start with a slash.
+        let name = format!("/{}", container.name);
+        matches(&self.names, &[&container.name, &name])
+            && matches(&self.ids, &[&container.id])
+            && filters.any("ancestor", |value| is_image(container, value))
+            && filters.any("exited", |value| exit_code(container) == value.parse().ok())
+            && filters.any("health", |value| value == health)
+            && filters.any("status", |value| value == container.state.name())
+            && filters.flag("is-task", container.is_task)
+            && filters.labels("label", &container.labels)
+            && has("network", &container.networks, &container.network_keys)
+            && has("volume", &container.mounts, &container.mount_targets)
+            && filters.any("expose", |value| has_port(container, value, false))
+            && filters.any("publish", |value| has_port(container, value, true))
+    }
+}
+
+fn exit_code(container: &Container) -> Option<i32> {
+    container.finished.is_set().then_some(container.exit_code)
+}
+
+/// Whether the container has an image with this name or ID.
+fn is_image(container: &Container, key: &str) -> bool {
+    let named = |image: &str| {
+        let image = image.parse::<types::image::Reference>().ok()?;
+        Some(image.with_default_tag().to_string())
+    };
+    let id = |text: &str| text.trim_start_matches("sha256:").to_owned();
+    let is_same_name = named(key).is_some_and(|key| named(&container.image) == Some(key));
+    is_same_name || !key.is_empty() && id(&container.image_id).starts_with(&id(key))
+}
+
+fn has_port(container: &Container, value: &str, is_published: bool) -> bool {
+    let Some(range) = PortRange::parse(value) else {
+        return false;
+    };
+    container.ports.iter().any(|port| {
+        let number = if is_published {
+            port.published_port
+        } else {
+            port.target_port
+        };
+        range.protocol == port.protocol && (range.first..=range.last).contains(&u32::from(number))
+    })
+}
+
+struct PortRange {
+    first: u32,
+    last: u32,
+    protocol: Protocol,
+}
+
+impl PortRange {
+    fn parse(text: &str) -> Option<Self> {
+        let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+        let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+        Some(Self {
+            first: first.parse().ok().filter(|port| *port > 0)?,
+            last: last.parse().ok()?,
+            protocol: match protocol {
+                "tcp" => Protocol::Tcp,
+                "udp" => Protocol::Udp,
+                "sctp" => Protocol::Sctp,
+                _ => return None,
+            },
+        })
+    }
+}
+
+/// Creation time of a container, given by name, ID or ID prefix.
+fn created(containers: &[Container], key: &str) -> Result<Timestamp, Error> {
+    let by_name = containers.iter().find(|container| container.name == key);
+    let by_id = || {
+        containers
+            .iter()
+            .find(|container| container.id.starts_with(key))
+    };
+    let found = by_name.or_else(by_id);
+    let missing = || Error::NoContainer(key.to_owned());
+    found.map(|container| container.created).ok_or_else(missing)
+}
+
+#[cfg(test)]
+mod tests {
+    use types::network::PublishedPort;
+
+    use super::*;
+    use crate::container::State;
+
+    fn containers() -> Vec<Container> {
+        let port = PublishedPort {
+            target_port: 80,
+            published_port: 8080,
+            ..PublishedPort::default()
+        };
+        let web = Container {
+            id: "a".repeat(64),
+            name: "web".to_owned(),
+            image: "nginx".to_owned(),
+            image_id: format!("sha256:{}", "1".repeat(64)),
+            created: Timestamp(1),
+            state: State::Running,
+            health: "healthy".to_owned(),
+            ports: vec![port],
+            networks: vec!["front".to_owned()],
+            labels: [("tier".to_owned(), "front".to_owned())].into(),
+            ..Container::default()
+        };
+        let webdb = Container {
+            id: "b".repeat(64),
+            name: "webdb".to_owned(),
+            image: "postgres:18".to_owned(),
+            created: Timestamp(2),
+            finished: Timestamp(3),
+            exit_code: 137,
+            state: State::Exited,
+            mounts: vec!["data".to_owned()],
+            mount_targets: vec!["/srv".to_owned()],
+            ..Container::default()
+        };
+        let task = Container {
+            id: "c".repeat(64),
+            name: "api.1.x".to_owned(),
+            created: Timestamp(3),
+            is_task: true,
+            state: State::Running,
+            ..Container::default()
+        };
+        vec![web, webdb, task]
+    }
+
+    #[test]
+    fn containers_are_selected_as_in_docker() {
+        for (texts, expected) in [
+            ("name=web", Ok("ab")),
+            ("name=^/web$", Ok("a")),
+            ("name=^web$", Ok("a")),
+            ("name=web name=api", Ok("abc")),
+            ("id=bbb", Ok("b")),
+            ("ancestor=nginx:latest", Ok("a")),
+            ("ancestor=111", Ok("a")),
+            ("ancestor=postgres", Ok("")),
+            ("status=exited", Ok("b")),
+            ("exited=137", Ok("b")),
+            ("exited=0", Ok("")),
+            ("health=none", Ok("bc")),
+            ("is-task=false", Ok("ab")),
+            ("label=tier=front", Ok("a")),
+            ("network=front", Ok("a")),
+            ("volume=data", Ok("b")),
+            ("volume=/srv", Ok("b")),
+            ("publish=8080", Ok("a")),
+            ("publish=80", Ok("")),
+            ("expose=80-90/tcp", Ok("a")),
+            ("expose=80/udp", Ok("")),
+            ("before=webdb", Ok("a")),
+            ("since=aaa", Ok("bc")),
+            ("since=x", Err("No such container: x")),
+            ("status=up", Err("it must be one of created")),
+            ("exited=x", Err("it must be an exit code")),
+            ("publish=x", Err("it must be PORT")),
+            ("name=(", Err("invalid filter name=(")),
+        ] {
+            let given = crate::parsed(texts);
+            let mut all = containers();
+            let selected = Selection::new(&given, true, None);
+            let selected = selected.and_then(|selection| selection.apply(&mut all));
+            let ids: String = all
+                .iter()
+                .rev()
+                .map(|container| &container.id[..1])
+                .collect();
+            match (selected, expected) {
+                (Ok(()), Ok(expected)) => assert_eq!(ids, expected, "{texts}"),
+                (Err(error), Err(words)) => {
+                    assert!(error.to_string().contains(words), "{texts}: {error}");
+                }
+                (selected, _) => panic!("{texts}: {selected:?}"),
+            }
+        }
+    }
+}

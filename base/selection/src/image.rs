@@ -1,0 +1,191 @@
+//! Filters of images, and patterns for their names.
+
+use dockerfile::PathPattern;
+use types::filter::Filters;
+use types::image::Reference;
+use types::{Labels, Timestamp};
+
+use crate::{Error, invalid, prune};
+
+/// Keys of the filters of a list. The values of `reference` are [`Patterns`].
+pub const KEYS: &[&str] = &[
+    "before",
+    "dangling",
+    "label",
+    "label!",
+    "reference",
+    "since",
+    "until",
+];
+
+/// The properties of an image that filters compare.
+#[derive(Clone, Debug, Default)]
+pub struct Candidate {
+    /// With `sha256:`.
+    pub id: String,
+    pub names: Vec<Reference>,
+    /// Digests of its indexes and manifests.
+    pub digests: Vec<String>,
+    pub created: Timestamp,
+    pub labels: Labels,
+}
+
+/// Keeps the images that match all filters except `reference`.
+pub fn retain<T>(
+    images: &mut Vec<T>,
+    selection: &prune::Selection<'_>,
+    candidate: impl Fn(&T) -> Candidate,
+) -> Result<(), Error> {
+    let filters = selection.filters();
+    let all: Vec<Candidate> = images.iter().map(candidate).collect();
+    let before = times(&all, filters, "before")?;
+    let since = times(&all, filters, "since")?;
+    let mut results = all.iter().map(|image| {
+        filters.flag("dangling", image.names.is_empty())
+            && before.iter().all(|before| image.created < *before)
+            && since.iter().all(|since| image.created > *since)
+            && selection.matches(&image.labels, image.created)
+    });
+    images.retain(|_| results.next() == Some(true));
+    Ok(())
+}
+
+/// Creation times of the images that the filters with this key name.
+fn times(images: &[Candidate], filters: &Filters<'_>, key: &str) -> Result<Vec<Timestamp>, Error> {
+    filters
+        .values(key)
+        .map(|value| find(images, value).map(|image| image.created))
+        .collect()
+}
+
+/// Finds an image by a name, a digest, or the start of its ID.
+fn find<'a>(images: &'a [Candidate], key: &str) -> Result<&'a Candidate, Error> {
+    let name = key.parse().map(Reference::with_default_tag).ok();
+    let has_name = |image: &&Candidate| match name.as_ref().map(|name| (name, name.digest())) {
+        Some((_, Some(digest))) => image.digests.iter().any(|known| known == digest),
+        Some((name, None)) => image.names.contains(name),
+        None => false,
+    };
+    let digits = key.trim_start_matches("sha256:");
+    let has_id = |image: &&Candidate| {
+        !digits.is_empty() && image.id.trim_start_matches("sha256:").starts_with(digits)
+    };
+    let shown = || {
+        name.as_ref()
+            .map_or_else(|| key.to_owned(), Reference::to_string)
+    };
+    images
+        .iter()
+        .find(has_name)
+        .or_else(|| images.iter().find(has_id))
+        .ok_or_else(|| Error::NoImage(shown()))
+}
+
+/// Patterns for `repository[:tag]`, in which `*` and `?` match any characters except `/`.
+#[derive(Clone, Debug, Default)]
+pub struct Patterns(Vec<PathPattern>);
+
+impl Patterns {
+    pub fn new<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
+        let mut patterns = vec![];
+        for text in texts {
+            // Names are compared in their short form: `web` for `docker.io/library/web`.
+            let short = text.parse::<Reference>().map(|name| name.to_string());
+            let malformed =
+                || invalid("reference", text, "it must be a pattern such as team/*:1.?");
+            patterns
+                .push(PathPattern::new(short.as_deref().unwrap_or(text)).ok_or_else(malformed)?);
+        }
+        Ok(Self(patterns))
+    }
+
+    /// Without patterns, images without a name are also selected.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether one of the patterns matches a name of an image with these digests, or there is none.
+    pub fn matches(&self, name: &Reference, digests: &[String]) -> bool {
+        let matches = |text: &str| self.0.iter().any(|pattern| pattern.matches(text));
+        let repository = name.familiar_name();
+        self.is_empty()
+            || matches(&repository)
+            || matches(&name.to_string())
+            || digests
+                .iter()
+                .any(|digest| matches(&format!("{repository}@{digest}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn image(id: &str, names: &[&str], created: u64, label: &str) -> Candidate {
+        Candidate {
+            id: format!("sha256:{}", id.repeat(64)),
+            names: names.iter().map(|name| name.parse().unwrap()).collect(),
+            digests: vec![format!("sha256:{}", id.repeat(63) + "0")],
+            created: Timestamp::from_secs(created),
+            labels: Labels::from([("team".to_owned(), label.to_owned())]),
+        }
+    }
+
+    #[test]
+    fn images_are_selected_as_in_docker() {
+        let all = [
+            image("a", &["web:1"], 100, "x"),
+            image("b", &["registry:5000/team/web:2"], 200, "y"),
+            image("c", &[], 300, "y"),
+        ];
+        let by_digest = format!("since=web@{}", all[0].digests[0]);
+        for (texts, expected) in [
+            ("dangling=true", Ok("c")),
+            ("dangling=false", Ok("ab")),
+            ("before=ccc", Ok("ab")),
+            ("before=web", Err("No such image: web:latest")),
+            ("since=web:1", Ok("bc")),
+            (&by_digest, Ok("bc")),
+            ("since=web:1 before=sha256:c", Ok("b")),
+            ("until=200", Ok("a")),
+            ("until=3m", Ok("ab")),
+            ("until=soon", Err("it must be a timestamp")),
+            ("label=team", Ok("abc")),
+            ("label=team=y", Ok("bc")),
+            ("label!=team=y", Ok("a")),
+            ("label!=team", Ok("")),
+        ] {
+            let given = crate::parsed(texts);
+            let filters = Filters::new(&given, KEYS).unwrap();
+            let mut images = all.to_vec();
+            let selected = prune::Selection::new(filters, Timestamp::from_secs(450))
+                .and_then(|selection| retain(&mut images, &selection, Candidate::clone));
+            let ids: String = images.iter().map(|image| &image.id[7..8]).collect();
+            match (selected, expected) {
+                (Ok(()), Ok(expected)) => assert_eq!(ids, expected, "{texts}"),
+                (Err(error), Err(words)) => assert!(error.to_string().contains(words), "{error}"),
+                (selected, _) => panic!("{texts}: {selected:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn references_can_have_wildcards() {
+        let names = ["web:1.2", "r:5000/team/web:2"].map(|name| name.parse().unwrap());
+        for (text, expected) in [
+            ("web", [true, false]),
+            ("docker.io/library/web:1.2", [true, false]),
+            ("web:1", [false, false]),
+            ("w*", [true, false]),
+            ("*:1.?", [true, false]),
+            ("*/*/web", [false, true]),
+            ("r:5000/team/web", [false, true]),
+            ("*", [true, false]),
+        ] {
+            let patterns = Patterns::new([text]).unwrap();
+            let found = names.each_ref().map(|name| patterns.matches(name, &[]));
+            assert_eq!(found, expected, "{text}");
+        }
+        assert!(Patterns::new(["["]).is_err());
+    }
+}

@@ -1,0 +1,43 @@
+//! Filters and lookups of containers, images, volumes and networks, as in Docker.
+//!
+//! The daemon and `swarmctl` both select with these functions, so both sockets give the same answers.
+
+pub mod container;
+pub mod image;
+pub mod network;
+pub mod prune;
+pub mod volume;
+
+use types::filter::InvalidFilter;
+
+/// A filter is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Unknown(#[from] InvalidFilter),
+    #[error("invalid filter {key}={value}: {problem}")]
+    Value {
+        key: String,
+        value: String,
+        problem: String,
+    },
+    /// `before` or `since` names a container that does not exist.
+    #[error("No such container: {0}")]
+    NoContainer(String),
+    /// `before` or `since` names an image that does not exist.
+    #[error("No such image: {0}")]
+    NoImage(String),
+}
+
+fn invalid(key: &str, value: &str, problem: &str) -> Error {
+    Error::Value {
+        key: key.to_owned(),
+        value: value.to_owned(),
+        problem: problem.to_owned(),
+    }
+}
+
+#[cfg(test)]
+fn parsed(texts: &str) -> Vec<types::filter::Filter> {
+    texts.split(' ').map(|text| text.parse().unwrap()).collect()
+}

@@ -1,0 +1,154 @@
+//! Filters and lookups of networks: those of a node, and those of its cluster.
+
+use types::filter::Filters;
+use types::id::ID_LEN;
+use types::network::NetworkDriver;
+use types::{Network, NetworkId};
+
+/// The networks that exist on every node, with the digit that their ID repeats.
+const PREDEFINED: [(&str, char); 3] = [("bridge", '0'), ("host", '1'), ("none", '2')];
+/// Length of an ID in tables. Shorter keys never select a predefined network, because `1` can be a name.
+const SHORT_ID_LEN: usize = 12;
+
+/// A network in a list.
+#[derive(Clone, Copy, Debug)]
+pub struct Candidate<'a> {
+    pub network: &'a Network,
+    /// Whether it exists on every node.
+    pub is_predefined: bool,
+    /// Whether it belongs to one node.
+    pub is_local: bool,
+    pub is_used: bool,
+}
+
+impl Candidate<'_> {
+    /// Compares it with filters that have the keys [`types::filter::NETWORK`].
+    pub fn matches(&self, filters: &Filters<'_>) -> bool {
+        let (id, spec) = (id(self.network, self.is_predefined), &self.network.spec);
+        let is_builtin = self.is_predefined || spec.ingress;
+        let kind = if is_builtin { "builtin" } else { "custom" };
+        let scope = if self.is_local { "local" } else { "swarm" };
+        // Docker has another name for this driver.
+        let is_null = |value: &str| spec.driver == NetworkDriver::None && value == "null";
+        filters.any("id", |value| id.as_str().starts_with(value))
+            && filters.any("name", |value| spec.name.contains(value))
+            && filters.any("driver", |value| {
+                spec.driver.to_string() == value || is_null(value)
+            })
+            && filters.any("scope", |value| value.eq_ignore_ascii_case(scope))
+            && filters.any("type", |value| value.eq_ignore_ascii_case(kind))
+            && filters.flag("dangling", !self.is_used && !is_builtin)
+            && filters.labels("label", &spec.labels)
+    }
+}
+
+/// The ID that users see. Nodes and managers store none for predefined networks.
+pub fn id(network: &Network, is_predefined: bool) -> NetworkId {
+    let known = PREDEFINED
+        .into_iter()
+        .find(|(name, _)| is_predefined && *name == network.spec.name);
+    known
+        .and_then(|(_, digit)| digit.to_string().repeat(ID_LEN).parse().ok())
+        .unwrap_or(network.id)
+}
+
+/// Replaces the ID of a predefined network with its name, by which nodes and managers know it.
+pub fn canonical_key(key: &str) -> &str {
+    let is_id = |digit| {
+        (SHORT_ID_LEN..=ID_LEN).contains(&key.len()) && key.chars().all(|given| given == digit)
+    };
+    let known = PREDEFINED.into_iter().find(|(_, digit)| is_id(*digit));
+    known.map_or(key, |(name, _)| name)
+}
+
+/// The ways to name a network.
+#[derive(Clone, Copy, Debug)]
+pub struct Keys<'a> {
+    /// Empty for a predefined network.
+    pub id: &'a str,
+    pub name: &'a str,
+    /// Whether it belongs to one node.
+    pub is_local: bool,
+}
+
+/// The networks that a key names by ID, name or the start of an ID. Several mean that it is ambiguous.
+pub fn select<T>(
+    networks: impl IntoIterator<Item = T>,
+    key: &str,
+    keys: impl Fn(&T) -> Keys<'_>,
+) -> Vec<T> {
+    let key = canonical_key(key);
+    let named = networks.into_iter().map(|network| {
+        let Keys { name, is_local, .. } = keys(&network);
+        // Only the cluster ignores the case of names.
+        let is_named = !is_local && name.eq_ignore_ascii_case(key);
+        let name = if is_named { key } else { name };
+        (name.to_owned(), network)
+    });
+    syntax::key::select(named, key, |(name, network)| (keys(network).id, name))
+        .into_iter()
+        .map(|(_, network)| network)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{Meta, NetworkSpec};
+
+    use super::*;
+
+    fn network(name: &str, driver: NetworkDriver) -> Network {
+        Network {
+            id: NetworkId::from_number(10),
+            meta: Meta::default(),
+            spec: NetworkSpec {
+                name: name.into(),
+                driver,
+                ..NetworkSpec::default()
+            },
+            subnets: vec![],
+        }
+    }
+
+    #[test]
+    fn networks_are_selected_as_in_docker() {
+        let tools = network("tools", NetworkDriver::Bridge);
+        let none = network("none", NetworkDriver::None);
+        for (text, expected) in [
+            ("id=00000", [true, false]),
+            ("id=222", [false, true]),
+            ("name=ool", [true, false]),
+            ("driver=bridge", [true, false]),
+            ("driver=none", [false, true]),
+            ("driver=null", [false, true]),
+            ("scope=swarm", [false, false]),
+            ("scope=Local", [true, true]),
+            ("type=custom", [true, false]),
+            ("dangling=true", [true, false]),
+            ("label=a", [false, false]),
+        ] {
+            let given = crate::parsed(text);
+            let filters = Filters::new(&given, types::filter::NETWORK).unwrap();
+            let found = [(&tools, false), (&none, true)].map(|(network, is_predefined)| {
+                let candidate = Candidate {
+                    network,
+                    is_predefined,
+                    is_local: true,
+                    is_used: false,
+                };
+                candidate.matches(&filters)
+            });
+            assert_eq!(found, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn predefined_networks_are_found_by_their_ids() {
+        for (name, _) in PREDEFINED {
+            let id = id(&network(name, NetworkDriver::Bridge), true);
+            assert_eq!(canonical_key(id.as_str()), name);
+            assert_eq!(canonical_key(&id.as_str()[..SHORT_ID_LEN]), name);
+        }
+        assert_eq!(canonical_key("1"), "1");
+    }
+}

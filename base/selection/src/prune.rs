@@ -1,0 +1,75 @@
+//! The filters that select objects by their labels and their age.
+
+use types::filter::Filters;
+use types::{Labels, Timestamp};
+
+use crate::{Error, invalid};
+
+/// Keys of the filters that prune containers, images and networks.
+pub const KEYS: &[&str] = &["label", "label!", "until"];
+
+/// The filters `label`, `label!` and `until`.
+#[derive(Debug)]
+pub struct Selection<'a> {
+    filters: Filters<'a>,
+    until: Option<Timestamp>,
+}
+
+impl<'a> Selection<'a> {
+    /// Ignores filters with other keys. Relative times end at `now`.
+    pub fn new(filters: Filters<'a>, now: Timestamp) -> Result<Self, Error> {
+        Ok(Self {
+            until: until(filters.values("until"), now)?,
+            filters,
+        })
+    }
+
+    pub fn filters(&self) -> &Filters<'a> {
+        &self.filters
+    }
+
+    pub fn matches(&self, labels: &Labels, created: Timestamp) -> bool {
+        self.filters.labels("label", labels)
+            && self.filters.no_labels("label!", labels)
+            && self.until.is_none_or(|until| created < until)
+    }
+}
+
+/// The earliest time among the values of the filter `until`.
+pub fn until<'a>(
+    values: impl IntoIterator<Item = &'a str>,
+    now: Timestamp,
+) -> Result<Option<Timestamp>, Error> {
+    let mut times = vec![];
+    for text in values {
+        let time = types::timestamp::point(text, now);
+        times.push(time.map_err(|problem| invalid("until", text, &problem))?);
+    }
+    Ok(times.into_iter().min())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_labels_and_times_must_match() {
+        let labels = Labels::from([("team".to_owned(), "shop".to_owned())]);
+        for (texts, expected) in [
+            ("label=team", true),
+            ("label=team=blog", false),
+            ("label!=team=blog", true),
+            ("label!=team", false),
+            ("until=101", true),
+            ("until=100", false),
+            ("until=1m", true),
+            ("until=1m until=2m", false),
+        ] {
+            let given = crate::parsed(texts);
+            let filters = Filters::new(&given, KEYS).unwrap();
+            let selection = Selection::new(filters, Timestamp::from_secs(200)).unwrap();
+            let found = selection.matches(&labels, Timestamp::from_secs(100));
+            assert_eq!(found, expected, "{texts}");
+        }
+    }
+}

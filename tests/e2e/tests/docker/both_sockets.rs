@@ -1,0 +1,332 @@
+//! `swarmctl` and Docker's API answer the same questions about one machine in the same way.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use harness::image::ImageRecipe;
+use harness::{Node, has_containers};
+use serde_json::{Map, Value};
+use swarm_e2e::docker::http::request;
+
+use Kind::{Container, Image, Network, Volume};
+
+/// An answer without its wording, or `None` for a refusal.
+type Answer = Option<String>;
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Container,
+    Image,
+    Volume,
+    Network,
+}
+
+/// Commands that create the objects, in this order.
+const OBJECTS: &[&str] = &[
+    "run --name seed busybox:1 /bin/busybox true",
+    "commit --change LABEL~team=shop seed shop/web:1",
+    "commit --change LABEL~team=blog seed",
+    "network create --label team=shop front",
+    "network create idle",
+    "volume create --label team=shop data",
+    "volume create idle",
+    "run -d --name web --network front -v data:/data -p 8080:80 --expose 90 shop/web:1 /bin/busybox sleep 1000",
+    "create --name new busybox:1",
+];
+
+/// Filters, and the names that they select. `$web` and `$front` are IDs.
+#[rustfmt::skip]
+const LISTS: &[(Kind, &str, Option<&str>)] = &[
+    (Container, "", Some("new seed web")),
+    (Container, "ancestor=busybox:1", Some("new seed")),
+    (Container, "before=web", Some("seed")),
+    (Container, "since=web", Some("new")),
+    (Container, "exited=0", Some("seed")),
+    (Container, "expose=90", Some("web")),
+    (Container, "publish=8080", Some("web")),
+    (Container, "health=none", Some("new seed web")),
+    (Container, "id=$web", Some("web")),
+    (Container, "is-task=true", Some("")),
+    (Container, "label=team=shop", Some("web")),
+    (Container, "name=^we name=eed", Some("seed web")),
+    (Container, "network=front", Some("web")),
+    (Container, "network=$front", Some("web")),
+    (Container, "status=created", Some("new")),
+    (Container, "volume=data", Some("web")),
+    (Container, "volume=/data", Some("web")),
+    (Container, "status=up", None),
+    (Container, "since=nothing", None),
+    (Container, "color=red", None),
+    (Image, "", Some("<none>:<none> busybox:1 shop/web:1")),
+    (Image, "before=shop/web:1", Some("busybox:1")),
+    (Image, "since=shop/web:1", Some("<none>:<none>")),
+    (Image, "dangling=true", Some("<none>:<none>")),
+    (Image, "label=team=shop", Some("shop/web:1")),
+    (Image, "label!=team", Some("busybox:1")),
+    (Image, "reference=*", Some("busybox:1")),
+    (Image, "reference=*/w?b:[0-9]", Some("shop/web:1")),
+    (Image, "reference=docker.io/library/busybox", Some("busybox:1")),
+    (Image, "label=team until=1h", Some("")),
+    (Image, "label=team=shop until=2100-01-01", Some("shop/web:1")),
+    (Image, "reference=[", None),
+    (Image, "before=nothing", None),
+    (Image, "until=soon", None),
+    (Volume, "", Some("data idle")),
+    (Volume, "dangling=true", Some("idle")),
+    (Volume, "driver=local", Some("data idle")),
+    (Volume, "label=team", Some("data")),
+    (Volume, "name=dl", Some("idle")),
+    (Volume, "dangling=maybe", None),
+    (Network, "", Some("bridge front host idle none")),
+    (Network, "dangling=true", Some("idle")),
+    (Network, "driver=bridge", Some("bridge front idle")),
+    (Network, "driver=null", Some("none")),
+    (Network, "id=$front", Some("front")),
+    (Network, "id=000000000000", Some("bridge")),
+    (Network, "label=team", Some("front")),
+    (Network, "name=ron", Some("front")),
+    (Network, "scope=Local type=custom", Some("front idle")),
+    (Network, "type=other", None),
+];
+
+/// Names that are also looked up by their ID and its start.
+const NAMES: [(Kind, &str); 6] = [
+    (Container, "web"),
+    (Image, "shop/web:1"),
+    (Volume, "data"),
+    (Network, "front"),
+    (Network, "bridge"),
+    (Network, "host"),
+];
+
+/// Removals that fail, with the status in Docker's API and words of both errors.
+const REMOVALS: [(Kind, &str, u16, &str); 9] = [
+    (Container, "nothing", 404, "No such container"),
+    (Container, "web", 409, "running"),
+    (Image, "nothing", 404, "nothing"),
+    (Image, "shop/web:1", 409, "web uses it"),
+    (Volume, "nothing", 404, "nothing"),
+    (Volume, "data", 409, "web"),
+    (Network, "nothing", 404, "not found"),
+    (Network, "front", 403, "front"),
+    (Network, "bridge", 403, "pre-defined"),
+];
+
+/// A command that creates an unused object, filters that keep it, and filters that remove only it.
+#[rustfmt::skip]
+const PRUNES: [(Kind, &str, &str, &str); 4] = [
+    (Container, "create --name old --label old=1 busybox:1", "label=old until=1h", "label=old"),
+    (Image, "commit --change LABEL~old=1 seed old:1", "dangling=false label=old until=1h", "dangling=false label=old"),
+    (Volume, "volume create --label old=1 old", "all=true label=old label!=old=1", "all=true label=old"),
+    (Network, "network create --label old=1 old", "label=old until=1h", "label=old until=2100-01-01"),
+];
+
+#[test]
+fn both_sockets_give_the_same_answers() {
+    let Some(mut lab) = has_containers().then(|| swarm_e2e::lab_with(&[])).flatten() else {
+        return;
+    };
+    lab.add_node().unwrap();
+    let node = lab.node(0);
+    node.start_daemon().unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    for command in OBJECTS {
+        ctl(node, command).unwrap();
+    }
+    let differences = [lists(node), lookups(node), removals(node), prunes(node)].concat();
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+fn lists(node: &Node) -> Vec<String> {
+    let [web, _] = Container.find(node, "web");
+    let [front, _] = Network.find(node, "front");
+    let (web, front) = (web.unwrap(), front.unwrap());
+    let mut differences = vec![];
+    for (kind, filters, expected) in LISTS {
+        let filters = filters.replace("$web", &web).replace("$front", &front);
+        let answers = kind.list(node, &filters);
+        if answers.iter().any(|answer| answer.as_deref() != *expected) {
+            differences.push(format!(
+                "{kind:?} {filters}: {answers:?} instead of {expected:?}"
+            ));
+        }
+    }
+    differences
+}
+
+fn lookups(node: &Node) -> Vec<String> {
+    let mut differences = vec![];
+    for (kind, name) in NAMES {
+        let [id, _] = kind.find(node, name);
+        let id = id.unwrap();
+        let short: String = id.trim_start_matches("sha256:").chars().take(12).collect();
+        let found = Some(id.clone());
+        for (key, expected) in [
+            (name, &found),
+            (&id, &found),
+            (&short, &found),
+            ("nothing", &None),
+        ] {
+            let answers = kind.find(node, key);
+            if answers.iter().any(|answer| answer != expected) {
+                differences.push(format!(
+                    "{kind:?} {key}: {answers:?} instead of {expected:?}"
+                ));
+            }
+        }
+        let listed = ctl(node, &format!("{} ls -q", kind.word())).unwrap();
+        if !listed.lines().any(|line| line == short) {
+            differences.push(format!("{kind:?} {name}: {short} is not in {listed:?}"));
+        }
+    }
+    differences
+}
+
+fn removals(node: &Node) -> Vec<String> {
+    let mut differences = vec![];
+    for (kind, key, status, words) in REMOVALS {
+        let own = ctl(node, &format!("{} rm {key}", kind.word()));
+        let response = request(node, &format!("DELETE /{}s/{key}", kind.word()), "").unwrap();
+        let text = response.text();
+        let is_refused = own.as_ref().is_err_and(|error| error.contains(words));
+        if !is_refused || response.status != status || !text.contains(words) {
+            differences.push(format!(
+                "rm {kind:?} {key}: {own:?}, {} {text}",
+                response.status
+            ));
+        }
+    }
+    differences
+}
+
+fn prunes(node: &Node) -> Vec<String> {
+    let mut differences = vec![];
+    for (kind, create, keeping, removing) in PRUNES {
+        let without = kind.list(node, "");
+        for prune in [Kind::prune_by_ctl, Kind::prune_by_api] {
+            ctl(node, create).unwrap();
+            let with = kind.list(node, "");
+            assert_ne!(with, without, "{create}");
+            for (filters, expected) in [(keeping, &with), (removing, &without)] {
+                prune(kind, node, filters);
+                let left = kind.list(node, "");
+                if left != *expected {
+                    differences.push(format!(
+                        "prune {kind:?} {filters}: {left:?} instead of {expected:?}"
+                    ));
+                    return differences;
+                }
+            }
+        }
+    }
+    differences
+}
+
+impl Kind {
+    fn word(self) -> &'static str {
+        match self {
+            Container => "container",
+            Image => "image",
+            Volume => "volume",
+            Network => "network",
+        }
+    }
+
+    /// The sorted names in the lists of `swarmctl` and of Docker's API.
+    fn list(self, node: &Node, filters: &str) -> [Answer; 2] {
+        let (format, path) = match self {
+            Container => ("{{.Names}} --all", "/containers/json?all=1&"),
+            Image => ("{{.Repository}}:{{.Tag}}", "/images/json?"),
+            Volume => ("{{.Name}}", "/volumes?"),
+            Network => ("{{.Name}}", "/networks?"),
+        };
+        let own = ctl(
+            node,
+            &format!("{} ls --format {format}{}", self.word(), flags(filters)),
+        );
+        let docker = get(node, &format!("{path}{}", parameter(filters))).map(|list| {
+            let objects = list.get("Volumes").unwrap_or(&list).as_array().unwrap();
+            let names = objects.iter().map(|object| match self {
+                Container => object["Names"][0].as_str().unwrap().trim_start_matches('/'),
+                Image => object["RepoTags"][0].as_str().unwrap_or("<none>:<none>"),
+                Volume | Network => object["Name"].as_str().unwrap(),
+            });
+            sorted(names.collect())
+        });
+        [own.ok().map(|text| sorted(text.lines().collect())), docker]
+    }
+
+    /// The ID of an object according to `swarmctl` and to Docker's API.
+    fn find(self, node: &Node, key: &str) -> [Answer; 2] {
+        let (field, suffix) = match self {
+            Container | Image => ("Id", "/json"),
+            Volume => ("Name", ""),
+            Network => ("Id", ""),
+        };
+        let word = self.word();
+        let own = ctl(
+            node,
+            &format!("{word} inspect --format {{{{.{field}}}}} {key}"),
+        );
+        let docker = get(node, &format!("/{word}s/{key}{suffix}"));
+        [
+            own.ok().map(|id| id.trim().to_owned()),
+            docker.map(|object| object[field].as_str().unwrap().to_owned()),
+        ]
+    }
+
+    fn prune_by_ctl(self, node: &Node, filters: &str) {
+        ctl(
+            node,
+            &format!("{} prune --force{}", self.word(), flags(filters)),
+        )
+        .unwrap();
+    }
+
+    fn prune_by_api(self, node: &Node, filters: &str) {
+        let call = format!("POST /{}s/prune?{}", self.word(), parameter(filters));
+        let response = request(node, &call, "").unwrap();
+        assert_eq!(response.status, 200, "{filters}: {}", response.text());
+    }
+}
+
+/// Runs `swarmctl`, and returns its output or its error. `~` stands for a space inside an argument.
+fn ctl(node: &Node, line: &str) -> Result<String, String> {
+    let args: Vec<String> = line.split(' ').map(|arg| arg.replace('~', " ")).collect();
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let output = node.ctl_command(&args).output().unwrap();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() {
+        Ok(text(&output.stdout))
+    } else {
+        Err(text(&output.stderr))
+    }
+}
+
+fn get(node: &Node, path: &str) -> Option<Value> {
+    let response = request(node, &format!("GET {path}"), "").unwrap();
+    assert!(response.status < 500, "{path}: {}", response.text());
+    (response.status == 200).then(|| response.json().unwrap())
+}
+
+fn flags(filters: &str) -> String {
+    let flags = filters
+        .split_whitespace()
+        .flat_map(|filter| [" --filter ", filter]);
+    flags.collect()
+}
+
+/// The parameter `filters` of Docker's API.
+fn parameter(filters: &str) -> String {
+    let mut keys = Map::new();
+    for filter in filters.split_whitespace() {
+        let (key, value) = filter.split_once('=').unwrap();
+        keys.entry(key).or_insert(Value::Null)[value] = true.into();
+    }
+    let json = Value::Object(keys).to_string();
+    let encoded: Vec<String> = json.bytes().map(|byte| format!("%{byte:02X}")).collect();
+    format!("filters={}", encoded.concat())
+}
+
+fn sorted(mut names: Vec<&str>) -> String {
+    names.sort_unstable();
+    names.join(" ")
+}

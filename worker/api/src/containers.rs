@@ -1,0 +1,73 @@
+//! The containers of this machine: those of tasks, and local ones, which have no service.
+
+mod commit;
+mod inspect;
+mod lifecycle;
+mod list;
+mod logs;
+mod lookup;
+mod processes;
+mod signal;
+mod statistics;
+mod streams;
+mod wait;
+
+use std::sync::Arc;
+
+use agent::Files;
+use containers::ContainerExecutor;
+pub use containers::{ContainerFiles, container_id, listening};
+use events::Journal;
+use local::LocalContainers;
+pub use local::{Created, LocalContainer, PreparedRun, StopOptions, WaitCondition};
+use runtime::Runtime;
+use tokio_util::task::TaskTracker;
+
+pub use commit::Commit;
+pub use list::ListOptions;
+pub use lookup::FoundContainer;
+pub use processes::ProcessList;
+use processes::ProcessReader;
+use statistics::Measurements;
+pub use statistics::{StatisticsQuery, Usage};
+pub use streams::Attachment;
+pub use wait::Exit;
+
+use crate::{ContainerParts, Error, Parts, required};
+
+/// The containers of this machine. Clones share all state.
+#[derive(Clone)]
+pub struct Containers {
+    parts: Option<ContainerParts>,
+    /// Records of the agent's tasks.
+    records: Files,
+    events: Journal,
+    commits: TaskTracker,
+    measurements: Arc<Measurements>,
+    process_reader: ProcessReader,
+}
+
+impl Containers {
+    pub(crate) fn new(parts: &Parts) -> Self {
+        Self {
+            parts: parts.containers.clone(),
+            records: parts.records.clone(),
+            events: parts.events.clone(),
+            commits: TaskTracker::new(),
+            measurements: Arc::default(),
+            process_reader: ProcessReader::default(),
+        }
+    }
+
+    fn executor(&self) -> Result<&ContainerExecutor, Error> {
+        Ok(&required(self.parts.as_ref())?.executor)
+    }
+
+    fn local(&self) -> Result<&LocalContainers, Error> {
+        Ok(&required(self.parts.as_ref())?.local)
+    }
+
+    fn runtime(&self) -> Result<&Runtime, Error> {
+        self.executor().map(ContainerExecutor::runtime)
+    }
+}

@@ -1,0 +1,157 @@
+//! Images from the files of containers.
+
+use background::blocking;
+use image::{CommitChanges, ImageConfig, ImageId, ImageStore, Reference};
+use local::LocalContainers;
+use runtime::Container;
+use runtime::files::FileRequest;
+use types::{ContainerSpec, Timestamp};
+
+use super::Containers;
+use crate::{Error, ErrorKind};
+
+/// A new image from a container.
+#[derive(Clone, Debug)]
+pub struct Commit {
+    /// Its name; can be empty.
+    pub image: String,
+    pub author: String,
+    pub message: String,
+    /// Instructions of a Dockerfile that change its settings.
+    pub changes: Vec<String>,
+    /// Whether a local container is paused in the meantime.
+    pub pause: bool,
+}
+
+impl Containers {
+    /// Creates an image from the settings of a container and the files that it has changed.
+    #[boxed::future]
+    pub async fn commit(&self, key: &str, request: Commit) -> Result<ImageId, Error> {
+        let found = self.any_container(key).await?;
+        let container = self.open(&found).await?;
+        let images = self.executor()?.images().clone();
+        let name = (!request.image.is_empty()).then(|| request.image.parse());
+        let name = name.transpose();
+        let name = name.map_err(|problem| {
+            ErrorKind::Invalid.error(format!("invalid image name {:?}: {problem}", request.image))
+        })?;
+        let spec = &found.task.spec.container;
+        let local = self.local().ok().filter(|_| found.task.is_local());
+        let parent = match local {
+            Some(local) => local.get(found.id())?.image.to_string(),
+            None => spec.image.to_string(),
+        };
+        let parent = images.inspect(&parent)?;
+        let mut config = settings(parent.config, spec);
+        config.apply_all(&request.changes)?;
+        let changes = CommitChanges {
+            parent: parent.id,
+            created_by: config.cmd.join(" "),
+            config,
+            created: Timestamp::now(),
+            author: request.author,
+            message: request.message,
+        };
+        let local = local
+            .filter(|_| request.pause && found.is_running())
+            .cloned();
+        // A client that disconnects must not leave the container paused.
+        let committed = self.commits.spawn(async move {
+            let paused = match &local {
+                Some(local) => pause(local, found.id(), true).await.then_some(local),
+                None => None,
+            };
+            let committed = commit(&container, images, name, changes).await;
+            if let Some(local) = paused {
+                pause(local, found.id(), false).await;
+            }
+            committed
+        });
+        let committed = committed.await;
+        committed.map_err(|error| ErrorKind::Internal.error(error.to_string()))?
+    }
+}
+
+/// Creates an image from the files that a container has changed. The caller pauses the container, so that
+/// they match each other.
+async fn commit(
+    container: &Container,
+    images: ImageStore,
+    name: Option<Reference>,
+    changes: CommitChanges,
+) -> Result<ImageId, Error> {
+    let mut transfer = container.transfer_files(&FileRequest::Layer)?;
+    let layer = transfer
+        .take_output()
+        .map_err(|error| ErrorKind::Internal.error(error.to_string()))?;
+    let committed = blocking(move || images.commit(layer, name, changes)).await;
+    match (committed, transfer.finish().await) {
+        (Err(image::Error::Truncated { .. }), Err(error)) => Err(error.into()),
+        (committed, _) => Ok(committed?),
+    }
+}
+
+/// Pauses or continues a container. Returns false if it has ended, or if a user has paused it.
+async fn pause(local: &LocalContainers, id: &str, is_paused: bool) -> bool {
+    local.pause(id, is_paused).await.is_ok()
+}
+
+/// The defaults of an image, replaced by the settings of a container, as in Docker.
+fn settings(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
+    if !spec.command.is_empty() {
+        config.entrypoint.clone_from(&spec.command);
+        config.cmd.clear();
+    }
+    if !spec.args.is_empty() {
+        config.cmd.clone_from(&spec.args);
+    }
+    for variable in &spec.env {
+        let name = variable.split('=').next().unwrap_or_default();
+        let is_other = |other: &String| other.split('=').next() != Some(name);
+        config.env.retain(is_other);
+        if variable.contains('=') {
+            config.env.push(variable.clone());
+        }
+    }
+    if !spec.user.is_empty() {
+        config.user.clone_from(&spec.user);
+    }
+    if !spec.dir.is_empty() {
+        config.working_dir = spec.dir.to_string();
+    }
+    config.labels.extend(spec.labels.clone());
+    config
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_of_the_container_replace_those_of_the_image() {
+        let texts = |texts: &[&str]| texts.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let image = ImageConfig {
+            entrypoint: texts(&["/start"]),
+            cmd: texts(&["serve"]),
+            env: texts(&["A=1", "B=2", "C=3"]),
+            user: "web".to_owned(),
+            ..ImageConfig::default()
+        };
+        let spec = ContainerSpec {
+            args: texts(&["sh"]),
+            env: texts(&["B=4", "C"]),
+            dir: "/srv".into(),
+            ..ContainerSpec::default()
+        };
+        let config = settings(image.clone(), &spec);
+        assert_eq!(config.entrypoint, ["/start"]);
+        assert_eq!(config.cmd, ["sh"]);
+        assert_eq!(config.env, ["A=1", "B=4"]);
+        assert_eq!((&*config.user, &*config.working_dir), ("web", "/srv"));
+        let command = ContainerSpec {
+            command: texts(&["/other"]),
+            ..ContainerSpec::default()
+        };
+        assert_eq!(settings(image, &command).cmd, [""; 0]);
+    }
+}

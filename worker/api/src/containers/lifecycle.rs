@@ -1,0 +1,82 @@
+//! Creates, changes and removes local containers. Keys never select the container of a task here.
+
+use local::{Created, StopOptions};
+use types::container_spec::Signal;
+use types::filter::Filter;
+use types::local::{LocalSpec, RestartPolicy};
+use types::resources::ResourceRequirements;
+use types::{Event, EventKind, Timestamp};
+
+use super::Containers;
+use crate::{Error, ErrorKind};
+
+impl Containers {
+    /// An empty name selects a random one.
+    pub async fn create(&self, name: &str, spec: LocalSpec) -> Result<Created, Error> {
+        let created = self.local()?.create(name, spec).await;
+        created.map_err(|error| match error {
+            // Here, these components refuse the spec.
+            local::Error::Executor(executor::Error::Fatal(problem)) => {
+                ErrorKind::Invalid.error(problem)
+            }
+            local::Error::Volume(
+                error @ (volume::Error::InvalidName(_) | volume::Error::InvalidDriver { .. }),
+            ) => error.into(),
+            error => error.into(),
+        })
+    }
+
+    /// Returns false if it already runs.
+    pub async fn start(&self, key: &str) -> Result<bool, Error> {
+        Ok(self.local()?.start(key).await?)
+    }
+
+    /// Returns false if it does not run.
+    pub async fn stop(&self, key: &str, options: StopOptions) -> Result<bool, Error> {
+        Ok(self.local()?.stop(key, options).await?)
+    }
+
+    pub async fn restart(&self, key: &str, options: StopOptions) -> Result<(), Error> {
+        Ok(self.local()?.restart(key, options).await?)
+    }
+
+    pub async fn kill(&self, key: &str, signal: Signal) -> Result<(), Error> {
+        Ok(self.local()?.kill(key, signal).await?)
+    }
+
+    pub async fn pause(&self, key: &str, is_paused: bool) -> Result<(), Error> {
+        Ok(self.local()?.pause(key, is_paused).await?)
+    }
+
+    pub async fn rename(&self, key: &str, name: &str) -> Result<(), Error> {
+        Ok(self.local()?.rename(key, name).await?)
+    }
+
+    /// Changes its resources, and its restart policy if there is a new one.
+    pub async fn update(
+        &self,
+        key: &str,
+        restart: Option<RestartPolicy>,
+        change: impl FnOnce(&mut ResourceRequirements) + Send + 'static,
+    ) -> Result<(), Error> {
+        Ok(self.local()?.update(key, restart, change).await?)
+    }
+
+    /// Removes a link between two containers.
+    pub async fn unlink(&self, link: &str) -> Result<(), Error> {
+        Ok(self.local()?.unlink(link).await?)
+    }
+
+    pub async fn remove(&self, key: &str, force: bool, with_volumes: bool) -> Result<(), Error> {
+        Ok(self.local()?.remove(key, force, with_volumes).await?)
+    }
+
+    /// Removes the stopped containers that match the filters. Returns their IDs and the number of bytes that
+    /// became free.
+    pub async fn prune(&self, filters: &[Filter]) -> Result<(Vec<String>, u64), Error> {
+        let (ids, bytes) = self.local()?.prune(filters, Timestamp::now()).await?;
+        let event = Event::local(Timestamp::now(), EventKind::Container, "prune", "");
+        self.events.report(event.with("reclaimed", bytes));
+        Ok((ids, bytes))
+    }
+}

@@ -1,0 +1,277 @@
+//! Lists the containers of the node: local ones, and those of tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use background::blocking;
+use containers::ContainerExecutor;
+use containers::inspect::ContainerDocument;
+use image::{ImageConfig, ImageId};
+use local::{LocalContainer, LocalContainers, State, container_id};
+use network_services::exposed_ports;
+use selection::container::{self as listed, Container, Selection};
+use types::container_spec::ContainerSpec;
+use types::local::NetworkMode;
+use types::network::PublishedPort;
+use types::{Task, TaskId, TaskState, Timestamp};
+
+use super::Containers;
+use crate::Error;
+
+/// Maximum number of exposed ports in the list of a container.
+const EXPOSED_MAX: usize = 100;
+
+/// The extent of a list.
+#[derive(Clone, Copy, Debug)]
+pub struct ListOptions {
+    /// Also lists the containers that do not run.
+    pub all: bool,
+    pub with_size: bool,
+    /// Adds the IDs of networks and the targets of mounts, which takes the descriptions of all containers.
+    pub with_details: bool,
+}
+
+impl Containers {
+    /// The containers of this node, the newest first.
+    #[boxed::future]
+    pub async fn list(&self, options: ListOptions) -> Result<Vec<Container>, Error> {
+        let (local, tasks) = (self.local()?.clone(), self.tasks().await);
+        let executor = self.executor()?.clone();
+        let mut containers = blocking(move || {
+            let mut images = Images {
+                executor,
+                known: BTreeMap::new(),
+            };
+            let mut containers: Vec<_> = local
+                .list()
+                .iter()
+                .filter(|own| options.all || state(own.state()).is_running())
+                .map(|own| container(&local, own, options.with_size, &mut images))
+                .collect();
+            let tasks = tasks
+                .iter()
+                .filter(|task| task.status.state > TaskState::Preparing)
+                .filter(|task| options.all || !task.status.state.is_terminal());
+            containers.extend(tasks.map(|task| of_task(task, &mut images)));
+            containers.sort_by_key(|container| std::cmp::Reverse(container.created));
+            containers
+        })
+        .await;
+        if options.with_details {
+            let documents = self.describe_each(|_| true).await;
+            for container in &mut containers {
+                if let Some(document) = documents.get(&container.id) {
+                    add_details(container, document);
+                }
+            }
+        }
+        Ok(containers)
+    }
+
+    /// The selected containers with their descriptions, the newest first.
+    pub async fn select(
+        &self,
+        selection: &Selection<'_>,
+        with_size: bool,
+    ) -> Result<Vec<(Container, ContainerDocument)>, Error> {
+        let options = ListOptions {
+            all: selection.needs_all(),
+            with_size,
+            with_details: selection.needs_details(),
+        };
+        let mut containers = self.list(options).await?;
+        selection.apply(&mut containers)?;
+        let ids: BTreeSet<&str> = containers
+            .iter()
+            .map(|container| container.id.as_str())
+            .collect();
+        let mut documents = self.describe_each(|id| ids.contains(id)).await;
+        let described = containers.into_iter().filter_map(|container| {
+            // The node keeps the records of tasks longer than their containers.
+            let document = documents
+                .remove(&container.id)
+                .or_else(|| (!container.is_task).then(Default::default))?;
+            Some((container, document))
+        });
+        Ok(described.collect())
+    }
+}
+
+fn add_details(container: &mut Container, document: &ContainerDocument) {
+    for (name, endpoint) in &document.network_settings.networks {
+        container
+            .network_keys
+            .extend([name.clone(), endpoint.network_id.clone()]);
+    }
+    let targets = document
+        .mounts
+        .iter()
+        .map(|mount| mount.destination.clone());
+    container.mount_targets = targets.collect();
+}
+
+/// Configurations of images, which many containers share.
+struct Images {
+    executor: ContainerExecutor,
+    /// With their sizes in bytes.
+    known: BTreeMap<ImageId, (ImageConfig, u64)>,
+}
+
+impl Images {
+    fn get(&mut self, id: ImageId) -> &(ImageConfig, u64) {
+        let store = self.executor.images();
+        self.known.entry(id).or_insert_with(|| {
+            let details = store.inspect(&id.to_string());
+            // Unknown after a forced removal.
+            details.map_or_else(|_| Default::default(), |it| (it.config, it.size_bytes))
+        })
+    }
+
+    /// The latest result of a running container's health check; empty without one.
+    fn health(&mut self, task: TaskId, spec: &ContainerSpec, image: ImageId) -> String {
+        let config = &self.get(image).0.clone();
+        let health = self.executor.health(task, spec, config);
+        health.map_or_else(String::new, |status| status.to_string())
+    }
+}
+
+fn container(
+    local: &LocalContainers,
+    container: &Arc<LocalContainer>,
+    with_size: bool,
+    images: &mut Images,
+) -> Container {
+    let (spec, status) = (&container.spec, &container.status);
+    let health = images.health(container.id, &spec.task.container, container.image);
+    let (config, image_bytes) = images.get(container.image);
+    let size_bytes = if with_size {
+        local.size(container.id)
+    } else {
+        0
+    };
+    let networks = spec.networks.iter().map(|one| one.network.clone());
+    let mode = match spec.network_mode {
+        NetworkMode::Listed => spec.networks.is_empty().then_some(&NetworkMode::Bridge),
+        _ => Some(&spec.network_mode),
+    };
+    let mode = mode.map(ToString::to_string);
+    Container {
+        id: container.container_id(),
+        name: container.name.clone(),
+        image: spec.task.container.image.to_string(),
+        image_id: container.image.to_string(),
+        command: containers::whole_command(&spec.task.container, config),
+        created: Timestamp(container.created_at),
+        started: Timestamp(status.started_at),
+        finished: Timestamp(status.finished_at),
+        state: state(container.state()),
+        exit_code: status.exit.code,
+        health: if container.is_running() {
+            health
+        } else {
+            String::new()
+        },
+        ports: match container.is_running() {
+            true => ports(&status.ports, &spec.exposed_ports),
+            false => vec![],
+        },
+        labels: config.labels_with(spec.task.container.labels.clone()),
+        networks: mode.into_iter().chain(networks).collect(),
+        mounts: mounts(&spec.task.container),
+        is_task: false,
+        size_bytes,
+        total_size_bytes: if with_size {
+            size_bytes + image_bytes
+        } else {
+            0
+        },
+        restart_count: status.restart_count,
+        network_keys: vec![],
+        mount_targets: vec![],
+    }
+}
+
+fn of_task(task: &Task, images: &mut Images) -> Container {
+    let (spec, status) = (&task.spec.container, &task.status);
+    let image = images.executor.images().resolve(&spec.image).ok();
+    let config = image.map(|id| images.get(id).0.clone()).unwrap_or_default();
+    let container = status.container_status.clone().unwrap_or_default();
+    let (has_started, has_ended) = (
+        status.state >= TaskState::Starting,
+        status.state.is_terminal(),
+    );
+    Container {
+        id: container_id(task.id),
+        name: task.container_name(),
+        image: spec.image.to_string(),
+        image_id: image.map_or_else(String::new, |id| id.to_string()),
+        command: containers::whole_command(spec, &config),
+        created: task.meta.created_at,
+        started: if has_started {
+            status.timestamp
+        } else {
+            Timestamp::default()
+        },
+        finished: if has_ended {
+            status.timestamp
+        } else {
+            Timestamp::default()
+        },
+        state: match status.state {
+            _ if has_ended => listed::State::Exited,
+            _ if has_started => listed::State::Running,
+            _ => listed::State::Created,
+        },
+        exit_code: container.exit_code.unwrap_or_default(),
+        health: match image {
+            Some(image) if has_started && !has_ended => images.health(task.id, spec, image),
+            _ => String::new(),
+        },
+        ports: match has_started && !has_ended {
+            true => ports(&container.ports, &config.exposed_ports),
+            false => vec![],
+        },
+        labels: config.labels_with(containers::container_labels(task)),
+        mounts: mounts(spec),
+        is_task: true,
+        ..Container::default()
+    }
+}
+
+fn state(state: State) -> listed::State {
+    match state {
+        State::Created => listed::State::Created,
+        State::Running => listed::State::Running,
+        State::Paused => listed::State::Paused,
+        State::Restarting => listed::State::Restarting,
+        State::Exited => listed::State::Exited,
+        State::Removing => listed::State::Removing,
+        State::Dead => listed::State::Dead,
+    }
+}
+
+/// The published ports, and the exposed ones with the number 0.
+fn ports(published: &[PublishedPort], exposed: &[String]) -> Vec<PublishedPort> {
+    let known = published.iter().map(|it| (it.protocol, it.target_port));
+    let mut known: BTreeSet<_> = known.collect();
+    let mut ports = published.to_vec();
+    // Invalid ones have no effect.
+    let exposed = exposed.iter().flat_map(|text| exposed_ports(text));
+    let exposed = exposed.flat_map(|(protocol, numbers)| numbers.map(move |it| (protocol, it)));
+    let new = exposed.filter(|port| known.insert(*port));
+    for (protocol, target_port) in new.take(EXPOSED_MAX) {
+        let port = PublishedPort {
+            protocol,
+            target_port,
+            ..PublishedPort::default()
+        };
+        ports.push(port);
+    }
+    ports
+}
+
+/// Volumes and paths on the host.
+fn mounts(spec: &ContainerSpec) -> Vec<String> {
+    let mounts = spec.mounts.iter().filter(|mount| !mount.source.is_empty());
+    mounts.map(|mount| mount.source.clone()).collect()
+}

@@ -1,0 +1,280 @@
+//! The containers of this node, and their selection by name or ID.
+
+use std::sync::Arc;
+
+use agent::{recorded_task, recorded_tasks};
+use background::blocking;
+use local::{LocalContainer, LocalContainers, container_id};
+use runtime::Container;
+use types::task_key::{self, has_container};
+use types::{Event, Task, TaskId};
+
+use super::Containers;
+use crate::{Error, ErrorKind};
+
+/// A container of this node, for a router.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FoundContainer {
+    pub id: TaskId,
+    /// The key is its ID or its name. Otherwise, other nodes can have containers that it also matches.
+    pub is_exact: bool,
+}
+
+/// A container of this node.
+#[derive(Clone, Debug)]
+pub(super) struct NodeContainer {
+    /// Local containers are tasks without a service.
+    pub(super) task: Task,
+}
+
+impl NodeContainer {
+    /// Its name for the runtime.
+    pub(super) fn id(&self) -> &str {
+        self.task.id.as_str()
+    }
+
+    /// 64 hexadecimal digits, as in Docker.
+    pub(super) fn docker_id(&self) -> String {
+        container_id(self.task.id)
+    }
+
+    /// Its name in Docker, which is unique.
+    pub(super) fn docker_name(&self) -> String {
+        self.task.container_name()
+    }
+
+    /// Whether it runs or is about to start.
+    pub(super) fn is_running(&self) -> bool {
+        has_container(&self.task)
+    }
+}
+
+impl Containers {
+    /// The tasks of services on this node.
+    pub async fn tasks(&self) -> Vec<Task> {
+        let records = self.records.clone();
+        blocking(move || recorded_tasks(&records)).await
+    }
+
+    /// The containers of this node, including those that have ended.
+    pub(super) async fn containers(&self) -> Vec<NodeContainer> {
+        let local = self.local().into_iter().flat_map(LocalContainers::tasks);
+        let tasks = self.tasks().await.into_iter().chain(local);
+        tasks.map(|task| NodeContainer { task }).collect()
+    }
+
+    /// Finds a container of this node.
+    ///
+    /// # Errors
+    /// If several containers match the key.
+    pub async fn find(&self, key: &str) -> Result<Option<FoundContainer>, Error> {
+        if let Some(found) = self.by_id(key).await {
+            return Ok(Some(FoundContainer {
+                id: found.task.id,
+                is_exact: true,
+            }));
+        }
+        let containers = self.containers().await;
+        let found = select(&containers, key)?;
+        Ok(found.map(|(found, is_exact)| FoundContainer {
+            id: found.task.id,
+            is_exact,
+        }))
+    }
+
+    /// A local container.
+    pub fn get_local(&self, key: &str) -> Result<Arc<LocalContainer>, Error> {
+        Ok(self.local()?.get(key)?)
+    }
+
+    /// The IDs of all local containers.
+    pub fn local_ids(&self) -> Vec<TaskId> {
+        let all = self.local().into_iter().flat_map(LocalContainers::list);
+        all.map(|container| container.id).collect()
+    }
+
+    /// Finds a local container by its name or the start of its container ID, but not by its ID as a task.
+    pub fn find_local(&self, key: &str) -> Result<Option<Arc<LocalContainer>>, Error> {
+        let is_named = |found: &Arc<LocalContainer>| {
+            found.name == key.trim_start_matches('/') || found.container_id().starts_with(key)
+        };
+        match self.local().map(|local| local.get(key)) {
+            Ok(Ok(found)) => Ok(Some(found).filter(is_named)),
+            Err(_) | Ok(Err(local::Error::Unknown(_))) => Ok(None),
+            Ok(Err(error)) => Err(error.into()),
+        }
+    }
+
+    /// Finds a task of this node by the start of its container ID.
+    pub async fn find_task(&self, prefix: &str) -> Result<Option<TaskId>, Error> {
+        let mut tasks = self.tasks().await;
+        tasks.retain(|task| container_id(task.id).starts_with(prefix));
+        if tasks.len() > 1 {
+            let problem = format!("multiple IDs found with provided prefix: {prefix}");
+            return Err(ErrorKind::Invalid.error(problem));
+        }
+        Ok(tasks.first().map(|task| task.id))
+    }
+
+    /// Reports something that has happened to a container, if it is on this node.
+    pub async fn report(&self, id: TaskId, action: &str) {
+        if let Some(event) = self.event(id, action).await {
+            self.events.report(event);
+        }
+    }
+
+    /// Avoids reading all containers: usually a key is the ID that a router has found, and the node can have
+    /// a thousand tasks.
+    async fn by_id(&self, key: &str) -> Option<NodeContainer> {
+        let records = self.records.clone();
+        let task = match key.parse() {
+            Ok(id) => blocking(move || recorded_task(&records, id)).await,
+            Err(_) => None,
+        };
+        let local = || {
+            let found = self.local().ok()?.get(key).ok()?;
+            (found.id.as_str() == key || container_id(found.id) == key).then(|| found.task())
+        };
+        task.or_else(local).map(|task| NodeContainer { task })
+    }
+
+    /// Describes something that happens now to a container of this node.
+    pub async fn event(&self, id: TaskId, action: &str) -> Option<Event> {
+        let found = self.any_container(id.as_str()).await.ok()?;
+        Some(self.executor().ok()?.event(&found.task, None, action))
+    }
+
+    /// The running container that a request selects.
+    pub async fn running(&self, key: &str) -> Result<Container, Error> {
+        let found = self.any_container(key).await?;
+        if !found.is_running() {
+            let name = found.docker_name();
+            let problem = format!("container {name} is not running");
+            return Err(ErrorKind::Conflict.error(problem));
+        }
+        self.open(&found).await
+    }
+
+    /// The container that a request selects, even if it has ended.
+    pub(super) async fn any_container(&self, key: &str) -> Result<NodeContainer, Error> {
+        if let Some(found) = self.by_id(key).await {
+            return Ok(found);
+        }
+        let containers = self.containers().await;
+        let found = select(&containers, key)?.map(|(found, _)| found.clone());
+        found.ok_or_else(|| ErrorKind::NotFound.error(format!("No such container: {key}")))
+    }
+
+    /// The container that a request selects, running or not.
+    pub async fn existing(&self, key: &str) -> Result<Container, Error> {
+        self.open(&self.any_container(key).await?).await
+    }
+
+    /// Returns the handle of a container.
+    pub(super) async fn open(&self, found: &NodeContainer) -> Result<Container, Error> {
+        let container = self.runtime()?.attach(found.id()).await?;
+        container.ok_or_else(|| {
+            let name = found.docker_name();
+            ErrorKind::Conflict.error(format!("container {name} was never started"))
+        })
+    }
+}
+
+/// Selects a container by its names and IDs in Docker, or as a task. Also returns whether the key is
+/// exact.
+fn select<'a>(
+    containers: &'a [NodeContainer],
+    key: &str,
+) -> Result<Option<(&'a NodeContainer, bool)>, Error> {
+    let failed = |problem: String| ErrorKind::Conflict.error(problem);
+    // Descriptions of containers have a slash before the name.
+    let name = key.strip_prefix('/').unwrap_or(key);
+    let is_exact = |it: &&NodeContainer| it.docker_id() == key || it.docker_name() == name;
+    if let Some(found) = containers.iter().find(is_exact) {
+        return Ok(Some((found, true)));
+    }
+    let tasks: Vec<&Task> = containers.iter().map(|it| &it.task).collect();
+    let selected = task_key::select(&tasks, key).map_err(|error| failed(error.to_string()))?;
+    if let Some(selected) = selected {
+        let task = selected.task;
+        if !task.is_local() && !has_container(task) && task.name().eq_ignore_ascii_case(key) {
+            // Only the managers know whether a later task on another node has taken over the slot.
+            return Ok(None);
+        }
+        let mut all = containers.iter();
+        let found = all.find(|it| it.task.id == selected.task.id);
+        return Ok(found.map(|found| (found, selected.is_exact)));
+    }
+    let has_prefix = |it: &&NodeContainer| !key.is_empty() && it.docker_id().starts_with(key);
+    let found: Vec<_> = containers.iter().filter(has_prefix).collect();
+    match found[..] {
+        [] => Ok(None),
+        [found] => Ok(Some((found, false))),
+        [first, second, ..] => Err(failed(format!(
+            "{key:?} matches {} containers: select one of them, such as {} or {}",
+            found.len(),
+            first.docker_name(),
+            second.docker_name()
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::testing::task;
+    use types::{ServiceId, TaskState, TaskStatus};
+
+    use super::*;
+
+    fn container(number: u128, service: &str, slot: u64, state: TaskState) -> NodeContainer {
+        let task = Task {
+            service_name: service.to_owned(),
+            slot,
+            status: TaskStatus {
+                state,
+                ..TaskStatus::default()
+            },
+            ..task(number)
+        };
+        NodeContainer { task }
+    }
+
+    #[test]
+    fn containers_are_found_by_names_and_ids() {
+        let mut local = container(3, "percy", 0, TaskState::Complete);
+        local.task.service_id = ServiceId::MIN;
+        let all = [
+            container(1, "web", 1, TaskState::Running),
+            container(2, "web", 2, TaskState::Running),
+            local,
+            container(4, "web", 4, TaskState::Shutdown),
+        ];
+        let docker_id = all[1].docker_id();
+        for (key, expected) in [
+            (all[0].id(), Ok(Some((0, true)))),
+            ("web.2", Ok(Some((1, true)))),
+            (&all[1].docker_name(), Ok(Some((1, true)))),
+            (&docker_id, Ok(Some((1, true)))),
+            (&docker_id[..12], Ok(Some((1, false)))),
+            ("percy", Ok(Some((2, true)))),
+            ("/percy", Ok(Some((2, true)))),
+            ("web", Err("matches 2 tasks")),
+            ("web.3", Ok(None)),
+            ("web.4", Ok(None)),
+            (all[3].id(), Ok(Some((3, true)))),
+            (&all[3].docker_name(), Ok(Some((3, true)))),
+            ("", Ok(None)),
+        ] {
+            match (select(&all, key), expected) {
+                (Ok(found), Ok(expected)) => {
+                    let expected =
+                        expected.map(|(index, is_exact): (usize, _)| (all[index].id(), is_exact));
+                    let found = found.map(|(found, is_exact)| (found.id(), is_exact));
+                    assert_eq!(found, expected, "{key}");
+                }
+                (Err(error), Err(text)) => assert!(error.message.contains(text), "{error}"),
+                (found, _) => panic!("{key}: {found:?}"),
+            }
+        }
+    }
+}

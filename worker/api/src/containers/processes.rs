@@ -1,0 +1,124 @@
+//! `ps` for the processes of a container.
+//!
+//! The node may have no such program, and one of the container must not be executed outside of it.
+
+mod columns;
+mod process;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use background::blocking;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use types::Timestamp;
+
+use super::Containers;
+use crate::{Error, ErrorKind};
+use columns::Column;
+use process::Process;
+
+/// Number of lists that are read at the same time.
+const READERS_MAX: usize = 4;
+/// A container can delay the access to the memory of its processes, which contains their arguments.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum size of all arguments in a list, in bytes.
+const ARGUMENTS_BYTES_MAX: usize = 2 << 20;
+
+/// The output of `ps`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProcessList {
+    pub titles: Vec<String>,
+    /// The values of each process, in the order of the titles.
+    pub processes: Vec<Vec<String>>,
+}
+
+/// Limits the threads that wait for containers.
+#[derive(Clone)]
+pub(super) struct ProcessReader(Arc<Semaphore>);
+
+impl Default for ProcessReader {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(READERS_MAX)))
+    }
+}
+
+/// Properties of this machine that some columns need.
+struct Machine {
+    now: Timestamp,
+    booted: Timestamp,
+    ticks_per_sec: u64,
+    page_bytes: u64,
+    memory_bytes: u64,
+    /// User names by UID.
+    users: BTreeMap<u32, String>,
+}
+
+impl Containers {
+    /// Lists the processes of a running container, like `ps` with these arguments.
+    pub async fn processes(&self, key: &str, ps_args: &[String]) -> Result<ProcessList, Error> {
+        let columns =
+            columns::parse(ps_args).map_err(|problem| ErrorKind::Invalid.error(problem))?;
+        let container = self.running(key).await?;
+        let reader = Arc::clone(&self.process_reader.0);
+        let read = async {
+            let permit = reader.acquire_owned().await;
+            blocking(move || {
+                let _permit = permit;
+                let pids = container.processes()?;
+                Ok(list(&pids, &columns, &Machine::read()))
+            })
+            .await
+        };
+        let read = timeout(READ_TIMEOUT, read).await;
+        let silent = |_| ErrorKind::TimedOut.error("the processes of the container do not respond");
+        read.map_err(silent)?
+    }
+}
+
+fn list(pids: &[i32], columns: &[&Column], machine: &Machine) -> ProcessList {
+    let mut arguments_bytes = ARGUMENTS_BYTES_MAX;
+    let mut processes = vec![];
+    for pid in pids {
+        // It can exit at any time.
+        let Some(process) = Process::read(*pid, arguments_bytes) else {
+            continue;
+        };
+        arguments_bytes = arguments_bytes.saturating_sub(process.arguments.len());
+        let values = columns.iter().map(|it| (it.value)(&process, machine));
+        processes.push(values.collect());
+    }
+    ProcessList {
+        titles: columns.iter().map(|it| it.title.to_owned()).collect(),
+        processes,
+    }
+}
+
+impl Machine {
+    fn read() -> Self {
+        let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+        let memory = rustix::system::sysinfo();
+        let boot = read("/proc/stat");
+        let boot = boot.lines().find_map(|line| line.strip_prefix("btime "));
+        Self {
+            now: Timestamp::now(),
+            booted: Timestamp::from_secs(boot.and_then(|it| it.parse().ok()).unwrap_or(0)),
+            ticks_per_sec: rustix::param::clock_ticks_per_second(),
+            page_bytes: rustix::param::page_size() as u64,
+            memory_bytes: memory.totalram * u64::from(memory.mem_unit),
+            users: users(&read("/etc/passwd")),
+        }
+    }
+}
+
+/// The user names in a passwd file.
+fn users(passwd: &str) -> BTreeMap<u32, String> {
+    let user = |line: &str| {
+        let mut fields = line.split(':');
+        let name = fields.next()?.to_owned();
+        Some((fields.nth(1)?.parse().ok()?, name))
+    };
+    // The first name of a UID counts.
+    passwd.lines().rev().filter_map(user).collect()
+}

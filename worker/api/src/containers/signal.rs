@@ -1,0 +1,53 @@
+//! Stops and kills any container of this node. The agent notices the end of a task like any other.
+
+use local::StopOptions;
+use types::container_spec::Signal;
+
+use super::Containers;
+use crate::Error;
+
+impl Containers {
+    /// Sends a signal to a running container, also to that of a task. Waits for its end after SIGKILL.
+    #[boxed::future]
+    pub async fn kill_any(&self, key: &str, signal: Signal) -> Result<(), Error> {
+        let found = self.any_container(key).await?;
+        if found.task.is_local() {
+            return self.kill(found.id(), signal).await;
+        }
+        let (executor, container) = (self.executor()?, self.running(found.id()).await?);
+        let event = executor.event(&found.task, None, "kill");
+        executor.report(event.with("signal", signal.number()));
+        container.signal(signal.number()).await?;
+        if signal == Signal::KILL {
+            // This fails if the agent has already removed the container, which then has ended too.
+            drop(container.wait().await);
+        }
+        Ok(())
+    }
+
+    /// Stops a container, also that of a task. Returns false if it does not run.
+    #[boxed::future]
+    pub async fn stop_any(&self, key: &str, options: StopOptions) -> Result<bool, Error> {
+        let found = self.any_container(key).await?;
+        if found.task.is_local() {
+            return self.stop(found.id(), options).await;
+        }
+        if !found.is_running() {
+            return Ok(false);
+        }
+        let spec = &found.task.spec.container;
+        let own = self.describe(found.id(), false).await?.config.stop_signal;
+        let signal = options
+            .signal
+            .or(own.parse().ok())
+            .unwrap_or(Signal::TERM)
+            .number();
+        let grace = options.grace.unwrap_or_else(|| spec.stop_grace());
+        let (executor, container) = (self.executor()?, self.open(&found).await?);
+        let event = |action| executor.event(&found.task, None, action);
+        executor.report(event("kill").with("signal", signal));
+        container.stop(signal, grace).await?;
+        executor.report(event("stop"));
+        Ok(true)
+    }
+}

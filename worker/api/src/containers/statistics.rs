@@ -1,0 +1,285 @@
+//! Resource usage of containers, for users.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use background::blocking;
+use runtime::{ContainerStatistics, Limits};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use types::Timestamp;
+
+use super::Containers;
+use super::lookup::NodeContainer;
+use crate::{Error, ErrorKind};
+
+/// Minimum time between two responses.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// The latest measurement. All clients share it, so that many of them cost no more than one.
+#[derive(Default)]
+pub(super) struct Measurements(Mutex<Option<Measurement>>);
+
+#[derive(Clone)]
+struct Measurement {
+    started: Instant,
+    time: Timestamp,
+    /// CPUs and memory of this machine.
+    machine: Limits,
+    containers: Arc<Vec<Running>>,
+    statistics: Arc<BTreeMap<String, ContainerStatistics>>,
+}
+
+/// A running container, under the names that users know.
+#[derive(Clone, Debug)]
+struct Running {
+    /// The name of the runtime for it.
+    id: String,
+    /// ID and name in Docker.
+    docker_id: String,
+    docker_name: String,
+    name: String,
+    service: String,
+    /// Whether it belongs to no task.
+    is_local: bool,
+}
+
+/// The containers that a client measures.
+#[derive(Clone, Debug)]
+pub struct StatisticsQuery {
+    /// IDs, names or services; empty for all running containers.
+    pub keys: Vec<String>,
+    /// Time between two measurements.
+    pub interval: Duration,
+    /// Whether the client learns nothing about local containers.
+    pub tasks_only: bool,
+}
+
+impl StatisticsQuery {
+    /// The interval, unless it is too short.
+    pub fn period(&self) -> Duration {
+        self.interval.max(INTERVAL_MIN)
+    }
+}
+
+/// The counters of a container since its start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Usage {
+    pub id: String,
+    pub name: String,
+    /// Time of the measurement.
+    pub time: Timestamp,
+    pub cpu_nanos: u64,
+    /// Number of CPUs that it can use, in billionths.
+    pub nano_cpus: u64,
+    pub memory_bytes: u64,
+    pub memory_limit_bytes: u64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+    pub read_bytes: u64,
+    pub written_bytes: u64,
+    pub processes: u64,
+}
+
+impl Containers {
+    /// The first measurement of a client. Each of its keys must select a running container.
+    pub async fn measure_first(&self, query: &StatisticsQuery) -> Result<Vec<Usage>, Error> {
+        let (keys, tasks_only) = (&query.keys, query.tasks_only);
+        let missing = |measurement: &Measurement| {
+            let mut keys = keys.iter();
+            keys.find(|key| select(&measurement.containers, key).is_empty())
+        };
+        let mut first = self.latest(query.period()).await?.limited(tasks_only);
+        if missing(&first).is_some() {
+            // The container can have started since the measurement of another client.
+            first = self.latest(Duration::ZERO).await?.limited(tasks_only);
+        }
+        let Some(key) = missing(&first) else {
+            return Ok(first.selected(keys));
+        };
+        if !tasks_only && matches!(self.find(key).await, Ok(Some(_))) {
+            return Err(ErrorKind::Conflict.error(format!("container {key} is not running")));
+        }
+        Err(ErrorKind::NotFound.error(format!("No such container: {key}")))
+    }
+
+    /// A further measurement, without the containers that have ended.
+    pub async fn measure(&self, query: &StatisticsQuery) -> Result<Vec<Usage>, Error> {
+        let latest = self.latest(query.period()).await?;
+        Ok(latest.limited(query.tasks_only).selected(&query.keys))
+    }
+
+    /// The running containers of this node.
+    async fn all_running(&self) -> Vec<Running> {
+        let containers = self.containers().await.into_iter();
+        let named = |it: NodeContainer| Running {
+            id: it.id().to_owned(),
+            docker_id: it.docker_id(),
+            docker_name: it.docker_name(),
+            name: it.task.name(),
+            is_local: it.task.is_local(),
+            service: it.task.service_name,
+        };
+        containers
+            .filter(NodeContainer::is_running)
+            .map(named)
+            .collect()
+    }
+
+    /// The latest measurement, or a new one for a client with this time between its responses. Each of
+    /// its responses is a different one.
+    async fn latest(&self, period: Duration) -> Result<Measurement, Error> {
+        let mut latest = self.measurements.0.lock().await;
+        let is_current = |it: &&Measurement| it.started.elapsed() < period / 2;
+        if let Some(current) = latest.as_ref().filter(is_current) {
+            return Ok(current.clone());
+        }
+        let (started, time) = (Instant::now(), Timestamp::now());
+        let runtime = self.runtime()?.clone();
+        let statistics = blocking(move || runtime.statistics()).await?;
+        let new = Measurement {
+            started,
+            time,
+            machine: machine(),
+            containers: Arc::new(self.all_running().await),
+            statistics: Arc::new(statistics),
+        };
+        *latest = Some(new.clone());
+        Ok(new)
+    }
+}
+
+/// Selects the container with this ID or name, those of this service, or those with this ID prefix.
+fn select<'a>(containers: &'a [Running], key: &str) -> Vec<&'a Running> {
+    let matches: [&dyn Fn(&Running) -> bool; 4] = [
+        &|it| it.id == key || it.docker_id == key || it.docker_name == key,
+        &|it| it.name.eq_ignore_ascii_case(key),
+        &|it| it.service.eq_ignore_ascii_case(key),
+        &|it| !key.is_empty() && (it.id.starts_with(key) || it.docker_id.starts_with(key)),
+    ];
+    let found = |is_match: &&dyn Fn(&Running) -> bool| -> Vec<&'a Running> {
+        containers.iter().filter(|it| is_match(it)).collect()
+    };
+    let mut found = matches.iter().map(found);
+    found.find(|found| !found.is_empty()).unwrap_or_default()
+}
+
+/// CPUs and memory of this machine.
+fn machine() -> Limits {
+    let memory = rustix::system::sysinfo();
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    Limits {
+        nano_cpus: Some(processors as u64 * 1_000_000_000),
+        memory_bytes: Some(memory.totalram * u64::from(memory.mem_unit)),
+    }
+}
+
+impl Measurement {
+    /// The measurement for a client that may only know tasks.
+    fn limited(mut self, tasks_only: bool) -> Self {
+        if tasks_only && self.containers.iter().any(|it| it.is_local) {
+            let tasks = self.containers.iter().filter(|it| !it.is_local);
+            self.containers = Arc::new(tasks.cloned().collect());
+        }
+        self
+    }
+
+    /// The statistics of the selected containers, or of all.
+    fn selected(&self, keys: &[String]) -> Vec<Usage> {
+        let selected = keys.iter().flat_map(|key| select(&self.containers, key));
+        let selected: BTreeSet<&str> = selected.map(|it| it.id.as_str()).collect();
+        let is_selected = |it: &&Running| keys.is_empty() || selected.contains(it.id.as_str());
+        let containers = self.containers.iter().filter(is_selected);
+        containers
+            .filter_map(|running| self.usage(running))
+            .collect()
+    }
+
+    /// The statistics of a container, if it still runs.
+    fn usage(&self, container: &Running) -> Option<Usage> {
+        let ContainerStatistics {
+            usage,
+            limits,
+            traffic,
+        } = self.statistics.get(&container.id)?;
+        let limit = |own: Option<u64>, machine: Option<u64>| {
+            own.into_iter().chain(machine).min().unwrap_or_default()
+        };
+        Some(Usage {
+            id: container.docker_id.clone(),
+            name: container.docker_name.clone(),
+            time: self.time,
+            cpu_nanos: u64::try_from(usage.cpu.as_nanos()).unwrap_or(u64::MAX),
+            nano_cpus: limit(limits.nano_cpus, self.machine.nano_cpus),
+            memory_bytes: usage.memory_bytes,
+            memory_limit_bytes: limit(limits.memory_bytes, self.machine.memory_bytes),
+            received_bytes: traffic.received_bytes,
+            sent_bytes: traffic.sent_bytes,
+            read_bytes: usage.read_bytes,
+            written_bytes: usage.written_bytes,
+            processes: usage.processes,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selected_containers_have_the_limits_of_the_machine() {
+        let container = |id: &str, service: &str| Running {
+            id: id.to_owned(),
+            docker_id: format!("{id}{id}{id}"),
+            docker_name: format!("{service}.{id}"),
+            name: format!("{service}.{id}"),
+            service: service.to_owned(),
+            is_local: service == "db",
+        };
+        let memory = |memory_bytes| ContainerStatistics {
+            limits: Limits {
+                nano_cpus: None,
+                memory_bytes,
+            },
+            ..ContainerStatistics::default()
+        };
+        let statistics = [("1", None), ("2", Some(5)), ("3", Some(50))];
+        let statistics = statistics.map(|(id, limit)| (id.to_owned(), memory(limit)));
+        let measurement = Measurement {
+            started: Instant::now(),
+            time: Timestamp::from_secs(1),
+            machine: Limits {
+                nano_cpus: Some(2),
+                memory_bytes: Some(10),
+            },
+            // The last one has just exited.
+            containers: Arc::new(vec![
+                container("1", "web"),
+                container("2", "web"),
+                container("3", "db"),
+                container("4", "db"),
+            ]),
+            statistics: Arc::new(statistics.into()),
+        };
+        for (keys, expected) in [
+            (&[][..], &[("web.1", 10), ("web.2", 5), ("db.3", 10)][..]),
+            (&["web", "web.1"], &[("web.1", 10), ("web.2", 5)]),
+            (&["3"], &[("db.3", 10)]),
+            (&["22"], &[("web.2", 5)]),
+            (&["db.4"], &[]),
+        ] {
+            let keys: Vec<String> = keys.iter().map(ToString::to_string).collect();
+            let response = measurement.selected(&keys);
+            let found = response.iter();
+            let found: Vec<_> = found
+                .map(|it| (it.name.as_str(), it.memory_limit_bytes))
+                .collect();
+            assert_eq!(found, expected, "{keys:?}");
+            assert!(response.iter().all(|it| it.nano_cpus == 2));
+        }
+        let limited = measurement.limited(true).selected(&[]);
+        let names = limited.iter().map(|it| it.name.as_str());
+        assert_eq!(names.collect::<Vec<_>>(), ["web.1", "web.2"]);
+    }
+}

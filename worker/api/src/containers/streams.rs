@@ -1,0 +1,66 @@
+//! Decides which container a stream reaches. The front end then connects its client to the runtime.
+
+use containers::ContainerFiles;
+use futures::stream::{self, BoxStream, StreamExt as _};
+use local::{PreparedRun, State};
+use runtime::Container;
+use runtime::files::FileRequest;
+use tokio::sync::oneshot;
+
+use super::Containers;
+use crate::{Error, ErrorKind};
+
+/// The run of a container to which a client attaches.
+pub enum Attachment {
+    Running(Container),
+    /// The program starts when the receiver drops the run, so that the client misses no output.
+    Next(oneshot::Receiver<PreparedRun>),
+}
+
+impl Containers {
+    /// A container that can execute another program.
+    pub async fn for_exec(&self, key: &str) -> Result<Container, Error> {
+        let container = self.running(key).await?;
+        match self.local()?.get(container.id()) {
+            Ok(local) if local.state() == State::Paused => {
+                let problem = format!("container {} is paused: unpause it first", local.name);
+                Err(ErrorKind::Conflict.error(problem))
+            }
+            _ => Ok(container),
+        }
+    }
+
+    pub async fn for_attach(&self, key: &str) -> Result<Attachment, Error> {
+        let found = self.any_container(key).await?;
+        if found.task.is_local() && !found.is_running() {
+            return Ok(Attachment::Next(self.local()?.next_run(found.id())?));
+        }
+        self.running(key).await.map(Attachment::Running)
+    }
+
+    /// The files of a container, with its mounts.
+    pub async fn files(&self, key: &str) -> Result<ContainerFiles, Error> {
+        let found = self.any_container(key).await?;
+        let container = self.open(&found).await?;
+        if found.task.is_local() {
+            return Ok(self.local()?.files(container).await?);
+        }
+        Ok(container.into())
+    }
+
+    /// Returns all files of a container as an archive, without volumes.
+    pub async fn export(
+        &self,
+        key: &str,
+    ) -> Result<BoxStream<'static, Result<Vec<u8>, Error>>, Error> {
+        let transfer = self
+            .existing(key)
+            .await?
+            .transfer_files(&FileRequest::Export)?;
+        let chunks = stream::try_unfold(transfer, |mut transfer| async move {
+            let chunk = transfer.next().await?;
+            Ok(chunk.map(|chunk| (chunk, transfer)))
+        });
+        Ok(chunks.boxed())
+    }
+}

@@ -1,0 +1,60 @@
+//! Waits for the end of containers.
+
+use std::time::Duration;
+
+use local::WaitCondition;
+
+use super::Containers;
+use crate::Error;
+
+/// Time between two checks whether a container was removed.
+const REMOVAL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The end of a container.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exit {
+    /// Exit code, or 128 + signal number.
+    pub code: i32,
+    /// The reason if the program was not executed.
+    pub error: String,
+}
+
+impl Containers {
+    /// Waits for a local container. The first poll takes effect, so a start after it cannot be missed.
+    pub async fn wait_local(&self, key: &str, condition: WaitCondition) -> Result<Exit, Error> {
+        let exit = self.local()?.wait(key, condition).await?;
+        Ok(Exit {
+            code: exit.code,
+            error: exit.error,
+        })
+    }
+
+    /// Waits for any container of this node.
+    #[boxed::future]
+    pub async fn wait(&self, key: &str, condition: WaitCondition) -> Result<Exit, Error> {
+        let found = self.any_container(key).await?;
+        if found.task.is_local() {
+            return self.wait_local(found.id(), condition).await;
+        }
+        let container = self.open(&found).await?;
+        let earlier = container.exit_status()?;
+        let exit = container.wait().await?;
+        let is_removal_awaited = match condition {
+            WaitCondition::NotRunning => false,
+            // The container of a task never starts again.
+            WaitCondition::NextExit => earlier.is_some(),
+            WaitCondition::Removed => true,
+        };
+        let runtime = self.runtime()?;
+        while is_removal_awaited && runtime.attach(found.id()).await?.is_some() {
+            tokio::time::sleep(REMOVAL_INTERVAL).await;
+        }
+        let error = exit
+            .error
+            .map_or_else(String::new, |fault| fault.to_string());
+        Ok(Exit {
+            code: exit.code,
+            error,
+        })
+    }
+}

@@ -1,0 +1,154 @@
+//! The error of all operations, and the kind of each error of a component.
+
+use failure::chain;
+use network_services::LocalNetworkError;
+
+/// A request has failed. Front ends choose their code by its kind.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    pub kind: ErrorKind,
+    /// The text for the user, with all causes.
+    pub message: String,
+}
+
+/// The reason for an [`Error`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// The request itself is invalid.
+    Invalid,
+    NotFound,
+    /// The name is in use.
+    Exists,
+    /// The state of the object does not permit the request.
+    Conflict,
+    /// This container uses the volume.
+    VolumeInUse {
+        user: String,
+    },
+    /// The network is predefined or in use, or the node cannot provide it.
+    NetworkRefused,
+    /// The program of a container was not executed. The code is that of a shell.
+    NotStarted {
+        exit_code: Option<i32>,
+    },
+    /// Another request has removed the object in the meantime.
+    Interrupted,
+    NoSpace,
+    TimedOut,
+    /// The node runs no containers.
+    Unsupported,
+    /// The daemon is stopping.
+    Unavailable,
+    /// A registry or a plugin has failed.
+    External,
+    Internal,
+}
+
+impl ErrorKind {
+    pub(crate) fn error(self, message: impl Into<String>) -> Error {
+        Error {
+            kind: self,
+            message: message.into(),
+        }
+    }
+}
+
+impl From<selection::Error> for Error {
+    fn from(error: selection::Error) -> Self {
+        use selection::Error as Cause;
+        let kind = match error {
+            Cause::NoImage(_) => ErrorKind::NotFound,
+            Cause::Unknown(_) | Cause::Value { .. } | Cause::NoContainer(_) => ErrorKind::Invalid,
+        };
+        kind.error(error.to_string())
+    }
+}
+
+impl From<&runtime::Error> for Error {
+    fn from(error: &runtime::Error) -> Self {
+        let kind = match error {
+            runtime::Error::Ended(_) | runtime::Error::EarlierVersion(_) => ErrorKind::Conflict,
+            _ => ErrorKind::Internal,
+        };
+        kind.error(chain(error))
+    }
+}
+
+impl From<runtime::Error> for Error {
+    fn from(error: runtime::Error) -> Self {
+        Self::from(&error)
+    }
+}
+
+impl From<local::Error> for Error {
+    fn from(error: local::Error) -> Self {
+        use local::Error as Cause;
+        let text = chain(&error);
+        let kind = match error {
+            Cause::Network(error) => return error.into(),
+            Cause::Unknown(_) | Cause::NoImage(_) => ErrorKind::NotFound,
+            Cause::Ambiguous { .. }
+            | Cause::InvalidName(_)
+            | Cause::Invalid(_)
+            | Cause::InvalidNetworks(_) => ErrorKind::Invalid,
+            Cause::NameInUse { .. } => ErrorKind::Exists,
+            Cause::Conflict { .. } => ErrorKind::Conflict,
+            Cause::Start { exit_code, .. } => ErrorKind::NotStarted { exit_code },
+            Cause::Stopping => ErrorKind::Unavailable,
+            Cause::Runtime(_)
+            | Cause::Executor(_)
+            | Cause::Volume(_)
+            | Cause::File(_)
+            | Cause::Unrecorded { .. } => ErrorKind::Internal,
+        };
+        kind.error(text)
+    }
+}
+
+impl From<image::Error> for Error {
+    fn from(error: image::Error) -> Self {
+        use image::Error as Cause;
+        let kind = match error {
+            Cause::UnknownImage { .. } => ErrorKind::NotFound,
+            Cause::InUse { .. } | Cause::SeveralNames { .. } => ErrorKind::Conflict,
+            Cause::NoSpace { .. } => ErrorKind::NoSpace,
+            Cause::Store { .. } | Cause::Database { .. } | Cause::LayerMissing { .. } => {
+                ErrorKind::Internal
+            }
+            // All other errors concern the given archive or name.
+            _ => ErrorKind::Invalid,
+        };
+        kind.error(chain(&error))
+    }
+}
+
+impl From<volume::Error> for Error {
+    fn from(error: volume::Error) -> Self {
+        use volume::Error as Cause;
+        let text = chain(&error);
+        let kind = match error {
+            Cause::InvalidName(_) | Cause::InvalidDriver { .. } => ErrorKind::Invalid,
+            Cause::Unknown(_) => ErrorKind::NotFound,
+            Cause::Exists { .. } => ErrorKind::Exists,
+            Cause::InUse { user, .. } => ErrorKind::VolumeInUse { user },
+            Cause::Busy { .. } => ErrorKind::Conflict,
+            Cause::Plugin { .. } => ErrorKind::External,
+            Cause::File(_) | Cause::Newer(_) => ErrorKind::Internal,
+        };
+        kind.error(text)
+    }
+}
+
+impl From<LocalNetworkError> for Error {
+    fn from(error: LocalNetworkError) -> Self {
+        use LocalNetworkError as Cause;
+        let kind = match error {
+            Cause::NotFound(_) => ErrorKind::NotFound,
+            Cause::Ambiguous(_) | Cause::Invalid(_) => ErrorKind::Invalid,
+            Cause::Node(network_services::Error::NameTaken(_)) => ErrorKind::Exists,
+            Cause::Predefined(_) | Cause::Node(_) => ErrorKind::NetworkRefused,
+        };
+        kind.error(chain(&error))
+    }
+}

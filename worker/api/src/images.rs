@@ -1,0 +1,206 @@
+//! The images of this machine.
+
+mod archives;
+mod disk;
+mod registries;
+mod signatures;
+mod users;
+
+use background::blocking;
+pub use image::{
+    Digest, HistoryEntry, ImageDetails, ImageId, ImageSummary, ImportChanges, Loaded, Progress,
+    Removed, decompress,
+};
+use image::{ImageStore, Reference};
+use image_transfer::ImagePuller;
+pub use image_transfer::{ChunkReader, chunk_channel};
+use registry::Client;
+use selection::image::{Candidate, Patterns};
+use types::filter::Filters;
+use types::{Labels, Timestamp};
+
+pub use disk::LayerSizes;
+pub use registries::{PulledImage, PushedImage, PushedLayer};
+pub use signatures::NewSignature;
+use users::{InUse, images_in_use};
+
+use crate::{Error, ErrorKind, Parts};
+
+/// The images of this machine, with their transfers from and to registries. Clones share all state.
+#[derive(Clone)]
+pub struct Images {
+    store: ImageStore,
+    /// These images cannot be removed.
+    in_use: InUse,
+    puller: ImagePuller,
+    registry: Client,
+}
+
+/// An image in a list.
+#[derive(Clone, Debug)]
+pub struct ListedImage {
+    pub image: ImageSummary,
+    pub labels: Labels,
+    /// Number of containers that use it.
+    pub containers: usize,
+}
+
+/// All images, with the disk space in bytes that they need, and that of the unused ones.
+#[derive(Clone, Debug, Default)]
+pub struct ImageList {
+    pub images: Vec<ListedImage>,
+    pub disk_bytes: u64,
+    pub reclaimable_bytes: u64,
+}
+
+impl Images {
+    pub(crate) fn new(parts: &Parts) -> Self {
+        Self {
+            store: parts.images.clone(),
+            in_use: images_in_use(parts),
+            puller: parts.puller.clone(),
+            registry: parts.registry.clone(),
+        }
+    }
+
+    /// Uses the store on a thread that may block.
+    async fn with_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&ImageStore) -> Result<T, image::Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let store = self.store.clone();
+        Ok(blocking(move || work(&store)).await?)
+    }
+
+    pub async fn list(&self) -> Result<ImageList, Error> {
+        let in_use = self.in_use.clone();
+        self.with_store(move |store| {
+            let used = in_use();
+            let (disk_bytes, reclaimable_bytes) = store.disk_usage(&|id| used.contains_key(id));
+            let images = store.list().into_iter().map(|image| ListedImage {
+                // The image may have been removed in the meantime.
+                labels: store.config(&image.id).unwrap_or_default().labels,
+                containers: used.get(&image.id).map_or(0, Vec::len),
+                image,
+            });
+            Ok(ImageList {
+                images: images.collect(),
+                disk_bytes,
+                reclaimable_bytes,
+            })
+        })
+        .await
+    }
+
+    /// The images that match filters with the keys [`selection::image::KEYS`], with the names that match.
+    pub async fn select(&self, filters: Filters<'_>) -> Result<Vec<ListedImage>, Error> {
+        let patterns = Patterns::new(filters.values("reference"))?;
+        let selection = selection::prune::Selection::new(filters, Timestamp::now())?;
+        let mut images = self.list().await?.images;
+        selection::image::retain(&mut images, &selection, candidate)?;
+        if !patterns.is_empty() {
+            images.retain_mut(|listed| retain_names(&mut listed.image, &patterns));
+        }
+        Ok(images)
+    }
+
+    /// The IDs of all images.
+    pub fn ids(&self) -> Vec<ImageId> {
+        self.store
+            .list()
+            .into_iter()
+            .map(|image| image.id)
+            .collect()
+    }
+
+    /// Finds an image by a name, its ID or the start of its ID.
+    pub fn resolve(&self, key: &str) -> Result<ImageId, Error> {
+        Ok(self.store.resolve(key)?)
+    }
+
+    pub fn find(&self, name: &Reference) -> Option<ImageId> {
+        self.store.find(name)
+    }
+
+    /// All names of a repository on this machine, sorted.
+    pub fn names_in(&self, repository: &Reference) -> Vec<Reference> {
+        let names = self.store.list().into_iter().flat_map(|image| image.names);
+        let mut names: Vec<_> = names
+            .filter(|name| name.is_same_repository(repository))
+            .collect();
+        names.sort();
+        names
+    }
+
+    pub async fn inspect(&self, key: String) -> Result<ImageDetails, Error> {
+        self.with_store(move |store| store.inspect(&key)).await
+    }
+
+    pub async fn history(&self, key: String) -> Result<Vec<HistoryEntry>, Error> {
+        self.with_store(move |store| store.history(&key)).await
+    }
+
+    /// Gives an image another name.
+    pub async fn tag(&self, key: String, name: Reference) -> Result<(), Error> {
+        self.with_store(move |store| store.tag(&key, name)).await
+    }
+
+    /// Removes a name of an image, and the image with its last name.
+    pub async fn remove(&self, key: String, force: bool) -> Result<Removed, Error> {
+        let (store, in_use) = (self.store.clone(), self.in_use.clone());
+        let removing = blocking(move || {
+            let used = in_use();
+            let removed = store.remove(&key, force, &|id| used.contains_key(id));
+            removed.map_err(|error| {
+                let id = store.resolve(&key).ok();
+                match (&error, id.and_then(|id| used.get(&id)?.first())) {
+                    (image::Error::InUse { .. }, Some(task)) => ErrorKind::Conflict
+                        .error(format!("{error}: {task} uses it; remove it or its service")),
+                    _ => error.into(),
+                }
+            })
+        });
+        removing.await
+    }
+
+    /// Removes the selected unused images: those without a name, or `all`. Returns them and the number of
+    /// bytes that became free.
+    pub async fn prune(
+        &self,
+        all: bool,
+        is_selected: impl Fn(&ImageId) -> bool + Send + 'static,
+    ) -> Result<(Removed, u64), Error> {
+        let in_use = self.in_use.clone();
+        let pruned = self.with_store(move |store| {
+            let used = in_use();
+            store.prune(all, &|id| used.contains_key(id) || !is_selected(id))
+        });
+        pruned.await
+    }
+}
+
+fn candidate(listed: &ListedImage) -> Candidate {
+    let image = &listed.image;
+    Candidate {
+        id: image.id.to_string(),
+        names: image.names.clone(),
+        digests: image.digests.iter().map(Digest::to_string).collect(),
+        created: image.created,
+        labels: listed.labels.clone(),
+    }
+}
+
+/// Keeps the names that match. Returns whether any is left.
+fn retain_names(image: &mut ImageSummary, patterns: &Patterns) -> bool {
+    let digests: Vec<String> = image.digests.iter().map(Digest::to_string).collect();
+    image.names.retain(|name| patterns.matches(name, &digests));
+    // Docker's clients show a row for each repository with a digest.
+    image.repo_digests.retain(|known| {
+        image
+            .names
+            .iter()
+            .any(|name| name.is_same_repository(known))
+            || patterns.matches(known, &[])
+    });
+    !(image.names.is_empty() && image.repo_digests.is_empty())
+}

@@ -1,0 +1,54 @@
+//! Images in archives. Each transfer has a thread of its own, because it waits for a client.
+
+use std::io::{Read, Write};
+
+use background::on_thread;
+use image::{ImageId, ImportChanges, Loaded, Progress, Reference};
+
+use super::Images;
+use crate::Error;
+
+impl Images {
+    /// Writes an archive of images. Blocks.
+    pub fn write_archive(&self, keys: &[String], archive: impl Write) -> Result<(), Error> {
+        Ok(self.store.save(keys, archive)?)
+    }
+
+    /// Starts to write an archive of images.
+    pub fn save<W: Write + Send + 'static>(
+        &self,
+        keys: Vec<String>,
+        archive: W,
+    ) -> impl Future<Output = Result<(), Error>> + use<W> {
+        let images = self.clone();
+        on_thread(move || images.write_archive(&keys, archive))
+    }
+
+    /// Starts to load the images of an archive. Also returns `IMAGE: REASON` for each one that it skips.
+    pub fn load<R: Read + Send + 'static>(
+        &self,
+        archive: R,
+    ) -> impl Future<Output = Result<(Vec<Loaded>, Vec<String>), Error>> + use<R> {
+        let store = self.store.clone();
+        on_thread(move || {
+            let mut skipped = Vec::new();
+            let loaded = store.load(archive, &mut |step| {
+                if let Progress::Skipped { image, reason } = step {
+                    skipped.push(format!("{image}: {reason}"));
+                }
+            })?;
+            Ok((loaded, skipped))
+        })
+    }
+
+    /// Starts to create an image from an archive of its files.
+    pub fn import<R: Read + Send + 'static>(
+        &self,
+        archive: R,
+        name: Option<Reference>,
+        changes: ImportChanges,
+    ) -> impl Future<Output = Result<ImageId, Error>> + use<R> {
+        let store = self.store.clone();
+        on_thread(move || Ok(store.import(archive, name, changes, &mut |_| {})?))
+    }
+}

@@ -1,0 +1,38 @@
+//! The disk space of the layers that images share.
+
+use std::collections::BTreeMap;
+
+use image::{Digest, ImageId};
+
+use super::Images;
+
+impl Images {
+    pub fn layer_sizes(&self) -> LayerSizes {
+        let (images, mut layers) = (self.store.layer_sizes(), BTreeMap::new());
+        for (layer, bytes) in images.values().flatten() {
+            layers.entry(*layer).or_insert((*bytes, 0)).1 += 1;
+        }
+        LayerSizes { images, layers }
+    }
+}
+
+/// The sizes of the files of layers.
+pub struct LayerSizes {
+    images: BTreeMap<ImageId, BTreeMap<Digest, u64>>,
+    /// Bytes and number of images.
+    layers: BTreeMap<Digest, (u64, usize)>,
+}
+
+impl LayerSizes {
+    /// Bytes of all layers.
+    pub fn total(&self) -> u64 {
+        self.layers.values().map(|(bytes, _)| bytes).sum()
+    }
+
+    /// Bytes of an image that others have too.
+    pub fn shared(&self, image: ImageId) -> u64 {
+        let layers = self.images.get(&image).into_iter().flatten();
+        let shared = layers.filter(|(layer, _)| self.layers[layer].1 > 1);
+        shared.map(|(_, bytes)| bytes).sum()
+    }
+}

@@ -1,0 +1,177 @@
+//! Transfers of images from and to registries.
+
+use std::sync::Arc;
+
+use failure::chain;
+use image::{Digest, ImageId, Progress, Reference, Upload};
+use image_transfer::PullError;
+use registry::{Client, Credentials, Uploaded};
+use serde_json::json;
+use tokio::sync::mpsc;
+
+use super::Images;
+use crate::{Error, ErrorKind};
+
+const INDEX: &str = "application/vnd.oci.image.index.v1+json";
+
+/// An image after a download.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PulledImage {
+    pub id: ImageId,
+    /// The digest under which registries know it; can be empty.
+    pub digest: String,
+}
+
+/// The manifest of an image after its upload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PushedImage {
+    pub digest: Digest,
+    pub size_bytes: usize,
+}
+
+/// A layer after its upload.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PushedLayer {
+    pub digest: Digest,
+    /// In Docker's words.
+    pub status: &'static str,
+}
+
+impl Images {
+    /// The client for requests that do not concern this machine's images, such as a login.
+    pub fn registry(&self) -> &Client {
+        &self.registry
+    }
+
+    /// Downloads an image.
+    pub async fn pull(
+        &self,
+        name: &Reference,
+        credentials: Option<&Credentials>,
+        on_progress: Arc<dyn Fn(Progress) + Send + Sync>,
+    ) -> Result<PulledImage, Error> {
+        let pulled = self.puller.pull(name, credentials, on_progress).await;
+        let id = pulled.map_err(|error| match &error {
+            // Many registries also deny access to repositories that do not exist.
+            PullError::Registry(cause) if cause.is_not_found() || cause.is_denied() => {
+                ErrorKind::NotFound.error(chain(&error))
+            }
+            _ => ErrorKind::External.error(chain(&error)),
+        })?;
+        let images = self.store.list();
+        let image = images.iter().find(|image| image.id == id);
+        let digest = image.and_then(|image| image.digests.first());
+        Ok(PulledImage {
+            id,
+            digest: digest.map(ToString::to_string).unwrap_or_default(),
+        })
+    }
+
+    /// Uploads an image. `layers` receives each layer.
+    pub async fn push(
+        &self,
+        name: &Reference,
+        credentials: Option<&Credentials>,
+        layers: mpsc::Sender<PushedLayer>,
+    ) -> Result<PushedImage, Error> {
+        let key = name.canonical();
+        let prepared = self.with_store(move |store| {
+            let id = store.resolve(&key)?;
+            Ok((id, store.upload(&id.to_string())?))
+        });
+        let (id, upload) = prepared.await?;
+        let pushed = self.upload(name, &upload, credentials, &layers).await;
+        pushed.map_err(|error| match self.store.find(name) {
+            Some(_) => ErrorKind::External.error(chain(&error)),
+            None => {
+                ErrorKind::Interrupted.error(format!("image {name} was removed during the upload"))
+            }
+        })?;
+        let (pushed_as, digest) = (name.clone(), Digest::of(&upload.manifest));
+        let recorded = self.with_store(move |store| store.record_push(id, &pushed_as, digest));
+        if let Err(error) = recorded.await {
+            // The registry has the image, also if the disk is full.
+            tracing::warn!(image = %name, %error, "failed to record the digest of a pushed image");
+        }
+        self.store.report("push", name, name);
+        Ok(PushedImage {
+            digest,
+            size_bytes: upload.manifest.len(),
+        })
+    }
+
+    async fn upload(
+        &self,
+        name: &Reference,
+        upload: &Upload,
+        credentials: Option<&Credentials>,
+        layers: &mpsc::Sender<PushedLayer>,
+    ) -> Result<(), registry::Error> {
+        for (descriptor, path) in &upload.blobs {
+            // The registry copies the layer from another repository that has it.
+            let mut others = self.store.names_with_layer(descriptor.digest);
+            others
+                .retain(|other| other.domain() == name.domain() && !other.is_same_repository(name));
+            let uploaded = self
+                .registry
+                .upload(name, descriptor, path, others.first(), credentials, &|_| {})
+                .await?;
+            let layer = PushedLayer {
+                digest: descriptor.digest,
+                status: match uploaded {
+                    Uploaded::Present => "Already exists",
+                    Uploaded::Mounted => "Mounted",
+                    Uploaded::Sent => "Pushed",
+                },
+            };
+            // The client may have disconnected.
+            drop(layers.send(layer).await);
+        }
+        self.registry
+            .put_manifest(name, &upload.media_type, &upload.manifest, credentials)
+            .await?;
+        Ok(())
+    }
+
+    /// Uploads images by their digests, and their list under the name. Returns the digest of the list.
+    #[boxed::future]
+    pub async fn push_index(
+        &self,
+        name: &Reference,
+        images: &[ImageId],
+        credentials: Option<&Credentials>,
+    ) -> Result<Digest, Error> {
+        let mut manifests = Vec::new();
+        for &id in images {
+            let (upload, platform) = self
+                .with_store(move |store| {
+                    Ok((store.upload(&id.to_string())?, store.parts(id)?.platform))
+                })
+                .await?;
+            let digest = Digest::of(&upload.manifest).to_string();
+            let pinned = name
+                .clone()
+                .with_digest(&digest)
+                .map_err(|error| ErrorKind::Invalid.error(error.to_string()))?;
+            let (layers, _) = mpsc::channel(1);
+            self.push(&pinned, credentials, layers).await?;
+            let mut fields = json!({"os": platform.os, "architecture": platform.architecture});
+            if !platform.variant.is_empty() {
+                fields["variant"] = platform.variant.into();
+            }
+            manifests.push(json!({
+                "mediaType": upload.media_type,
+                "digest": digest,
+                "size": upload.manifest.len(),
+                "platform": fields,
+            }));
+        }
+        let index =
+            json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": manifests}).to_string();
+        self.registry
+            .put_manifest(name, INDEX, index.as_bytes(), credentials)
+            .await
+            .map_err(|error| ErrorKind::External.error(chain(&error)))?;
+        Ok(Digest::of(index.as_bytes()))
+    }
+}

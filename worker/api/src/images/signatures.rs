@@ -1,0 +1,115 @@
+//! Requests of users that add and verify signatures of images.
+
+use failure::chain;
+use image::{Digest, Reference};
+use image_transfer::RegistrySignatures;
+use registry::Credentials;
+use signature::{PublicKey, Unverified, Verified, verify};
+use types::trust::Signature;
+
+use super::Images;
+use crate::{Error, ErrorKind};
+
+/// A signature that a user has made.
+pub struct NewSignature {
+    /// The image, with its digest.
+    pub name: Reference,
+    /// `None` if it is malformed.
+    pub signature: Option<Signature>,
+    pub key: PublicKey,
+    /// Whether the registry receives it too.
+    pub push: bool,
+}
+
+impl Images {
+    /// Stores a valid signature with its image, and uploads it if the request says so.
+    #[boxed::future]
+    pub async fn add_signature(
+        &self,
+        request: NewSignature,
+        credentials: Option<&Credentials>,
+    ) -> Result<(), Error> {
+        let NewSignature {
+            name,
+            signature,
+            key,
+            push,
+        } = request;
+        let (keys, digest) = ([key], name.digest().and_then(|digest| digest.parse().ok()));
+        let new = verify(digest.as_slice(), signature.as_slice(), &keys).map_err(|_| {
+            ErrorKind::Invalid.error(format!("the signature is not valid for {name}"))
+        })?;
+        if push {
+            let registry = in_registry(self, &name, credentials);
+            let added = registry.add(&new).await;
+            added.map_err(|error| failed("upload the signature", &error))?;
+        }
+        let stored = self.with_store(move |store| {
+            let id = match store.resolve(&name.canonical()) {
+                // The upload has created the manifest, so the signature is only of use in the registry.
+                Err(image::Error::UnknownImage { .. }) if push => return Ok(()),
+                id => id?,
+            };
+            match verify(&[new.digest], &store.signed(&id).signatures, &keys) {
+                Ok(_) => Ok(()),
+                Err(_) => store.add_signature(&id, new.signature),
+            }
+        });
+        stored.await
+    }
+
+    /// Finds a signature by one of the keys. With `is_remote`, it ignores the image on this machine.
+    #[boxed::future]
+    pub async fn verify(
+        &self,
+        name: Reference,
+        keys: &[PublicKey],
+        is_remote: bool,
+        credentials: Option<&Credentials>,
+    ) -> Result<Verified, Error> {
+        let name = name.with_default_tag();
+        let registry = in_registry(self, &name, credentials);
+        let refuse = |reason: Unverified, problem: String| {
+            ErrorKind::Conflict.error(format!("image {name} {reason}{problem}"))
+        };
+        let Some(id) = self.store.find(&name).filter(|_| !is_remote) else {
+            let image = registry.client.resolve(&name, credentials).await;
+            let image = image.map_err(|error| ErrorKind::External.error(chain(&error)))?;
+            let found = find(&registry, &[image.digest], keys).await?;
+            return found.map_err(|reason| refuse(reason, String::new()));
+        };
+        let signed = self.store.signed(&id);
+        match verify(&signed.digests, &signed.signatures, keys) {
+            Ok(verified) => Ok(verified),
+            Err(here) => find(&registry, &signed.digests, keys)
+                .await
+                .map_err(|error| refuse(here, format!(" on this node; {error}")))?
+                .map_err(|there| refuse(here.max(there), String::new())),
+        }
+    }
+}
+
+async fn find(
+    registry: &RegistrySignatures<'_>,
+    digests: &[Digest],
+    keys: &[PublicKey],
+) -> Result<Result<Verified, Unverified>, Error> {
+    let found = Box::pin(registry.find(digests, keys)).await;
+    found.map_err(|error| failed("look for signatures in the registry", &error))
+}
+
+fn in_registry<'a>(
+    images: &'a Images,
+    repository: &'a Reference,
+    credentials: Option<&'a Credentials>,
+) -> RegistrySignatures<'a> {
+    RegistrySignatures {
+        client: images.registry(),
+        repository,
+        credentials,
+    }
+}
+
+fn failed(action: &str, error: &registry::Error) -> Error {
+    ErrorKind::External.error(format!("failed to {action}: {}", chain(error)))
+}

@@ -1,0 +1,113 @@
+//! Images in use by this node's tasks, which must not be removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use agent::recorded_tasks;
+use image::ImageId;
+use types::container_spec::MountKind;
+use types::{Task, TaskId};
+
+use crate::Parts;
+
+/// Images used by containers, with the names of these. Called before the store is locked, because the
+/// implementation may need the store.
+pub(super) type InUse = Arc<dyn Fn() -> BTreeMap<ImageId, Vec<String>> + Send + Sync>;
+
+/// Returns the images of local containers and of all tasks that have not ended, from the agent's records.
+pub(super) fn images_in_use(parts: &Parts) -> InUse {
+    let (records, images) = (parts.records.clone(), parts.images.clone());
+    let containers = parts.containers.clone();
+    Arc::new(move || {
+        let mut tasks = recorded_tasks(&records);
+        tasks.extend(containers.iter().flat_map(|parts| parts.local.tasks()));
+        let claimed = containers
+            .as_ref()
+            .map(|parts| parts.executor.container_images());
+        let resolve = |name: &str| images.resolve(name).ok();
+        users(&tasks, claimed.unwrap_or_default(), resolve)
+    })
+}
+
+/// The names of the users of each image. `claimed` has the images with which containers were created: their
+/// names may have been removed since, or refer to other images.
+fn users(
+    tasks: &[Task],
+    mut claimed: BTreeMap<TaskId, Vec<ImageId>>,
+    resolve: impl Fn(&str) -> Option<ImageId>,
+) -> BTreeMap<ImageId, Vec<String>> {
+    let mut users: BTreeMap<ImageId, Vec<String>> = BTreeMap::new();
+    let mut add = |name: String, images: Vec<ImageId>| {
+        for image in BTreeSet::from_iter(images) {
+            users.entry(image).or_default().push(name.clone());
+        }
+    };
+    for task in tasks {
+        let images = claimed.remove(&task.id);
+        if task.is_local() || !task.status.state.is_terminal() {
+            let needed = || image_names(task).filter_map(&resolve).collect();
+            add(task.name(), images.unwrap_or_else(needed));
+        }
+    }
+    // These containers are being created or removed.
+    for (id, images) in claimed {
+        add(containers::container_id(id), images);
+    }
+    users
+}
+
+/// The image of a task and those that it mounts, as in its spec.
+fn image_names(task: &Task) -> impl Iterator<Item = &str> {
+    let container = &task.spec.container;
+    let mounts = container.mounts.iter();
+    let mounted = mounts.filter(|mount| mount.kind == MountKind::Image);
+    let mounted = mounted.map(|mount| mount.source.as_str());
+    mounted.chain([&*container.image])
+}
+
+#[cfg(test)]
+mod tests {
+    use image::Digest;
+    use types::{ServiceId, TaskSpec, TaskState, TaskStatus};
+
+    use super::*;
+
+    fn id(name: &str) -> ImageId {
+        ImageId(Digest::of(name.as_bytes()))
+    }
+
+    #[test]
+    fn containers_use_the_images_with_which_they_were_created() {
+        use TaskState::{Complete, Failed, Preparing, Running};
+        for (state, is_local, claimed, used) in [
+            (Preparing, false, &[][..], &["web:1"][..]),
+            (Running, false, &["older"], &["older"]),
+            (Failed, false, &["older"], &[]),
+            (Complete, true, &["older", "mounted"], &["older", "mounted"]),
+        ] {
+            let mut spec = TaskSpec::default();
+            spec.container.image = "web:1".into();
+            let task = Task {
+                spec: Arc::new(spec),
+                service_id: if is_local {
+                    ServiceId::MIN
+                } else {
+                    ServiceId::from_number(1)
+                },
+                status: TaskStatus {
+                    state,
+                    ..TaskStatus::default()
+                },
+                ..types::testing::task(1)
+            };
+            let images: Vec<ImageId> = claimed.iter().copied().map(id).collect();
+            let claimed = (!images.is_empty()).then_some((task.id, images));
+            let expected = used.iter().map(|name| (id(name), vec![task.name()]));
+            let expected: BTreeMap<_, _> = expected.collect();
+            let found = users(&[task], claimed.into_iter().collect(), |name| {
+                Some(id(name))
+            });
+            assert_eq!(found, expected, "{state:?}");
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The API of a machine: its containers, images, volumes, networks and builds.
+//!
+//! Every front end calls [`MachineApi`], so each rule exists once. It takes and returns domain types, fails
+//! with one [`Error`], and knows no protocol. Each module also exports the types of its arguments and results,
+//! so that front ends need no other crate of `worker`.
+//!
+//! | spawned task | ends |
+//! |---|---|
+//! | commit of a container | when the image exists, also without its client |
+
+pub mod builds;
+pub mod containers;
+mod error;
+pub mod images;
+pub mod networks;
+pub mod volumes;
+
+use std::sync::Arc;
+
+use ::containers::ContainerExecutor;
+use agent::Files;
+use builder::Builder;
+use events::Journal;
+use image::ImageStore;
+use image_transfer::ImagePuller;
+use local::LocalContainers;
+use volume::VolumeStore;
+
+pub use error::{Error, ErrorKind};
+
+/// The operations of users on this machine. Clones share all state.
+#[derive(Clone)]
+pub struct MachineApi {
+    pub containers: containers::Containers,
+    pub images: images::Images,
+    pub volumes: volumes::Volumes,
+    pub networks: networks::Networks,
+    pub builds: builds::Builds,
+}
+
+/// The components on which a [`MachineApi`] works.
+pub struct Parts {
+    /// `None` if the tasks are no containers, as in simulations. Images and volumes also work then.
+    pub containers: Option<ContainerParts>,
+    /// Records of the agent's tasks.
+    pub records: Files,
+    pub images: ImageStore,
+    pub puller: ImagePuller,
+    pub registry: registry::Client,
+    pub volumes: VolumeStore,
+    /// Receives the events of this machine.
+    pub events: Journal,
+}
+
+/// The components of a machine that runs containers.
+#[derive(Clone)]
+pub struct ContainerParts {
+    pub executor: ContainerExecutor,
+    /// Containers without a service.
+    pub local: LocalContainers,
+    pub builder: Builder,
+    pub networks: Arc<network_services::Networks>,
+}
+
+impl MachineApi {
+    #[must_use]
+    pub fn new(parts: Parts) -> Self {
+        Self {
+            containers: containers::Containers::new(&parts),
+            images: images::Images::new(&parts),
+            networks: networks::Networks(parts.containers.clone()),
+            builds: builds::Builds(parts.containers),
+            volumes: volumes::Volumes(parts.volumes),
+        }
+    }
+}
+
+fn required(parts: Option<&ContainerParts>) -> Result<&ContainerParts, Error> {
+    parts.ok_or_else(|| ErrorKind::Unsupported.error("this node runs no containers"))
+}

@@ -1,0 +1,74 @@
+//! The networks that belong to this machine only, and the networks of its containers.
+
+use std::sync::Arc;
+
+pub use network_services::{LocalEndpoint, LocalNetwork};
+use selection::network::canonical_key;
+use types::filter::Filter;
+use types::local::NetworkEndpoint;
+use types::{NetworkId, NetworkSpec};
+
+use crate::{ContainerParts, Error, required};
+
+/// The networks of this machine.
+#[derive(Clone)]
+pub struct Networks(pub(crate) Option<ContainerParts>);
+
+impl Networks {
+    fn parts(&self) -> Result<&ContainerParts, Error> {
+        required(self.0.as_ref())
+    }
+
+    pub async fn create(&self, spec: NetworkSpec) -> Result<NetworkId, Error> {
+        Ok(self.parts()?.networks.create_network(spec).await?)
+    }
+
+    /// The predefined networks, then the others by name.
+    pub fn list(&self) -> Result<Vec<LocalNetwork>, Error> {
+        let mut networks = self.parts()?.networks.list_networks();
+        for local in networks.iter_mut().filter(|local| local.is_predefined) {
+            let id = selection::network::id(&local.network, true);
+            Arc::make_mut(&mut local.network).id = id;
+        }
+        Ok(networks)
+    }
+
+    pub async fn remove(&self, key: &str) -> Result<(), Error> {
+        self.parts()?
+            .networks
+            .remove_network(canonical_key(key))
+            .await?;
+        Ok(())
+    }
+
+    /// Removes the unused networks that match the filters, and returns their names.
+    pub async fn prune(&self, filters: &[Filter]) -> Result<Vec<String>, Error> {
+        Ok(self.parts()?.networks.prune_networks(filters).await?)
+    }
+
+    /// Connects a container without a service to a network of this machine or of the cluster.
+    pub async fn connect(&self, container: &str, endpoint: NetworkEndpoint) -> Result<(), Error> {
+        Ok(self.parts()?.local.connect(container, endpoint).await?)
+    }
+
+    /// With `force`, the container need not exist.
+    pub async fn disconnect(
+        &self,
+        container: &str,
+        network: &str,
+        force: bool,
+    ) -> Result<(), Error> {
+        match self.parts()?.local.disconnect(container, network).await {
+            // Its removal has already disconnected it.
+            Err(local::Error::Unknown(_)) if force => Ok(()),
+            disconnected => Ok(disconnected?),
+        }
+    }
+
+    /// The names of the containers without a service that use networks of the cluster.
+    pub fn containers_on_swarm(&self) -> Vec<String> {
+        self.parts()
+            .map(|parts| parts.local.on_swarm())
+            .unwrap_or_default()
+    }
+}

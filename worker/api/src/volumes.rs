@@ -1,0 +1,94 @@
+//! The volumes of this machine.
+
+use background::blocking;
+use selection::volume::Candidate;
+use types::Labels;
+use types::filter::Filters;
+use types::node::NodeVolume;
+use volume::VolumeStore;
+pub use volume::{NewVolume, VolumeSummary};
+
+use crate::Error;
+
+/// The volumes of this machine.
+#[derive(Clone)]
+pub struct Volumes(pub(crate) VolumeStore);
+
+impl Volumes {
+    pub async fn create(&self, new: NewVolume) -> Result<VolumeSummary, Error> {
+        let created = self.0.create(new).await?;
+        self.get(created.name).await
+    }
+
+    pub async fn get(&self, name: String) -> Result<VolumeSummary, Error> {
+        let store = self.0.clone();
+        Ok(blocking(move || store.get(&name)).await?)
+    }
+
+    /// All volumes. `with_sizes` adds the size in bytes of those whose files are on this machine.
+    pub async fn list(&self, with_sizes: bool) -> Vec<(VolumeSummary, Option<u64>)> {
+        let store = self.0.clone();
+        blocking(move || {
+            let with_size = |summary: VolumeSummary| {
+                let size = with_sizes.then(|| store.size(&summary.volume)).flatten();
+                (summary, size)
+            };
+            store.list().into_iter().map(with_size).collect()
+        })
+        .await
+    }
+
+    /// The volumes that match the filters.
+    pub async fn select(&self, filters: &Filters<'_>) -> Vec<VolumeSummary> {
+        let store = self.0.clone();
+        let mut volumes = blocking(move || store.list()).await;
+        volumes.retain(|summary| candidate(summary).matches(filters));
+        volumes
+    }
+
+    /// The volumes that determine where tasks can run.
+    pub async fn describe(&self) -> Vec<NodeVolume> {
+        let store = self.0.clone();
+        blocking(move || store.describe()).await
+    }
+
+    pub async fn update_labels(
+        &self,
+        name: String,
+        removed: Vec<String>,
+        added: Labels,
+    ) -> Result<VolumeSummary, Error> {
+        let store = self.0.clone();
+        Ok(blocking(move || store.update_labels(&name, &removed, added)).await?)
+    }
+
+    pub async fn remove(&self, name: &str) -> Result<(), Error> {
+        Ok(self.0.remove(name).await?)
+    }
+
+    /// The names of the unused volumes that pruning selects: those without a name of the user, or `all`.
+    pub async fn unused(&self, all: bool, filters: &Filters<'_>) -> Vec<String> {
+        let volumes = self.select(filters).await.into_iter();
+        volumes
+            .filter(|summary| candidate(summary).is_pruned(all, filters))
+            .map(|summary| summary.volume.name)
+            .collect()
+    }
+
+    /// Removes those of the volumes that are still unused. Returns them and the number of bytes that became
+    /// free.
+    pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<String>, u64), Error> {
+        Ok(self.0.prune(names).await?)
+    }
+}
+
+fn candidate(summary: &VolumeSummary) -> Candidate<'_> {
+    let volume = &summary.volume;
+    Candidate {
+        name: &volume.name,
+        driver: &volume.driver,
+        options: &volume.options,
+        labels: &volume.labels,
+        is_used: !summary.tasks.is_empty(),
+    }
+}

@@ -70,7 +70,10 @@ fn of_compose(keys: &str) -> LocalSpec {
     let project =
         project(keys, Dialect::Compose).unwrap_or_else(|errors| panic!("{keys}: {errors}"));
     let mut spec = project.container(&project.services[0], 1).spec;
-    let labels = &mut Arc::make_mut(&mut spec.task).container.labels;
+    let task = Arc::make_mut(&mut spec.task);
+    // Only services use it. It must stay in the spec, because the hash of a container includes it.
+    task.restart_policy = types::task::RestartPolicy::default();
+    let labels = &mut task.container.labels;
     labels.retain(|name, _| !name.starts_with("com.docker.compose."));
     for endpoint in &mut spec.networks {
         endpoint.aliases.retain(|alias| alias != "app");

@@ -84,7 +84,8 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
     ("-v /data --volume-driver nfs", "volumes: [/data], volume_driver: nfs",
         r#"{"Volumes": {"/data": {}}, "HostConfig": {"VolumeDriver": "nfs"}}"#),
     ("--mount type=bind,src=/a,dst=/b,bind-recursive=disabled",
-        "volumes: [{type: bind, source: /a, target: /b, bind: {recursive: disabled}}]",
+        "volumes: [{type: bind, source: /a, target: /b, \
+            bind: {recursive: disabled, create_host_path: false}}]",
         r#"{"HostConfig": {"Mounts": [
             {"Type": "bind", "Source": "/a", "Target": "/b", "BindOptions": {"NonRecursive": true}}
         ]}}"#),

@@ -85,7 +85,7 @@ impl NodeActor {
                 stop: stop.clone(),
             },
         };
-        let serving = transfer.run(self.tls.clone(), services, stop);
+        let serving = Box::pin(transfer.run(self.tls.clone(), services, stop));
         worker.tasks().spawn("image transfers", async move {
             serving.await;
             Ok(())

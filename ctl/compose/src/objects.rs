@@ -190,6 +190,12 @@ pub(crate) fn secret(fields: &mut Fields) -> Content {
         name: fields.text("driver"),
         options: fields.labels("driver_opts"),
     };
+    if fields.item.context.input.dialect == Dialect::Compose
+        && !driver.name.is_empty()
+        && let Some(item) = fields.get("driver")
+    {
+        item.unsupported("only services of a swarm get secrets from drivers: use \"file\"");
+    }
     let mut content = content(fields, SECRET_BYTES_MAX, !driver.name.is_empty());
     content.spec.driver = Some(driver).filter(|driver| !driver.name.is_empty());
     content

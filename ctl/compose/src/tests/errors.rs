@@ -145,6 +145,11 @@ fn no_value_is_dropped_silently() {
             "secrets: [s]\nsecrets: {s: {external: true}}",
             "secrets.s: only services of a swarm",
         ),
+        (
+            Compose,
+            "secrets: [s]\nsecrets: {s: {driver: vault}}",
+            "secrets.s.driver: only services of a swarm",
+        ),
     ] {
         let errors = Machine::new(&with(keys)).errors(dialect);
         assert!(errors.contains(expected), "{keys}: {errors}");

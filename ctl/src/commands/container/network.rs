@@ -4,6 +4,7 @@ use std::mem::take;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use clap::Args;
+use selection::network::canonical_key;
 use types::local::{NetworkEndpoint, NetworkMode};
 use types::network::PublishedPort;
 
@@ -63,6 +64,10 @@ impl NetworkFlags {
         let mut networks = take(&mut self.network);
         if networks.is_empty() {
             networks.push(named(DEFAULT[0]));
+        }
+        for endpoint in &mut networks {
+            // The ID of a predefined network selects a mode, like its name.
+            endpoint.network = canonical_key(&endpoint.network).to_owned();
         }
         // As in Docker, these flags are for the first network.
         merge(&mut networks[0], settings)?;

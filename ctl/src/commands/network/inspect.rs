@@ -55,7 +55,9 @@ pub(crate) async fn find(
 
 /// A network of the local node.
 fn local_object(local: LocalNetwork) -> Result<Value, Error> {
-    let mut network = described(&local.network.unwrap_or_default().try_into()?, true);
+    let mut stored = types::Network::try_from(local.network.unwrap_or_default())?;
+    stored.id = selection::network::id(&stored, local.predefined);
+    let mut network = described(&stored, true);
     for endpoint in local.endpoints {
         let address = |is_ipv6| {
             let mut addresses = endpoint.addresses.iter();
@@ -77,7 +79,8 @@ fn local_object(local: LocalNetwork) -> Result<Value, Error> {
 /// A network of the cluster.
 fn object(response: GetNetworkResponse, verbose: bool) -> Result<Value, Error> {
     let view = response.network.unwrap_or_default();
-    let stored = types::Network::try_from(view.network.unwrap_or_default())?;
+    let mut stored = types::Network::try_from(view.network.unwrap_or_default())?;
+    stored.id = selection::network::id(&stored, view.predefined);
     let mut network = described(&stored, view.predefined);
     let pools = network.ipam.config.iter_mut().flatten();
     for ((pool, subnet), usage) in pools.zip(&stored.subnets).zip(view.subnets) {

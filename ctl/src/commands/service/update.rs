@@ -6,6 +6,7 @@ use std::sync::Arc;
 use clap::Args;
 use proto::control::plan_service_request::Change;
 use proto::control::{GetNetworkRequest, PlanServiceRequest};
+use selection::network::canonical_key;
 use types::constraint::Constraint;
 use types::container_spec::{Capability, Mount, MountTarget, Ulimit, UlimitName};
 use types::image::ImageName;
@@ -200,12 +201,13 @@ impl Update {
             .iter_mut()
             .map(|network| &mut network.target);
         for key in self.network_rm.iter_mut().chain(added) {
-            let request = GetNetworkRequest {
-                key: key.to_string(),
-            };
+            let given = canonical_key(&key.to_string()).to_owned();
+            let request = GetNetworkRequest { key: given.clone() };
             let response = connection.control().get_network(request).await?;
             let view = response.into_inner().network.unwrap_or_default();
-            if !view.predefined {
+            if view.predefined {
+                *key = given.into();
+            } else {
                 *key = view.network.unwrap_or_default().id.into();
             }
         }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use clap::Args;
 use proto::control::{ConnectNetworkRequest, DisconnectNetworkRequest};
 use proto::local;
+use selection::network::canonical_key;
 use tonic::{Code, Status};
 
 use super::scopes::{Found, Scopes};
@@ -67,7 +68,7 @@ impl Connect {
         let addresses = ipv4.into_iter().chain(self.ip6.map(IpAddr::from));
         let addresses = addresses.map(|address| address.to_string()).collect();
         let request = ConnectNetworkRequest {
-            network: self.network,
+            network: canonical_key(&self.network).to_owned(),
             task: self.container,
             aliases: self.alias,
             addresses,
@@ -134,7 +135,7 @@ impl Disconnect {
             }
         }
         let request = DisconnectNetworkRequest {
-            network: self.network,
+            network: canonical_key(&self.network).to_owned(),
             task: self.container,
         };
         scopes.swarm.disconnect_network(request).await?;

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use selection::network::canonical_key;
 use types::network::{AddressPool, NetworkAttachmentSpec, NetworkTarget};
 
 use super::csv;
@@ -12,11 +13,11 @@ use super::csv;
 pub(crate) fn attachment(text: &str) -> Result<NetworkAttachmentSpec, String> {
     let mut attachment = NetworkAttachmentSpec::default();
     if !text.contains('=') {
-        attachment.target = text.into();
+        attachment.target = canonical_key(text).into();
     } else {
         for field in csv::fields(text)? {
             match field.split_once('=').unwrap_or((&field, "")) {
-                ("name", name) => attachment.target = name.into(),
+                ("name", name) => attachment.target = canonical_key(name).into(),
                 ("alias", alias) => attachment.aliases.push(alias.to_owned()),
                 ("driver-opt", option) => {
                     let (key, value) = option.split_once('=').ok_or_else(|| {
@@ -112,6 +113,8 @@ mod tests {
     #[test]
     fn attachments_have_short_and_long_syntax() {
         assert_eq!(attachment("web").unwrap().target, "web".into());
+        let listed = attachment("111111111111").unwrap();
+        assert_eq!(listed.target, NetworkTarget::Host);
         let long = attachment("name=web,alias=a,alias=b,\"driver-opt=x=y,z\"").unwrap();
         assert_eq!((long.target, long.aliases.len()), ("web".into(), 2));
         assert_eq!(long.driver_options["x"], "y,z");

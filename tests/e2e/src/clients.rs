@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use harness::{missing, run};
+use harness::{has_program, missing, run, skip};
 
 const DEBIAN_UNSTABLE: &str = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] \
                                http://deb.debian.org/debian sid main\n";
@@ -58,7 +58,13 @@ impl Client {
     pub fn install(self) -> Option<PathBuf> {
         let (source, path) = self.source();
         let installed = source.install().inspect_err(|error| {
-            missing(&format!("cannot install {}: {error:#}", source.package()));
+            let reason = format!("cannot install {}: {error:#}", source.package());
+            // Debian has no package of micromamba that the tests could have installed.
+            if matches!(source, Source::CondaForge(_)) && !has_program("micromamba") {
+                skip(&reason);
+            } else {
+                missing(&reason);
+            }
         });
         Some(installed.ok()?.join(path))
     }

@@ -154,7 +154,6 @@ fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
     if endpoint.network.is_empty() {
         return Err("a network is required: use its name, or name=NAME".to_owned());
     }
-    endpoint.network = canonical_key(&endpoint.network).to_owned();
     if DEFAULT.contains(&endpoint.network.as_str()) {
         DEFAULT[0].clone_into(&mut endpoint.network);
     }

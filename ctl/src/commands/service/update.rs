@@ -1,7 +1,6 @@
 //! `swarmctl service update`
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use clap::Args;
@@ -108,9 +107,7 @@ pub(crate) struct Update {
     #[arg(long, value_name = "NETWORK", value_parser = attachment)]
     network_add: Vec<NetworkAttachmentSpec>,
     /// Remove a network
-    #[arg(long, value_name = "NETWORK", value_parser = |key: &str| {
-        Ok::<_, Infallible>(NetworkTarget::from(canonical_key(key)))
-    })]
+    #[arg(long, value_name = "NETWORK")]
     network_rm: Vec<NetworkTarget>,
     /// Add a secret, or its newest version after --secret-rm
     #[arg(long, value_name = "SECRET", value_parser = reference)]

@@ -262,12 +262,13 @@ impl Session {
         self.send(manager_message::Message::Assignments(set)).await;
     }
 
-    /// Returns the next message other than a heartbeat; `None` after the agent has ended.
+    /// Returns the next message other than a heartbeat or a confirmation; `None` after the end.
     pub(super) async fn receive(&mut self) -> Option<agent_message::Message> {
         loop {
             let message = tokio::time::timeout(LONG, self.incoming.message()).await;
             let message = message.expect("the agent sends a message").ok()??;
             match message.message.unwrap() {
+                agent_message::Message::EndpointsApplied(wire::EndpointsApplied {}) => {}
                 agent_message::Message::Heartbeat(wire::Heartbeat {}) => {
                     if self.answers_heartbeats {
                         let ack = wire::HeartbeatAck {

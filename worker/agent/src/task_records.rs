@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn valid_records_are_restored_and_others_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let dir = dir.path().join("worker/containers");
+        let dir = dir.path().join("worker/tasks");
         let (files, found) = TaskRecords::open(Files::in_dir(&dir)).unwrap();
         assert!(found.is_empty());
         let kept = Record {

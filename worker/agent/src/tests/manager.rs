@@ -346,7 +346,7 @@ impl Node {
         let options = Options {
             node_id: NodeId::from_number(7),
             state: Files::in_dir(self.dir.path().join("worker")),
-            records: Files::in_dir(self.dir.path().join("worker/containers")),
+            records: Files::in_dir(self.dir.path().join("worker/tasks")),
             dialer: Arc::new(self.network.clone()),
             managers: managers.iter().map(|m| (*m).to_owned()).collect(),
             announcements: self.announcements.clone(),

@@ -274,7 +274,8 @@ async fn host_port_is_used_once() {
     let program = format!("(pid {}): publish another port", std::process::id());
     assert!(error.to_string().contains(&program), "{error}");
     drop(listener);
-    with_timeout(other.prepare()).await.unwrap();
+    // A child of another test has a copy of the socket until it calls `exec`.
+    until("port 8080", async || other.prepare().await.is_ok()).await;
     with_timeout(other.remove()).await.unwrap();
 }
 

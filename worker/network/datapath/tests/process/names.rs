@@ -11,7 +11,7 @@ use hickory_proto::rr::{RData, Record, RecordType, rdata::A};
 use std::net::UdpSocket;
 use std::process::Command;
 use std::sync::Arc;
-use test_machine::{TIMEOUT, has_namespaces, has_program, missing, uninterrupted};
+use test_machine::{TIMEOUT, has_namespaces, has_program, missing, uninterrupted, until};
 
 #[tokio::test]
 async fn names_are_resolved_in_the_sandbox() {
@@ -228,7 +228,9 @@ async fn port_conflict_is_reported() {
     let ports = set(0).await.unwrap();
     assert!(ports.udp != 53 && ports.udp != 0);
     drop(taken);
-    assert_eq!(set(53).await.unwrap().udp, 53);
+    // A child of another test has a copy of the socket until it calls `exec`.
+    let has_port = async || set(53).await.is_ok_and(|ports| ports.udp == 53);
+    until("port 53", has_port).await;
 }
 
 #[tokio::test]

@@ -183,9 +183,9 @@ impl fmt::Display for HostMode {
 }
 
 /// Stores modes as their texts. A container must open whatever another version has stored, so an
-/// unknown text selects the default.
+/// unknown text selects the given mode, which shares nothing.
 macro_rules! stored_as_text {
-    ($($mode:ty),+) => {$(
+    ($($mode:ty => $unknown:expr),+) => {$(
         impl Serialize for $mode {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.collect_str(self)
@@ -194,12 +194,17 @@ macro_rules! stored_as_text {
 
         impl<'de> Deserialize<'de> for $mode {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                String::deserialize(deserializer).map(|text| text.parse().unwrap_or_default())
+                String::deserialize(deserializer).map(|text| text.parse().unwrap_or($unknown))
             }
         }
     )+};
 }
-stored_as_text!(NetworkMode, PidMode, IpcMode, HostMode);
+stored_as_text!(
+    NetworkMode => NetworkMode::None,
+    PidMode => PidMode::Own,
+    IpcMode => IpcMode::Private,
+    HostMode => HostMode::Isolated
+);
 
 #[cfg(test)]
 mod tests {
@@ -229,9 +234,12 @@ mod tests {
     }
 
     #[test]
-    fn unknown_stored_mode_is_the_default() {
-        let spec: LocalSpec = serde_json::from_value(json!({"ipc_mode": "none"})).unwrap();
-        assert_eq!(spec.ipc_mode, IpcMode::Unset);
+    fn unknown_stored_mode_shares_nothing() {
+        let stored = json!({"ipc_mode": "later", "pid_mode": "later", "uts_mode": "later"});
+        let spec: LocalSpec = serde_json::from_value(stored).unwrap();
+        assert_eq!(spec.ipc_mode, IpcMode::Private);
+        assert_eq!(spec.pid_mode, PidMode::Own);
+        assert_eq!(spec.uts_mode, HostMode::Isolated);
     }
 
     #[test]

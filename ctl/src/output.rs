@@ -118,15 +118,23 @@ pub(crate) fn container_line(
     line: &[u8],
     raw: bool,
 ) -> io::Result<()> {
+    container_text(stream, prefix, line, "\n", raw)
+}
+
+/// Like [`container_line`], with `end` instead of the line break.
+pub(crate) fn container_text(
+    stream: Stream,
+    prefix: &str,
+    line: &[u8],
+    end: &str,
+    raw: bool,
+) -> io::Result<()> {
     let is_terminal = match stream {
         Stream::Stdout => io::stdout().is_terminal(),
         Stream::Stderr => io::stderr().is_terminal(),
     };
-    let out = container_bytes(prefix, line, is_terminal && !raw);
-    match stream {
-        Stream::Stdout => write_all(&mut io::stdout().lock(), &out),
-        Stream::Stderr => write_all(&mut io::stderr().lock(), &out),
-    }
+    let out = container_bytes(prefix, line, end, is_terminal && !raw);
+    program(stream, &out)
 }
 
 /// Writes exact bytes, such as the output of a program that the user has executed in a container.
@@ -137,7 +145,7 @@ pub(crate) fn program(stream: Stream, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-fn container_bytes(prefix: &str, line: &[u8], is_escaped: bool) -> Vec<u8> {
+fn container_bytes(prefix: &str, line: &[u8], end: &str, is_escaped: bool) -> Vec<u8> {
     let mut out = escape::line(prefix).into_owned().into_bytes();
     if is_escaped {
         let line = String::from_utf8_lossy(line);
@@ -145,7 +153,7 @@ fn container_bytes(prefix: &str, line: &[u8], is_escaped: bool) -> Vec<u8> {
     } else {
         out.extend(line);
     }
-    out.push(b'\n');
+    out.extend(end.as_bytes());
     out
 }
 
@@ -167,12 +175,12 @@ mod tests {
     #[test]
     fn container_output_is_escaped_on_terminals_only() {
         let line = b"\x1b[32mok\x1b[0m \x1b[2J\xff";
-        let shown = container_bytes("web.1@a\x1b[2J | ", line, true);
+        let shown = container_bytes("web.1@a\x1b[2J | ", line, "\n", true);
         assert_eq!(
             String::from_utf8(shown).unwrap(),
             "web.1@a\\u001b[2J | \x1b[32mok\x1b[0m \\u001b[2J\u{fffd}\x1b[0m\n"
         );
-        let exact = container_bytes("", line, false);
-        assert_eq!(exact, [&line[..], b"\n"].concat());
+        let exact = container_bytes("", line, "", false);
+        assert_eq!(exact, line);
     }
 }

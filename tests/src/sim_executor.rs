@@ -197,6 +197,7 @@ impl Controller for SimController {
             timestamp: Timestamp::now(),
             stream: LogStreamName::Stdout,
             text: format!("hello from {}", self.machine.hostname).into_bytes(),
+            is_partial: false,
             details: Default::default(),
         };
         let first = futures::stream::iter(options.stdout.then(|| Ok(vec![line])));

@@ -86,6 +86,7 @@ impl Format {
         (stream, at): (Stream, Timestamp),
         details: impl FnOnce() -> Labels,
         text: &[u8],
+        is_partial: bool,
     ) {
         let mut prefix = String::new();
         if self.timestamps {
@@ -100,12 +101,8 @@ impl Format {
             prefix.push_str(&details.join(","));
             prefix.push(' ');
         }
-        frames::write(
-            output,
-            stream,
-            &[prefix.as_bytes(), text, b"\n"],
-            self.framed,
-        );
+        let end: &[u8] = if is_partial { b"" } else { b"\n" };
+        frames::write(output, stream, &[prefix.as_bytes(), text, end], self.framed);
     }
 }
 
@@ -196,7 +193,13 @@ fn lines(format: Format, batch: LogBatch, incomplete: &mut Vec<String>) -> Bytes
             ]);
             details
         };
-        format.write(&mut output, (stream, line.timestamp), details, &line.text);
+        format.write(
+            &mut output,
+            (stream, line.timestamp),
+            details,
+            &line.text,
+            line.is_partial,
+        );
     }
     incomplete.extend(batch.incomplete);
     output.freeze()
@@ -219,5 +222,21 @@ mod tests {
         let found = options(&Query::parse("stderr=True&tail=5&follow=1")).unwrap();
         assert!(found.follow && found.stderr && !found.stdout);
         assert_eq!(found.tail, Some(5));
+    }
+
+    #[test]
+    fn partial_lines_get_no_line_break() {
+        let (format, mut output) = (Format::new(&Query::default(), true), BytesMut::new());
+        for (text, is_partial) in [("lo", true), ("ng", false), ("token", true)] {
+            let origin = (Stream::Stdout, Timestamp(1));
+            format.write(
+                &mut output,
+                origin,
+                Labels::new,
+                text.as_bytes(),
+                is_partial,
+            );
+        }
+        assert_eq!(&output[..], b"long\ntoken");
     }
 }

@@ -65,6 +65,7 @@ impl LeaderRequests for FakeLogs {
                 timestamp: Timestamp(5),
                 stream: LogStreamName::Stderr,
                 text: b"hello".to_vec(),
+                is_partial: false,
                 details: Default::default(),
             },
         };

@@ -357,6 +357,7 @@ impl LeaderRequests for FakeLogs {
                 timestamp: Timestamp(1_700_000_000_500_000_000),
                 stream,
                 text: text.into_bytes(),
+                is_partial: false,
                 details: Default::default(),
             },
         };

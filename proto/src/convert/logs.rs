@@ -73,6 +73,7 @@ impl From<TaskLogLine> for logs::LogLine {
             timestamp: line.line.timestamp.0,
             stream: logs::LogStream::from(line.line.stream).into(),
             line: line.line.text,
+            is_partial: line.line.is_partial,
             details: line.line.details,
         }
     }
@@ -90,6 +91,7 @@ impl TryFrom<logs::LogLine> for TaskLogLine {
                 timestamp: Timestamp(line.timestamp),
                 stream,
                 text: line.line,
+                is_partial: line.is_partial,
                 details: line.details,
             },
         })
@@ -153,6 +155,7 @@ mod tests {
                 timestamp: Timestamp(6),
                 stream,
                 text: b"\xff".to_vec(),
+                is_partial: true,
                 details: [("a".to_owned(), "b".to_owned())].into(),
             },
         };

@@ -105,6 +105,9 @@ pub struct LogLine {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// The program wrote no line break after it: it is a part of a long line, or the last output.
+    #[prost(bool, tag = "8")]
+    pub is_partial: bool,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

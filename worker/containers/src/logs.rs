@@ -7,7 +7,7 @@ use background::blocking;
 use executor::{Error, LogStream};
 use futures::future::BoxFuture;
 use futures::stream;
-use runtime::log::{Follower, Reader, Record, Start, Stream};
+use runtime::log::{Follower, LineEnd, Reader, Record, Start, Stream};
 use runtime::{Container, ExitStatus};
 use types::logs::{LogLine, LogOptions, LogStreamName};
 use types::{Labels, TaskId, Timestamp};
@@ -20,8 +20,8 @@ const BATCH_LINES_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 32 << 10;
 /// Number of batches that are read at once: switching to a blocking thread costs as much as reading one.
 const BATCHES_READ_MAX: usize = 8;
-/// Maximum length of a line. Longer ones are split, because a program may never end its line. Must be
-/// below half the credit of a log reader.
+/// Maximum length of a line. Longer ones are sent in parts, because a program may never end its line. Must
+/// be below half the credit of a log reader.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 impl Shared {
@@ -74,6 +74,7 @@ fn unreadable(driver: &str) -> LogStream {
         timestamp: Timestamp::now(),
         stream: LogStreamName::Stderr,
         text: text.into_bytes(),
+        is_partial: false,
         details: Labels::new(),
     };
     Box::pin(stream::iter([Ok(vec![line])]))
@@ -311,7 +312,7 @@ impl Lines {
         };
         let Record {
             timestamp_ns,
-            partial,
+            end,
             text,
             ..
         } = record;
@@ -325,29 +326,33 @@ impl Lines {
                 text,
             },
         };
-        if partial && line.text.len() < LINE_BYTES_MAX {
+        if end == LineEnd::Continued && line.text.len() < LINE_BYTES_MAX {
             *begun = Some(line);
             return None;
         }
-        Some(line.into_line(stream, &self.details))
+        let line = line.into_line(stream, end, &self.details);
+        // The output can end exactly after a part.
+        (!line.is_partial || !line.text.is_empty()).then_some(line)
     }
 
     /// Returns incomplete lines at the end of the log.
     fn finish(&mut self) -> Vec<LogLine> {
+        let end = LineEnd::Continued;
         let stdout = self.stdout.take();
-        let stdout = stdout.map(|line| line.into_line(LogStreamName::Stdout, &self.details));
+        let stdout = stdout.map(|line| line.into_line(LogStreamName::Stdout, end, &self.details));
         let stderr = self.stderr.take();
-        let stderr = stderr.map(|line| line.into_line(LogStreamName::Stderr, &self.details));
+        let stderr = stderr.map(|line| line.into_line(LogStreamName::Stderr, end, &self.details));
         stdout.into_iter().chain(stderr).collect()
     }
 }
 
 impl Begun {
-    fn into_line(self, stream: LogStreamName, details: &Labels) -> LogLine {
+    fn into_line(self, stream: LogStreamName, end: LineEnd, details: &Labels) -> LogLine {
         LogLine {
             timestamp: self.timestamp,
             stream,
             text: self.text,
+            is_partial: end != LineEnd::Newline,
             details: details.clone(),
         }
     }

@@ -13,10 +13,12 @@
 //! |-------|-------------------------------------------------------------------|
 //! | 4     | length of the text in bytes                                       |
 //! | 1     | stream: 1 standard output, 2 standard error, 3 a notice of the shim |
-//! | 1     | flags: bit 0 is set if the line continues in the next record of the stream |
+//! | 1     | end of the text: 0 a newline, 1 continued in the next record of the stream, 2 end of the output |
 //! | 2     | Fletcher-16 checksum of the other fields                          |
 //! | 8     | time of reading, in nanoseconds since the epoch                   |
 //! | n     | the text without its newline                                      |
+//!
+//! Earlier versions only know the lowest bit of the end. They write and read 2 like 0.
 //!
 //! A binary format instead of JSON lines, because output can be arbitrary bytes and the shim does
 //! not have to escape it. Each record is appended by a single `write`. After a crash the last
@@ -53,7 +55,7 @@ pub(crate) use lines::LineSplitter;
 pub(crate) use output::OutputLog;
 pub use reader::{Position, Reader, Start};
 pub(crate) use record::Records;
-pub use record::{Record, Stream, TEXT_BYTES_MAX};
+pub use record::{LineEnd, Record, Stream, TEXT_BYTES_MAX};
 pub use tls::check_tls;
 
 /// The first bytes of every file.

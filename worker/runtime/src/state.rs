@@ -238,7 +238,7 @@ fn encode<T: Serialize>(path: &Path, value: &T) -> Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::{Reader, Start};
+    use crate::log::{LineEnd, Reader, Start};
 
     #[test]
     fn containers_of_earlier_versions_are_known() {
@@ -254,6 +254,7 @@ mod tests {
                 let mut logs = Reader::open(&dir.join(LOG_DIR), Start::Oldest, 0).unwrap();
                 let line = logs.next().unwrap().expect(&version);
                 assert_eq!(line.text, b"hello started", "{version}");
+                assert_eq!(line.end, LineEnd::Newline, "{version}");
             }
         }
     }

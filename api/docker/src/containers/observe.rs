@@ -87,6 +87,7 @@ pub(super) async fn log_parts(
                 (stream, Timestamp(line.timestamp)),
                 || line.details,
                 &line.line,
+                line.is_partial,
             );
         }
         part.freeze()

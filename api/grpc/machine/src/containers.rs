@@ -266,6 +266,7 @@ fn log_line(line: types::logs::LogLine) -> LogLine {
         timestamp: line.timestamp.0,
         stream: LogStream::from(line.stream).into(),
         line: line.text,
+        is_partial: line.is_partial,
         details: line.details,
         ..LogLine::default()
     }

@@ -170,8 +170,11 @@ impl Logs {
         } else {
             output::Stream::Stdout
         };
-        Ok(output::container_line(
-            stream, &prefix, &line.line, self.raw,
+        // An origin is only recognizable at the start of a line.
+        let is_open = line.is_partial && origin.is_empty();
+        let end = if is_open { "" } else { "\n" };
+        Ok(output::container_text(
+            stream, &prefix, &line.line, end, self.raw,
         )?)
     }
 

@@ -196,6 +196,7 @@ impl Controller for SimController {
             timestamp: Timestamp(at),
             stream: LogStreamName::Stdout,
             text: vec![b'x'; 1000],
+            is_partial: false,
             details: Default::default(),
         };
         let times = (0..10).map(|line| 100 * (line / 2) + number);

@@ -2,11 +2,11 @@
 
 use super::*;
 
-fn record(timestamp_ns: u64, stream: Stream, partial: bool, text: &[u8]) -> Record {
+fn record(timestamp_ns: u64, stream: Stream, end: LineEnd, text: &[u8]) -> Record {
     Record {
         timestamp_ns,
         stream,
-        partial,
+        end,
         text: text.to_vec(),
     }
 }
@@ -29,14 +29,14 @@ fn selected(options: LogOptions, records: &[Record]) -> Vec<(u64, LogStreamName,
 fn parts_of_a_line_are_joined_per_stream() {
     use LogStreamName::{Stderr, Stdout};
     let records = [
-        record(1, Stream::Stdout, true, b"a"),
-        record(2, Stream::Stderr, false, b"x"),
-        record(3, Stream::Stdout, true, b"b"),
-        record(4, Stream::Notice, false, b"lost"),
+        record(1, Stream::Stdout, LineEnd::Continued, b"a"),
+        record(2, Stream::Stderr, LineEnd::Newline, b"x"),
+        record(3, Stream::Stdout, LineEnd::Continued, b"b"),
+        record(4, Stream::Notice, LineEnd::Newline, b"lost"),
         // The start of a log file, which a daemon of an earlier version must ignore.
-        record(0, Stream::Notice, true, &[0; 8]),
-        record(5, Stream::Stdout, false, b"c"),
-        record(6, Stream::Stderr, true, b"cut"),
+        record(0, Stream::Notice, LineEnd::Continued, &[0; 8]),
+        record(5, Stream::Stdout, LineEnd::Newline, b"c"),
+        record(6, Stream::Stderr, LineEnd::Continued, b"cut"),
     ];
     let line = |at: u64, stream: LogStreamName, text: &str| (at, stream, text.to_owned());
     let expected = [
@@ -64,11 +64,38 @@ fn parts_of_a_line_are_joined_per_stream() {
 fn endless_line_is_split() {
     let piece = vec![b'x'; 16 << 10];
     let records: Vec<Record> = (0..10)
-        .map(|at| record(at, Stream::Stdout, true, &piece))
+        .map(|at| record(at, Stream::Stdout, LineEnd::Continued, &piece))
         .collect();
     let lengths: Vec<usize> = selected(LogOptions::default(), &records)
         .iter()
         .map(|(_, _, text)| text.len())
         .collect();
     assert_eq!(lengths, [LINE_BYTES_MAX, LINE_BYTES_MAX, 2 * piece.len()]);
+}
+
+#[test]
+fn only_written_line_breaks_end_lines() {
+    let piece = vec![b'x'; 16 << 10];
+    let part = record(1, Stream::Stdout, LineEnd::Continued, &piece);
+    let last = |end, text: &[u8]| record(2, Stream::Stdout, end, text);
+    let mut records = vec![part.clone(); 5];
+    records.push(last(LineEnd::Newline, b"y"));
+    records.push(last(LineEnd::Missing, b"token"));
+    records.push(last(LineEnd::Newline, b"next run"));
+    records.extend(vec![part; 4]);
+    records.push(last(LineEnd::Missing, b""));
+    let mut lines = Lines::new(LogOptions::default(), Labels::new());
+    let found: Vec<(usize, bool)> = records
+        .into_iter()
+        .filter_map(|record| lines.take(record))
+        .map(|line| (line.text.len(), line.is_partial))
+        .collect();
+    let expected = [
+        (LINE_BYTES_MAX, true),
+        (piece.len() + 1, false),
+        (5, true),
+        (8, false),
+        (LINE_BYTES_MAX, true),
+    ];
+    assert_eq!(found, expected);
 }

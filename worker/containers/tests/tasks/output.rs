@@ -103,6 +103,28 @@ async fn output_is_followed_to_the_end() {
 }
 
 #[tokio::test]
+async fn logs_are_the_bytes_of_the_program() {
+    let Some(machine) = Machine::new() else {
+        return;
+    };
+    let mut task = sh(1, r"printf 'a\r\n\377\n%100000s\ntoken' x");
+    let controller = machine.controller(&task);
+    drive(&*controller, &mut task, TaskState::Complete).await;
+    let mut read = Vec::new();
+    for line in with_timeout(lines(&*controller, LogOptions::default())).await {
+        read.extend(line.text);
+        read.extend((!line.is_partial).then_some(b'\n'));
+    }
+    let expected = [
+        &b"a\r\n\xff\n"[..],
+        " ".repeat(99_999).as_bytes(),
+        b"x\ntoken",
+    ]
+    .concat();
+    assert_eq!(read, expected);
+}
+
+#[tokio::test]
 async fn task_without_container_has_no_logs() {
     let Some(machine) = Machine::new() else {
         return;

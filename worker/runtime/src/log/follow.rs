@@ -117,7 +117,7 @@ mod tests {
         let write = async {
             tokio::task::yield_now().await;
             let mut records = Records::default();
-            records.add(1, Stream::Stdout, false, &[b"late"]);
+            records.add(1, Stream::Stdout, crate::log::LineEnd::Newline, &[b"late"]);
             writer.write(1, records.as_bytes());
         };
         let (next, ()) = tokio::join!(follower.next(), write);

@@ -1,6 +1,6 @@
 //! Messages for journald and syslog servers.
 
-use super::record::{Header, Stream};
+use super::record::{Header, LineEnd, Stream};
 use crate::spec::{LogAddress, LogFormat, LogReceiver};
 use crate::syscall::local_time;
 use types::Timestamp;
@@ -84,7 +84,7 @@ impl Encoder {
                 add_field(message, "PRIORITY", severity.to_string().as_bytes());
                 let time = Timestamp(header.timestamp_ns).to_string();
                 add_field(message, "SYSLOG_TIMESTAMP", time.as_bytes());
-                if header.partial {
+                if header.end == LineEnd::Continued {
                     add_field(message, "CONTAINER_PARTIAL_MESSAGE", b"true");
                 }
                 add_field(message, "MESSAGE", text);
@@ -170,7 +170,7 @@ mod tests {
         let header = Header {
             text_bytes: text.len(),
             stream,
-            partial: false,
+            end: LineEnd::Newline,
             timestamp_ns: TIME_NS,
         };
         let mut message = Vec::new();

@@ -1,6 +1,6 @@
 //! Splits the output of a container into records.
 
-use super::record::{Records, Stream, TEXT_BYTES_MAX};
+use super::record::{LineEnd, Records, Stream, TEXT_BYTES_MAX};
 
 /// Splits a stream into lines.
 #[derive(Debug)]
@@ -8,6 +8,8 @@ pub(crate) struct LineSplitter {
     stream: Stream,
     /// Start of an incomplete line.
     begun: Vec<u8>,
+    /// Whether the last record announces another one.
+    is_continued: bool,
 }
 
 impl LineSplitter {
@@ -15,6 +17,7 @@ impl LineSplitter {
         Self {
             stream,
             begun: Vec::new(),
+            is_continued: false,
         }
     }
 
@@ -32,16 +35,17 @@ impl LineSplitter {
         while !bytes.is_empty() {
             let room = TEXT_BYTES_MAX - self.begun.len();
             let window = &bytes[..bytes.len().min(room + 1)];
-            let (end, rest, partial) = match memchr::memchr(b'\n', window) {
-                Some(at) => (at, at + 1, false),
-                None if bytes.len() >= room => (room, room, true),
+            let (length, rest, end) = match memchr::memchr(b'\n', window) {
+                Some(at) => (at, at + 1, LineEnd::Newline),
+                None if bytes.len() >= room => (room, room, LineEnd::Continued),
                 None => {
                     self.begun.extend_from_slice(bytes);
                     return;
                 }
             };
-            let text = [&self.begun[..], &bytes[..end]];
-            to.add(timestamp_ns, self.stream, partial, &text);
+            let text = [&self.begun[..], &bytes[..length]];
+            to.add(timestamp_ns, self.stream, end, &text);
+            self.is_continued = end == LineEnd::Continued;
             self.begun = Vec::new();
             bytes = &bytes[rest..];
         }
@@ -49,8 +53,8 @@ impl LineSplitter {
 
     /// Adds the last line without a newline.
     pub(crate) fn finish(&mut self, timestamp_ns: u64, to: &mut Records) {
-        if !self.begun.is_empty() {
-            to.add(timestamp_ns, self.stream, false, &[&self.begun]);
+        if std::mem::take(&mut self.is_continued) || !self.begun.is_empty() {
+            to.add(timestamp_ns, self.stream, LineEnd::Missing, &[&self.begun]);
             self.begun = Vec::new();
         }
     }

@@ -1,7 +1,7 @@
 //! Reads records in order from a position, across log rotation.
 
 use super::compress::LogFile;
-use super::record::{HEADER_BYTES, Header, Record, Stream};
+use super::record::{HEADER_BYTES, Header, LineEnd, Record, Stream};
 use super::{MAGIC, file_numbers};
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -130,7 +130,7 @@ impl Reader {
         let notice = Record {
             timestamp_ns: record.timestamp_ns,
             stream: Stream::Notice,
-            partial: false,
+            end: LineEnd::Newline,
             text: text.into_bytes(),
         };
         self.next = Some(record);
@@ -207,7 +207,7 @@ impl Reader {
                 return Ok(Step::End);
             };
             self.position.offset = offset;
-            if record.stream != Stream::Notice || !record.partial {
+            if record.stream != Stream::Notice || record.end != LineEnd::Continued {
                 return Ok(Step::Record(record));
             }
             // The first record of a file.
@@ -242,7 +242,7 @@ impl Reader {
                     starts.pop_front();
                 }
             }
-            at_line_start = !record.partial;
+            at_line_start = record.end != LineEnd::Continued;
         }
     }
 }
@@ -294,14 +294,14 @@ fn read_record(file: &mut impl Read, offset: &mut u64) -> io::Result<Option<Reco
     *offset += (HEADER_BYTES + header.text_bytes) as u64;
     let Header {
         stream,
-        partial,
+        end,
         timestamp_ns,
         ..
     } = header;
     Ok(Some(Record {
         timestamp_ns,
         stream,
-        partial,
+        end,
         text,
     }))
 }

@@ -8,7 +8,8 @@ pub const TEXT_BYTES_MAX: usize = 16 << 10;
 /// Bytes before the text.
 pub(super) const HEADER_BYTES: usize = 16;
 
-const FLAG_PARTIAL: u8 = 1;
+const FLAG_CONTINUED: u8 = 1;
+const FLAG_MISSING: u8 = 2;
 
 /// Source of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -20,14 +21,23 @@ pub enum Stream {
     Notice,
 }
 
+/// The end of the text of a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LineEnd {
+    Newline,
+    /// The line continues in the next record of this stream.
+    Continued,
+    /// The program has ended without a newline. The next run starts another line.
+    Missing,
+}
+
 /// One line of output, or a part of a long one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     /// Time of reading, in nanoseconds since the epoch.
     pub timestamp_ns: u64,
     pub stream: Stream,
-    /// Whether the line continues in the next record of this stream.
-    pub partial: bool,
+    pub end: LineEnd,
     /// The text, without its newline.
     pub text: Vec<u8>,
 }
@@ -37,7 +47,7 @@ pub struct Record {
 pub(super) struct Header {
     pub(super) text_bytes: usize,
     pub(super) stream: Stream,
-    pub(super) partial: bool,
+    pub(super) end: LineEnd,
     pub(super) timestamp_ns: u64,
 }
 
@@ -51,7 +61,11 @@ impl Header {
             Stream::Stderr => 2,
             Stream::Notice => 3,
         };
-        bytes[5] = if self.partial { FLAG_PARTIAL } else { 0 };
+        bytes[5] = match self.end {
+            LineEnd::Newline => 0,
+            LineEnd::Continued => FLAG_CONTINUED,
+            LineEnd::Missing => FLAG_MISSING,
+        };
         bytes[8..].copy_from_slice(&self.timestamp_ns.to_le_bytes());
         let check = check(&bytes);
         bytes[6..8].copy_from_slice(&check.to_le_bytes());
@@ -75,10 +89,17 @@ impl Header {
             .ok()
             .filter(|bytes| *bytes <= TEXT_BYTES_MAX)?;
         let timestamp_ns = u64::from_le_bytes(bytes[8..].try_into().ok()?);
+        let end = if bytes[5] & FLAG_CONTINUED != 0 {
+            LineEnd::Continued
+        } else if bytes[5] & FLAG_MISSING != 0 {
+            LineEnd::Missing
+        } else {
+            LineEnd::Newline
+        };
         Some(Self {
             text_bytes,
             stream,
-            partial: bytes[5] & FLAG_PARTIAL != 0,
+            end,
             timestamp_ns,
         })
     }
@@ -101,11 +122,11 @@ pub(crate) struct Records(Vec<u8>);
 
 impl Records {
     /// Adds a record whose text consists of several parts.
-    pub(crate) fn add(&mut self, timestamp_ns: u64, stream: Stream, partial: bool, text: &[&[u8]]) {
+    pub(crate) fn add(&mut self, timestamp_ns: u64, stream: Stream, end: LineEnd, text: &[&[u8]]) {
         let header = Header {
             text_bytes: text.iter().map(|part| part.len()).sum(),
             stream,
-            partial,
+            end,
             timestamp_ns,
         };
         self.0.extend_from_slice(&header.encode());
@@ -116,7 +137,12 @@ impl Records {
 
     pub(crate) fn notice(timestamp_ns: u64, text: &str) -> Self {
         let mut records = Self::default();
-        records.add(timestamp_ns, Stream::Notice, false, &[text.as_bytes()]);
+        records.add(
+            timestamp_ns,
+            Stream::Notice,
+            LineEnd::Newline,
+            &[text.as_bytes()],
+        );
         records
     }
 

@@ -23,7 +23,7 @@ fn write_lines(writer: &mut Writer, range: std::ops::Range<u64>) {
     for number in range {
         let mut records = Records::default();
         let line = format!("line {number}");
-        records.add(number, Stream::Stdout, false, &[line.as_bytes()]);
+        records.add(number, Stream::Stdout, LineEnd::Newline, &[line.as_bytes()]);
         writer.write(number, records.as_bytes());
     }
 }
@@ -62,23 +62,46 @@ fn output_is_split_into_lines() {
     while let Some(Record {
         timestamp_ns,
         stream,
-        partial,
+        end,
         text,
     }) = reader.next().unwrap()
     {
-        seen.push((timestamp_ns, stream, partial, text));
+        seen.push((timestamp_ns, stream, end, text));
     }
     let expected = [
-        (1, Stream::Stdout, false, b"one".to_vec()),
-        (2, Stream::Stderr, false, b"oops".to_vec()),
-        (3, Stream::Stdout, false, b"two".to_vec()),
-        (3, Stream::Stdout, false, Vec::new()),
-        (4, Stream::Stdout, true, long.clone()),
-        (5, Stream::Stdout, false, b"y".to_vec()),
-        (7, Stream::Stdout, false, long[1..].to_vec()),
-        (8, Stream::Stdout, false, b"last".to_vec()),
+        (1, Stream::Stdout, LineEnd::Newline, b"one".to_vec()),
+        (2, Stream::Stderr, LineEnd::Newline, b"oops".to_vec()),
+        (3, Stream::Stdout, LineEnd::Newline, b"two".to_vec()),
+        (3, Stream::Stdout, LineEnd::Newline, Vec::new()),
+        (4, Stream::Stdout, LineEnd::Continued, long.clone()),
+        (5, Stream::Stdout, LineEnd::Newline, b"y".to_vec()),
+        (7, Stream::Stdout, LineEnd::Newline, long[1..].to_vec()),
+        (8, Stream::Stdout, LineEnd::Missing, b"last".to_vec()),
     ];
     assert_eq!(seen, expected);
+}
+
+#[test]
+fn records_contain_exactly_the_output() {
+    let full = vec![b'x'; TEXT_BYTES_MAX];
+    let longer = [&full[..], b"\n", &full[..], b"y"].concat();
+    let outputs: [&[u8]; 6] = [b"", b"token", b"\n", b"a\r\n\xff\0\n\nb", &full, &longer];
+    for output in outputs {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut records, mut splitter) = (Records::default(), LineSplitter::new(Stream::Stdout));
+        splitter.take(1, output, &mut records);
+        splitter.finish(2, &mut records);
+        new_writer(dir.path(), 1 << 20, 5).write(2, records.as_bytes());
+        let mut reader = Reader::open(dir.path(), Start::Oldest, 0).unwrap();
+        let (mut read, mut last) = (Vec::new(), LineEnd::Newline);
+        while let Some(record) = reader.next().unwrap() {
+            read.extend(record.text);
+            read.extend((record.end == LineEnd::Newline).then_some(b'\n'));
+            last = record.end;
+        }
+        assert_eq!(read, output);
+        assert_ne!(last, LineEnd::Continued, "the next run would continue it");
+    }
 }
 
 #[test]
@@ -157,14 +180,14 @@ fn tail_and_since() {
 fn tail_counts_lines_not_parts() {
     let dir = tempfile::tempdir().unwrap();
     let mut records = Records::default();
-    for (partial, text) in [
-        (false, "a"),
-        (true, "b1"),
-        (true, "b2"),
-        (false, "b3"),
-        (false, "c"),
+    for (end, text) in [
+        (LineEnd::Missing, "a"),
+        (LineEnd::Continued, "b1"),
+        (LineEnd::Continued, "b2"),
+        (LineEnd::Newline, "b3"),
+        (LineEnd::Newline, "c"),
     ] {
-        records.add(1, Stream::Stdout, partial, &[text.as_bytes()]);
+        records.add(1, Stream::Stdout, end, &[text.as_bytes()]);
     }
     new_writer(dir.path(), 1 << 20, 5).write(1, records.as_bytes());
     assert_eq!(
@@ -227,7 +250,7 @@ fn files_never_exceed_their_size() {
     let mut records = Records::default();
     for number in 0..1000 {
         let text = vec![b'x'; number % 100];
-        records.add(1, Stream::Stdout, false, &[&text]);
+        records.add(1, Stream::Stdout, LineEnd::Newline, &[&text]);
     }
     writer.write(1, records.as_bytes());
     let sizes = std::fs::read_dir(dir.path()).unwrap();
@@ -238,7 +261,7 @@ fn files_never_exceed_their_size() {
     assert!(sizes.iter().all(|size| *size <= 2000), "{sizes:?}");
     // A longer line has its own file.
     let mut long = Records::default();
-    long.add(2, Stream::Stdout, false, &[&[b'y'; 5000]]);
+    long.add(2, Stream::Stdout, LineEnd::Newline, &[&[b'y'; 5000]]);
     writer.write(2, long.as_bytes());
     write_lines(&mut writer, 3..4);
     let texts = read_all(dir.path(), Start::Tail(2), 0);

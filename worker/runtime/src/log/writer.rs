@@ -5,7 +5,7 @@
 
 use super::compress::Compressor;
 use super::reader::end_of_file;
-use super::record::{HEADER_BYTES, Records, Stream, first, fitting};
+use super::record::{HEADER_BYTES, LineEnd, Records, Stream, first, fitting};
 use super::{MAGIC, compressed_name, file_name, file_numbers};
 use crate::spec::LogOptions;
 use std::fs::File;
@@ -126,7 +126,12 @@ impl Writer {
             .open(self.dir.join(file_name(number)))?;
         let earlier_bytes = self.earlier_bytes + self.file_bytes;
         let mut start = Records::default();
-        start.add(0, Stream::Notice, true, &[&earlier_bytes.to_le_bytes()]);
+        start.add(
+            0,
+            Stream::Notice,
+            LineEnd::Continued,
+            &[&earlier_bytes.to_le_bytes()],
+        );
         file.write_all(&[MAGIC, start.as_bytes()].concat())?;
         if let Some(compressor) = &mut self.compressor
             && self.number > 0

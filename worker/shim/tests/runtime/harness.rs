@@ -1,6 +1,6 @@
 //! An environment for containers: state directory, cgroups and image, removed at the end.
 
-use runtime::log::{Reader, Start, Stream};
+use runtime::log::{LineEnd, Reader, Start, Stream};
 use runtime::spec::RuntimeSpec;
 use runtime::user_namespace::IdRange;
 use runtime::{Container, Error, ExitStatus, ProgramSource, Runtime, RuntimeOptions};
@@ -225,14 +225,14 @@ pub(crate) fn is_inside(test: &str, mounts: &str) -> bool {
     false
 }
 
-/// Logged text of a stream.
+/// Logged lines of a stream, each with a newline.
 pub(crate) fn read_log(dir: &Path, stream: Stream) -> String {
     let mut reader = Reader::open(dir, Start::Oldest, 0).expect("a log");
     let mut text = Vec::new();
     while let Some(record) = reader.next().expect("a readable log") {
         if record.stream == stream {
             text.extend_from_slice(&record.text);
-            if !record.partial {
+            if record.end != LineEnd::Continued {
                 text.push(b'\n');
             }
         }

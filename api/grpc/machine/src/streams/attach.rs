@@ -6,7 +6,7 @@ use background::blocking;
 use proto::containers::exec_request::Request as Part;
 use proto::containers::exec_response::Response as Event;
 use proto::containers::{ExecRequest, ExecResponse, StartAttach};
-use runtime::log::{Reader, Start, Stream};
+use runtime::log::{LineEnd, Reader, Start, Stream};
 use runtime::{Container, ExecProcess};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
@@ -111,7 +111,7 @@ fn read(reader: &mut Reader) -> io::Result<Vec<Event>> {
         && let Some(record) = reader.next()?
     {
         let mut text = record.text;
-        if !record.partial {
+        if record.end == LineEnd::Newline {
             text.push(b'\n');
         }
         size += text.len();

@@ -93,7 +93,7 @@ impl From<local::Error> for Error {
             | Cause::Invalid(_)
             | Cause::InvalidNetworks(_) => ErrorKind::Invalid,
             Cause::NameInUse { .. } => ErrorKind::Exists,
-            Cause::Conflict { .. } => ErrorKind::Conflict,
+            Cause::Conflict { .. } | Cause::Removing(_) => ErrorKind::Conflict,
             Cause::Start { exit_code, .. } => ErrorKind::NotStarted { exit_code },
             Cause::Stopping => ErrorKind::Unavailable,
             Cause::Runtime(_)

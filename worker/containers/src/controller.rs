@@ -79,6 +79,8 @@ enum Readiness {
 struct Observed {
     container: Option<Container>,
     exit: Option<ExitStatus>,
+    /// Whether the event `oom` was reported while the container ran.
+    is_oom_reported: bool,
     /// Host-mode ports, if this daemon created the container.
     ports: Option<Vec<PublishedPort>>,
 }
@@ -201,6 +203,7 @@ impl Controller for ContainerController {
         let exit = tokio::select! {
             exit = container.wait() => exit,
             never = self.inner.keep_connected(&container) => match never {},
+            never = self.inner.watch_memory(&container) => match never {},
             why = unhealthy => return Err(self.end_unhealthy(&why).await?),
         };
         let exit = exit.map_err(passing)?;
@@ -429,15 +432,40 @@ impl Inner {
         }
         // An earlier daemon has reported the end of a task that had already ended.
         if !self.task().status.state.is_terminal() {
-            if exit.oom_killed {
+            if exit.oom_killed && !lock(&self.observed).is_oom_reported {
                 self.report("oom", |event| event);
             }
-            self.report("die", |event| event.with("exitCode", exit.code));
+            let record = self.shared.records.get(self.id);
+            let started = record.filter(|record| record.started_at.is_set());
+            let run = started.map_or(0, |record| {
+                exit.finished_at_ns.saturating_sub(record.started_at.0)
+            });
+            let seconds = Duration::from_nanos(run).as_secs();
+            self.report("die", |event| {
+                event
+                    .with("exitCode", exit.code)
+                    .with("execDuration", seconds)
+            });
         }
         if let Err(error) = self.disconnect().await {
             tracing::warn!(task = %self.id, %error, "failed to detach task from networks");
         }
         lock(&self.observed).exit = Some(exit.clone());
+    }
+
+    /// Reports processes that the kernel kills for lack of memory while the container of a service continues.
+    async fn watch_memory(&self, container: &Container) -> Infallible {
+        if self.local.is_some() {
+            return std::future::pending().await;
+        }
+        let mut kills = container.oom_kills().await;
+        // An earlier call or daemon can have reported these. Otherwise, the end of the container does.
+        kills.take_new();
+        loop {
+            kills.next().await;
+            lock(&self.observed).is_oom_reported = true;
+            self.report("oom", |event| event);
+        }
     }
 
     /// Reports an event of the container of a service; `worker/local` reports those of others.

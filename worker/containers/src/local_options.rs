@@ -106,7 +106,7 @@ impl LocalOptions {
         let privileges = &task.spec.container.privileges;
         spec.capabilities = CapabilityChanges {
             add: vec!["ALL".to_owned()],
-            drop: std::mem::take(&mut spec.capabilities.drop),
+            drop: vec![],
         };
         if privileges.seccomp.mode == SeccompMode::Default {
             spec.seccomp = Seccomp::Unconfined;

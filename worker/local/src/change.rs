@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use runtime::Container;
+use tokio::time::timeout;
 use types::container_spec::Signal;
 
 use crate::container::{Activity, Goal, LocalContainer, State};
@@ -12,6 +13,9 @@ use crate::containers::register;
 use crate::entry::Entry;
 use crate::step::step;
 use crate::{Error, LocalContainers, names};
+
+/// Maximum time between the exit of a program and the end of its container.
+const ENDING_MAX: Duration = Duration::from_secs(10);
 
 /// Settings of a stop, instead of those of the container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -183,7 +187,15 @@ impl LocalContainers {
             this.report_with(&renamed, "rename", |event| event.with("oldName", old));
             register(&this.shared.executor, &renamed)?;
             // Its name is also known on networks of the swarm.
-            this.adjust(&renamed).await
+            let adjusted = this.adjust(&renamed).await;
+            // A container loses its networks a moment before its end is known.
+            if adjusted.is_err()
+                && renamed.is_running()
+                && timeout(ENDING_MAX, entry.ended(&renamed)).await.is_ok()
+            {
+                return Ok(());
+            }
+            adjusted
         };
         self.complete(renamed).await
     }

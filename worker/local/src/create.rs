@@ -61,9 +61,9 @@ impl LocalContainers {
             Ok::<_, Error>((image, config))
         });
         let (image, config) = found.await?;
-        let inherited = self.mounts_of(&spec.volumes_from)?;
+        let inherited = self.mounts_of(&spec.volumes_from).map_err(of_setting)?;
         complete(id, &mut spec, &config, inherited);
-        self.resolve_sharing(&mut spec)?;
+        self.resolve_sharing(&mut spec).map_err(of_setting)?;
         self.resolve_links(&mut spec)?;
         let mut container = LocalContainer::new(id, String::new(), image, spec);
         let mut warnings = warnings(&container.spec);
@@ -193,6 +193,14 @@ impl LocalContainers {
             }
         }
         Ok(mounts)
+    }
+}
+
+/// Makes a missing container an invalid setting. Clients take every missing object for the image, and pull it.
+fn of_setting(error: Error) -> Error {
+    match error {
+        Error::Unknown(_) => Error::Invalid(error.to_string()),
+        other => other,
     }
 }
 

@@ -99,7 +99,7 @@ impl Entry {
         &self,
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
     ) -> Result<()> {
-        self.change(change, Writing::Required).await
+        self.change(change, Writing::Required, || {}).await
     }
 
     /// Like [`Self::save`], but the change also takes effect if the disk is full.
@@ -107,37 +107,53 @@ impl Entry {
         &self,
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
     ) -> Result<()> {
-        self.change(change, Writing::Attempted).await
+        self.change(change, Writing::Attempted, || {}).await
     }
 
     /// Notes what has happened to the container, also if the disk is full.
     pub(crate) async fn note(&self, change: impl FnOnce(&mut LocalContainer)) {
-        self.apply(change, Writing::Attempted).await;
+        self.note_and_report(change, || {}).await;
+    }
+
+    /// Like [`Self::note`]. Readers of the events of `report` see the new state, and no reader of that state
+    /// can report something earlier. `report` must not read this entry.
+    pub(crate) async fn note_and_report(
+        &self,
+        change: impl FnOnce(&mut LocalContainer),
+        report: impl FnOnce(),
+    ) {
+        self.apply(change, Writing::Attempted, report).await;
     }
 
     /// Like [`Self::note`] for a new container, which a power loss may take.
     pub(crate) async fn draft(&self, change: impl FnOnce(&mut LocalContainer)) {
-        self.apply(change, Writing::Volatile).await;
+        self.apply(change, Writing::Volatile, || {}).await;
     }
 
     /// Changes what the next daemon does not need.
     pub(crate) async fn set(&self, change: impl FnOnce(&mut LocalContainer)) {
-        self.apply(change, Writing::Skipped).await;
+        self.apply(change, Writing::Skipped, || {}).await;
     }
 
-    async fn apply(&self, change: impl FnOnce(&mut LocalContainer), writing: Writing) {
+    async fn apply(
+        &self,
+        change: impl FnOnce(&mut LocalContainer),
+        writing: Writing,
+        report: impl FnOnce(),
+    ) {
         let change = |container: &mut LocalContainer| {
             change(container);
             Ok(())
         };
         // Only `change` can fail.
-        let _ = self.change(change, writing).await;
+        let _ = self.change(change, writing, report).await;
     }
 
     async fn change(
         &self,
         change: impl FnOnce(&mut LocalContainer) -> Result<()>,
         writing: Writing,
+        report: impl FnOnce(),
     ) -> Result<()> {
         let mut is_unwritten = self.writing.lock().await;
         let mut container = LocalContainer::clone(&self.get());
@@ -154,7 +170,10 @@ impl Entry {
                 Ok(()) => *is_unwritten = false,
             }
         }
-        self.state.send_replace(container);
+        self.state.send_modify(|state| {
+            *state = container;
+            report();
+        });
         Ok(())
     }
 

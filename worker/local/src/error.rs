@@ -33,6 +33,9 @@ pub enum Error {
         /// The state, and the remedy.
         problem: &'static str,
     },
+    /// Another request removes the container.
+    #[error("removal of container {0} is already in progress")]
+    Removing(String),
     /// The program was not executed.
     #[error("{reason}")]
     Start {

@@ -106,7 +106,7 @@ impl LocalContainers {
                     reclaimed_bytes += size;
                 }
                 // Another client has started or removed it.
-                Err(Error::Conflict { .. } | Error::Unknown(_)) => {}
+                Err(Error::Conflict { .. } | Error::Removing(_) | Error::Unknown(_)) => {}
                 Err(error) => return Err(error),
             }
         }

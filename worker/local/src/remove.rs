@@ -29,7 +29,7 @@ impl LocalContainers {
         self.spawn("removal of a container", async move {
             match this.remove_entry(&entry, true, true).await {
                 // A user removes it.
-                Ok(()) | Err(Error::Conflict { .. }) => {}
+                Ok(()) | Err(Error::Removing(_)) => {}
                 Err(error) => {
                     let (name, error) = (&entry.get().name, failure::chain(&error));
                     tracing::error!(
@@ -50,8 +50,10 @@ impl LocalContainers {
     ) -> Result<(), Error> {
         entry.resumed().await;
         let begin = |container: &mut LocalContainer| {
+            if container.status.activity == Activity::Removing {
+                return Err(Error::Removing(container.name.clone()));
+            }
             let problem = match container.state() {
-                _ if container.status.activity == Activity::Removing => "is already being removed",
                 State::Running | State::Restarting if !force => {
                     "is running: stop the container before removing or force remove"
                 }

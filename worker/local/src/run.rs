@@ -30,7 +30,7 @@ pub struct PreparedRun {
 }
 
 impl LocalContainers {
-    /// Starts a container. Returns false if it already runs.
+    /// Starts a container. Returns false if it already runs, or waits for its restart.
     pub async fn start(&self, key: &str) -> Result<bool, Error> {
         let (this, entry) = (self.clone(), self.entry(key)?);
         let started = self.complete(async move { this.start_entry(&entry).await });
@@ -54,10 +54,10 @@ impl LocalContainers {
         let _busy = entry.busy.lock().await;
         let container = entry.get();
         match container.state() {
-            State::Running => return Ok(false),
+            State::Running | State::Restarting => return Ok(false),
             State::Paused => return Err(container.conflict("is paused: unpause it instead")),
             State::Removing | State::Dead => return Err(container.conflict("is being removed")),
-            State::Created | State::Exited | State::Restarting => {}
+            State::Created | State::Exited => {}
         }
         let begun = self.begin(entry, 0).await;
         if begun.is_err() && container.spec.auto_remove {

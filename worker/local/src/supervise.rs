@@ -1,5 +1,6 @@
 //! Waits for the ends of runs, and decides what follows: nothing, another run, or the removal.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use containers::LocalOptions;
 use executor::Controller;
 use runtime::ExitStatus;
 use runtime::control::Phase;
-use types::Timestamp;
+use types::{Event, Timestamp};
 
 use crate::container::{Activity, Exit, Goal, LocalContainer, State};
 use crate::entry::Entry;
@@ -116,26 +117,60 @@ impl LocalContainers {
     /// Waits for the end of a run in the background.
     pub(crate) fn supervise(&self, entry: &Arc<Entry>, controller: Arc<dyn Controller>) {
         let (this, entry) = (self.clone(), Arc::clone(entry));
+        let is_adopted = entry.get().status.activity == Activity::Resuming;
         self.spawn("container", async move {
-            // The result is in the runtime's files.
-            while let Err(executor::Error::Temporary(problem)) = controller.wait().await {
-                let name = &entry.get().name;
-                tracing::warn!(container = name, problem, "failed to wait for a container");
-                tokio::time::sleep(WAIT_PAUSE).await;
+            let ended = async {
+                // The result is in the runtime's files.
+                while let Err(executor::Error::Temporary(problem)) = controller.wait().await {
+                    let name = &entry.get().name;
+                    tracing::warn!(container = name, problem, "failed to wait for a container");
+                    tokio::time::sleep(WAIT_PAUSE).await;
+                }
+            };
+            tokio::select! {
+                () = ended => {}
+                never = this.watch_memory(&entry, is_adopted) => match never {},
             }
             let code = controller.status().and_then(|status| status.exit_code);
             this.end(&entry, code).await;
         });
     }
 
+    /// Reports processes that the kernel kills for lack of memory while the container continues.
+    async fn watch_memory(&self, entry: &Entry, is_adopted: bool) -> Infallible {
+        let (runtime, id) = (self.shared.executor.runtime(), entry.get().id);
+        let Ok(Some(found)) = runtime.attach(id.as_str()).await else {
+            return std::future::pending().await;
+        };
+        let killed = |container: &mut LocalContainer| container.status.exit.is_oom_killed = true;
+        let mut kills = found.oom_kills().await;
+        // The earlier daemon has reported these.
+        if is_adopted && kills.take_new() {
+            entry.set(killed).await;
+        }
+        loop {
+            kills.next().await;
+            entry.set(killed).await;
+            self.report(&entry.get(), "oom");
+        }
+    }
+
     /// Records the end of a run, and does what follows. `code` is the exit code that the shim has sent.
     async fn end(&self, entry: &Arc<Entry>, code: Option<i32>) {
         let exit = self.exit_status(entry, code).await;
         let container = entry.get();
-        if exit.oom_killed {
+        if exit.oom_killed && !container.status.exit.is_oom_killed {
             self.report(&container, "oom");
         }
-        self.report_with(&container, "die", |event| event.with("exitCode", exit.code));
+        let run = exit
+            .finished_at_ns
+            .saturating_sub(container.status.started_at);
+        let run = Duration::from_nanos(run);
+        let executor = &self.shared.executor;
+        let die = executor.event(&container.task(), Some(container.image), "die");
+        let die = die
+            .with("exitCode", exit.code)
+            .with("execDuration", run.as_secs());
         let is_killed = entry.is_killed.load(Ordering::Relaxed);
         let ended = |container: &mut LocalContainer| {
             let (policy, status) = (container.spec.restart, &mut container.status);
@@ -152,10 +187,14 @@ impl LocalContainers {
             if is_killed && status.goal == Goal::Running {
                 status.goal = Goal::Stopped;
             }
-            let run = status.finished_at.saturating_sub(status.started_at);
-            status.restart_if_due(policy, Duration::from_nanos(run));
+            status.restart_if_due(policy, run);
         };
-        entry.note(ended).await;
+        // Compose inspects the container at this event, to learn whether it restarts.
+        let report = || {
+            let time = Timestamp::now();
+            executor.report(Event { time, ..die });
+        };
+        entry.note_and_report(ended, report).await;
         let container = entry.get();
         if container.state() == State::Restarting {
             self.restart_later(entry).await;

@@ -16,6 +16,7 @@ use types::local::{LocalSpec, NetworkMode, RestartCondition, RestartPolicy};
 use crate::container::{Goal, LocalContainer};
 use crate::{Error, LocalContainers, State, StopOptions, WaitCondition};
 
+mod ending;
 mod files;
 mod limits;
 

@@ -19,11 +19,12 @@ pub use usage::{Limits, Usage};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::Resources;
 use hierarchy::Version;
+use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, fstat, openat, unlinkat};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{Read, Write};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::time::Duration;
 use types::resources::MEMORY_LIMIT_MIN;
 
@@ -183,6 +184,23 @@ impl Cgroup {
             .and_then(|member| member.read(file).ok())
             .and_then(|text| number_after(&text, "oom_kill"))
             .unwrap_or(0)
+    }
+
+    /// A descriptor that wakes its readers when the cgroup runs out of memory, and at other times.
+    pub(crate) fn oom_notifier(&self) -> Option<OwnedFd> {
+        let member = self.member("memory")?;
+        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
+        let open = |file: &str| openat(&member.dir, file, flags, Mode::empty()).ok();
+        match self.version {
+            Version::V2 => open("memory.events"),
+            Version::V1 => {
+                let control = open("memory.oom_control")?;
+                let event = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).ok()?;
+                let request = format!("{} {}", event.as_raw_fd(), control.as_raw_fd());
+                write_file(&member.dir, "cgroup.event_control", &request).ok()?;
+                Some(event)
+            }
+        }
     }
 
     /// Kills all processes and waits until they have exited.

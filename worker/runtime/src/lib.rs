@@ -35,7 +35,7 @@ pub mod volume;
 pub use cgroup::{Limits, Unsupported, Usage};
 pub use client::{
     Container, ContainerNetwork, ContainerStatistics, Error, ExecEvent, ExecProcess, ExecResult,
-    FileTransfer, Runtime, RuntimeOptions,
+    FileTransfer, OomKills, Runtime, RuntimeOptions,
 };
 pub use error::{RuntimeError, Step};
 pub use fd_socket::ProgramSource;

@@ -13,8 +13,13 @@ use crate::{Error, ErrorKind};
 
 impl Containers {
     pub async fn describe(&self, key: &str, with_size: bool) -> Result<ContainerDocument, Error> {
-        self.document(self.any_container(key).await?, with_size)
-            .await
+        let found = self.any_container(key).await?;
+        let id = found.task.id;
+        let described = self.document(found, with_size).await;
+        if described.is_err() && self.await_removal(id).await {
+            return Err(ErrorKind::NotFound.error(format!("No such container: {key}")));
+        }
+        described
     }
 
     /// Describes the containers with the selected IDs, by ID. Those that no longer exist are missing.
@@ -108,7 +113,7 @@ fn local_state(state: State, container: &LocalContainer) -> State {
         paused: found == local::State::Paused,
         restarting: found == local::State::Restarting,
         dead: found == local::State::Dead,
-        oom_killed: exit.is_oom_killed,
+        oom_killed: status.exit.is_oom_killed,
         exit_code: exit.code,
         error: exit.error,
         started_at: Timestamp(status.started_at),

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use local::WaitCondition;
+use local::{State, WaitCondition};
+use types::TaskId;
 
 use super::Containers;
 use crate::Error;
 
 /// Time between two checks whether a container was removed.
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum time for which a request waits for a removal that has begun.
+const REMOVAL_MAX: Duration = Duration::from_secs(30);
 
 /// The end of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +30,17 @@ impl Containers {
             code: exit.code,
             error: exit.error,
         })
+    }
+
+    /// Waits while a container is removed, which loses its files before its name. Returns whether it is gone.
+    pub(super) async fn await_removal(&self, id: TaskId) -> bool {
+        if let Ok(found) = self.get_local(id.as_str())
+            && found.state() == State::Removing
+        {
+            let removed = self.wait_local(id.as_str(), WaitCondition::Removed);
+            drop(tokio::time::timeout(REMOVAL_MAX, removed).await);
+        }
+        self.any_container(id.as_str()).await.is_err()
     }
 
     /// Waits for any container of this node.

@@ -1,0 +1,112 @@
+//! Requests to containers that end, restart, or lose a process.
+
+use std::time::Duration;
+
+use test_machine::until;
+use types::local::{LocalSpec, RestartCondition, RestartPolicy};
+
+use super::{Node, spec, with};
+use crate::{Error, State};
+
+#[tokio::test]
+async fn ending_container_can_be_renamed() {
+    let Some(node) = Node::new() else { return };
+    let local = node.local();
+    let id = local.create("", spec("true")).await.unwrap().id;
+    local.start(&id).await.unwrap();
+    let mut number = 0;
+    while local.get(&id).unwrap().state() != State::Exited {
+        number += 1;
+        local.rename(&id, &format!("n{number}")).await.unwrap();
+    }
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn start_leaves_a_restarting_container_alone() {
+    let Some(node) = Node::new() else { return };
+    let restart = RestartPolicy {
+        condition: RestartCondition::Always,
+        max_retries: 0,
+    };
+    let (local, failing) = (
+        node.local(),
+        LocalSpec {
+            restart,
+            ..spec("exit 1")
+        },
+    );
+    local.create("job", failing).await.unwrap();
+    local.start("job").await.unwrap();
+    let status = || local.get("job").unwrap().status.clone();
+    until("a longer pause", async || {
+        status().delay >= Duration::from_millis(400)
+    })
+    .await;
+    assert!(!local.start("job").await.unwrap());
+    assert!(status().restart_count >= 2);
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn second_removal_has_the_text_of_docker() {
+    let Some(node) = Node::new() else { return };
+    let local = node.local();
+    local.create("job", spec("exec sleep 1000")).await.unwrap();
+    local.start("job").await.unwrap();
+    let remove = || local.remove("job", true, true);
+    let (first, second) = tokio::join!(remove(), remove());
+    let error = first.and(second).unwrap_err().to_string();
+    assert_eq!(error, "removal of container job is already in progress");
+}
+
+#[tokio::test]
+async fn missing_container_is_an_invalid_setting() {
+    let Some(node) = Node::new() else { return };
+    let heir = LocalSpec {
+        volumes_from: vec!["missing".to_owned()],
+        ..spec("true")
+    };
+    let guest = LocalSpec {
+        pid_mode: "container:missing".parse().unwrap(),
+        ..spec("true")
+    };
+    for spec in [heir, guest] {
+        let created = node.local().create("", spec).await;
+        assert!(matches!(created, Err(Error::Invalid(_))), "{created:?}");
+    }
+}
+
+#[tokio::test]
+async fn killed_child_is_noticed_while_the_container_runs() {
+    let Some(node) = Node::new() else { return };
+    let script = "(a=x; while :; do a=$a$a; done); exec sleep 1000";
+    let hungry = with(spec(script), |task| {
+        task.resources.limits.memory_bytes = 20 << 20;
+    });
+    let local = node.local();
+    local.create("job", hungry).await.unwrap();
+    local.start("job").await.unwrap();
+    let is_noticed = async || local.get("job").unwrap().status.exit.is_oom_killed;
+    until("the kill", is_noticed).await;
+    assert_eq!(local.get("job").unwrap().state(), State::Running);
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn privileged_container_has_all_capabilities() {
+    let Some(node) = Node::new() else { return };
+    let mut sets = vec![];
+    for (name, dropped) in [("all", vec![]), ("dropping", vec!["NET_RAW".into()])] {
+        let script = spec("grep CapEff /proc/self/status");
+        let privileged = LocalSpec {
+            privileged: true,
+            ..with(script, |task| task.container.capability_drop = dropped)
+        };
+        node.local().create(name, privileged).await.unwrap();
+        sets.push(node.output(name).await);
+    }
+    assert_eq!(sets[0].len(), 1);
+    assert_eq!(sets[0], sets[1]);
+    node.clear().await;
+}

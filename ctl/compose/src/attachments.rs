@@ -18,6 +18,8 @@ pub(crate) struct Attachment {
     /// Key in the top-level `networks`.
     pub(crate) network: String,
     pub(crate) aliases: Vec<String>,
+    /// Another alias in a stack; can be empty.
+    pub(crate) container_name: String,
     pub(crate) ips: Vec<IpAddr>,
     pub(crate) link_local_ips: Vec<IpAddr>,
     pub(crate) mac_address: String,
@@ -132,7 +134,7 @@ fn content(item: &Item) -> Option<ContentUse> {
         target
     });
     let owner = ["uid", "gid"].map(|key| fields.number::<u32>(key));
-    let mode = fields.parse("mode", mode);
+    let mode = fields.get("mode").and_then(|item| mode(&item));
     fields.finish();
     for (part, given) in [&mut file.uid, &mut file.gid].into_iter().zip(owner) {
         if let Some(given) = given {

@@ -6,12 +6,13 @@ use crate::attachments::{self, ContentUse};
 use crate::fields::{Fields, Item};
 
 /// Lists whose items are values of a flag of `swarmctl build`.
-const LISTS: [(&str, &str); 5] = [
+const LISTS: [(&str, &str); 6] = [
     ("tags", "tag"),
     ("platforms", "platform"),
     ("cache_from", "cache-from"),
     ("cache_to", "cache-to"),
     ("entitlements", "allow"),
+    ("no_cache_filter", "no-cache-filter"),
 ];
 /// The same for texts.
 const TEXTS: [(&str, &str); 3] = [
@@ -62,6 +63,9 @@ pub(crate) fn build(item: &Item) -> Option<Build> {
             "--file={}",
             Path::new(start).join(file.text()?).display()
         ));
+    }
+    for key in ["provenance", "sbom"] {
+        fields.ignored(key, &[], "builds create no attestations");
     }
     let secrets = attachments::contents(&mut fields, "secrets");
     fields.finish();

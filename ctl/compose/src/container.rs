@@ -106,12 +106,8 @@ fn healthcheck(fields: &mut Fields) -> Option<Healthcheck> {
             words
         }
     });
+    // A later file disables the test of an earlier one.
     let is_disabled = fields.flag("disable").unwrap_or_default();
-    if is_disabled && test.is_some() {
-        fields
-            .item
-            .error("\"test\" and \"disable\" exclude each other");
-    }
     let check = Healthcheck {
         test: match is_disabled {
             true => vec!["NONE".to_owned()],

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use types::container_spec::{Mount, MountKind};
+use types::dependency::DependencyCondition;
 use types::local::{IpcMode, LocalSpec, NetworkEndpoint, NetworkMode, PidMode};
 use types::network::NetworkDriver;
 use types::secret::{FileTarget, SECRETS_DIR};
-use types::{Labels, NetworkSpec, SecretBytes};
+use types::{ContainerSpec, Labels, NetworkSpec, SecretBytes};
 
 use crate::attachments::{ContentUse, DEFAULT_NETWORK};
 use crate::objects::{Content, Object, Volume};
@@ -19,6 +20,14 @@ pub const SERVICE_LABEL: &str = "com.docker.compose.service";
 pub const NUMBER_LABEL: &str = "com.docker.compose.container-number";
 /// `True` for containers of `compose run`.
 pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
+/// The paths of the files, separated by commas.
+pub const FILES_LABEL: &str = "com.docker.compose.project.config_files";
+const DIRECTORY_LABEL: &str = "com.docker.compose.project.working_dir";
+/// The order in which Docker Compose starts and stops a project without its files.
+const DEPENDENCIES_LABEL: &str = "com.docker.compose.depends_on";
+/// The keys of networks and volumes in the files.
+const NETWORK_LABEL: &str = "com.docker.compose.network";
+const VOLUME_LABEL: &str = "com.docker.compose.volume";
 
 /// A container of a service.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,7 +59,7 @@ impl Project {
         let default = (is_used(DEFAULT_NETWORK) && !is_defined).then(|| {
             let spec = NetworkSpec {
                 name: self.full_name(DEFAULT_NETWORK),
-                labels: self.project_labels(&Labels::new()),
+                labels: self.network_labels(DEFAULT_NETWORK, &Labels::new()),
                 driver: NetworkDriver::Bridge,
                 ..NetworkSpec::default()
             };
@@ -72,7 +81,7 @@ impl Project {
                 .filter(|driver| *driver != NetworkDriver::Overlay);
             let spec = NetworkSpec {
                 name,
-                labels: self.project_labels(&given.spec.labels),
+                labels: self.network_labels(&network.key, &given.spec.labels),
                 driver: driver.unwrap_or(NetworkDriver::Bridge),
                 encrypted: false,
                 attachable: false,
@@ -148,6 +157,61 @@ impl Project {
         Container { name, spec, files }
     }
 
+    /// Adds the labels with which Docker Compose continues the project. They are no settings of the container:
+    /// it stays if they change.
+    pub fn add_origin(&self, service: &Service, container: &mut Container) {
+        let files = self.files.iter().map(|path| path.to_string_lossy());
+        let dependencies = service.dependencies().iter().map(|dependency| {
+            let condition = match dependency.condition {
+                DependencyCondition::Started => "service_started",
+                DependencyCondition::Healthy => "service_healthy",
+                DependencyCondition::Completed => "service_completed_successfully",
+            };
+            format!("{}:{condition}:{}", dependency.service, dependency.restart)
+        });
+        let labels = [
+            (FILES_LABEL, files.collect::<Vec<_>>().join(",")),
+            (DIRECTORY_LABEL, self.directory.display().to_string()),
+            (
+                DEPENDENCIES_LABEL,
+                dependencies.collect::<Vec<_>>().join(","),
+            ),
+        ];
+        let spec = &mut Arc::make_mut(&mut container.spec.task).container;
+        spec.labels
+            .extend(labels.map(|(label, value)| (label.to_owned(), value)));
+        for volume in self.volumes.iter().filter(|volume| volume.spec.is_some()) {
+            let name = self.name_in(&self.volumes, &volume.key);
+            for mount in spec.mounts.iter_mut().filter(|mount| mount.source == name) {
+                let labels = &mut mount.volume.labels;
+                labels.insert(VOLUME_LABEL.to_owned(), volume.key.clone());
+            }
+        }
+    }
+
+    /// Mounts a volume or a path in addition to those of the files, or instead of one with the same target.
+    /// A key of the files names that volume of the project.
+    pub fn add_mount(&self, container: &mut Container, mut mount: Mount) {
+        mount.bind.create_mountpoint = mount.kind == MountKind::Bind;
+        let spec = &mut Arc::make_mut(&mut container.spec.task).container;
+        spec.mounts.retain(|other| other.target != mount.target);
+        let is_defined = self.volumes.iter().any(|volume| volume.key == mount.source);
+        let mut added = ContainerSpec {
+            mounts: vec![mount],
+            ..ContainerSpec::default()
+        };
+        if is_defined {
+            self.complete_volumes(&mut added, |own| self.project_labels(own));
+        }
+        spec.mounts.extend(added.mounts);
+    }
+
+    fn network_labels(&self, key: &str, own: &Labels) -> Labels {
+        let mut labels = self.project_labels(own);
+        labels.insert(NETWORK_LABEL.to_owned(), key.to_owned());
+        labels
+    }
+
     fn project_labels(&self, own: &Labels) -> Labels {
         let mut labels = own.clone();
         labels.insert(PROJECT_LABEL.to_owned(), self.name.clone());
@@ -208,19 +272,20 @@ impl Project {
                     name => format!("{directory}/{name}"),
                 };
                 match source(content, objects) {
-                    Some((Some(source), _)) if !content.has_owner => mounts.push(Mount {
-                        kind: MountKind::Bind,
-                        source: source.to_owned(),
-                        target: path.into(),
-                        read_only: true,
-                        ..Mount::default()
-                    }),
-                    Some((_, data)) => files.push(ContainerFile {
+                    Some((Some(source), data)) if !content.has_owner || data.is_none() => mounts
+                        .push(Mount {
+                            kind: MountKind::Bind,
+                            source: source.to_owned(),
+                            target: path.into(),
+                            read_only: true,
+                            ..Mount::default()
+                        }),
+                    Some((_, Some(data))) => files.push(ContainerFile {
                         path,
                         target: content.file.clone(),
                         data: data.clone(),
                     }),
-                    None => {}
+                    Some((_, None)) | None => {}
                 }
             }
         }
@@ -228,12 +293,12 @@ impl Project {
     }
 }
 
-/// The file on the host, if there is one, and the content.
+/// The path on the host, if there is one, and the content unless that is a directory.
 fn source<'o>(
     content: &ContentUse,
     objects: &'o [Object<Content>],
-) -> Option<(Option<&'o str>, &'o SecretBytes)> {
+) -> Option<(Option<&'o str>, Option<&'o SecretBytes>)> {
     let object = objects.iter().find(|object| object.key == content.source)?;
     let spec = object.spec.as_ref()?;
-    Some((spec.path.as_deref(), spec.data.as_ref()?))
+    Some((spec.path.as_deref(), spec.data.as_ref()))
 }

@@ -99,38 +99,74 @@ impl<'a> Context<'a> {
 
     /// Reads a file with text.
     pub(crate) fn read_text(&self, path: &Path) -> io::Result<String> {
+        decode(&self.read_counted(path)?).map_err(io::Error::other)
+    }
+
+    fn read_counted(&self, path: &Path) -> io::Result<Vec<u8>> {
         self.files.set(self.files.get() + 1);
         if self.files.get() > FILES_MAX {
             let problem = format!("the application has more than {FILES_MAX} files");
             return Err(io::Error::other(problem));
         }
-        decode(self.read(path, TEXT_BYTES_MAX)?).map_err(io::Error::other)
+        self.read(path, TEXT_BYTES_MAX)
     }
 
-    /// Adds the variables of an environment file, except for those that are already there.
-    pub(crate) fn add_variables(&self, variables: &mut Variables, path: &Path) -> io::Result<()> {
-        let text = self.read_text(path)?;
+    /// Reads a file with variables. It can have the line ends of any system, and comments in any encoding.
+    pub(crate) fn read_variables(
+        &self,
+        path: &Path,
+        parse: impl Fn(&str) -> Result<dotenv::Values, String>,
+    ) -> io::Result<dotenv::Values> {
+        let bytes = self.read_counted(path)?;
+        let decoded = decode(&bytes);
+        let lossy = String::from_utf8_lossy(&bytes);
+        let text = types::text_file::without_mark(decoded.as_deref().unwrap_or(&lossy));
+        let line_end = if text.contains('\n') { "\r\n" } else { "\r" };
+        let values = parse(&text.replace(line_end, "\n")).map_err(io::Error::other)?;
+        let mut texts = values.keys().chain(values.values().flatten());
+        let is_damaged = texts.any(|text| text.contains(char::REPLACEMENT_CHARACTER));
+        match decoded {
+            Err(problem) if is_damaged => Err(io::Error::other(problem)),
+            Ok(_) | Err(_) => Ok(values),
+        }
+    }
+
+    /// Adds the variables of environment files, except for those that are already there. A later file replaces
+    /// the values of an earlier one. Returns the files that cannot be read.
+    pub(crate) fn add_variables(
+        &self,
+        variables: &mut Variables,
+        paths: &[PathBuf],
+    ) -> Vec<(String, io::Error)> {
         // The name of the project can still be unknown, but the user can have set it.
         let of_user = |name: &str| self.source.variable(name);
         let lookup = |name: &str| self.variable_of(name, variables).or_else(|| of_user(name));
-        let added = dotenv::parse(&text, &lookup, &dotenv::Values::new());
-        for (name, value) in added.map_err(io::Error::other)? {
-            if let Some(value) = value {
-                variables.entry(name).or_insert(value);
+        let (mut added, mut errors) = (dotenv::Values::new(), vec![]);
+        for path in paths {
+            let read = self.read_variables(path, |text| dotenv::parse(text, &lookup, &added));
+            match read {
+                Ok(values) => added.extend(values.into_iter().filter(|(_, value)| value.is_some())),
+                Err(error) => errors.push((path.display().to_string(), error)),
             }
         }
-        Ok(())
+        for (name, value) in added {
+            variables.entry(name).or_insert(value.unwrap_or_default());
+        }
+        errors
     }
 
-    /// Adds the variables of the `.env` in a directory, if it has one.
-    pub(crate) fn add_env_file(&mut self, directory: &Path) {
-        let path = directory.join(".env");
-        if !self.has_file(&path) {
-            return;
-        }
+    /// The `.env` in a directory, if it has one.
+    pub(crate) fn env_files_in(&self, directory: &Path) -> Vec<PathBuf> {
+        let mut paths = vec![directory.join(".env")];
+        paths.retain(|path| self.has_file(path));
+        paths
+    }
+
+    /// Adds the variables of environment files to those of the application.
+    pub(crate) fn add_env_files(&mut self, paths: &[PathBuf]) {
         let mut variables = self.variables.clone();
-        if let Err(error) = self.add_variables(&mut variables, &path) {
-            self.file_error(&path.display().to_string(), error);
+        for (name, error) in self.add_variables(&mut variables, paths) {
+            self.file_error(&name, error);
         }
         self.variables = variables;
     }
@@ -160,7 +196,7 @@ impl<'a> Context<'a> {
 }
 
 /// Removes `.` and `..` without a look at the file system, as Docker does.
-fn plain(path: &Path) -> PathBuf {
+pub(crate) fn plain(path: &Path) -> PathBuf {
     let mut plain = PathBuf::new();
     for component in path.components() {
         match component {
@@ -177,7 +213,7 @@ fn plain(path: &Path) -> PathBuf {
 }
 
 /// The text of a file. Programs on Windows can save it as UTF-16.
-fn decode(bytes: Vec<u8>) -> Result<String, String> {
+fn decode(bytes: &[u8]) -> Result<String, String> {
     let from_utf16 = |number: fn([u8; 2]) -> u16| {
         let (units, _) = bytes[2..].as_chunks::<2>();
         let units: Vec<u16> = units.iter().copied().map(number).collect();
@@ -188,10 +224,10 @@ fn decode(bytes: Vec<u8>) -> Result<String, String> {
         [0xfe, 0xff, ..] => return from_utf16(u16::from_be_bytes),
         _ => {}
     }
-    let text = String::from_utf8(bytes).map_err(|error| {
-        let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+    let text = std::str::from_utf8(bytes).map_err(|error| {
+        let before = &bytes[..error.valid_up_to()];
         let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
         format!("line {line} is not valid UTF-8: save the file as UTF-8")
     })?;
-    Ok(types::text_file::without_mark(&text).to_owned())
+    Ok(types::text_file::without_mark(text).to_owned())
 }

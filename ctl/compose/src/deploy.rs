@@ -2,6 +2,7 @@
 
 use types::network::EndpointMode;
 use types::platform::same_architecture;
+use types::preference::Preference;
 use types::service::ServiceMode;
 use types::task::{Placement, RestartCondition, RestartPolicy, TaskSpec};
 use types::update::{FailureAction, UpdateConfig, UpdateOrder};
@@ -20,7 +21,7 @@ pub(crate) fn deploy(
 ) -> local::RestartPolicy {
     let scale = fields.number::<u64>("scale");
     let restart = fields.parse("restart", syntax::restart::restart_policy);
-    let mut policy = None;
+    let (mut policy, mut local) = (None, None);
     if let Some(mut deploy) = fields.get("deploy").and_then(|item| item.fields()) {
         spec.labels = deploy.labels("labels");
         spec.mode = mode(&mut deploy, scale);
@@ -41,9 +42,12 @@ pub(crate) fn deploy(
         let (resources, devices) = limits::of_deploy(&mut deploy);
         task.resources = resources;
         task.container.devices.extend(devices);
-        policy = deploy
-            .get("restart_policy")
-            .and_then(|item| restart_policy(&item));
+        let given = deploy.get("restart_policy");
+        (policy, local) = given.and_then(|item| restart_policy(&item)).unzip();
+        // A policy without a condition only sets delays, which local containers lack.
+        let section = deploy.item.node.get("restart_policy");
+        let has_condition = section.is_some_and(|node| node.get("condition").is_some());
+        local = local.filter(|_| has_condition || restart.is_none());
         let placement = deploy.get("placement");
         task.placement = placement
             .and_then(|item| placement_of(&item))
@@ -55,14 +59,15 @@ pub(crate) fn deploy(
         };
     }
     limits::of_container(fields, &mut task.resources);
-    if let Some(item) = fields.get("platform") {
+    let platform = fields.get("platform");
+    // An unset variable leaves an empty text.
+    if let Some(item) = platform.filter(|item| item.node.text() != Some("")) {
         select_platform(&item, &mut task.placement);
     }
-    let local = restart.unwrap_or_else(|| policy.as_ref().map(local_policy).unwrap_or_default());
     task.restart_policy = policy
         .or_else(|| restart.as_ref().map(cluster_policy))
         .unwrap_or_default();
-    local
+    local.or(restart).unwrap_or_default()
 }
 
 fn mode(deploy: &mut Fields, scale: Option<u64>) -> ServiceMode {
@@ -130,12 +135,26 @@ fn ratio(text: &str) -> Result<f32, &'static str> {
     ratio.ok_or("it must be a number from 0 to 1")
 }
 
-fn restart_policy(item: &Item) -> Option<RestartPolicy> {
+/// The policy of a service, and that of a local container.
+fn restart_policy(item: &Item) -> Option<(RestartPolicy, local::RestartPolicy)> {
     let mut fields = item.fields()?;
     let default = RestartPolicy::default();
+    // Docker Compose also takes the values of `restart`.
+    let conditions: &[&str] = match item.context.input.dialect {
+        Dialect::Stack => &["any", "on-failure", "none"],
+        Dialect::Compose => &[
+            "any",
+            "on-failure",
+            "none",
+            "always",
+            "unless-stopped",
+            "no",
+        ],
+    };
+    let condition = fields.choice("condition", conditions);
     let policy = RestartPolicy {
-        condition: match fields.choice("condition", &["any", "on-failure", "none"]) {
-            Some("none") => RestartCondition::None,
+        condition: match condition {
+            Some("none" | "no") => RestartCondition::None,
             Some("on-failure") => RestartCondition::OnFailure,
             _ => RestartCondition::Any,
         },
@@ -144,7 +163,11 @@ fn restart_policy(item: &Item) -> Option<RestartPolicy> {
         window: fields.duration("window").unwrap_or_default(),
     };
     fields.finish();
-    Some(policy)
+    let mut local = local_policy(&policy);
+    if condition == Some("unless-stopped") {
+        local.condition = local::RestartCondition::UnlessStopped;
+    }
+    Some((policy, local))
 }
 
 /// The policy of a local container with the same effect.
@@ -182,9 +205,14 @@ fn placement_of(item: &Item) -> Option<Placement> {
     let constraints = fields.items("constraints");
     let preferences = fields.items("preferences").into_iter().filter_map(|item| {
         let mut fields = item.fields()?;
-        let label = fields.required("spread")?.valid();
+        let spread = fields.required("spread")?;
         fields.finish();
-        label
+        let label = Preference::from(spread.text()?);
+        if let Err(error) = label.value() {
+            spread.ignored(format_args!("it has no effect: {error}"));
+            return None;
+        }
+        Some(label)
     });
     let placement = Placement {
         constraints: constraints.iter().filter_map(Item::valid).collect(),

@@ -136,6 +136,7 @@ mod tests {
             ("P=#ff8800", Some("#ff8800")),
             ("P= #ff8800\r\n", Some("#ff8800")),
             ("P=a#b", Some("a#b")),
+            ("P=pa$1x$", Some("pa$1x$")),
             ("P=a\t#b", Some("a\t#b")),
             ("P: 'a=b'", Some("a=b")),
             ("P=a:b", Some("a:b")),
@@ -160,7 +161,7 @@ mod tests {
             ("A=1\nB C=1", "line 2: \"B C=1\" must be"),
             ("A=\"x", "line 1: a \" is not closed"),
             ("A='x' y", "line 1: unexpected text \"y\""),
-            ("A=$", "line 1: a $ must be followed"),
+            ("A=${}", "line 1: ${ must be followed"),
         ] {
             let problem = read(text).unwrap_err();
             assert!(problem.contains(words), "{text}: {problem}");

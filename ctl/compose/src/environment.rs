@@ -52,26 +52,21 @@ fn variables_of(
             (path, is_required, format)
         }
     };
-    let Some(path) = path else {
+    let Some(path) = path.filter(|_| !context.input.skips_contents) else {
         return BTreeMap::new();
     };
     let file = context.resolve(&item.node.position.file, &path);
-    let text = match context.read_text(&file) {
-        Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound && !is_required => {
-            return BTreeMap::new();
+    let parsed = context.read_variables(&file, |text| {
+        if format.is_some() || context.input.dialect == Dialect::Stack {
+            raw(text, &|name| context.variable(name))
+        } else {
+            dotenv::parse(text, &|name| context.variable(name), earlier)
         }
-        Err(error) => {
+    });
+    let parsed = parsed.unwrap_or_else(|error| {
+        if is_required || error.kind() != std::io::ErrorKind::NotFound {
             item.error(format_args!("{}: {error}", file.display()));
-            return BTreeMap::new();
         }
-    };
-    let parsed = match format.is_some() || context.input.dialect == Dialect::Stack {
-        true => raw(&text, &|name| context.variable(name)),
-        false => dotenv::parse(&text, &|name| context.variable(name), earlier),
-    };
-    let parsed = parsed.unwrap_or_else(|problem| {
-        item.error(format_args!("{}: {problem}", file.display()));
         BTreeMap::new()
     });
     let values = parsed.into_iter().filter_map(|(name, value)| {
@@ -101,10 +96,11 @@ pub(crate) fn labels(fields: &mut Fields) -> types::Labels {
     let mut labels = types::Labels::new();
     let context = fields.item.context;
     for item in fields.items("label_file") {
-        let Some(path) = item.text() else { continue };
+        let Some(path) = item.text().filter(|_| !context.input.skips_contents) else {
+            continue;
+        };
         let file = context.resolve(&item.node.position.file, path);
-        let text = context.read_text(&file).map_err(|error| error.to_string());
-        match text.and_then(|text| raw(&text, &|_| Some(String::new()))) {
+        match context.read_variables(&file, |text| raw(text, &|_| Some(String::new()))) {
             Ok(pairs) => {
                 let pairs = pairs.into_iter();
                 labels.extend(pairs.map(|(name, value)| (name, value.unwrap_or_default())));

@@ -36,6 +36,13 @@ impl<'a> Item<'a> {
         problems.unsupported(&self.node.position, &self.path, message);
     }
 
+    /// Warns of a key that Docker accepts, unless the user ignores it.
+    pub(crate) fn ignored(&self, message: impl Display) {
+        if !self.context.problems.is_ignored(&self.path) {
+            self.warning(message);
+        }
+    }
+
     pub(crate) fn warning(&self, message: impl Display) {
         let problems = &self.context.problems;
         problems.warning(&self.node.position, &self.path, message);
@@ -199,12 +206,23 @@ impl<'a> Fields<'a> {
         })
     }
 
+    /// The value of a key, unless it asks for nothing or for the `usual` behavior.
+    fn unusual(&mut self, key: &'static str, usual: &[&str]) -> Option<Item<'a>> {
+        let item = self.requested(key);
+        item.filter(|item| item.node.text().is_none_or(|text| !usual.contains(&text)))
+    }
+
     /// Reports a key without effect, unless its value asks for nothing.
     pub(crate) fn unsupported(&mut self, key: &'static str, usual: &[&str], instead: &str) {
-        if let Some(item) = self.requested(key)
-            && item.node.text().is_none_or(|text| !usual.contains(&text))
-        {
+        if let Some(item) = self.unusual(key, usual) {
             item.unsupported(instead);
+        }
+    }
+
+    /// The same as a warning, for a key with which Docker runs the file.
+    pub(crate) fn ignored(&mut self, key: &'static str, usual: &[&str], instead: &str) {
+        if let Some(item) = self.unusual(key, usual) {
+            item.ignored(format_args!("it has no effect: {instead}"));
         }
     }
 

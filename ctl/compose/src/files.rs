@@ -1,16 +1,16 @@
 //! Reads the files of an application and merges them into one document.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::context::{Context, Variables};
+use crate::context::{Context, Variables, plain};
 use crate::extends::Extends;
 use crate::fields::Item;
 use crate::interpolate::interpolate;
 use crate::merge::merge;
-use crate::node::{Map, Node, Value};
+use crate::node::{Map, Node, Tag, Value};
 use crate::problem::File;
-use crate::source::Dialect;
+use crate::source::{Dialect, Input};
 use crate::yaml;
 
 /// Names of the file that describes the application of a directory, the preferred one first.
@@ -46,9 +46,13 @@ pub(crate) struct Documents {
 /// variables of their `.env`.
 pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
     let input = context.input;
-    let is_listed = input.files.is_empty() && lists_files(context);
+    let given = given_env_files(context);
+    context.add_env_files(&given);
+    let start = project_directory(input).unwrap_or_else(|| input.directory.clone());
+    let is_listed = given.is_empty() && input.files.is_empty() && lists_files(context, &start);
     if is_listed {
-        context.add_env_file(&input.directory);
+        let paths = context.env_files_in(&start);
+        context.add_env_files(&paths);
     }
     let names = if input.files.is_empty() {
         let separator = context.variable("COMPOSE_PATH_SEPARATOR");
@@ -62,39 +66,63 @@ pub(crate) fn locate(context: &mut Context) -> Option<Vec<PathBuf>> {
         name => input.directory.join(name),
     };
     let paths = if names.is_empty() {
-        search(context)?
+        search(context, &start)?
     } else {
         names.iter().map(path).collect()
     };
     let first = paths.first().filter(|path| path.as_os_str() != "-");
     let directory = first.and_then(|first| first.parent());
-    let directory = directory.unwrap_or(&input.directory);
-    if !is_listed || directory != input.directory {
-        context.add_env_file(directory);
+    let directory = directory.filter(|_| input.project_directory.is_none());
+    let directory = directory.unwrap_or(&start);
+    if given.is_empty() && (!is_listed || directory != start) {
+        let paths = context.env_files_in(directory);
+        context.add_env_files(&paths);
     }
     Some(paths)
 }
 
+/// The directory at which relative paths start, if the user selects it.
+pub(crate) fn project_directory(input: &Input) -> Option<PathBuf> {
+    let directory = input.project_directory.as_ref()?;
+    Some(plain(&input.directory.join(directory)))
+}
+
+/// The files that the user selects instead of `.env`.
+fn given_env_files(context: &Context) -> Vec<PathBuf> {
+    let input = context.input;
+    let names = if input.env_files.is_empty() {
+        context.setting("COMPOSE_ENV_FILES", ",")
+    } else {
+        input.env_files.clone()
+    };
+    let paths = names.iter().map(|name| input.directory.join(name));
+    paths.collect()
+}
+
 /// Whether the `.env` of the working directory selects the files. Otherwise it may belong to another program,
 /// in a directory below the application.
-fn lists_files(context: &Context) -> bool {
+fn lists_files(context: &Context, directory: &Path) -> bool {
     if context.input.dialect != Dialect::Compose {
         return false;
     }
-    let text = context.read_text(&context.input.directory.join(".env"));
-    let sets_files = |line: &str| line.contains(FILES) && !line.trim_start().starts_with('#');
-    text.is_ok_and(|text| text.lines().any(sets_files))
+    // Errors in other lines are only reported if the file belongs to the application.
+    let sets_files = |line: &&str| line.contains(FILES) && !line.trim_start().starts_with('#');
+    let found = context.read_variables(&directory.join(".env"), |text| {
+        let lines = text.lines().filter(sets_files);
+        Ok(lines.map(|_| (FILES.to_owned(), None)).collect())
+    });
+    found.is_ok_and(|found| !found.is_empty())
 }
 
 /// The files with the usual names.
-fn search(context: &Context) -> Option<Vec<PathBuf>> {
+fn search(context: &Context, start: &Path) -> Option<Vec<PathBuf>> {
     let input = context.input;
     // A deployment must not change the stack of a parent directory by accident.
     let (levels, flag) = match input.dialect {
         Dialect::Stack => (1, "-c"),
         Dialect::Compose => (usize::MAX, "-f"),
     };
-    for directory in input.directory.ancestors().take(levels) {
+    for directory in start.ancestors().take(levels) {
         let mut paths = NAMES.iter().map(|name| directory.join(name));
         let Some(found) = paths.find(|path| context.has_file(path)) else {
             continue;
@@ -105,7 +133,7 @@ fn search(context: &Context) -> Option<Vec<PathBuf>> {
         let later = later.find(|path| is_local && context.has_file(path));
         return Some([found].into_iter().chain(later).collect());
     }
-    let directory = input.directory.display().to_string();
+    let directory = start.display().to_string();
     let message = format!("it has no {}: use {flag} FILE", NAMES[0]);
     context.file_error(&directory, message);
     None
@@ -273,7 +301,7 @@ fn replace(
     }
 }
 
-/// Adds the objects of the files in `include`. The document cannot change them, but later ones can.
+/// Adds the objects of the files in `include`. The document changes them, and an earlier file a later one.
 fn include(
     context: &Context,
     variables: &Variables,
@@ -310,20 +338,17 @@ fn include(
                 continue;
             };
             for (name, object) in objects {
-                let known = own.get(&name).map(|known| known.position.clone());
-                match known {
+                let merged = match own.get(&name) {
                     // The same file, included twice.
-                    Some(known) if known == object.position => {}
+                    Some(known) if known.position == object.position => continue,
+                    Some(known) if known.tag != Tag::Merge => continue,
                     Some(known) => {
-                        let path = format!("{section}.{name}");
-                        let message = format!(
-                            "it is also defined in {}, which is included: change it in a later file",
-                            object.position
-                        );
-                        context.problems.error(&known, &path, message);
+                        let mut path = vec![section.clone(), name.clone()];
+                        merge(object, known.clone(), &mut path, context.input.dialect)
                     }
-                    None => drop(own.insert(name, object)),
-                }
+                    None => object,
+                };
+                own.insert(name, merged);
             }
         }
     }
@@ -359,21 +384,13 @@ fn included(item: &Item, variables: &Variables, trail: &mut Vec<PathBuf>) -> Opt
     }
     let documents = parse(context, &paths, directory)?;
     let mut variables = variables.clone();
-    let default = documents.directory.join(".env");
-    let env_files = match env_files.is_empty() {
-        true => [default]
-            .into_iter()
-            .filter(|path| context.has_file(path))
-            .collect(),
-        false => env_files
-            .iter()
-            .map(|path| resolve(path))
-            .collect::<Vec<_>>(),
+    let env_files = if env_files.is_empty() {
+        context.env_files_in(&documents.directory)
+    } else {
+        env_files.iter().map(|path| resolve(path)).collect()
     };
-    for path in env_files {
-        if let Err(error) = context.add_variables(&mut variables, &path) {
-            item.error(format_args!("{}: {error}", path.display()));
-        }
+    for (name, error) in context.add_variables(&mut variables, &env_files) {
+        item.error(format_args!("{name}: {error}"));
     }
     let length = trail.len();
     trail.extend(paths);

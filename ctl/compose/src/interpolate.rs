@@ -75,11 +75,15 @@ impl<'t> Template<'t> {
             return self.push("$", is_used);
         }
         let Some(rest) = self.rest.strip_prefix('{') else {
-            let name = self.name()?;
-            return self.value_of(name, is_used);
+            return match self.name() {
+                Some(name) => self.value_of(name, is_used),
+                // Regular expressions and password hashes have a plain `$`.
+                None => self.push("$", is_used),
+            };
         };
         self.rest = rest;
-        let name = self.name()?;
+        let problem = "${ must be followed by the name of a variable: write $$ for a plain $";
+        let name = self.name().ok_or(problem)?;
         if let Some(rest) = self.rest.strip_prefix('}') {
             self.rest = rest;
             return self.value_of(name, is_used);
@@ -115,17 +119,15 @@ impl<'t> Template<'t> {
         }
     }
 
-    fn name(&mut self) -> Result<&'t str, String> {
+    fn name(&mut self) -> Option<&'t str> {
         let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let end = self.rest.find(|c| !is_part(c)).unwrap_or(self.rest.len());
         let (name, rest) = self.rest.split_at(end);
         if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
-            return Err(
-                "a $ must be followed by the name of a variable: write $$ for a plain $".to_owned(),
-            );
+            return None;
         }
         self.rest = rest;
-        Ok(name)
+        Some(name)
     }
 
     fn value_of(&mut self, name: &str, is_used: bool) -> Result<(), String> {
@@ -184,6 +186,9 @@ mod tests {
             ("${NO:-{{.Node.Hostname}}}!", "{{.Node.Hostname}}!"),
             ("${V:-{{.Node.Hostname}}}!", "1.2!"),
             ("$UNSET", "UNSET"),
+            ("^/old/(.*)$", "^/old/(.*)$"),
+            ("$1 $(date) $ $2y$05$V", "$1 $(date) $ $2y$051.2"),
+            ("${NO:-a$}", "a$"),
         ] {
             assert_eq!(outcome(text).as_deref(), Ok(expected), "{text}");
         }
@@ -194,8 +199,7 @@ mod tests {
         for (text, words) in [
             ("${T:?say which}", "variable T is required: say which"),
             ("${EMPTY:?}", "variable EMPTY is required"),
-            ("a$", "write $$"),
-            ("$1", "write $$"),
+            ("${1}", "write $$"),
             ("${}", "write $$"),
             ("${V", "expected \"}\""),
             ("${V!x}", "expected \"}\""),

@@ -39,7 +39,8 @@ mod yaml;
 
 pub use build::Build;
 pub use containers::{
-    Container, ContainerFile, NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL,
+    Container, ContainerFile, FILES_LABEL, NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL,
+    SERVICE_LABEL,
 };
 pub use origin::{Object, Origin};
 pub use problem::{Errors, Position, Problem};

@@ -63,7 +63,8 @@ fn limit(text: &str) -> Result<u64, String> {
 pub(crate) fn of_container(fields: &mut Fields, resources: &mut ResourceRequirements) {
     let cpus = fields.parse("cpus", nano_cpus);
     let period = fields.number("cpu_period").filter(|period| *period > 0);
-    let quota = fields.parse("cpu_quota", limit).map(|quota| {
+    let quota = fields.parse("cpu_quota", limit).filter(|quota| *quota > 0);
+    let quota = quota.map(|quota| {
         let nanos = u128::from(quota) * 1_000_000_000;
         let period = period.unwrap_or(CPU_PERIOD_DEFAULT);
         u64::try_from(nanos / u128::from(period)).unwrap_or(u64::MAX)

@@ -56,7 +56,7 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
     let exposed_ports = exposed.flatten().collect();
     let (network_mode, network_of) = shared(fields, "network_mode");
     if fields.item.context.input.dialect == Dialect::Stack {
-        return of_stack(fields, network_mode);
+        return of_stack(network_mode);
     }
     let (pid_mode, pid_of) = shared::<PidMode>(fields, "pid");
     let (ipc_mode, ipc_of) = shared(fields, "ipc");
@@ -103,9 +103,9 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
     }
 }
 
-/// The settings that a stack has. `unsupported` reports the others, and other network modes: if the
-/// user ignores that, the service is on its networks.
-fn of_stack(fields: &mut Fields, network_mode: NetworkMode) -> Local {
+/// The settings that a stack has. `unsupported` reports the others, and other network modes, with which
+/// the service is on its networks.
+fn of_stack(network_mode: NetworkMode) -> Local {
     let mut local = Local::default();
     if matches!(
         network_mode,
@@ -113,8 +113,6 @@ fn of_stack(fields: &mut Fields, network_mode: NetworkMode) -> Local {
     ) {
         local.spec.network_mode = network_mode;
     }
-    local.spec.links = fields.texts("links");
-    local.spec.volumes_from = fields.texts("volumes_from");
     local
 }
 

@@ -21,7 +21,12 @@ pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, dialect: Dia
         Rule::Texts => (listed(base), listed(over)),
         Rule::Hosts if base.map().is_some() && over.map().is_some() => (base, over),
         Rule::Hosts => (host_list(base), host_list(over)),
-        Rule::Replace | Rule::Append | Rule::Ports | Rule::Volumes | Rule::Sources => (base, over),
+        Rule::Replace
+        | Rule::Append
+        | Rule::Ports
+        | Rule::Volumes
+        | Rule::Devices
+        | Rule::Sources => (base, over),
     };
     let Node {
         position, value, ..
@@ -75,6 +80,8 @@ enum Rule {
     Ports,
     /// By their path in the container.
     Volumes,
+    /// Also by their path in the container.
+    Devices,
     /// Secrets and configs.
     Sources,
 }
@@ -98,10 +105,12 @@ fn rule(path: &[&str], dialect: Dialect) -> Rule {
             ["dns" | "dns_search" | "dns_opt" | "env_file" | "label_file" | "tmpfs"] => Rule::Texts,
             ["ports"] => Rule::Ports,
             ["volumes"] => Rule::Volumes,
+            ["devices"] => Rule::Devices,
             ["secrets" | "configs"] => Rule::Sources,
             _ => Rule::Append,
         },
         [_, _] if is_stack => Rule::Replace,
+        ["networks", _, "ipam", "config"] => Rule::Replace,
         [_, _, "labels" | "driver_opts"] => Rule::Pairs,
         _ => Rule::Append,
     }
@@ -153,6 +162,7 @@ fn merge_lists(earlier: Vec<Node>, later: Vec<Node>, rule: Rule, dialect: Dialec
         let key = match rule {
             Rule::Ports => crate::ports::merge_key(&item, dialect),
             Rule::Volumes => mounts::target(&item),
+            Rule::Devices => device_path(&item),
             Rule::Sources => source(&item, dialect),
             _ => item.text().map(str::to_owned),
         };
@@ -160,6 +170,18 @@ fn merge_lists(earlier: Vec<Node>, later: Vec<Node>, rule: Rule, dialect: Dialec
         merged.insert(key.ok_or(index), item);
     }
     merged.into_values().collect()
+}
+
+/// The path of a device in the container, which is that of the host by default.
+fn device_path(item: &Node) -> Option<String> {
+    let path = match item.text() {
+        Some(text) => {
+            let paths = text.split(':').filter(|part| part.starts_with('/'));
+            paths.take(2).last().unwrap_or(text)
+        }
+        None => item.get("target").or_else(|| item.get("source"))?.text()?,
+    };
+    Some(path.to_owned())
 }
 
 /// The name of a secret or config, or the file that contains it.

@@ -39,9 +39,9 @@ fn mount(item: &Item) -> Option<Mount> {
 
 /// Parses `[SOURCE:]TARGET[:OPTIONS]`. A source that is a path starts with `/`, `.` or `~`.
 fn short(item: &Item) -> Option<Mount> {
-    let text = item.text()?;
+    let text = &without_unknown_options(item, item.text()?);
     let Some((source, rest)) = text.split_once(':').filter(|(source, _)| is_path(source)) else {
-        return item.parse(syntax::volume::volume);
+        return item.check(text, syntax::volume::volume(text));
     };
     if !rest.starts_with('/') {
         return match source.starts_with('/') {
@@ -55,6 +55,28 @@ fn short(item: &Item) -> Option<Mount> {
         source: path(item, source),
         ..mount
     })
+}
+
+/// Docker runs a file with options that it does not know.
+fn without_unknown_options(item: &Item, text: &str) -> String {
+    let [source, target, options] = text.split(':').collect::<Vec<_>>()[..] else {
+        return text.to_owned();
+    };
+    let is_known = |option: &&str| {
+        let texts = ["name", "/path"].map(|source| format!("{source}:/path:{option}"));
+        texts
+            .iter()
+            .any(|text| syntax::volume::volume(text).is_ok())
+    };
+    let (known, unknown): (Vec<&str>, Vec<&str>) = options.split(',').partition(is_known);
+    if unknown.is_empty() || !target.starts_with('/') {
+        return text.to_owned();
+    }
+    let unknown = unknown.join(",");
+    item.warning(format_args!(
+        "unknown option {unknown:?} has no effect: use ro, rw, nocopy, z, Z or a propagation"
+    ));
+    format!("{source}:{target}:{}", known.join(","))
 }
 
 fn is_path(source: &str) -> bool {
@@ -129,7 +151,10 @@ fn options(fields: &mut Fields, mount: &mut Mount) {
             }
             MountKind::Tmpfs => {
                 mount.tmpfs_size_bytes = options.bytes("size").unwrap_or_default();
-                mount.tmpfs_mode = options.parse("mode", mode).unwrap_or_default();
+                mount.tmpfs_mode = options
+                    .get("mode")
+                    .and_then(|item| mode(&item))
+                    .unwrap_or_default();
             }
             MountKind::Image => mount.image.subpath = options.text("subpath"),
         }
@@ -163,23 +188,25 @@ fn bind(options: &mut Fields, mount: &mut Mount) {
     mount.bind.create_mountpoint = options.flag("create_host_path").unwrap_or(is_local);
 }
 
-/// Parses a file mode in octal notation. Without a leading zero, Docker reads a number as decimal.
-pub(crate) fn mode(text: &str) -> Result<u32, String> {
-    let digits = text.strip_prefix("0o").or_else(|| text.strip_prefix('0'));
-    let is_octal = |text: &str| text.bytes().all(|byte| matches!(byte, b'0'..=b'7'));
-    match digits {
-        Some("") => Ok(0),
-        Some(digits) => {
-            let mode = u32::from_str_radix(digits, 8);
-            mode.map_err(|_| "it must be a file mode such as 0440".to_owned())
-        }
-        None if is_octal(text) && !text.is_empty() => Err(format!(
-            "Docker reads it as a decimal number: write 0{text} if this is the file mode"
-        )),
-        None => text
-            .parse()
-            .map_err(|_| "it must be a file mode such as 0440".to_owned()),
+/// Reads a file mode in octal notation. Without a leading zero, Docker reads a number as decimal.
+pub(crate) fn mode(item: &Item) -> Option<u32> {
+    let mode = item.parse(parse_mode)?;
+    let text = item.text()?;
+    if !text.starts_with('0') && text.bytes().all(|byte| matches!(byte, b'0'..=b'7')) {
+        item.warning(format_args!(
+            "as in Docker, this decimal number is the mode 0{mode:o}: write 0{text} if you mean that mode"
+        ));
     }
+    Some(mode)
+}
+
+fn parse_mode(text: &str) -> Result<u32, &'static str> {
+    let mode = match text.strip_prefix("0o").or_else(|| text.strip_prefix('0')) {
+        Some("") => Ok(0),
+        Some(digits) => u32::from_str_radix(digits, 8),
+        None => text.parse(),
+    };
+    mode.map_err(|_| "it must be a file mode such as 0440")
 }
 
 /// The path in the container, by which later files replace a mount.
@@ -199,20 +226,19 @@ pub(crate) fn target(node: &Node) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::mode;
+    use super::parse_mode;
 
     #[test]
     fn modes_are_octal() {
         for (text, expected) in [("0440", 0o440), ("0o440", 0o440), ("0", 0), ("288", 0o440)] {
-            assert_eq!(mode(text), Ok(expected), "{text}");
+            assert_eq!(parse_mode(text), Ok(expected), "{text}");
         }
         for (text, words) in [
-            ("440", "write 0440"),
             ("0888", "such as 0440"),
             ("rw", "such as 0440"),
             ("", "such as 0440"),
         ] {
-            let problem = mode(text).unwrap_err();
+            let problem = parse_mode(text).unwrap_err();
             assert!(problem.contains(words), "{text}: {problem}");
         }
     }

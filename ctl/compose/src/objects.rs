@@ -29,7 +29,7 @@ pub(crate) struct Volume {
 #[derive(Clone, Debug)]
 pub(crate) struct Content {
     pub(crate) spec: ContentSpec,
-    /// `None` if a driver provides it.
+    /// `None` if a driver provides it, or if it can only be mounted.
     pub(crate) data: Option<SecretBytes>,
     /// The file that contains it.
     pub(crate) path: Option<String>,
@@ -215,6 +215,7 @@ fn content(fields: &mut Fields, bytes_max: usize, has_driver: bool) -> Content {
         fields.item.error(message);
     }
     let context = fields.item.context;
+    let is_local = context.input.dialect == Dialect::Compose;
     let [file, variable, inline] = &sources;
     let path = file.as_ref().and_then(|item| {
         let path = context.resolve(&item.node.position.file, item.text()?);
@@ -223,7 +224,11 @@ fn content(fields: &mut Fields, bytes_max: usize, has_driver: bool) -> Content {
     let from_file = || {
         let (item, path) = (file.as_ref()?, path.as_ref()?);
         let read = context.read(path, bytes_max);
-        let report = |error| item.error(format_args!("{}: {error}", path.display()));
+        let report = |error: std::io::Error| {
+            if !is_local || error.kind() != std::io::ErrorKind::IsADirectory {
+                item.error(format_args!("{}: {error}", path.display()));
+            }
+        };
         read.map_err(report).ok()
     };
     let from_variable = || {
@@ -236,8 +241,13 @@ fn content(fields: &mut Fields, bytes_max: usize, has_driver: bool) -> Content {
         value.map(String::into_bytes)
     };
     let from_inline = || Some(inline.as_ref()?.text()?.as_bytes().to_vec());
-    let data = from_file().or_else(from_variable).or_else(from_inline);
-    if data.as_ref().is_some_and(Vec::is_empty) {
+    let data = if context.input.skips_contents {
+        None
+    } else {
+        from_file().or_else(from_variable).or_else(from_inline)
+    };
+    // Managers store no empty ones.
+    if !is_local && data.as_ref().is_some_and(Vec::is_empty) {
         fields.item.error("the content is empty");
     }
     let template = fields.choice("template_driver", &["golang"]);

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::dependency::{Dependency, DependencyCondition};
+use types::dependency::DependencyCondition;
 
 use crate::context::Context;
 use crate::origin;
 use crate::project::Project;
 use crate::service::Service;
+use crate::source::Dialect;
 
 impl Project {
     /// The services with each one after those that it depends on.
@@ -130,68 +131,76 @@ impl Service {
     }
 }
 
-/// Reports dependencies that can never be fulfilled.
-pub(crate) fn check(context: &Context, project: &Project) {
-    let report = |service: &Service, name: &str, message: String| {
+/// Reports dependencies that can never be fulfilled. A stack runs without them, because `docker stack deploy`
+/// ignores all.
+pub(crate) fn check(context: &Context, project: &mut Project) {
+    let is_stack = context.input.dialect == Dialect::Stack;
+    let report = |service: &Service, name: &str, message: String, is_dropped: bool| {
         let path = ["services", &service.name, "depends_on", name];
         let origin = origin::locate(&project.tree, &path, Some(name));
-        context
-            .problems
-            .error(&origin.position, &origin.path, message);
+        let problems = &context.problems;
+        if is_dropped {
+            let message = format!("it has no effect: {message}");
+            problems.warning(&origin.position, &origin.path, message);
+        } else {
+            problems.error(&origin.position, &origin.path, message);
+        }
     };
     let services = &project.services;
+    let mut absent = BTreeSet::new();
     for service in services {
-        for Dependency {
-            service: name,
-            condition,
-            required,
-            ..
-        } in service.dependencies()
-        {
-            let Some(dependency) = services.iter().find(|service| service.name == *name) else {
-                let is_disabled = project
-                    .tree
-                    .get("services")
-                    .is_some_and(|it| it.get(name).is_some());
-                let problem = match is_disabled {
-                    true => "belongs to a profile that is not enabled: use --profile",
-                    false => "does not exist",
-                };
-                if *required {
-                    report(service, name, format!("service {name:?} {problem}"));
+        for dependency in service.dependencies() {
+            let name = &dependency.service;
+            match services.iter().find(|other| other.name == *name) {
+                Some(other) => {
+                    let check = other.spec.task.container.healthcheck.as_ref();
+                    let is_disabled = check.is_some_and(|check| check.test == ["NONE"]);
+                    if dependency.condition == DependencyCondition::Healthy && is_disabled {
+                        let problem = "has no health check: use service_started";
+                        report(service, name, format!("service {name:?} {problem}"), false);
+                    }
                 }
-                continue;
-            };
-            let check = dependency.spec.task.container.healthcheck.as_ref();
-            let is_disabled = check.is_some_and(|check| check.test == ["NONE"]);
-            if *condition == DependencyCondition::Healthy && is_disabled {
-                let message = format!("service {name:?} has no health check: use service_started");
-                report(service, name, message);
+                None if !dependency.required => {}
+                None if project.has_service(name) => {
+                    let problem = "belongs to a profile that is not enabled: use --profile";
+                    report(service, name, format!("service {name:?} {problem}"), false);
+                }
+                None => {
+                    let message = format!("service {name:?} does not exist");
+                    report(service, name, message, is_stack);
+                    absent.insert(name.clone());
+                }
             }
         }
     }
     let (_, circular) = levels(services);
-    let Some(mut service) = circular.values().next().copied() else {
-        return;
-    };
+    if let Some((service, trail)) = cycle(&circular) {
+        let mut message = format!("services wait for each other: {}", trail.join(" -> "));
+        if is_stack {
+            let names: Vec<&str> = circular.keys().copied().collect();
+            message += &format!(", so none waits for {}", names.join(", "));
+        }
+        report(service, trail[1], message, is_stack);
+    }
+    let circular: BTreeSet<String> = circular.into_keys().map(str::to_owned).collect();
+    for service in &mut project.services {
+        service.spec.depends_on.retain(|dependency| {
+            !absent.contains(&dependency.service) && !circular.contains(&dependency.service)
+        });
+    }
+}
+
+/// A service that waits for itself, and the names that lead from it back to it.
+fn cycle<'s>(circular: &BTreeMap<&'s str, &'s Service>) -> Option<(&'s Service, Vec<&'s str>)> {
+    let mut service = *circular.values().next()?;
     // Each of them waits for another one, so this ends at a service that was there before.
     let mut trail: Vec<&str> = vec![];
     while !trail.contains(&service.name.as_str()) {
         trail.push(&service.name);
-        let mut waits_for = service
-            .local_dependencies()
-            .filter_map(|name| circular.get(name));
-        let Some(next) = waits_for.next() else { return };
-        service = next;
+        let mut waits_for = service.local_dependencies();
+        service = waits_for.find_map(|name| circular.get(name).copied())?;
     }
-    let start = trail
-        .iter()
-        .position(|name| *name == service.name)
-        .unwrap_or(0);
+    let start = trail.iter().position(|name| *name == service.name)?;
     trail.push(&service.name);
-    let message = format!(
-        "services wait for each other: {}",
-        trail[start..].join(" -> ")
-    );
-    report(service, trail[start + 1], message);
+    Some((service, trail.split_off(start)))
 }

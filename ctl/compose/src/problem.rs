@@ -123,10 +123,17 @@ impl Problems {
         add(&self.warnings, position, path, message);
     }
 
+    /// Whether the user ignores the key at a path.
+    pub(crate) fn is_ignored(&self, path: &str) -> bool {
+        let key = path.rsplit('.').next().unwrap_or(path);
+        let mut ignored = self.ignored.iter();
+        ignored.any(|name| name == key || name == path)
+    }
+
     /// Reports a key without effect, unless the user ignores it.
     pub(crate) fn unsupported(&self, position: &Position, path: &str, message: impl fmt::Display) {
         let key = path.rsplit('.').next().unwrap_or(path);
-        if !self.ignored.iter().any(|it| it == key || it == path) {
+        if !self.is_ignored(path) {
             let message = format!("{message} (--ignore {key} skips it)");
             add(&self.errors, position, path, message);
         }

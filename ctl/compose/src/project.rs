@@ -24,6 +24,8 @@ pub struct Project {
     pub name: String,
     /// Directory at which relative paths start.
     pub directory: PathBuf,
+    /// The files that the user has selected, without included ones.
+    pub files: Vec<PathBuf>,
     /// Services in the order of the files, without those whose profiles are not enabled.
     pub services: Vec<Service>,
     /// Values that the user probably did not want.
@@ -55,6 +57,13 @@ impl Project {
         builds.any(|build| has(&build.secrets)) && !self.services.iter().any(|it| has(&it.secrets))
     }
 
+    /// The keys of a section such as `volumes`.
+    pub fn keys(&self, section: &str) -> Vec<&str> {
+        let map = self.tree.get(section).and_then(Node::map);
+        let keys = map.into_iter().flat_map(|map| map.keys());
+        keys.map(String::as_str).collect()
+    }
+
     /// Whether the files have a service, also if its profiles are not enabled.
     pub fn has_service(&self, name: &str) -> bool {
         let services = self.tree.get("services");
@@ -83,7 +92,7 @@ pub fn has_files(input: &Input, source: &dyn Source) -> bool {
 pub fn project_name(input: &Input, source: &dyn Source) -> Option<String> {
     let mut context = Context::new(input, source);
     let paths = files::locate(&mut context)?;
-    let documents = files::parse(&context, &paths, None)?;
+    let documents = files::parse(&context, &paths, files::project_directory(input))?;
     Some(name(&context, &documents))
 }
 
@@ -96,7 +105,7 @@ fn name(context: &Context, documents: &files::Documents) -> String {
 
 fn read(context: &mut Context) -> Option<Project> {
     let paths = files::locate(context)?;
-    let documents = files::parse(context, &paths, None)?;
+    let documents = files::parse(context, &paths, files::project_directory(context.input))?;
     let directory = documents.directory.clone();
     let name = name(context, &documents);
     if !is_valid_name(&name) {
@@ -129,9 +138,10 @@ fn read(context: &mut Context) -> Option<Project> {
     // A stack contains all of them; containers only need those that they use.
     let is_stack = context.input.dialect == Dialect::Stack;
     let is_needed = |used: BTreeSet<String>| move |key: &str| is_stack || used.contains(key);
-    let project = Project {
+    let mut project = Project {
         name,
         directory,
+        files: paths,
         networks: objects(&mut root, "networks", |_| true, objects::network),
         volumes: objects(&mut root, "volumes", |_| true, objects::volume),
         secrets: objects(&mut root, "secrets", is_needed(secrets), objects::secret),
@@ -144,7 +154,7 @@ fn read(context: &mut Context) -> Option<Project> {
     misplaced_services(&mut root);
     root.finish();
     check_references(context, &project);
-    order::check(context, &project);
+    order::check(context, &mut project);
     Some(project)
 }
 

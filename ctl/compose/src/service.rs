@@ -22,6 +22,8 @@ pub struct Service {
     pub pull: Pull,
     /// `None` if its image exists.
     pub build: Option<Build>,
+    /// Whether the files name its image, so that a registry can have it.
+    pub names_image: bool,
     /// Whether `compose up` shows its output.
     pub is_attached: bool,
     /// Settings in a cluster, without those that refer to other objects.
@@ -64,6 +66,20 @@ impl Service {
             types::service::ServiceMode::Global {} | types::service::ServiceMode::GlobalJob {} => 1,
         }
     }
+
+    /// Replaces the number of containers in the files.
+    pub fn set_scale(&mut self, replicas: u64) -> Result<(), &'static str> {
+        self.check_scale(replicas)?;
+        self.spec.mode = types::service::ServiceMode::Replicated { replicas };
+        Ok(())
+    }
+
+    fn check_scale(&self, replicas: u64) -> Result<(), &'static str> {
+        if replicas > 1 && !self.container_name.is_empty() {
+            return Err("several containers cannot have the same name: remove \"container_name\"");
+        }
+        Ok(())
+    }
 }
 
 /// Reads a service.
@@ -92,11 +108,15 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
         None if is_stack => {}
         None => local.set_mac_address(mac_address),
     }
+    if is_stack {
+        name_as_alias(&mut fields, &mut networks);
+    }
     spec.task = Arc::new(task);
     let service = Service {
         name: name.to_owned(),
         pull: pull(&mut fields, build.is_some()),
         build,
+        names_image: fields.get("image").is_some(),
         is_attached: fields.flag("attach").unwrap_or(true),
         container_name: fields.text("container_name"),
         networks,
@@ -105,13 +125,34 @@ pub(crate) fn service(name: &str, item: &Item) -> Option<Service> {
         spec,
         local,
     };
-    if !service.container_name.is_empty() && service.scale() > 1 {
-        let message = "several containers cannot have the same name: remove \"container_name\"";
-        fields.item.error(message);
+    if !is_stack && let Err(problem) = service.check_scale(service.scale()) {
+        fields.item.error(problem);
     }
     fields.texts("profiles");
     fields.finish();
     Some(service)
+}
+
+/// Keeps a service of a stack reachable under `container_name`, unless the user ignores the key.
+fn name_as_alias(fields: &mut Fields, networks: &mut [Attachment]) {
+    let item = fields.requested("container_name");
+    let Some(item) = item.filter(|item| !item.context.problems.is_ignored(&item.path)) else {
+        return;
+    };
+    let Some(name) = item.text() else { return };
+    // Managers reject other aliases.
+    let is_label = |label: &str| {
+        let is_outer = |c: char| c.is_ascii_alphanumeric();
+        let is_valid = label.chars().all(|c| is_outer(c) || matches!(c, '-' | '_'));
+        is_valid && label.len() < 64 && label.starts_with(is_outer) && label.ends_with(is_outer)
+    };
+    if networks.is_empty() || !name.split('.').all(is_label) {
+        return item.warning("it has no effect: tasks are named after their service");
+    }
+    item.warning("tasks are named after their service: the name is an alias on its networks");
+    for network in networks {
+        network.container_name = name.to_owned();
+    }
 }
 
 /// Reads the build, and names its image as Docker Compose does if the files do not.

@@ -20,6 +20,11 @@ pub struct Input {
     pub files: Vec<String>,
     /// The absolute working directory of the user.
     pub directory: PathBuf,
+    /// Directory at which relative paths in the files start, instead of that of the first file.
+    pub project_directory: Option<PathBuf>,
+    /// Files with variables, instead of `.env`. If empty, those of `COMPOSE_ENV_FILES` in
+    /// [`Dialect::Compose`].
+    pub env_files: Vec<String>,
     pub dialect: Dialect,
     /// Name of the project, instead of the one in the files.
     pub name: Option<String>,
@@ -32,6 +37,9 @@ pub struct Input {
     pub ignored: Vec<String>,
     /// Whether `$VARIABLE` stays as it is.
     pub keeps_variables: bool,
+    /// Whether environment files, secrets and configs of services are left out, because the caller creates
+    /// no containers.
+    pub skips_contents: bool,
 }
 
 /// Differences between the two commands that read the same files.

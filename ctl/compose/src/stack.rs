@@ -169,8 +169,10 @@ impl Project {
                 NetworkTarget::Host | NetworkTarget::None | NetworkTarget::Bridge
             );
             let mut aliases = given.aliases.clone();
-            if !is_of_node && !aliases.contains(&service.name) {
-                aliases.push(service.name.clone());
+            for name in [&service.name, &given.container_name] {
+                if !is_of_node && !name.is_empty() && !aliases.contains(name) {
+                    aliases.push(name.clone());
+                }
             }
             NetworkAttachmentSpec {
                 target,

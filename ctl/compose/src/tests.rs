@@ -8,6 +8,7 @@ pub(crate) mod reference;
 mod samples;
 mod selection;
 mod spellings;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,6 @@
 //! Keys of the Compose Specification that have no effect here, and what to use instead.
 
-use crate::fields::Fields;
+use crate::fields::{Fields, Item};
 
 /// A key, values that are the only behavior anyway, and what to use instead.
 type Key = (&'static str, &'static [&'static str], &'static str);
@@ -92,11 +92,6 @@ const IN_SWARM: &[Key] = &[
         &["local"],
         "set \"driver\" in the top-level \"volumes\"",
     ),
-    (
-        "container_name",
-        &[],
-        "a service can have several containers: use its own name to reach it",
-    ),
     ("privileged", &[], "use \"cap_add\" and \"devices\""),
     (
         "pid",
@@ -126,11 +121,53 @@ const IN_SWARM: &[Key] = &[
     ),
 ];
 
+/// The keys of these lists with which `docker stack deploy` runs a file, so that they are only warnings.
+const IGNORED_BY_DOCKER: [&str; 11] = [
+    "cgroup_parent",
+    "cgroupns_mode",
+    "credential_spec",
+    "external_links",
+    "ipc",
+    "isolation",
+    "links",
+    "mac_address",
+    "pid",
+    "privileged",
+    "userns_mode",
+];
+
+/// Keys that `docker stack deploy` ignores too, but that stacks apply here.
+const APPLIED: [&str; 5] = ["devices", "domainname", "security_opt", "shm_size", "tmpfs"];
+
+/// Warns of the keys with which a stack runs differently than in Docker.
+fn warn_of_applied(fields: &mut Fields) {
+    let mut items: Vec<Item> = APPLIED
+        .iter()
+        .filter_map(|key| fields.requested(key))
+        .collect();
+    let mode = fields.get("network_mode");
+    items.extend(mode.filter(|item| matches!(item.node.text(), Some("host" | "bridge" | "none"))));
+    let deploy = fields.item.node.get("deploy");
+    if deploy.is_none_or(|deploy| deploy.get("restart_policy").is_none()) {
+        // Services restart by default.
+        let is_default =
+            |item: &Item| matches!(item.node.text(), Some("always" | "unless-stopped"));
+        items.extend(fields.get("restart").filter(|item| !is_default(item)));
+    }
+    for item in items {
+        item.warning("it is applied, although \"docker stack deploy\" ignores it");
+    }
+}
+
 /// Reports the keys of a service that have no effect.
 pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
     let in_swarm = IN_SWARM.iter().filter(|_| is_stack);
     for (key, usual, instead) in EVERYWHERE.iter().chain(in_swarm) {
-        fields.unsupported(key, usual, instead);
+        if is_stack && IGNORED_BY_DOCKER.contains(key) {
+            fields.ignored(key, usual, instead);
+        } else {
+            fields.unsupported(key, usual, instead);
+        }
     }
     if fields.get("develop").is_some() {
         let message = "\"develop\" has no effect: changed files need a new image";
@@ -139,7 +176,8 @@ pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
     if is_stack {
         let instead = "tasks use host, bridge or none, or their own network namespace: to reach \
                        another service, connect both services to a network";
-        fields.unsupported("network_mode", &["host", "bridge", "none"], instead);
+        fields.ignored("network_mode", &["host", "bridge", "none"], instead);
+        warn_of_applied(fields);
         let policy = fields.get("pull_policy");
         if let Some(item) = policy.filter(|item| item.node.text() == Some("never")) {
             item.unsupported("nodes download the images that they lack: remove it");
@@ -159,7 +197,7 @@ pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
         }
         for key in ["ipv4_address", "ipv6_address", "mac_address"] {
             let instead = "tasks get their addresses from the network: use the name of the service";
-            fields.unsupported(key, &[], instead);
+            fields.ignored(key, &[], instead);
         }
         for key in ["priority", "gw_priority"] {
             let instead = "the default route of a task leads to its node: remove it";

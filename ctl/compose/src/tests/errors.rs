@@ -77,19 +77,7 @@ fn files_that_docker_refuses_are_accepted() {
 #[test]
 fn keys_without_effect_say_what_to_use_instead() {
     for (keys, expected) in [
-        (
-            "container_name: web",
-            "4:5: services.a.container_name: a service can have several",
-        ),
-        ("privileged: true", "use \"cap_add\""),
-        (
-            "network_mode: \"service:b\"",
-            "connect both services to a network",
-        ),
-        (
-            "networks: {default: {ipv4_address: 10.0.0.9}}",
-            "networks.default.ipv4_address: tasks get",
-        ),
+        ("uts: host", "4:5: services.a.uts: use \"hostname\""),
         ("models: [m]", "run the model as a service"),
         (
             "enviroment: {A: 1}",
@@ -107,7 +95,7 @@ fn keys_without_effect_say_what_to_use_instead() {
         let key = keys.split(':').next().unwrap();
         let input = Input {
             directory: "/app".into(),
-            ignored: vec![key.to_owned(), "ipv4_address".to_owned()],
+            ignored: vec![key.to_owned()],
             ..Input::default()
         };
         assert!(load(&input, &machine).is_ok(), "--ignore {key}");
@@ -127,7 +115,6 @@ fn no_value_is_dropped_silently() {
         (Stack, "cpus: 1\n    cpu_quota: 50000", "different limits"),
         (Stack, "pull_policy: never", "a.pull_policy: "),
         (Stack, "volumes: [./data:data]", "must be absolute"),
-        (Stack, "network_mode: other", "a.network_mode: "),
         (Stack, "networks: {default: {priority: 5}}", "priority: "),
         (
             Stack,
@@ -235,7 +222,7 @@ fn dependencies_that_cannot_be_fulfilled_are_rejected() {
             "service \"b\" has no health check",
         ),
     ] {
-        let errors = Machine::new(&format!("services: {{{services}}}")).errors(Dialect::Stack);
+        let errors = Machine::new(&format!("services: {{{services}}}")).errors(Dialect::Compose);
         assert!(errors.contains(expected), "{errors}");
     }
     let text =

@@ -129,3 +129,36 @@ fn hosts_are_combined_in_both_forms() {
         );
     }
 }
+
+#[test]
+fn later_files_replace_health_checks_devices_and_subnets() {
+    let base = "services: {a: {image: x, healthcheck: {test: 'true'}, devices: ['/dev/null:/dev/a', /dev/zero]}}\n\
+        networks: {default: {ipam: {config: [{subnet: 10.1.0.0/24}]}}}";
+    let later = "services: {a: {healthcheck: {disable: true}, devices: [{source: /dev/full, target: /dev/a}]}}\n\
+        networks: {default: {ipam: {config: [{subnet: 10.2.0.0/24}]}}}";
+    let machine = Machine::new(base).file("compose.override.yaml", later);
+    let project = machine.load(Dialect::Compose).unwrap();
+    let spec = project.container(&project.services[0], 1).spec;
+    let container = &spec.task.container;
+    assert_eq!(container.healthcheck.as_ref().unwrap().test, ["NONE"]);
+    let devices = container.devices.iter();
+    let devices: Vec<&str> = devices.map(|device| device.path_on_host.as_str()).collect();
+    assert_eq!(devices, ["/dev/full", "/dev/zero"]);
+    let (network, _) = project.local_networks().remove(0);
+    let subnets = network.pools.iter().map(|pool| pool.subnet.to_string());
+    assert_eq!(subnets.collect::<Vec<_>>(), ["10.2.0.0/24"]);
+}
+
+#[test]
+fn including_file_changes_included_services() {
+    let text = "include: [{path: db.yaml, env_file: [1.env, 2.env]}]\nservices: {db: {environment: {A: own}}}";
+    let db = "services: {db: {image: 'db:$TAG', environment: [A=1, B=1]}}";
+    let machine = Machine::new(text)
+        .file("db.yaml", db)
+        .file("1.env", "TAG=1")
+        .file("2.env", "TAG=${TAG}2");
+    let project = machine.load(Dialect::Compose).unwrap();
+    let container = &project.stack().services[0].task.container;
+    assert_eq!(container.image, "db:12");
+    assert_eq!(container.env, ["A=own", "B=1"]);
+}

@@ -226,7 +226,9 @@ fn line(row: &Row, key: &str, shows_value: bool) -> String {
     let reasons = row.outcomes.iter().filter_map(|outcome| match outcome {
         Outcome::Supported => None,
         Outcome::NoEffect => row.note,
-        Outcome::Warning(reason) | Outcome::Refused(reason) => Some(reason),
+        Outcome::Warning(reason)
+        | Outcome::SupportedWithWarning(reason)
+        | Outcome::Refused(reason) => Some(reason),
     });
     let mut reasons: Vec<&str> = reasons.collect();
     reasons.dedup();

@@ -62,3 +62,41 @@ fn override_file_has_any_of_four_names() {
         assert_eq!(images(&machine, Dialect::Compose, &[]), name);
     }
 }
+
+#[test]
+fn user_selects_env_files_and_the_project_directory() {
+    let machine = application("V=top\nW=top")
+        .file("1.env", "V=1\nW=1")
+        .file("2.env", "W=2");
+    for (env_files, directory, image, name) in [
+        (vec![], None, "sub-sub", "sub"),
+        (vec!["1.env", "2.env"], None, "1-2", "sub"),
+        (vec![], Some("sub/.."), "top-top", "app"),
+    ] {
+        let input = Input {
+            files: vec!["sub/x.yaml".to_owned()],
+            directory: "/app".into(),
+            project_directory: directory.map(PathBuf::from),
+            env_files: env_files.into_iter().map(str::to_owned).collect(),
+            dialect: Dialect::Compose,
+            ..Input::default()
+        };
+        let project = load(&input, &machine).unwrap();
+        assert_eq!((project.services[0].image(), &*project.name), (image, name));
+    }
+}
+
+#[test]
+fn only_new_containers_need_contents() {
+    let text =
+        "services: {a: {image: x, env_file: gone, secrets: [s]}}\nsecrets: {s: {file: gone}}";
+    let machine = Machine::new(text);
+    let input = Input {
+        directory: "/app".into(),
+        dialect: Dialect::Compose,
+        skips_contents: true,
+        ..Input::default()
+    };
+    assert!(load(&input, &machine).is_ok());
+    assert_eq!(machine.load(Dialect::Compose).unwrap_err().0.len(), 2);
+}

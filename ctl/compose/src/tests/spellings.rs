@@ -52,7 +52,6 @@ fn files_as_people_save_them_have_the_same_result() {
         assert_eq!(project.stack().services[0], expected, "{name}");
     }
     for (from, to, cause) in [
-        ("0440", "440", "write 0440"),
         ("    image", "\timage", "spaces instead of tabs"),
         ("image: ", "image:\u{a0}", "replace the non-breaking space"),
         ("services", "```yaml\nservices", "remove the lines with ```"),
@@ -65,6 +64,102 @@ fn files_as_people_save_them_have_the_same_result() {
     ] {
         let errors = Machine::new(&CLEAN.replace(from, to)).errors(Dialect::Stack);
         assert!(errors.contains(cause), "{errors}");
+    }
+}
+
+#[test]
+fn env_files_as_people_save_them_have_the_same_result() {
+    let machine = |name: &str, bytes: &[u8]| {
+        let keys = if name == ".env" {
+            "environment: [A, B]"
+        } else {
+            "env_file: a.env"
+        };
+        Machine::new(&format!("services: {{a: {{image: x, {keys}}}}}")).file(name, bytes)
+    };
+    let variants: [&[u8]; 4] = [
+        b"\xef\xbb\xbfA=1\nB=2\n",
+        b"A=1\r\nB=2\r\n",
+        b"A=1\rB=2\r",
+        b"\xef\xbb\xbf# caf\xe9\nA=1\nB=2",
+    ];
+    for name in [".env", "a.env"] {
+        for dialect in [Dialect::Stack, Dialect::Compose] {
+            for bytes in variants {
+                let project = machine(name, bytes).load(dialect).unwrap();
+                let spec = project.stack().services.remove(0);
+                assert_eq!(spec.task.container.env, ["A=1", "B=2"], "{name} {bytes:?}");
+            }
+            let errors = machine(name, b"A=1\nB=caf\xe9\n").errors(dialect);
+            assert!(errors.contains("line 2 is not valid UTF-8"), "{errors}");
+        }
+    }
+}
+
+#[test]
+fn values_that_docker_compose_takes_are_read() {
+    let spec = |keys: &str| {
+        let text = format!("services: {{a: {{image: x, {keys}}}}}");
+        let project = Machine::new(&text).load(Dialect::Compose).unwrap();
+        let mut spec = project.container(&project.services[0], 1).spec;
+        // Only services use it.
+        std::sync::Arc::make_mut(&mut spec.task).restart_policy = Default::default();
+        spec
+    };
+    for (keys, same) in [
+        ("platform: ''", ""),
+        ("cpus: 1, cpu_quota: -1", "cpus: 1"),
+        ("volumes: ['/a:/b:ro,roz']", "volumes: ['/a:/b:ro']"),
+        ("volumes: ['./a:/b:roz']", "volumes: ['./a:/b']"),
+        (
+            "deploy: {restart_policy: {condition: unless-stopped}}",
+            "restart: unless-stopped",
+        ),
+        (
+            "restart: always, deploy: {restart_policy: {condition: on-failure}}",
+            "restart: on-failure",
+        ),
+        (
+            "restart: unless-stopped, deploy: {restart_policy: {delay: 1s}}",
+            "restart: unless-stopped",
+        ),
+    ] {
+        assert_eq!(spec(keys), spec(same), "{keys}");
+    }
+}
+
+#[test]
+fn local_containers_mount_empty_files() {
+    let text = "services: {a: {image: x, secrets: [s]}}\nsecrets: {s: {file: empty}}";
+    let machine = Machine::new(text).file("empty", "");
+    let project = machine.load(Dialect::Compose).unwrap();
+    let container = project.container(&project.services[0], 1);
+    assert_eq!(container.spec.task.container.mounts[0].source, "/app/empty");
+    assert!(
+        machine
+            .errors(Dialect::Stack)
+            .contains("the content is empty")
+    );
+}
+
+#[test]
+fn objects_have_the_labels_of_docker_compose() {
+    let text = "services:\n  db: {image: x}\n  web: {image: x, depends_on: [db], volumes: ['data:/d']}\n\
+        volumes: {data: }";
+    let project = Machine::new(text).load(Dialect::Compose).unwrap();
+    let web = &project.services[1];
+    let mut container = project.container(web, 1);
+    project.add_origin(web, &mut container);
+    let spec = &container.spec.task.container;
+    let (network, _) = project.local_networks().remove(0);
+    for (labels, name, expected) in [
+        (&spec.labels, "project.config_files", "/app/compose.yaml"),
+        (&spec.labels, "project.working_dir", "/app"),
+        (&spec.labels, "depends_on", "db:service_started:false"),
+        (&spec.mounts[0].volume.labels, "volume", "data"),
+        (&network.labels, "network", "default"),
+    ] {
+        assert_eq!(labels[&format!("com.docker.compose.{name}")], expected);
     }
 }
 

@@ -39,11 +39,19 @@ pub(crate) fn file(
     path: &Path,
     local: impl Fn(&str) -> Option<String>,
 ) -> Result<Vec<String>, Error> {
-    let text = std::fs::read_to_string(path).map_err(|source| Error::File {
+    let bytes = std::fs::read(path).map_err(|source| Error::File {
         path: path.to_owned(),
         source,
     })?;
-    syntax::env::lines(&text, local).map_err(|(line, problem)| {
+    let text = std::str::from_utf8(&bytes).map_err(|error| {
+        let lines = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n');
+        (
+            lines.count(),
+            "it is not valid UTF-8: save the file as UTF-8".to_owned(),
+        )
+    });
+    let variables = text.and_then(|text| syntax::env::lines(text, local));
+    variables.map_err(|(line, problem)| {
         Error::Usage(format!("{}, line {line}: {problem}", path.display()))
     })
 }

@@ -12,7 +12,9 @@ use crate::{Container, Dialect, Errors, Problem, Project};
 pub(super) enum Outcome {
     Supported,
     NoEffect,
+    /// Without an effect.
     Warning(String),
+    SupportedWithWarning(String),
     Refused(String),
 }
 
@@ -23,12 +25,13 @@ impl Outcome {
             Ok(project) => project,
             Err(Errors(errors)) => return Self::Refused(reason(path, &errors)),
         };
-        if !project.warnings.is_empty() {
-            return Self::Warning(reason(path, &project.warnings));
-        }
-        match load(without, dialect) {
-            Ok(other) if result(&other, dialect) == result(&project, dialect) => Self::NoEffect,
-            Ok(_) | Err(_) => Self::Supported,
+        let other = load(without, dialect);
+        let is_same = other.is_ok_and(|other| result(&other, dialect) == result(&project, dialect));
+        match (is_same, &project.warnings[..]) {
+            (true, []) => Self::NoEffect,
+            (false, []) => Self::Supported,
+            (true, warnings) => Self::Warning(reason(path, warnings)),
+            (false, warnings) => Self::SupportedWithWarning(reason(path, warnings)),
         }
     }
 
@@ -37,6 +40,7 @@ impl Outcome {
             Self::Supported => "yes",
             Self::NoEffect => "no effect",
             Self::Warning(_) => "warning",
+            Self::SupportedWithWarning(_) => "yes, with a warning",
             Self::Refused(_) => "refused",
         }
     }
@@ -65,7 +69,8 @@ fn reason(path: &str, problems: &[Problem]) -> String {
         return "not implemented".to_owned();
     }
     let text = message.split(" (--ignore ").next();
-    text.unwrap_or(message).to_owned()
+    let text = text.unwrap_or(message);
+    text.trim_start_matches("it has no effect: ").to_owned()
 }
 
 /// All parts of a project that the command uses.

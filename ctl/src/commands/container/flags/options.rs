@@ -190,11 +190,11 @@ fn message_has_the_whole_spec() {
 }
 
 #[test]
-fn stacks_have_a_key_or_refuse_it() {
+fn stacks_have_a_key_or_report_it() {
     let service = |keys| {
         project(keys, Dialect::Stack)
             .ok()
-            .map(|project| project.stack().services)
+            .map(|project| (project.stack().services, project.warnings.len()))
     };
     let default = service("");
     assert!(default.is_some());

@@ -1,0 +1,79 @@
+//! Files that Docker runs are accepted, with a warning where they do not mean what they say.
+
+use super::*;
+
+fn stack(keys: &str, ignored: &[&str]) -> Project {
+    let text = format!("services: {{a: {{image: x, {keys}}}, b: {{image: x}}}}");
+    let input = Input {
+        directory: "/app".into(),
+        ignored: ignored.iter().map(|key| (*key).to_owned()).collect(),
+        ..Input::default()
+    };
+    load(&input, &Machine::new(&text)).unwrap_or_else(|errors| panic!("{keys}: {errors}"))
+}
+
+fn warnings(project: &Project) -> String {
+    Errors(project.warnings.clone()).to_string()
+}
+
+#[test]
+fn keys_that_docker_ignores_have_no_effect() {
+    for (keys, expected) in [
+        ("privileged: true", "use \"cap_add\""),
+        ("links: [b]", "reach each other by name"),
+        ("network_mode: 'service:b'", "connect both services"),
+        ("networks: {default: {ipv4_address: 10.0.0.9}}", "tasks get"),
+        (
+            "deploy: {placement: {preferences: [{spread: node.id}]}}",
+            "use node.labels.NAME",
+        ),
+        ("depends_on: [c]", "service \"c\" does not exist"),
+        ("depends_on: [a]", "a -> a"),
+        ("build: {sbom: true}", "no attestations"),
+        ("container_name: web_", "named after their service"),
+    ] {
+        let project = stack(keys, &[]);
+        let text = warnings(&project);
+        assert!(
+            text.contains("no effect") && text.contains(expected),
+            "{keys}: {text}"
+        );
+        assert_eq!(project.stack(), stack("", &[]).stack(), "{keys}");
+    }
+    assert_eq!(warnings(&stack("privileged: true", &["privileged"])), "");
+}
+
+#[test]
+fn container_name_is_an_alias_unless_it_is_ignored() {
+    let aliases = |ignored: &[&str]| {
+        let project = stack("container_name: web, scale: 2", ignored);
+        let spec = project.stack().services.remove(0);
+        spec.task.networks[0].aliases.join(" ")
+    };
+    assert_eq!(aliases(&[]), "a web");
+    assert_eq!(aliases(&["container_name"]), "a");
+}
+
+#[test]
+fn keys_that_only_docker_ignores_are_named() {
+    for keys in ["network_mode: host", "restart: 'no'", "tmpfs: /a"] {
+        assert!(warnings(&stack(keys, &[])).contains("is applied"), "{keys}");
+    }
+    for keys in [
+        "restart: always",
+        "restart: 'no', deploy: {restart_policy: {condition: any}}",
+    ] {
+        assert_eq!(warnings(&stack(keys, &[])), "", "{keys}");
+    }
+}
+
+#[test]
+fn mode_without_a_leading_zero_is_decimal() {
+    let project = stack(
+        "volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 400}}]",
+        &[],
+    );
+    assert!(warnings(&project).contains("write 0400"));
+    let spec = project.stack().services.remove(0);
+    assert_eq!(spec.task.container.mounts[0].tmpfs_mode, 0o620);
+}

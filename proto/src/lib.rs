@@ -25,6 +25,9 @@ pub const AGE_KEY: &str = "swarm-age";
 /// Metadata key that selects the container of a request (see `containers.proto`).
 pub const CONTAINER_KEY: &str = "swarm-container";
 
+/// Metadata key with the ID that the events of an executed program have, if its client has chosen one.
+pub const EXEC_KEY: &str = "swarm-exec";
+
 /// Metadata key that selects the node of a request about several containers.
 pub const NODE_KEY: &str = "swarm-node";
 

@@ -69,7 +69,8 @@ pub(crate) fn serve(
     let policy = remote::policy(environment, Tls::new(None)?, registry);
     let stop = stop.clone();
     environment.tasks.spawn("Docker's API", async move {
-        api_docker::serve(parts, policy, connections, stop.clone()).await;
+        // Clients keep idle connections for minutes, and use them without a check.
+        api_docker::serve(parts, policy, connections, None, stop.clone()).await;
         // Without any socket, the server returns immediately.
         stop.cancelled().await;
         drop(sockets);

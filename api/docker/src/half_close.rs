@@ -53,6 +53,12 @@ impl<C> HalfClose<C> {
         }
     }
 
+    /// Ends the delay, for a connection that leaves HTTP without a response of hyper.
+    pub(crate) fn answered(self) -> Self {
+        self.unanswered.set(false);
+        self
+    }
+
     fn note_write<T>(&mut self, result: Poll<T>) -> Poll<T> {
         self.is_blocked = result.is_pending();
         if let Some(reader) = self.reader.take_if(|_| result.is_ready()) {

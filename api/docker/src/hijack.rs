@@ -7,11 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use http_body_util::BodyExt as _;
+use hyper::body::Body as _;
 use hyper::ext::ReasonPhrase;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt as _};
+use tokio::sync::mpsc;
 use tokio_util::io::ReaderStream;
 
 use crate::frames;
@@ -45,8 +47,40 @@ impl Connection {
     }
 }
 
-/// Answers a request, and runs a session on its connection. Clients that request no upgrade use the bodies
-/// of the request and the response.
+/// Marks a response whose connection the server hands over, although the client has requested no upgrade.
+#[derive(Clone)]
+pub(crate) struct Takeover(mpsc::Sender<Connection>);
+
+impl Takeover {
+    /// Sends the head of the response, and passes the connection to the session. `early` is input that has
+    /// arrived with the request.
+    pub(crate) async fn complete(
+        self,
+        headers: &HeaderMap,
+        early: Bytes,
+        connection: impl AsyncRead + AsyncWrite + Send + 'static,
+    ) -> io::Result<()> {
+        let mut head = b"HTTP/1.1 200 OK\r\n".to_vec();
+        if let Some(kind) = headers.get(header::CONTENT_TYPE) {
+            head.extend([&b"Content-Type: "[..], kind.as_bytes(), b"\r\n"].concat());
+        }
+        head.extend(b"\r\n");
+        let (input, mut output) = tokio::io::split(connection);
+        output.write_all(&head).await?;
+        output.flush().await?;
+        let input = AsyncReadExt::chain(io::Cursor::new(early), input);
+        let connection = Connection {
+            input: ReaderStream::with_capacity(input, BUFFER_BYTES).boxed(),
+            output: Box::pin(output),
+        };
+        // The session has ended if the daemon stops.
+        drop(self.0.try_send(connection));
+        Ok(())
+    }
+}
+
+/// Answers a request, and runs a session on its connection. Clients that request no upgrade and are still
+/// sending a body use the bodies of the request and the response.
 pub(crate) fn hijack<F: Future<Output = ()> + Send>(
     slot: Slot,
     request: Request,
@@ -57,6 +91,20 @@ pub(crate) fn hijack<F: Future<Output = ()> + Send>(
         true => frames::MULTIPLEXED,
         false => frames::RAW,
     };
+    if request.upgrade.is_none() && request.body.is_end_stream() {
+        let (sender, mut receiver) = mpsc::channel(1);
+        slot.spawn(async move {
+            // Otherwise the client has disconnected.
+            if let Some(connection) = receiver.recv().await {
+                session(connection).await;
+            }
+        });
+        let mut response = response::empty(StatusCode::OK);
+        response.extensions_mut().insert(Takeover(sender));
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+        return response;
+    }
     let Some(upgrade) = request.upgrade else {
         let (output, body) = tokio::io::duplex(BUFFER_BYTES);
         let input = request

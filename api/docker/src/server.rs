@@ -13,6 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
@@ -20,6 +21,7 @@ use transport::authorize::{Origin, Policy, Rule};
 
 use crate::api::Parts;
 use crate::half_close::{HalfClose, Unanswered};
+use crate::hijack::Takeover;
 use crate::request::{Query, Request};
 use crate::response::{self, Answer, Response};
 use crate::route::{Action, Route};
@@ -30,8 +32,6 @@ use crate::{Error, audit};
 
 /// Maximum number of connections at the same time. Further ones wait.
 const CONNECTIONS_MAX: usize = 2000;
-/// Time limit for the headers of a request.
-const HEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of the headers in bytes. Credentials of registries need some kilobytes.
 const HEADERS_BYTES_MAX: usize = 64 << 10;
 
@@ -40,11 +40,13 @@ pub fn rules() -> impl Iterator<Item = Rule> {
     ROUTES.iter().map(|route| (route.operation, route.callers))
 }
 
-/// Answers the requests on `connections` until `stop`.
+/// Answers the requests on `connections` until `stop`. `idle_max` limits the time until the headers of the
+/// next request are complete.
 pub async fn serve<C>(
     api: Arc<Parts>,
     policy: Policy,
     connections: impl Stream<Item = io::Result<C>> + Send,
+    idle_max: Option<Duration>,
     stop: CancellationToken,
 ) where
     C: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -52,6 +54,7 @@ pub async fn serve<C>(
     let server = Arc::new(Server {
         api,
         policy,
+        idle_max,
         unsupported: UnsupportedCalls::default(),
     });
     let mut connections = std::pin::pin!(connections);
@@ -77,6 +80,7 @@ pub async fn serve<C>(
 struct Server {
     api: Arc<Parts>,
     policy: Policy,
+    idle_max: Option<Duration>,
     unsupported: UnsupportedCalls,
 }
 
@@ -88,25 +92,40 @@ impl Server {
         let peer = connection.connect_info();
         let unanswered = Unanswered::default();
         let connection = HalfClose::new(connection, unanswered.clone());
+        let (idle_max, (takeover, mut taken)) = (self.idle_max, mpsc::channel(1));
         let service = service_fn(move |mut request: http::Request<Incoming>| {
             let (server, unanswered) = (Arc::clone(&self), unanswered.clone());
+            let takeover = takeover.clone();
             request.extensions_mut().insert(peer.clone());
             unanswered.set(true);
             async move {
-                let response = server.respond(request).await;
+                let mut response = server.respond(request).await;
+                if let Some(session) = response.extensions_mut().remove::<Takeover>() {
+                    // HTTP ends here, so hyper must not send a response.
+                    drop(takeover.try_send((session, response.headers().clone())));
+                    std::future::pending::<()>().await;
+                }
                 unanswered.set(false);
                 Ok::<_, Infallible>(response)
             }
         });
-        let served = http1::Builder::new()
+        let mut served = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(HEADERS_TIMEOUT)
+            .header_read_timeout(idle_max)
             .max_buf_size(HEADERS_BYTES_MAX)
             .title_case_headers(true)
             .serve_connection(TokioIo::new(connection), service)
-            .with_upgrades()
-            .await;
-        if let Err(error) = served {
+            .with_upgrades();
+        let ended = tokio::select! {
+            ended = &mut served => ended.map_err(io::Error::other),
+            Some((session, headers)) = taken.recv() => {
+                let Some(http1::Parts { io, read_buf, .. }) = served.into_parts() else {
+                    return;
+                };
+                Takeover::complete(session, &headers, read_buf, io.into_inner().answered()).await
+            }
+        };
+        if let Err(error) = ended {
             tracing::debug!(%error, "connection of a Docker client ended");
         }
     }
@@ -127,6 +146,12 @@ impl Server {
         headers.insert("docker-experimental", HeaderValue::from_static("false"));
         headers.insert("ostype", HeaderValue::from_static("linux"));
         let server = concat!("Swarm/", env!("CARGO_PKG_VERSION"), " (linux)");
+        // Without it, some clients send their next request on a connection that is closed.
+        if let Some(idle_max) = self.idle_max
+            && let Ok(value) = HeaderValue::try_from(format!("timeout={}", idle_max.as_secs() / 2))
+        {
+            headers.insert("keep-alive", value);
+        }
         headers.insert(header::SERVER, HeaderValue::from_static(server));
         response
     }

@@ -242,7 +242,7 @@ impl<W: Write> Packer<W> {
 /// The path of a file in a directory of the archive.
 fn child_path(directory: &[u8], name: &[u8]) -> Vec<u8> {
     match directory {
-        b"" => name.to_vec(),
+        b"" | b"/" => [directory, name].concat(),
         directory => [directory, b"/", name].concat(),
     }
 }

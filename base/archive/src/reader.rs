@@ -47,6 +47,8 @@ pub struct TarReader<R> {
     entries: u64,
     ended: bool,
     has_end_marker: bool,
+    /// The user and the group of all entries, instead of their own.
+    owner: Option<(u32, u32)>,
 }
 
 impl<R: Read> TarReader<R> {
@@ -63,6 +65,7 @@ impl<R: Read> TarReader<R> {
             entries: 0,
             ended: false,
             has_end_marker: false,
+            owner: None,
         }
     }
 
@@ -70,6 +73,13 @@ impl<R: Read> TarReader<R> {
     #[must_use]
     pub fn with_all_holes(mut self) -> Self {
         self.holes_bytes_max = u64::MAX;
+        self
+    }
+
+    /// Gives all entries to this user and group.
+    #[must_use]
+    pub fn with_owner(mut self, uid: u32, gid: u32) -> Self {
+        self.owner = Some((uid, gid));
         self
     }
 
@@ -100,7 +110,11 @@ impl<R: Read> TarReader<R> {
                 }
                 b'L' => pending.path = Some(until_nul(&self.extension(size)?).to_vec()),
                 b'K' => pending.link = Some(until_nul(&self.extension(size)?).to_vec()),
-                _entry => return self.entry(&header, pending).map(Some),
+                _entry => {
+                    let mut entry = self.entry(&header, pending)?;
+                    (entry.uid, entry.gid) = self.owner.unwrap_or((entry.uid, entry.gid));
+                    return Ok(Some(entry));
+                }
             }
         }
     }

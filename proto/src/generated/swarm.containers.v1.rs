@@ -204,6 +204,9 @@ pub struct WriteFilesOptions {
     /// Refuse to replace a directory with a file, and the reverse.
     #[prost(bool, tag = "3")]
     pub keep_kinds: bool,
+    /// `USER\[:GROUP\]` of the container who owns everything instead. Earlier versions ignore it.
+    #[prost(string, tag = "4")]
+    pub owner: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WriteFilesResponse {}

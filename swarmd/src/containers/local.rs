@@ -5,7 +5,7 @@ use http::HeaderValue;
 use http_body_util::BodyExt as _;
 use proto::builds::builds_server::BuildsServer;
 use proto::containers::containers_server::ContainersServer;
-use proto::{CONTAINER_KEY, NODE_KEY};
+use proto::{CONTAINER_KEY, EXEC_KEY, NODE_KEY};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -50,6 +50,8 @@ impl LocalContainers {
             let id = HeaderValue::from_str(id.as_str()).expect("IDs are visible ASCII");
             headers.insert(CONTAINER_KEY, id);
         }
+        let exec_id = headers.remove(EXEC_KEY);
+        let exec_id = exec_id.as_ref().and_then(|id| id.to_str().ok());
         let exit_code = ExitCode::default();
         request.extensions_mut().insert(exit_code.clone());
         let request = request.map(|body| Body::new(body.map_err(interrupted)));
@@ -57,7 +59,7 @@ impl LocalContainers {
             Some(id) => self.api.event(id, "").await,
             None => None,
         };
-        let session = Session::start(&self.journal, permitted, container, exit_code);
+        let session = Session::start(&self.journal, permitted, container, exec_id, exit_code);
         let response = match is_for_builds(&request) {
             true => BuildsServer::new(self.builds.clone())
                 .max_decoding_message_size(BUILD_MESSAGE_BYTES_MAX)

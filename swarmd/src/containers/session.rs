@@ -10,16 +10,19 @@ pub(super) struct Session {
     journal: Journal,
     /// The events at its end.
     ends: Vec<Event>,
+    /// A further one if the user leaves the program with the detach keys.
+    detach: Option<Event>,
     exit_code: ExitCode,
 }
 
 impl Session {
     /// Reports the start of a session. `container` is an event of its container without an action. `None`
-    /// for requests that only look at a container.
+    /// for requests that only look at a container. `exec_id` is the ID by which the client knows its program.
     pub(super) fn start(
         journal: &Journal,
         request: &ContainerRequest,
         container: Option<Event>,
+        exec_id: Option<&str>,
         exit_code: ExitCode,
     ) -> Option<Self> {
         let (start, end) = request.events()?;
@@ -38,20 +41,27 @@ impl Session {
             .by(&request.author());
         journal.report(audit.clone());
         let mut ends = vec![action(audit, end)];
+        let mut detach = None;
         if let Some(container) = container {
             let container = match request.method.as_str() {
-                "Exec" => container.with("execID", &id),
+                "Exec" => {
+                    container.with("execID", exec_id.filter(|id| is_exec_id(id)).unwrap_or(&id))
+                }
                 _ => container,
             };
             let (starts, end) = docker_actions(request);
             for start in starts {
                 journal.report(action(container.clone(), &start));
             }
+            if request.method == "Attach" {
+                detach = Some(action(container.clone(), "detach"));
+            }
             ends.extend(end.map(|end| action(container, end)));
         }
         Some(Self {
             journal: journal.clone(),
             ends,
+            detach,
             exit_code,
         })
     }
@@ -61,12 +71,18 @@ impl Drop for Session {
     fn drop(&mut self) {
         let code = self.exit_code.get().map(|code| code.to_string());
         let code = code.unwrap_or_default();
-        for end in self.ends.drain(..) {
+        let detach = self.detach.take().filter(|_| self.exit_code.is_detached());
+        for end in self.ends.drain(..).chain(detach) {
             let time = Timestamp::now();
             self.journal
                 .report(Event { time, ..end }.with("exitCode", &code));
         }
     }
+}
+
+/// Whether a text has the form of Docker's IDs.
+fn is_exec_id(text: &str) -> bool {
+    text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn action(event: Event, action: &str) -> Event {
@@ -85,7 +101,7 @@ fn docker_actions(request: &ContainerRequest) -> (Vec<String>, Option<&'static s
             let starts = starts.map(|start| format!("{start}: {command}"));
             return (starts.to_vec(), Some("exec_die"));
         }
-        "Attach" => ("attach", Some("detach")),
+        "Attach" => ("attach", None),
         "ReadFiles" => ("archive-path", None),
         "WriteFiles" => ("extract-to-dir", None),
         _ => return (vec![], None),
@@ -114,6 +130,7 @@ mod tests {
             &journal,
             &request,
             container,
+            Some(&"e".repeat(64)),
             ExitCode::default(),
         ));
         let events = events.take().unwrap().events;
@@ -133,7 +150,32 @@ mod tests {
         );
         let ids: Vec<&str> = events.iter().map(|event| event.id.as_str()).collect();
         assert_eq!(ids, ["5a"; 5]);
+        assert_eq!(events[4].attribute("execID"), "e".repeat(64));
         let looks = ContainerRequest::default();
-        assert!(Session::start(&journal, &looks, None, ExitCode::default()).is_none());
+        assert!(Session::start(&journal, &looks, None, None, ExitCode::default()).is_none());
+    }
+
+    #[test]
+    fn end_of_an_attached_client_is_no_detach() {
+        let journal = Journal::default();
+        let mut events = journal.follow();
+        let request = ContainerRequest {
+            method: "Attach".to_owned(),
+            ..ContainerRequest::default()
+        };
+        let container = Some(Event::local(Timestamp(1), EventKind::Container, "", "5a"));
+        drop(Session::start(
+            &journal,
+            &request,
+            container,
+            None,
+            ExitCode::default(),
+        ));
+        let events = events.take().unwrap().events;
+        let of_container = events
+            .iter()
+            .filter(|event| event.kind == EventKind::Container);
+        let actions: Vec<&str> = of_container.map(|event| event.action.as_str()).collect();
+        assert_eq!(actions, ["attach"]);
     }
 }

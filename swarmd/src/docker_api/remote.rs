@@ -17,6 +17,8 @@ use crate::{Error, advertise, audit};
 
 /// Delay after a failed `accept`.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// Time limit for the headers of a request, also between requests.
+const IDLE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) fn policy(environment: &Environment, tls: Tls, registry: Registry) -> Policy {
     let policy = Policy::new(api_docker::rules(), tls, registry);
@@ -100,7 +102,7 @@ impl Listener {
         };
         let incoming = transport::tls::incoming(socket, tls, admission, manager.stopping.clone());
         let policy = policy(environment, manager.tls, manager.registry);
-        api_docker::serve(parts, policy, incoming, manager.stopping).await;
+        api_docker::serve(parts, policy, incoming, Some(IDLE_MAX), manager.stopping).await;
         // Sessions in containers outlive their requests, and no one would revoke them.
         manager.connections.close_all();
         Ok(())

@@ -173,6 +173,7 @@ impl Probe {
         let result = self.judge(&ended);
         let (exit_code, output) = match (ended, &result) {
             (Ok(ended), _) if !ended.timed_out => (ended.code, ended.output),
+            (Ok(ended), _) => (-1, late_output(self.timeout, &ended.output)),
             (_, ProbeResult::Failed(why)) => (-1, why.clone()),
             (_, ProbeResult::Good) => (0, String::new()),
         };
@@ -202,6 +203,12 @@ impl Probe {
             Err(error) => ProbeResult::Failed(error.clone()),
         }
     }
+}
+
+/// Docker's text for a check that was too slow.
+fn late_output(timeout: Duration, output: &str) -> String {
+    let separator = if output.is_empty() { "" } else { ": " };
+    format!("Health check exceeded timeout ({timeout:?}){separator}{output}")
 }
 
 /// The reason of a failure with the output of the check, if it has any.
@@ -360,5 +367,12 @@ mod tests {
             }
             assert_eq!(last, verdict, "{responses:?}");
         }
+    }
+
+    #[test]
+    fn slow_check_keeps_its_output() {
+        let text = |output| late_output(Duration::from_millis(1500), output);
+        assert_eq!(text(""), "Health check exceeded timeout (1.5s)");
+        assert_eq!(text("a\n"), "Health check exceeded timeout (1.5s): a\n");
     }
 }

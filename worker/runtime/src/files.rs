@@ -12,7 +12,8 @@ mod place;
 use crate::container_root::ContainerRoot;
 use crate::error::RuntimeError;
 use crate::rootfs::stopped::Access;
-use crate::spec::RuntimeMount;
+use crate::spec::{RuntimeMount, RuntimeSpec};
+use crate::user::{self, User};
 use crate::volume::VolumeMount;
 use archive::{Descriptors, Ids, Node, Packer, Replaced, TarReader, Tree};
 use changes::{Change, Comparison};
@@ -65,7 +66,12 @@ pub enum FileRequest {
         keep_owners: bool,
         /// Refuse to replace a directory with a file, and the reverse.
         keep_kinds: bool,
+        /// `USER[:GROUP]` of the container who owns everything instead; can be empty.
+        #[serde(default)]
+        owner: String,
     },
+    /// Refuse a `USER[:GROUP]` that the container does not have.
+    CheckUser { user: String },
     /// Return a line for each file that differs from the image. Lines end with a NUL byte, and start with
     /// `A`, `C` or `D`, as in Docker.
     Changes,
@@ -157,20 +163,12 @@ pub(crate) fn serve(request: &str) -> Result<()> {
             path,
             keep_owners,
             keep_kinds,
-        } => write(&path, keep_owners, keep_kinds),
-        FileRequest::Changes => {
-            let mut output = io::BufWriter::new(output()?);
-            let stored = Stored::open(&Stored::read()?)?;
-            compare(&stored, &descriptors, &mut |change, path, _| {
-                let letter = match change {
-                    Change::Added => b"A",
-                    Change::Modified => b"C",
-                    Change::Deleted => b"D",
-                };
-                output.write_all(&[letter, path, b"\0"].concat())
-            })?;
-            Ok(output.flush()?)
+            owner,
+        } => write(&path, keep_owners, keep_kinds, &owner),
+        FileRequest::CheckUser { user } => {
+            find_user(&ContainerFiles::open(Access::Read)?, &user).map(drop)
         }
+        FileRequest::Changes => list_changes(output()?, &descriptors),
         FileRequest::Layer => {
             let stored = Stored::open(&Stored::read()?)?;
             let mut packer = Packer::new(output()?, Descriptors::open()?, stored.ids);
@@ -194,6 +192,20 @@ fn stream(fd: impl AsFd) -> io::Result<File> {
     Ok(rustix::io::fcntl_dupfd_cloexec(fd, 3)?.into())
 }
 
+fn list_changes(output: File, descriptors: &Descriptors) -> Result<()> {
+    let mut output = io::BufWriter::new(output);
+    let stored = Stored::open(&Stored::read()?)?;
+    compare(&stored, descriptors, &mut |change, path, _| {
+        let letter = match change {
+            Change::Added => b"A",
+            Change::Modified => b"C",
+            Change::Deleted => b"D",
+        };
+        output.write_all(&[letter, path, b"\0"].concat())
+    })?;
+    Ok(output.flush()?)
+}
+
 fn compare(
     stored: &Stored,
     descriptors: &Descriptors,
@@ -203,7 +215,15 @@ fn compare(
     Ok(comparison.run(&stored.upper, &stored.merged, &stored.image)?)
 }
 
-fn write(path: &str, keep_owners: bool, keep_kinds: bool) -> Result<()> {
+fn find_user(place: &ContainerFiles, name: &str) -> Result<User> {
+    let spec = RuntimeSpec {
+        user: name.to_owned(),
+        ..RuntimeSpec::default()
+    };
+    user::find(&place.root, &spec).map_err(|fault| FileError::Refused(fault.to_string()))
+}
+
+fn write(path: &str, keep_owners: bool, keep_kinds: bool, owner: &str) -> Result<()> {
     let place = ContainerFiles::open(Access::Write)?;
     let directory = describe::find(&place.root, path, true)?;
     if !directory.is_directory() {
@@ -211,6 +231,8 @@ fn write(path: &str, keep_owners: bool, keep_kinds: bool) -> Result<()> {
         return Err(FileError::Refused(reason.to_owned()));
     }
     refuse_read_only(&place.root, &directory)?;
+    let owner = (!owner.is_empty()).then(|| find_user(&place, owner));
+    let owner = owner.transpose()?;
     place.own_new_files()?;
     // Special files get their modes when they are created.
     rustix::process::umask(Mode::empty());
@@ -220,7 +242,7 @@ fn write(path: &str, keep_owners: bool, keep_kinds: bool) -> Result<()> {
     };
     let root = place.root.open("/", OFlags::RDONLY | OFlags::DIRECTORY);
     let root: OwnedFd = root.map_err(io::Error::from)?;
-    let owners = keep_owners.then_some(place.ids);
+    let owners = (keep_owners || owner.is_some()).then_some(place.ids);
     let mut tree = Tree::at(root, Path::new(path), ARCHIVE, owners, replaced);
     let names: Vec<&[u8]> = path.as_bytes().split(|&byte| byte == b'/').collect();
     if !tree.start_at(&names).map_err(refused)? {
@@ -228,6 +250,9 @@ fn write(path: &str, keep_owners: bool, keep_kinds: bool) -> Result<()> {
     }
     let input = stream(rustix::stdio::stdin())?;
     let mut tar = TarReader::new(input, ARCHIVE).with_all_holes();
+    if let Some(owner) = owner {
+        tar = tar.with_owner(owner.uid, owner.gid);
+    }
     archive::extract(&mut tar, tree, ARCHIVE).map_err(refused)
 }
 

@@ -61,13 +61,19 @@ pub(crate) async fn attach(mut request: Request) -> Answer {
         request,
         streams.is_framed,
         |mut client| async move {
+            let end = session.connect(&mut client, &streams, sizes).await;
             // Clients learn from their other requests why a container has not started.
-            if let End::Failed(status) = session.connect(&mut client, &streams, sizes).await
+            if let End::Failed(status) = &end
                 && status.code() != Code::Aborted
             {
                 session::show(&mut client, &streams, status.message()).await;
             }
-            drop((session, size));
+            if matches!(end, End::Detached) {
+                session.detach().await;
+            } else {
+                drop(session);
+            }
+            drop(size);
             client.close().await;
         },
     ))

@@ -3,26 +3,31 @@
 use std::sync::Arc;
 
 use http::StatusCode;
+use proto::EXEC_KEY;
 use proto::containers::exec_request::Request as Part;
 use proto::containers::{ExecResult, StartExec};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::Status;
+use tonic::metadata::MetadataValue;
 use types::container_spec::Variable;
 
+use super::change::here;
 use super::lookup::Target;
 use super::session::{self, End, Session, Streams};
 use crate::Error;
 use crate::hijack::{Connection, hijack};
 use crate::request::Request;
 use crate::response::{Answer, empty, json as json_response, ok};
-use crate::sessions::execs::{Exec, State};
+use crate::sessions::execs::{Exec, State, new_id};
 use crate::wire::container::Words;
 use crate::wire::exec::{ExecStart, NewExec};
 
 /// Exit code of a program that was not executed, or whose end is unknown, as in Docker.
 const FAILED: i32 = 126;
+/// Exit code of a program that does not exist.
+const NOT_FOUND: i32 = 127;
 
 fn find(request: &Request) -> Result<Arc<Exec>, Error> {
     let found = request.api.containers.execs.get(request.key());
@@ -39,10 +44,18 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     for variable in &config.env {
         Variable::parse(variable).map_err(|problem| Error::field("Env", problem))?;
     }
-    let described = Target::of(&mut request).await?.describe().await?;
+    let target = Target::of(&mut request).await?;
+    let described = target.describe().await?;
     described.check_running()?;
     described.check_awake()?;
+    // Other nodes only look for the user when the program starts.
+    if let Ok(containers) = here(&target).await {
+        containers
+            .check_user(target.id.as_str(), &config.user)
+            .await?;
+    }
     let id = request.api.containers.execs.add(Exec {
+        id: new_id(),
         created: Instant::now(),
         container: described.id,
         args,
@@ -70,7 +83,7 @@ pub(crate) async fn start(mut request: Request) -> Answer {
         detach_keys: config.tty.then_some(keys),
     };
     let slot = api.containers.reserve()?;
-    let run = Run::begin(exec, request.key())?;
+    let run = Run::begin(exec)?;
     if let Some(size) = session::console_size(start.console_size) {
         run.0.size.send_replace(Some(size));
     }
@@ -94,7 +107,7 @@ pub(crate) async fn start(mut request: Request) -> Answer {
 struct Run(Arc<Exec>);
 
 impl Run {
-    fn begin(exec: Arc<Exec>, id: &str) -> Result<Self, Error> {
+    fn begin(exec: Arc<Exec>) -> Result<Self, Error> {
         let is_first = exec.state.send_if_modified(|state| {
             let is_first = *state == State::Created;
             if is_first {
@@ -105,14 +118,19 @@ impl Run {
         match is_first {
             true => Ok(Self(exec)),
             false => Err(Error::conflict(format!(
-                "exec command {id} has already run"
+                "exec command {} has already run",
+                exec.id
             ))),
         }
     }
 
     async fn open(&self, target: &Target, has_input: bool) -> Result<Session, Status> {
         let Exec {
-            args, config, size, ..
+            id,
+            args,
+            config,
+            size,
+            ..
         } = &*self.0;
         let size = *size.borrow();
         let (requests, stream) = session::requests(Part::Start(StartExec {
@@ -125,11 +143,10 @@ impl Run {
             has_input,
             is_detached: false,
         }));
-        let responses = target
-            .client()
-            .exec(target.request(stream))
-            .await?
-            .into_inner();
+        let mut request = target.request(stream);
+        let id = MetadataValue::try_from(id.as_str()).expect("IDs are hexadecimal digits");
+        request.metadata_mut().insert(EXEC_KEY, id);
+        let responses = target.client().exec(request).await?.into_inner();
         Ok(Session {
             requests,
             responses,
@@ -155,7 +172,19 @@ impl Run {
             Err(status) => status.message(),
         };
         if !problem.is_empty() {
-            session::show(&mut client, streams, &format!("exec failed: {problem}")).await;
+            // Clients recognize a missing program by these words.
+            let words = match &ended {
+                Ok(result) if result.exit_code == NOT_FOUND => {
+                    ": executable file not found in $PATH"
+                }
+                Ok(_) | Err(_) => "",
+            };
+            session::show(
+                &mut client,
+                streams,
+                &format!("exec failed: {problem}{words}"),
+            )
+            .await;
         }
         // Clients ask for the exit code once, when the output has ended.
         self.end(ended.ok());
@@ -180,9 +209,11 @@ impl Drop for Run {
 }
 
 pub(crate) async fn resize(request: Request) -> Answer {
-    let exec = find(&request)?;
-    exec.size
-        .send_replace(Some(session::terminal_size(&request.query)?));
+    let (exec, size) = (find(&request)?, session::terminal_size(&request.query)?);
+    let api = Arc::clone(&request.api);
+    let target = Target::find(api, request.origin, exec.container.clone()).await?;
+    target.describe().await?.check_running()?;
+    exec.size.send_replace(Some(size));
     Ok(empty(StatusCode::OK))
 }
 

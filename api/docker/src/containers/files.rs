@@ -33,6 +33,8 @@ use crate::{Error, refused};
 const PATH_STAT: &str = "x-docker-container-path-stat";
 /// Time limit for each part of an archive that a client sends.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
+/// An archive without entries, for which Docker takes an empty body.
+const EMPTY_ARCHIVE: [u8; 1024] = [0; 1024];
 
 fn path(request: &Request) -> Result<String, Error> {
     match request.query.get("path") {
@@ -92,8 +94,11 @@ pub(crate) async fn read(mut request: Request) -> Answer {
     let path = path(&request)?;
     let target = Target::of(&mut request).await?;
     let stat = stat(&target, path.clone()).await?;
+    // Docker gives the files below the root their absolute paths.
+    let is_root = path.bytes().all(|byte| byte == b'/');
     let request = target.request(ReadFilesRequest {
         path,
+        name: if is_root { "/" } else { "" }.to_owned(),
         ..ReadFilesRequest::default()
     });
     let parts = target.client().read_files(request).await?.into_inner();
@@ -121,17 +126,26 @@ where
 }
 
 pub(crate) async fn write(mut request: Request) -> Answer {
-    let options = WriteFilesOptions {
-        path: path(&request)?,
-        keep_owners: request.query.flag("copyUIDGID"),
-        keep_kinds: request.query.flag("noOverwriteDirNonDir"),
-    };
+    let path = path(&request)?;
     let target = Target::of(&mut request).await?;
+    // Contrary to its description, Docker keeps the owners by default, and this flag selects the container's user.
+    let owner = if request.query.flag("copyUIDGID") {
+        target.describe().await?.config.user
+    } else {
+        String::new()
+    };
+    let options = WriteFilesOptions {
+        path,
+        keep_owners: true,
+        keep_kinds: request.query.flag("noOverwriteDirNonDir"),
+        owner,
+    };
     let (parts, receiver) = mpsc::channel(1);
     let all = stream::iter([Part::Options(options)]).chain(ReceiverStream::new(receiver));
     let all = target.request(all.map(|part| WriteFilesRequest { part: Some(part) }));
     let mut body = request.body.into_data_stream();
     let received = async move {
+        let mut is_empty = true;
         loop {
             let part = tokio::time::timeout(PART_TIMEOUT, body.try_next()).await;
             let late = |_| {
@@ -142,8 +156,12 @@ pub(crate) async fn write(mut request: Request) -> Answer {
             };
             let broken = |error| Error::invalid(format!("failed to read the body: {error}"));
             let Some(data) = part.map_err(late)?.map_err(broken)? else {
+                if is_empty {
+                    drop(parts.send(Part::Data(EMPTY_ARCHIVE.to_vec())).await);
+                }
                 return Ok(());
             };
+            is_empty &= data.is_empty();
             // After an error, the client only reads the response when it has sent everything.
             drop(parts.send(Part::Data(data.into())).await);
         }

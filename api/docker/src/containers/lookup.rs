@@ -9,7 +9,7 @@ use proto::containers::containers_client::ContainersClient;
 use serde::Deserialize;
 use tonic::metadata::MetadataValue;
 use transport::authorize::{Caller, Origin};
-use types::TaskId;
+use types::{Labels, LogDriver, TaskId};
 use worker_api::containers::{Containers, LocalContainer, container_id};
 
 use crate::Error;
@@ -41,7 +41,8 @@ pub(super) struct Described {
     pub(super) id: String,
     pub(super) name: String,
     pub(super) state: State,
-    pub(super) config: Streams,
+    pub(super) config: Config,
+    host_config: HostConfig,
 }
 
 #[derive(Deserialize)]
@@ -55,12 +56,47 @@ pub(super) struct State {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Streams {
+pub(super) struct Config {
     pub(super) tty: bool,
     pub(super) open_stdin: bool,
+    #[serde(default)]
+    pub(super) user: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct HostConfig {
+    #[serde(default)]
+    log_config: LogConfig,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct LogConfig {
+    #[serde(rename = "Type")]
+    driver: String,
+    config: Option<Labels>,
 }
 
 impl Described {
+    /// Refuses a container whose log driver keeps no logs.
+    pub(super) fn check_logs(&self) -> Result<(), Error> {
+        let LogConfig { driver, config } = &self.host_config.log_config;
+        let driver = LogDriver {
+            name: driver.clone(),
+            options: config.clone().unwrap_or_default(),
+        };
+        // The node of the container may know options that this one does not.
+        if driver
+            .parse()
+            .is_ok_and(|settings| settings.files.is_none())
+        {
+            let problem = "configured logging driver does not support reading";
+            return Err(Error::unsupported(problem));
+        }
+        Ok(())
+    }
+
     /// Refuses a container whose processes cannot respond at the moment.
     pub(super) fn check_awake(&self) -> Result<(), Error> {
         let problem = match &self.state {

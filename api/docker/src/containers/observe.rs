@@ -13,7 +13,7 @@ use proto::containers::{
 };
 use proto::logs::LogStream;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use tonic::Code;
 use types::Timestamp;
 use types::logs::LogOptions;
@@ -32,7 +32,16 @@ const STATISTICS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn inspect(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
-    let document = target.document(request.query.flag("size")).await?;
+    let mut document = target.document(request.query.flag("size")).await?;
+    // Only this front end knows the programs that its clients have described.
+    let execs = &request.api.containers.execs;
+    let ids = execs.of_container(&local::container_id(target.id));
+    if !ids.is_empty()
+        && let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(&document)
+    {
+        fields.insert("ExecIDs".to_owned(), json!(ids));
+        document = Value::Object(fields).to_string();
+    }
     let mut response = response::with_body(StatusCode::OK, document + "\n");
     response
         .headers_mut()
@@ -47,7 +56,9 @@ pub(crate) async fn logs(mut request: Request) -> Answer {
     }
     let options = logs::options(&request.query).map_err(|error| Error::invalid(error.message))?;
     let target = Target::of(&mut request).await?;
-    let format = Format::new(&request.query, target.describe().await?.config.tty);
+    let described = target.describe().await?;
+    described.check_logs()?;
+    let format = Format::new(&request.query, described.config.tty);
     let parts = log_parts(&target, options, format).await?;
     Ok(response::stream(
         format.content_type(request.version),

@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use proto::containers::exec_request::Request as Part;
 use proto::containers::exec_response::Response as Event;
-use proto::containers::{CloseInput, ExecRequest, ExecResponse, ExecResult, TerminalSize};
+use proto::containers::{
+    CloseInput, DetachExec, ExecRequest, ExecResponse, ExecResult, TerminalSize,
+};
 use syntax::detach_keys::DetachKeys;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
@@ -22,6 +24,8 @@ use crate::request::Query;
 const REQUESTS_MAX: usize = 4;
 /// Time between two checks whether a client still exists.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum time for which a client that detaches waits for the node.
+const DETACH_MAX: Duration = Duration::from_secs(2);
 
 /// The streams that a client has requested.
 #[derive(Clone, Debug)]
@@ -138,6 +142,20 @@ impl Session {
             () = input => End::Detached,
             end = resized => end,
         }
+    }
+
+    /// Leaves the program of a container on purpose, which its node reports.
+    pub(super) async fn detach(self) {
+        let detached = async move {
+            drop(
+                self.requests
+                    .send(message(Part::Detach(DetachExec {})))
+                    .await,
+            );
+            self.finish().await
+        };
+        // A program that does not read its input delays the request.
+        drop(tokio::time::timeout(DETACH_MAX, detached).await);
     }
 
     /// Waits for the end of a program without a client, and discards its output.

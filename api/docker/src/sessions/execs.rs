@@ -21,6 +21,7 @@ pub(crate) enum State {
 }
 
 pub(crate) struct Exec {
+    pub(crate) id: String,
     pub(crate) created: Instant,
     /// Docker's ID of its container.
     pub(crate) container: String,
@@ -46,7 +47,7 @@ impl Execs {
 
     /// Returns its ID.
     pub(crate) fn add(&self, exec: Exec) -> String {
-        let id = [(); 2].map(|()| format!("{:032x}", u128::from_be_bytes(OsRandom.bytes())));
+        let id = exec.id.clone();
         let mut all = self.all();
         if all.len() >= EXECS_MAX {
             // Fewer sessions than this can run.
@@ -58,7 +59,25 @@ impl Execs {
                 .map(|(id, _)| id.clone());
             all.remove(&oldest.unwrap_or_default());
         }
-        all.insert(id.concat(), Arc::new(exec));
-        id.concat()
+        all.insert(id.clone(), Arc::new(exec));
+        id
     }
+
+    /// The IDs of the programs of a container that have not ended, the oldest first.
+    pub(crate) fn of_container(&self, container: &str) -> Vec<String> {
+        let all = self.all();
+        let has_ended = |exec: &Exec| matches!(*exec.state.borrow(), State::Exited(_));
+        let mut found: Vec<&Arc<Exec>> = all
+            .values()
+            .filter(|exec| exec.container == container && !has_ended(exec))
+            .collect();
+        found.sort_by_key(|exec| exec.created);
+        found.iter().map(|exec| exec.id.clone()).collect()
+    }
+}
+
+/// A random ID of 64 hexadecimal digits.
+pub(crate) fn new_id() -> String {
+    let halves = [(); 2].map(|()| format!("{:032x}", u128::from_be_bytes(OsRandom.bytes())));
+    halves.concat()
 }

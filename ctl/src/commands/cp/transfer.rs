@@ -151,6 +151,7 @@ impl Sink {
                     path,
                     keep_owners,
                     keep_kinds: true,
+                    owner: String::new(),
                 };
                 let message = |part| WriteFilesRequest { part: Some(part) };
                 let data = ReceiverStream::new(chunks.receiver).map(Part::Data);

@@ -26,6 +26,8 @@ fn invalid_requests_and_clients_leave_nothing_behind() {
     assert_eq!(docker.sh("docker ps -aq | wc -l").unwrap(), "2\n");
     docker.sh("docker run --name ended box echo b").unwrap();
     streams_have_several_forms(node);
+    input_needs_no_upgrade(node, &docker);
+    missing_logs_are_an_error(node, &docker);
     clients_that_leave_release_their_connections(node, &docker);
     check(&docker, include_str!("containers/archives.txt"));
 }
@@ -58,6 +60,9 @@ fn invalid_requests_are_refused(node: &Node) {
         ("GET /containers/new/stats?stream=0", plain(""), 200, "/new"),
         ("GET /containers/new/top", plain(""), 409, "not running"),
         ("PUT /containers/up/archive?path=/", "x".repeat(1024), 400, ""),
+        ("PUT /containers/up/archive?path=/", plain(""), 200, ""),
+        ("POST /containers/up/exec", plain(r#"{"Cmd":"id","User":"none"}"#), 400, "no such user"),
+        (create, host(r#"{"VolumesFrom":["none"]}"#), 400, "No such container: none"),
         ("POST /containers/up/start", plain(""), 304, ""),
         ("POST /containers/new/stop", plain(""), 304, ""),
         ("POST /containers/up/stop?t=x", plain(""), 400, "invalid timeout"),
@@ -128,6 +133,32 @@ fn streams_have_several_forms(node: &Node) {
     let exec = self::exec(node, "echo a");
     let without_upgrade = request(node, &format!("POST {exec}/start"), "{}").unwrap();
     assert_eq!(without_upgrade.body, b"\x01\0\0\0\0\0\0\x02a\n");
+}
+
+fn input_needs_no_upgrade(node: &Node, docker: &Docker) {
+    // The client requests `StdinOnce`, so the end of the input also ends the container.
+    docker
+        .sh("docker create -i --name reader box cat; docker start reader")
+        .unwrap();
+    let mut stream = node.inside(|| connect(node)).unwrap();
+    let call = "POST /containers/reader/attach?stream=1&stdin=1&stdout=1";
+    write!(stream, "{call} HTTP/1.1\r\nHost: docker\r\n\r\n").unwrap();
+    let mut output = vec![0; "HTTP/1.1 200".len()];
+    stream.read_exact(&mut output).unwrap();
+    stream.write_all(b"a\n").unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    stream.read_to_end(&mut output).unwrap();
+    let response = Response::parse(&output).unwrap();
+    assert_eq!(response.status, 200);
+    assert_eq!(response.body, b"\x01\0\0\0\0\0\0\x02a\n");
+}
+
+fn missing_logs_are_an_error(node: &Node, docker: &Docker) {
+    docker
+        .sh("docker create --name mute --log-driver none box")
+        .unwrap();
+    let response = request(node, "GET /containers/mute/logs?stdout=1", "").unwrap();
+    assert_eq!(response.status, 501, "{}", response.text());
 }
 
 fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {

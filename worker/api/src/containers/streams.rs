@@ -4,7 +4,7 @@ use containers::ContainerFiles;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use local::{PreparedRun, State};
 use runtime::Container;
-use runtime::files::FileRequest;
+use runtime::files::{FileError, FileRequest};
 use tokio::sync::oneshot;
 
 use super::Containers;
@@ -27,6 +27,29 @@ impl Containers {
                 Err(ErrorKind::Conflict.error(problem))
             }
             _ => Ok(container),
+        }
+    }
+
+    /// Refuses a `USER[:GROUP]` that a running container does not have.
+    pub async fn check_user(&self, key: &str, user: &str) -> Result<(), Error> {
+        // Numbers need no entry.
+        if user
+            .bytes()
+            .all(|byte| byte.is_ascii_digit() || byte == b':')
+        {
+            return Ok(());
+        }
+        let (container, user) = (self.running(key).await?, user.to_owned());
+        // The start of the program reports all other problems.
+        let Ok(mut check) = container.transfer_files(&FileRequest::CheckUser { user }) else {
+            return Ok(());
+        };
+        match check.finish().await {
+            Err(runtime::Error::Files {
+                source: FileError::Refused(reason),
+                ..
+            }) => Err(ErrorKind::Invalid.error(reason)),
+            Ok(()) | Err(_) => Ok(()),
         }
     }
 

@@ -47,6 +47,7 @@ impl Node {
             path: dir.to_owned(),
             keep_owners: false,
             keep_kinds: true,
+            owner: String::new(),
         })?;
         let archive = archive.into_inner().unwrap();
         // A process that refuses the request does not read.

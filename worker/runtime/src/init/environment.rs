@@ -49,6 +49,8 @@ pub(super) fn complete(
     {
         // A name without a value removes the variable.
         let (name, variable) = match pair.split_once('=') {
+            // As in Docker, an empty home is that of the user.
+            Some(("HOME", "")) => ("HOME", Some(format!("HOME={home}"))),
             Some((name, _)) => (name, Some(pair.clone())),
             None => (pair.as_str(), None),
         };
@@ -78,7 +80,10 @@ mod tests {
                 &["A=1", "B=x=y", "A=2"],
                 &[&path, "HOSTNAME=h", "HOME=/root", "A=2", "B=x=y"],
             ),
-            (&["PATH=/p", "HOME="], &["PATH=/p", "HOSTNAME=h", "HOME="]),
+            (
+                &["PATH=/p", "HOME="],
+                &["PATH=/p", "HOSTNAME=h", "HOME=/root"],
+            ),
             (&["HOSTNAME", "NOTHING"], &[&path, "HOME=/root"]),
         ] {
             assert_eq!(complete(&spec(env), &[], "h", "/root"), expected, "{env:?}");
@@ -100,5 +105,16 @@ mod tests {
             ..RuntimeSpec::default()
         };
         assert_eq!(complete(&spec, &[], "h", "/root").len(), 200_003);
+    }
+
+    #[test]
+    fn program_without_a_terminal_has_no_term() {
+        let container = RuntimeSpec {
+            tty: true,
+            ..RuntimeSpec::default()
+        };
+        let spec = crate::spec::ExecSpec::default().apply_to(&container);
+        let env = complete(&spec, &[], "h", "/root");
+        assert!(!env.iter().any(|pair| pair.starts_with("TERM=")), "{env:?}");
     }
 }

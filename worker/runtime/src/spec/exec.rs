@@ -46,7 +46,7 @@ impl ExecSpec {
                 drop: Vec::new(),
             };
         }
-        spec.tty |= self.terminal.is_some();
+        spec.tty = self.terminal.is_some();
         spec
     }
 }

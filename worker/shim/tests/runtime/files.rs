@@ -24,6 +24,7 @@ fn write(path: &str, keep_owners: bool) -> FileRequest {
         path: path.to_owned(),
         keep_owners,
         keep_kinds: true,
+        owner: String::new(),
     }
 }
 

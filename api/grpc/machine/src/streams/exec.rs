@@ -123,6 +123,7 @@ pub(crate) async fn connect(
                     }
                     Some(Some(Part::Detach(_))) => {
                         process.detach().await.map_err(failed)?;
+                        result.detach();
                         return Ok(ExecResult::default());
                     }
                     // A request of a newer client.

@@ -74,6 +74,7 @@ impl Streams {
             path: options.path.clone(),
             keep_owners: options.keep_owners,
             keep_kinds: options.keep_kinds,
+            owner: options.owner.clone(),
         });
         let mut transfer = transfer.map_err(|error| failed(&error))?;
         let copied = copy(&mut transfer, &mut requests).await;

@@ -83,7 +83,11 @@ fn explain(mut error: Error, arguments: &[OsString]) -> Error {
         return error;
     };
     let arguments = arguments.iter().filter_map(|argument| argument.to_str());
+    let is_compose = arguments.clone().any(|argument| argument == "compose");
     let advice = match error.kind() {
+        ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument if is_compose => {
+            hints::of_compose(&given)
+        }
         ErrorKind::InvalidSubcommand => hints::command(&given),
         ErrorKind::UnknownArgument => hints::flag(&given, &subcommand(arguments)),
         _ => hints::value(&given),
@@ -181,6 +185,8 @@ mod tests {
                 "tip: there is no equivalent of 'docker plugin'",
             ),
             ("buildx x", "tip: use 'swarmctl build'"),
+            ("compose watch", "tip: use 'docker compose'"),
+            ("compose up --menu", "DOCKER_HOST=unix://"),
             ("nde ls", "tip: a similar subcommand exists: 'node'"),
             (
                 "service create --memory 1g web",

@@ -40,6 +40,21 @@ const FLAGS: [(&str, &str); 22] = [
     ("-p", "--publish"),
 ];
 
+/// Commands and flags of Docker Compose that `swarmctl compose` lacks, at least in some of its commands.
+const OF_COMPOSE: &str = "attach bridge commit create events export pause publish scale stats unpause \
+    volumes wait watch --all-resources --always-recreate-deps --ansi --attach --attach-dependencies \
+    --compatibility --dry-run --environment --format --hash --menu --no-attach --no-interpolate \
+    --no-normalize --no-start --output --parallel --print --profiles --progress --renew-anon-volumes \
+    --resolve-image-digests --timestamps --variables --watch --yes -V";
+
+/// Returns advice for an unknown command or flag of `swarmctl compose`.
+pub(crate) fn of_compose(word: &str) -> Option<String> {
+    OF_COMPOSE.split(' ').any(|known| known == word).then(|| {
+        "use 'docker compose', which works with this node: export DOCKER_HOST=unix:///run/swarm/docker.sock"
+            .to_owned()
+    })
+}
+
 /// Returns advice for an unknown command.
 pub(crate) fn command(word: &str) -> Option<String> {
     let (_, equivalent) = COMMANDS.iter().find(|(known, _)| *known == word)?;

@@ -3,22 +3,33 @@
 mod application;
 mod build;
 mod change;
+mod config;
 mod contents;
+mod cp;
 mod dependency;
 mod down;
 mod exec;
+mod existing;
 pub(crate) mod files;
 mod follow;
+mod foreground;
+mod images;
 mod interrupts;
+mod lifecycle;
 mod logs;
+mod ls;
 mod network;
 mod plan;
+mod port;
 mod project;
 mod ps;
+mod registry;
 mod restart;
 mod run;
+mod top;
 mod undo;
 mod up;
+mod version;
 mod volumes;
 
 use clap::{Args, Subcommand};
@@ -38,28 +49,54 @@ pub(crate) struct Compose {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    Up(up::Up),
-    Build(build::Build),
+    Up(Box<up::Up>),
+    Build(Box<build::Build>),
     Down(down::Down),
     Ps(Box<ps::Ps>),
-    Logs(logs::Logs),
-    Exec(exec::Exec),
-    Run(run::Run),
+    Logs(Box<logs::Logs>),
+    Exec(Box<exec::Exec>),
+    Run(Box<run::Run>),
     Restart(restart::Restart),
+    Start(lifecycle::Start),
+    Stop(lifecycle::Stop),
+    Kill(lifecycle::Kill),
+    Rm(lifecycle::Rm),
+    Pull(registry::Pull),
+    Push(registry::Push),
+    Config(config::Config),
+    Ls(ls::Ls),
+    Images(images::Images),
+    Port(port::Port),
+    Top(top::Top),
+    Cp(cp::CopyFiles),
+    Version(version::Version),
 }
 
 impl Compose {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let project = self.project;
+        let project = &self.project;
         match self.command {
-            Command::Up(command) => command.run(host, &project).await,
-            Command::Build(command) => command.run(host, &project).await,
-            Command::Down(command) => command.run(host, &project).await,
-            Command::Ps(command) => command.run(host, &project).await,
-            Command::Logs(command) => command.run(host, &project).await,
-            Command::Exec(command) => command.run(host, &project).await,
-            Command::Run(command) => Box::pin(command.run(host, &project)).await,
-            Command::Restart(command) => command.run(host, &project).await,
+            Command::Up(command) => Box::pin(command.run(host, project)).await,
+            Command::Build(command) => Box::pin(command.run(host, project)).await,
+            Command::Down(command) => Box::pin(command.run(host, project)).await,
+            Command::Ps(command) => Box::pin(command.run(host, project)).await,
+            Command::Logs(command) => Box::pin(command.run(host, project)).await,
+            Command::Exec(command) => Box::pin(command.run(host, project)).await,
+            Command::Run(command) => Box::pin(command.run(host, project)).await,
+            Command::Restart(command) => Box::pin(command.run(host, project)).await,
+            Command::Start(command) => Box::pin(command.run(host, project)).await,
+            Command::Stop(command) => Box::pin(command.run(host, project)).await,
+            Command::Kill(command) => Box::pin(command.run(host, project)).await,
+            Command::Rm(command) => Box::pin(command.run(host, project)).await,
+            Command::Pull(command) => Box::pin(command.run(host, project)).await,
+            Command::Push(command) => Box::pin(command.run(host, project)).await,
+            Command::Images(command) => Box::pin(command.run(host, project)).await,
+            Command::Port(command) => Box::pin(command.run(host, project)).await,
+            Command::Top(command) => Box::pin(command.run(host, project)).await,
+            Command::Cp(command) => Box::pin(command.run(host, project)).await,
+            Command::Config(command) => command.run(project),
+            Command::Ls(command) => Box::pin(command.run(host)).await,
+            Command::Version(command) => command.run(),
         }
     }
 }

@@ -33,7 +33,7 @@ const NO_FILE: &str = "Could not find the file";
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
 /// Copy files/folders between a container and the local filesystem
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarmctl cp web.3:/etc/nginx/nginx.conf .
   swarmctl cp conf/. web.3:/etc/nginx
@@ -45,10 +45,10 @@ complete. Files belong to root of the container, or to the local user.")]
 pub(crate) struct Cp {
     /// CONTAINER:PATH, a local path, or - for an archive on standard input
     #[arg(value_name = "SRC_PATH")]
-    source: OsString,
+    pub(crate) source: OsString,
     /// CONTAINER:PATH, a local path, or - for an archive on standard output
     #[arg(value_name = "DEST_PATH")]
-    destination: OsString,
+    pub(crate) destination: OsString,
     /// Archive mode (copy all uid/gid information)
     #[arg(short, long)]
     archive: bool,

@@ -22,6 +22,7 @@ use crate::connection::connect::Host;
 use crate::error::Error;
 
 pub(crate) use pull::pull;
+pub(crate) use push::Push;
 
 /// The subcommands of `swarmctl image`.
 #[derive(Debug, Subcommand)]

@@ -32,6 +32,14 @@ pub(crate) struct Top {
 }
 
 impl Top {
+    /// The command for a container, without options.
+    pub(crate) fn of(container: &str) -> Self {
+        Self {
+            task: container.to_owned(),
+            ps_args: vec![],
+        }
+    }
+
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let mut container = host.connect().await?.container(&self.task)?;
         let request = ListProcessesRequest {

@@ -1,11 +1,14 @@
 //! Builds the images of the services in a compose file.
 
+use std::path::Path;
+
 use clap::Parser;
 use compose::{Project, Service};
 
 use super::Build;
 use super::context::BuildFiles;
 use super::options::Secret;
+use crate::commands::container::new::{Image, PullPolicy};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
@@ -71,4 +74,32 @@ pub(crate) async fn build(
     output::note(format_args!("Building {}", service.image()));
     let built = Box::pin(build.build(connection, &files)).await?;
     Ok(Some(built.digest))
+}
+
+/// Whether a command that runs a service builds its image first. A server often has the image, but no sources.
+pub(crate) async fn needs_build(connection: &Connection, service: &Service) -> Result<bool, Error> {
+    let Some(section) = &service.build else {
+        return Ok(false);
+    };
+    let context = Path::new(&section.context);
+    if !context.is_absolute() || context.try_exists().unwrap_or(true) {
+        return Ok(true);
+    }
+    // A registry can only have an image that the files name. A remote client cannot look at those of a node.
+    if !service.names_image {
+        let image = Image::new(connection, service.image(), PullPolicy::Never, true);
+        let Ok(mut image) = image else {
+            return Ok(true);
+        };
+        if image.inspect().await?.is_none() {
+            return Ok(true);
+        }
+    }
+    output::note(format_args!(
+        "warning: services.{}.build: {} does not exist: using the image {} without a build",
+        service.name,
+        section.context,
+        service.image()
+    ));
+    Ok(false)
 }

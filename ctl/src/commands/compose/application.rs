@@ -3,6 +3,7 @@
 use std::fs::{File, TryLockError};
 use std::time::Duration;
 
+use clap::Args;
 use compose::{
     Container, NUMBER_LABEL, ONE_OFF_LABEL, PROJECT_LABEL, Project, Pull, SERVICE_LABEL, Service,
 };
@@ -10,8 +11,10 @@ use proto::local;
 use proto::local::{
     CreateRequest, ListRequest, RemoveRequest, RenameRequest, RestartRequest, StopRequest,
 };
+use syntax::duration::grace_period;
 
 use super::{network, volumes};
+use crate::commands::build::project::{build, needs_build};
 use crate::commands::container::new::{Image, PullPolicy};
 use crate::connection::connect::Connection;
 use crate::error::Error;
@@ -24,6 +27,21 @@ pub(super) const REPLACED: &str = ".replaced";
 
 /// Time between two attempts to lock a project.
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
+
+/// The time that containers have to stop.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(super) struct Timeout {
+    /// Seconds to wait before killing a container (-1 = forever) [default: its stop_grace_period]
+    #[arg(short, long, value_name = "SECONDS", value_parser = grace_period, allow_hyphen_values = true)]
+    timeout: Option<Duration>,
+}
+
+impl Timeout {
+    fn nanos(self) -> Option<u64> {
+        let nanos = self.timeout.map(|timeout| timeout.as_nanos());
+        nanos.map(|nanos| u64::try_from(nanos).unwrap_or(u64::MAX))
+    }
+}
 
 /// A project and the daemon that runs it.
 pub(super) struct Application {
@@ -59,10 +77,42 @@ impl Application {
         image.create(&self.connection, request).await
     }
 
+    /// Builds the images of services. Unless `is_forced`, one without its sources keeps its image.
+    pub(super) async fn build(
+        &self,
+        services: &[&Service],
+        is_forced: bool,
+        is_quiet: bool,
+    ) -> Result<(), Error> {
+        let flags: &[&str] = if is_quiet { &["--quiet"] } else { &[] };
+        for service in services {
+            if is_forced || needs_build(&self.connection, service).await? {
+                build(&self.connection, &self.project, service, flags).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the pull policies of the files. Images that are built are not downloaded again.
+    pub(super) fn set_pull(&mut self, policy: PullPolicy) {
+        for service in &mut self.project.services {
+            service.pull = match policy {
+                PullPolicy::Always if service.build.is_none() => Pull::Always,
+                PullPolicy::Always | PullPolicy::Missing => Pull::Missing,
+                PullPolicy::Never => Pull::Never,
+            };
+        }
+    }
+
     /// Stops a container if it runs, and starts it.
-    pub(super) async fn restart(&self, container: &local::Container) -> Result<(), Error> {
+    pub(super) async fn restart(
+        &self,
+        container: &local::Container,
+        timeout: Timeout,
+    ) -> Result<(), Error> {
         let request = RestartRequest {
             key: container.id.clone(),
+            grace_period: timeout.nanos(),
             ..RestartRequest::default()
         };
         self.connection.local_containers()?.restart(request).await?;
@@ -84,12 +134,9 @@ impl Application {
         &self,
         service: &str,
     ) -> Result<Vec<local::Container>, Error> {
-        let all = containers(&self.connection, &self.project.name).await?;
-        let own = all
-            .iter()
-            .filter(|container| service_of(container) == Some(service));
-        let own = own.filter(|container| !is_spare(container, &all));
-        Ok(own.cloned().collect())
+        let mut own = service_containers(&self.connection, &self.project.name).await?;
+        own.retain(|container| service_of(container) == Some(service));
+        Ok(own)
     }
 
     /// Waits until no other command replaces containers from the same directory, and cleans up after one that
@@ -203,14 +250,27 @@ pub(super) async fn containers(
     Ok(containers)
 }
 
+/// The containers of all services of a project, without those of `compose run`.
+pub(super) async fn service_containers(
+    connection: &Connection,
+    project: &str,
+) -> Result<Vec<local::Container>, Error> {
+    let all = containers(connection, project).await?;
+    let own = all
+        .iter()
+        .filter(|container| service_of(container).is_some() && !is_spare(container, &all));
+    Ok(own.cloned().collect())
+}
+
 /// Whether the value of [`PROJECT_LABEL`] names a project.
 pub(super) fn is_of(project: &str, label: Option<&String>) -> bool {
     label.is_some_and(|name| name == project)
 }
 
-pub(super) async fn stop(connection: &Connection, id: &str) -> Result<(), Error> {
+pub(super) async fn stop(connection: &Connection, id: &str, timeout: Timeout) -> Result<(), Error> {
     let request = StopRequest {
         key: id.to_owned(),
+        grace_period: timeout.nanos(),
         ..StopRequest::default()
     };
     connection.local_containers()?.stop(request).await?;
@@ -223,7 +283,7 @@ pub(super) async fn discard(
     id: &str,
     with_volumes: bool,
 ) -> Result<(), Error> {
-    stop(connection, id).await?;
+    stop(connection, id, Timeout::default()).await?;
     let request = RemoveRequest {
         key: id.to_owned(),
         force: true,

@@ -3,10 +3,11 @@
 use clap::Args;
 
 use super::application::Application;
-use super::project::{ProjectFlags, select};
+use super::project::{ProjectFlags, selected};
 use crate::commands::build::project::build;
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::output;
 
 /// Build the images of services
 #[derive(Args, Debug)]
@@ -17,6 +18,18 @@ pub(super) struct Build {
     /// Services to build [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
+    /// Set a build-time variable
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    build_arg: Vec<String>,
+    /// No effect, because the node has a single builder
+    #[arg(long, value_name = "NAME")]
+    builder: Option<String>,
+    /// Only check the Dockerfiles
+    #[arg(long)]
+    check: bool,
+    /// Memory limit of each step
+    #[arg(short, long, value_name = "BYTES")]
+    memory: Option<String>,
     /// Do not use cache when building the image
     #[arg(long)]
     no_cache: bool,
@@ -26,6 +39,21 @@ pub(super) struct Build {
     /// Push service images
     #[arg(long)]
     push: bool,
+    /// No effect, because builds create no attestations
+    #[arg(long, value_name = "OPTIONS")]
+    provenance: Option<String>,
+    /// Suppress the build output
+    #[arg(short, long)]
+    quiet: bool,
+    /// No effect, because builds create no attestations
+    #[arg(long, value_name = "OPTIONS")]
+    sbom: Option<String>,
+    /// SSH agent socket or keys to expose to the build
+    #[arg(long, value_name = "default|ID[=PATH]")]
+    ssh: Vec<String>,
+    /// Also build the services that these depend on
+    #[arg(long)]
+    with_dependencies: bool,
 }
 
 impl Build {
@@ -34,26 +62,39 @@ impl Build {
             connection,
             project,
         } = flags.open(host, &self.services).await?;
-        let services = if self.services.is_empty() {
-            project.services.iter().collect()
-        } else {
-            self.services
-                .iter()
-                .map(|name| select(&project, name))
-                .collect::<Result<Vec<_>, _>>()?
-        };
-        let flags = [
-            (self.no_cache, "--no-cache"),
-            (self.pull, "--pull"),
-            (self.push, "--push"),
-        ];
-        let flags: Vec<&str> = flags
-            .into_iter()
-            .filter_map(|(is_set, flag)| is_set.then_some(flag))
-            .collect();
-        for service in services {
+        for (flag, value) in [("provenance", &self.provenance), ("sbom", &self.sbom)] {
+            if value.as_ref().is_some_and(|value| value != "false") {
+                output::note(format_args!(
+                    "warning: --{flag} has no effect: builds create no attestations"
+                ));
+            }
+        }
+        let flags = self.flags();
+        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        for service in selected(&project, &self.services, self.with_dependencies) {
             build(&connection, &project, service, &flags).await?;
         }
         Ok(())
+    }
+
+    /// The flags of `swarmctl build` that are added to those of the files.
+    fn flags(&self) -> Vec<String> {
+        let switches = [
+            (self.check, "--check"),
+            (self.no_cache, "--no-cache"),
+            (self.pull, "--pull"),
+            (self.push, "--push"),
+            (self.quiet, "--quiet"),
+        ];
+        let switches = switches.into_iter().filter(|(is_set, _)| *is_set);
+        let mut flags: Vec<String> = switches.map(|(_, flag)| flag.to_owned()).collect();
+        for (flag, values) in [
+            ("build-arg", self.build_arg.as_slice()),
+            ("memory", self.memory.as_slice()),
+            ("ssh", self.ssh.as_slice()),
+        ] {
+            flags.extend(values.iter().map(|value| format!("--{flag}={value}")));
+        }
+        flags
     }
 }

@@ -4,11 +4,12 @@
 use compose::Service;
 use proto::local::Container;
 
-use super::application::{Application, REPLACED, discard, remove, stop};
+use super::application::{Application, REPLACED, Timeout, discard, remove, stop};
 use super::interrupts::Interrupts;
 use super::plan::{Action, NewContainer, Plan, Step, UpOptions};
 use super::undo::{Progress, undone};
 use crate::commands::container::foreground;
+use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
 
@@ -60,13 +61,13 @@ impl Application {
         interrupts: &mut Interrupts,
     ) -> Result<(), Error> {
         for orphan in &options.orphans {
-            self.set_aside(orphan, progress).await?;
+            self.set_aside(orphan, options.timeout, progress).await?;
         }
         for (index, step) in steps.iter().enumerate() {
             interrupts
-                .cancel(self.wait_for_dependencies(step, &steps[..index]))
+                .cancel(self.wait_for_dependencies(step, &steps[..index], options))
                 .await?;
-            self.take(step, progress).await?;
+            self.take(step, options.timeout, progress).await?;
             progress.done += 1;
             // Containers with common namespaces can only return together, so they stay until the end.
             let is_tied = |other: &Step| step.hosts(other.service) || other.hosts(step.service);
@@ -85,13 +86,14 @@ impl Application {
         &self,
         step: &Step<'_>,
         earlier: &[Step<'_>],
+        options: &UpOptions,
     ) -> Result<(), Error> {
         let is_earlier = |service: &str| earlier.iter().any(|other| other.service.name == service);
         if is_earlier(&step.service.name) {
             return Ok(());
         }
         for dependency in step.service.dependencies() {
-            if step.is_selected || is_earlier(&dependency.service) {
+            if step.is_selected && !options.skips_dependencies || is_earlier(&dependency.service) {
                 self.wait_for(dependency).await?;
             }
         }
@@ -99,18 +101,28 @@ impl Application {
     }
 
     /// Frees the name and the ports of a container, and keeps it for the case of a failure.
-    async fn set_aside(&self, container: &Container, progress: &mut Progress) -> Result<(), Error> {
+    async fn set_aside(
+        &self,
+        container: &Container,
+        timeout: Timeout,
+        progress: &mut Progress,
+    ) -> Result<(), Error> {
         self.rename(&container.id, &format!("{}{REPLACED}", container.name))
             .await?;
         progress.set_aside.insert(container.id.clone());
-        stop(&self.connection, &container.id).await
+        stop(&self.connection, &container.id, timeout).await
     }
 
-    async fn take(&self, step: &Step<'_>, progress: &mut Progress) -> Result<(), Error> {
+    async fn take(
+        &self,
+        step: &Step<'_>,
+        timeout: Timeout,
+        progress: &mut Progress,
+    ) -> Result<(), Error> {
         match (&step.action, &step.old) {
             (Action::Create(new), Some(old)) => {
                 output::note(format_args!("Replacing container {}", old.name));
-                self.set_aside(old, progress).await?;
+                self.set_aside(old, timeout, progress).await?;
                 self.start_new(new).await
             }
             (Action::Create(new), None) => self.start_new(new).await,
@@ -119,8 +131,11 @@ impl Application {
                 Ok(())
             }
             (Action::Keep, Some(old)) => self.start(&old.id, &old.name).await,
-            (Action::Restart, Some(old)) => self.restart(old).await,
-            (Action::Remove, Some(old)) => remove(&self.connection, old, false).await,
+            (Action::Restart, Some(old)) => self.restart(old, timeout).await,
+            (Action::Remove, Some(old)) => {
+                stop(&self.connection, &old.id, timeout).await?;
+                remove(&self.connection, old, false).await
+            }
             (Action::Keep | Action::Restart | Action::Remove, None) => Ok(()),
         }
     }
@@ -133,10 +148,14 @@ impl Application {
     }
 
     pub(super) async fn start(&self, id: &str, name: &str) -> Result<(), Error> {
-        let started = foreground::start(&self.connection, id).await;
-        // The error of a program has an exit code that is only meaningful for a single container.
-        started.map_err(|error| Error::Failed(format!("container {name}: {error}")))?;
-        output::note(format_args!("Container {name} started"));
-        Ok(())
+        start(&self.connection, id, name).await
     }
+}
+
+pub(super) async fn start(connection: &Connection, id: &str, name: &str) -> Result<(), Error> {
+    let started = foreground::start(connection, id).await;
+    // The error of a program has an exit code that is only meaningful for a single container.
+    started.map_err(|error| Error::Failed(format!("container {name}: {error}")))?;
+    output::note(format_args!("Container {name} started"));
+    Ok(())
 }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use compose::Service;
 use proto::containers::WaitRequest;
+use proto::local::State;
 use types::dependency::{Dependency, DependencyCondition};
 
 use super::application::Application;
@@ -30,7 +32,7 @@ impl Application {
         let name = &dependency.service;
         match dependency.condition {
             DependencyCondition::Started => Ok(()),
-            DependencyCondition::Healthy => self.wait_until_healthy(name).await,
+            DependencyCondition::Healthy => self.wait_until_healthy(name, true).await,
             DependencyCondition::Completed => {
                 for container in self.containers_of(name).await? {
                     let mut containers = self.connection.container(&container.id)?;
@@ -48,7 +50,32 @@ impl Application {
         }
     }
 
-    async fn wait_until_healthy(&self, name: &str) -> Result<(), Error> {
+    /// Waits until services run and are healthy if they have a health check. Jobs must complete instead.
+    pub(super) async fn wait_until_ready(&self, services: &[&Service]) -> Result<(), Error> {
+        for service in services {
+            if self.is_job(&service.name) {
+                let completion = Dependency {
+                    service: service.name.clone(),
+                    condition: DependencyCondition::Completed,
+                    ..Dependency::default()
+                };
+                self.wait_for_condition(&completion).await?;
+            } else {
+                self.wait_until_healthy(&service.name, false).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether another service waits for the end of this one.
+    pub(super) fn is_job(&self, name: &str) -> bool {
+        let services = self.project.services.iter();
+        services.flat_map(Service::dependencies).any(|dependency| {
+            dependency.service == name && dependency.condition == DependencyCondition::Completed
+        })
+    }
+
+    async fn wait_until_healthy(&self, name: &str, needs_check: bool) -> Result<(), Error> {
         let mut is_waiting = false;
         loop {
             let containers = self.containers_of(name).await?;
@@ -56,7 +83,7 @@ impl Application {
                 let state = match container.health.as_str() {
                     _ if !is_running(container) => "does not run",
                     "unhealthy" => "is unhealthy",
-                    "" => "has no health check",
+                    "" if needs_check => "has no health check",
                     _ => return None,
                 };
                 Some(format!(
@@ -68,10 +95,10 @@ impl Application {
                 let problem = format!("service {name:?} cannot become healthy: {reason}");
                 return Err(Error::Failed(problem));
             }
-            if containers
-                .iter()
-                .all(|container| container.health == "healthy")
-            {
+            if containers.iter().all(|container| {
+                container.state() != State::Restarting
+                    && matches!(container.health.as_str(), "healthy" | "")
+            }) {
                 return Ok(());
             }
             if !is_waiting {

@@ -7,9 +7,11 @@ use compose::Project;
 use proto::local::Container;
 use tokio::task::JoinSet;
 
-use super::application::{containers, is_one_off, remove, service_of, warn_of_orphan};
-use super::project::ProjectFlags;
-use super::{contents, network, volumes};
+use super::application::{
+    Timeout, containers, is_one_off, remove, service_of, stop, warn_of_orphan,
+};
+use super::project::{ProjectFlags, is_named};
+use super::{contents, images, network, volumes};
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 
@@ -22,25 +24,43 @@ use crate::error::Error;
 Only the services of the files and of enabled profiles are removed. With --project-name and
 without any file, all that the project has created is removed.")]
 pub(super) struct Down {
+    /// Services [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
     /// Remove the volumes of the services too, with their data, except for external ones
     #[arg(short, long)]
     volumes: bool,
     /// Remove containers of services that are not in the files, and those of "compose run"
     #[arg(long)]
     remove_orphans: bool,
+    /// Remove the images of the services too: all, or the local ones without a name in the files
+    #[arg(long, value_enum, value_name = "IMAGES")]
+    rmi: Option<images::Removed>,
+    #[command(flatten)]
+    timeout: Timeout,
 }
 
 impl Down {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
-        let error = match flags.open(host, &[]).await {
-            Ok(application) => {
+        let error = match flags.open_without_contents(host, &self.services).await {
+            Ok(mut application) => {
+                let services = &mut application.project.services;
+                services.retain(|service| is_named(&self.services, &service.name));
                 let (connection, project) = (&application.connection, &application.project);
-                return self.remove(connection, &project.name, Some(project)).await;
+                self.remove(connection, &project.name, Some(project))
+                    .await?;
+                if let Some(removed) = self.rmi {
+                    images::remove(connection, project, removed).await?;
+                }
+                return Ok(());
             }
             Err(error) => error,
         };
         // Invalid files can still mark volumes as external.
-        let needs_files = flags.selects_files() || self.volumes && flags.has_files()?;
+        let needs_files = flags.selects_files()
+            || !self.services.is_empty()
+            || self.rmi.is_some()
+            || self.volumes && flags.has_files()?;
         match flags.given_name(host).await? {
             Some(name) if !needs_files => self.remove(&host.connect().await?, &name, None).await,
             Some(_) | None => Err(error),
@@ -68,7 +88,7 @@ impl Down {
             };
             if self.remove_orphans {
                 // The files do not say what their volumes are for.
-                remove_all(connection, take(&is_orphan), false).await?;
+                remove_all(connection, take(&is_orphan), false, self.timeout).await?;
             }
             for level in project.start_levels().into_iter().rev() {
                 let is_in_level = |name: &str| level.iter().any(|service| service.name == name);
@@ -84,7 +104,7 @@ impl Down {
         let removed = groups.iter().flatten();
         let mounted: BTreeSet<String> = removed.flat_map(|old| old.mounts.clone()).collect();
         for group in groups {
-            remove_all(connection, group, self.volumes).await?;
+            remove_all(connection, group, self.volumes, self.timeout).await?;
         }
         network::remove(connection, name, project, &remaining).await?;
         // Others need their secrets when they start again.
@@ -92,7 +112,13 @@ impl Down {
             contents::remove(name)?;
         }
         if self.volumes {
-            volumes::remove(connection, name, project, &mounted).await?;
+            // Services that are not named can share volumes with those that are.
+            let users: &[Container] = if self.services.is_empty() {
+                &[]
+            } else {
+                &remaining[..]
+            };
+            volumes::remove(connection, name, project, &mounted, users).await?;
         }
         Ok(())
     }
@@ -102,11 +128,15 @@ async fn remove_all(
     connection: &Connection,
     containers: Vec<Container>,
     with_volumes: bool,
+    timeout: Timeout,
 ) -> Result<(), Error> {
     let mut removals = JoinSet::new();
     for container in containers {
         let connection = connection.clone();
-        removals.spawn(async move { remove(&connection, &container, with_volumes).await });
+        removals.spawn(async move {
+            stop(&connection, &container.id, timeout).await?;
+            remove(&connection, &container, with_volumes).await
+        });
     }
     let mut errors = vec![];
     while let Some(removed) = removals.join_next().await {

@@ -34,7 +34,7 @@ pub(super) struct Exec {
 impl Exec {
     pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
         let services = [self.service.clone()];
-        let application = project.open(host, &services).await?;
+        let application = project.open_without_contents(host, &services).await?;
         let name = &self.service;
         let running = application.containers_of(name).await?;
         let mut running = running.into_iter().filter(is_running);

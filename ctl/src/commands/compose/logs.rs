@@ -1,8 +1,11 @@
 //! `swarmctl compose logs`
 
 use clap::Args;
+use proto::local::Container;
 
-use super::follow;
+use super::application::number_of;
+use super::existing::Existing;
+use super::follow::{self, Prefixes};
 use super::project::ProjectFlags;
 use crate::commands::service::logs::Logs as ServiceLogs;
 use crate::connection::connect::Host;
@@ -17,24 +20,27 @@ use crate::error::Error;
   swarmctl compose logs -f --tail 10 web db"
 )]
 pub(super) struct Logs {
+    /// Only the container with this number in each service
+    #[arg(long, value_name = "NUMBER")]
+    index: Option<u64>,
+    #[command(flatten)]
+    prefixes: Prefixes,
     #[command(flatten)]
     logs: ServiceLogs,
 }
 
 impl Logs {
-    pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
+    pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let options = self.logs.options()?;
-        let application = project.open(host, self.logs.keys()).await?;
-        let all = application
-            .project
-            .services
-            .iter()
-            .map(|service| service.name.as_str());
-        let services = if self.logs.keys().is_empty() {
-            all.map(str::to_owned).collect()
-        } else {
-            self.logs.keys().to_vec()
-        };
-        follow::print(&application, &services, options, self.logs).await
+        let existing = Existing::find(host, flags, self.logs.keys()).await?;
+        let mut containers: Vec<&Container> = existing.containers().collect();
+        if self.index.is_some() {
+            for service in self.logs.keys() {
+                existing.container(service, self.index)?;
+            }
+            containers.retain(|container| number_of(container) == self.index);
+        }
+        let sources = self.prefixes.sources(&containers);
+        follow::print(&existing.connection, sources, options, self.logs).await
     }
 }

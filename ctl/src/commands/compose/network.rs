@@ -3,6 +3,7 @@
 use compose::{PROJECT_LABEL, Project};
 use proto::local::{CreateNetworkRequest, ListNetworksRequest, LocalNetwork, RemoveNetworkRequest};
 use types::NetworkSpec;
+use types::network::AddressPool;
 
 use super::application::is_of;
 use crate::connection::connect::Connection;
@@ -29,7 +30,15 @@ pub(super) async fn create(connection: &Connection, project: &Project) -> Result
                 networks.create(request).await?;
                 output::note(format_args!("Network {} created", spec.name));
             }
-            Some(found) if !is_external && differs(&found.spec, &spec) => {
+            Some(_) if is_external => {}
+            Some(found) if !is_of(&project.name, found.spec.labels.get(PROJECT_LABEL)) => {
+                output::note(format_args!(
+                    "warning: network {} is used as it is, because the project has not created it: \
+                     declare it as external",
+                    spec.name
+                ));
+            }
+            Some(found) if differs(&found.spec, &spec) => {
                 return Err(Error::Failed(format!(
                     "network {:?} has other settings than the files: run \"swarmctl compose down\" first",
                     spec.name
@@ -45,19 +54,20 @@ pub(super) async fn create(connection: &Connection, project: &Project) -> Result
 /// Docker Compose adds labels of its own.
 fn differs(found: &NetworkSpec, wanted: &NetworkSpec) -> bool {
     let is_setting = |(key, _): &(String, String)| !key.starts_with("com.docker.compose.");
+    let is_ipv4 = |pool: &AddressPool| pool.subnet.addr().is_ipv4();
     let comparable = |spec: &NetworkSpec| NetworkSpec {
         labels: spec.labels.clone().into_iter().filter(is_setting).collect(),
-        pools: if wanted.pools.is_empty() {
-            vec![]
-        } else {
-            spec.pools
-                .iter()
-                .map(|pool| types::network::AddressPool {
-                    gateway: None,
-                    ..pool.clone()
-                })
-                .collect()
-        },
+        pools: spec
+            .pools
+            .iter()
+            .filter(|pool| wanted.pools.iter().any(|own| is_ipv4(own) == is_ipv4(pool)))
+            .map(|pool| AddressPool {
+                gateway: None,
+                ..pool.clone()
+            })
+            .collect(),
+        // It has no effect on a local network.
+        attachable: false,
         ..spec.clone()
     };
     comparable(found) != comparable(wanted)

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use compose::{Container, Service};
+use compose::{Container, Project, Service};
 use prost::Message as _;
 use proto::local;
 use types::container_spec::{Mount, MountKind};
 use types::local::{LocalSpec, NetworkMode};
 
-use super::application::{Application, REPLACEMENT, all_containers, number_of};
+use super::application::{Application, REPLACEMENT, Timeout, all_containers, number_of};
 use super::{contents, volumes};
 use crate::commands::container::ls::is_running;
 use crate::commands::container::new::Image;
@@ -23,7 +23,12 @@ const HASH_LABEL: &str = "com.docker.compose.config-hash";
 #[derive(Debug, Default)]
 pub(super) struct UpOptions {
     pub(super) is_forced: bool,
+    /// Whether existing containers stay although their settings have changed.
+    pub(super) keeps_containers: bool,
+    /// Whether services start without waiting for those that are not selected.
+    pub(super) skips_dependencies: bool,
     pub(super) is_quiet: bool,
+    pub(super) timeout: Timeout,
     /// Containers to remove. They stop before others start, because these can need their ports and names.
     pub(super) orphans: Vec<local::Container>,
 }
@@ -160,6 +165,7 @@ impl<'a> Plan<'a> {
             let old = index.map(|index| existing.swap_remove(index));
             let container = self.container(service, number)?;
             let is_kept = match &old {
+                Some(_) if self.options.keeps_containers => true,
                 Some(old) if !is_outdated && !self.options.is_forced => {
                     self.is_current(old, &container, &mut image).await?
                 }
@@ -190,7 +196,7 @@ impl<'a> Plan<'a> {
         let is_restarted = self.steps.iter().any(|step| step.restarts(service));
         for old in existing.into_iter().filter(is_running) {
             let action = match number_of(&old) {
-                Some(number) if is_outdated => {
+                Some(number) if is_outdated && !self.options.keeps_containers => {
                     let mut image = self.application.image(service, self.options.is_quiet)?;
                     image.obtain().await?;
                     let container = self.container(service, number)?;
@@ -224,10 +230,7 @@ impl<'a> Plan<'a> {
     fn container(&self, service: &Service, number: u64) -> Result<Container, Error> {
         let project = &self.application.project;
         let mut container = project.container(service, number);
-        contents::write(&project.name, &mut container)?;
-        let hash = hash(&container.spec);
-        let task = std::sync::Arc::make_mut(&mut container.spec.task);
-        task.container.labels.insert(HASH_LABEL.to_owned(), hash);
+        complete(project, service, &mut container)?;
         Ok(container)
     }
 
@@ -319,6 +322,20 @@ impl<'a> Plan<'a> {
             has_data,
         }))
     }
+}
+
+/// Writes the secrets of a container, and adds the labels that describe it.
+pub(super) fn complete(
+    project: &Project,
+    service: &Service,
+    container: &mut Container,
+) -> Result<(), Error> {
+    contents::write(&project.name, container)?;
+    let hash = hash(&container.spec);
+    project.add_origin(service, container);
+    let task = std::sync::Arc::make_mut(&mut container.spec.task);
+    task.container.labels.insert(HASH_LABEL.to_owned(), hash);
+    Ok(())
 }
 
 /// A digest of the settings. If it changes between releases, the next `up` replaces every container.

@@ -1,5 +1,7 @@
 //! The files of an application, and flags that select them.
 
+use std::path::PathBuf;
+
 use clap::Args;
 use compose::{Dialect, Input, PROJECT_LABEL, Project, Service};
 
@@ -18,6 +20,12 @@ pub(super) struct ProjectFlags {
     /// Project name [env: COMPOSE_PROJECT_NAME] [default: that in the file or of the directory]
     #[arg(short, long, value_name = "NAME")]
     project_name: Option<String>,
+    /// Directory at which relative paths start [default: that of the first file]
+    #[arg(long, value_name = "DIRECTORY")]
+    project_directory: Option<PathBuf>,
+    /// File with variables, instead of .env [env: COMPOSE_ENV_FILES]
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<String>,
     /// Include the services of a profile [env: COMPOSE_PROFILES]
     #[arg(long, value_name = "NAME")]
     profile: Vec<String>,
@@ -33,19 +41,27 @@ impl ProjectFlags {
         host: &Host,
         services: &[String],
     ) -> Result<Application, Error> {
-        let (machine, mut input) = (Machine::default(), self.input(services)?);
-        if let Some(name) = compose::project_name(&input, &machine) {
-            input.name = Some(name_on_node(host, name).await?);
-        }
-        let project = machine.load(&input)?;
-        for name in services {
-            select(&project, name)?;
-        }
-        let connection = host.connect().await?;
-        Ok(Application {
-            connection,
-            project,
-        })
+        open(host, self.input(services)?).await
+    }
+
+    /// The same for a command that creates no containers, and works if their secrets or variables are gone.
+    pub(super) async fn open_without_contents(
+        &self,
+        host: &Host,
+        services: &[String],
+    ) -> Result<Application, Error> {
+        let input = Input {
+            skips_contents: true,
+            ..self.input(services)?
+        };
+        open(host, input).await
+    }
+
+    /// Reads the files without a daemon.
+    pub(super) fn read(&self) -> Result<Project, Error> {
+        let (machine, mut input) = (Machine::default(), self.input(&[])?);
+        input.name = compose::project_name(&input, &machine).map(|name| name.to_ascii_lowercase());
+        machine.load(&input)
     }
 
     /// The name of the project if the user sets it. Some commands need no files then.
@@ -69,6 +85,8 @@ impl ProjectFlags {
         Ok(Input {
             files: self.file.clone(),
             directory: current_directory()?,
+            project_directory: self.project_directory.clone(),
+            env_files: self.env_file.clone(),
             dialect: Dialect::Compose,
             name: self.project_name.clone(),
             profiles: self.profile.clone(),
@@ -77,6 +95,22 @@ impl ProjectFlags {
             ..Input::default()
         })
     }
+}
+
+async fn open(host: &Host, mut input: Input) -> Result<Application, Error> {
+    let machine = Machine::default();
+    if let Some(name) = compose::project_name(&input, &machine) {
+        input.name = Some(name_on_node(host, name).await?);
+    }
+    let project = machine.load(&input)?;
+    for name in &input.services {
+        select(&project, name)?;
+    }
+    let connection = host.connect().await?;
+    Ok(Application {
+        connection,
+        project,
+    })
 }
 
 /// The name in lower case, as in Docker Compose. Earlier releases have kept capitals, and their projects must
@@ -115,6 +149,22 @@ async fn name_on_node(host: &Host, written: String) -> Result<String, Error> {
         .any(|volume| volume.name.starts_with(&prefix));
     let exists = projects.contains(&&written) || has_volume && !projects.contains(&&lower);
     Ok(if exists { written } else { lower })
+}
+
+/// The named services in the order in which they start, or all of them.
+pub(super) fn selected<'p>(
+    project: &'p Project,
+    names: &[String],
+    with_dependencies: bool,
+) -> Vec<&'p Service> {
+    let mut services = project.with_dependencies(names);
+    services.retain(|service| with_dependencies || is_named(names, &service.name));
+    services
+}
+
+/// Whether the arguments of a command select a service. Without names, they select all.
+pub(super) fn is_named(names: &[String], service: &str) -> bool {
+    names.is_empty() || names.iter().any(|name| name == service)
 }
 
 /// The service with this name.

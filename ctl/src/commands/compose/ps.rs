@@ -1,41 +1,103 @@
 //! `swarmctl compose ps`
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use compose::{PROJECT_LABEL, SERVICE_LABEL};
+use selection::container::Container;
 
-use super::project::ProjectFlags;
+use super::project::{ProjectFlags, is_named};
 use crate::commands::container::ls::Ls;
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::output;
+use crate::output::format::{hidden, shown};
+
+/// Position of the column with the service, as in Docker Compose.
+const SERVICE_COLUMN: usize = 3;
 
 /// List the containers of an application
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl compose ps --all
-  swarmctl compose ps --format '{{.Names}}: {{.Status}}'")]
+  swarmctl compose ps --format '{{.Service}}: {{.Status}}'")]
 pub(super) struct Ps {
-    /// Only the containers of this service
-    service: Option<String>,
+    /// Services [default: all]
+    #[arg(value_name = "SERVICE")]
+    names: Vec<String>,
+    /// Include containers of services that are not in the files, unless it is --orphans=false
+    #[arg(long, default_value = "true")]
+    orphans: bool,
+    /// Only display the names of the services
+    #[arg(long)]
+    services: bool,
+    /// Only show containers in this state, such as running or exited
+    #[arg(long, value_name = "STATE")]
+    status: Vec<String>,
     #[command(flatten)]
     list: Ls,
 }
 
 impl Ps {
-    pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
-        let name = match project.given_name(host).await? {
-            Some(name) => name,
-            None => {
-                project
-                    .open(host, self.service.as_slice())
+    pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
+        let (name, project) = match flags.given_name(host).await? {
+            Some(name) if self.orphans => (name, None),
+            Some(_) | None => {
+                let project = flags
+                    .open_without_contents(host, &self.names)
                     .await?
-                    .project
-                    .name
+                    .project;
+                (project.name.clone(), Some(project))
             }
         };
-        let mut list = self.list.with_label(PROJECT_LABEL, &name);
-        if let Some(service) = &self.service {
-            list = list.with_label(SERVICE_LABEL, service);
+        let mut list = self
+            .list
+            .with_filter("label", &format!("{PROJECT_LABEL}={name}"));
+        // The filter applies before --last.
+        if let [service] = &self.names[..] {
+            list = list.with_filter("label", &format!("{SERVICE_LABEL}={service}"));
         }
-        list.run(host).await
+        for status in &self.status {
+            list = list.with_filter("status", status);
+        }
+        let mut containers = list.containers(host).await?;
+        containers.retain(|container| {
+            let service = service_of(container);
+            let is_known = project
+                .as_ref()
+                .is_some_and(|project| project.has_service(service));
+            is_named(&self.names, service) && (self.orphans || is_known)
+        });
+        if self.services {
+            let services: BTreeSet<&str> = containers.iter().map(service_of).collect();
+            return Ok(services.into_iter().try_for_each(output::line)?);
+        }
+        let (mut columns, mut rows) = list.table(&containers);
+        columns.insert(SERVICE_COLUMN, shown("Service", "SERVICE"));
+        // The names that templates for Docker Compose use.
+        columns.extend([
+            hidden("Name", "NAME"),
+            hidden("Project", "PROJECT"),
+            hidden("Health", "HEALTH"),
+            hidden("ExitCode", "EXIT CODE"),
+        ]);
+        for (row, container) in rows.iter_mut().zip(&containers) {
+            let cells: [(&str, serde_json::Value); 5] = [
+                ("Service", service_of(container).into()),
+                ("Name", container.name.clone().into()),
+                ("Project", name.clone().into()),
+                ("Health", container.health.clone().into()),
+                ("ExitCode", container.exit_code.into()),
+            ];
+            row.extend(cells.map(|(key, value)| (key.to_owned(), value)));
+        }
+        list.print(&columns, rows)
     }
+}
+
+fn service_of(container: &Container) -> &str {
+    container
+        .labels
+        .get(SERVICE_LABEL)
+        .map_or("", String::as_str)
 }

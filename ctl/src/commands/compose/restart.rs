@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use super::application::Timeout;
 use super::project::ProjectFlags;
 use crate::commands::container::ls::is_running;
 use crate::connection::connect::Host;
@@ -19,17 +20,22 @@ pub(super) struct Restart {
     /// Services [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
+    /// Do not restart the services that depend on these
+    #[arg(long)]
+    no_deps: bool,
+    #[command(flatten)]
+    timeout: Timeout,
 }
 
 impl Restart {
     pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
-        let application = project.open(host, &self.services).await?;
+        let application = project.open_without_contents(host, &self.services).await?;
         let mut restarted: Vec<&str> = vec![];
         for service in application.project.start_order() {
             let mut containers = application.containers_of(&service.name).await?;
             let is_cause = |name: &str| restarted.contains(&name) && service.restarts_with(name);
             if !self.services.is_empty() && !self.services.contains(&service.name) {
-                let is_affected = restarted.iter().any(|name| is_cause(name));
+                let is_affected = !self.no_deps && restarted.iter().any(|name| is_cause(name));
                 containers.retain(|container| is_affected && is_running(container));
             }
             if containers.is_empty() {
@@ -41,7 +47,7 @@ impl Restart {
                 }
             }
             for container in &containers {
-                application.restart(container).await?;
+                application.restart(container, self.timeout).await?;
             }
             restarted.push(&service.name);
         }

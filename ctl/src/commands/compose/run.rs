@@ -1,24 +1,26 @@
 //! `swarmctl compose run`
 
 use std::io::IsTerminal as _;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-use compose::{Container, ONE_OFF_LABEL};
-use types::TaskId;
+use compose::{Container, ONE_OFF_LABEL, Project, Service};
+use types::container_spec::Mount;
 use types::id::OsRandom;
 use types::local::RestartPolicy;
+use types::{TaskId, Text};
 
-use super::contents;
+use super::application::Application;
 use super::interrupts::Interrupts;
-use super::plan::UpOptions;
-use super::project::{ProjectFlags, select};
-use crate::commands::build::project::build;
+use super::plan::{UpOptions, complete};
+use super::project::{ProjectFlags, select, selected};
 use crate::commands::container::foreground;
+use crate::commands::container::new::PullPolicy;
 use crate::connection::connect::Host;
 use crate::connection::session::{DetachKeys, SessionOptions};
 use crate::error::Error;
-use crate::flags::parse::env;
+use crate::flags::parse::{env, key_value};
 use crate::output;
 
 /// Length of the random part of a name.
@@ -33,6 +35,15 @@ const SUFFIX_LEN: usize = 12;
 The exit code is that of the command. The container publishes no ports, so that it can run beside
 those of the service.")]
 pub(super) struct Run {
+    /// Fail if the sources of an image are missing, instead of using the existing one
+    #[arg(long, conflicts_with = "no_build")]
+    build: bool,
+    /// Add a Linux capability
+    #[arg(long, value_name = "CAPABILITY")]
+    cap_add: Vec<String>,
+    /// Drop a Linux capability
+    #[arg(long, value_name = "CAPABILITY")]
+    cap_drop: Vec<String>,
     /// Run the container in the background and print its ID
     #[arg(short, long)]
     detach: bool,
@@ -45,6 +56,15 @@ pub(super) struct Run {
     /// Set environment variables
     #[arg(short, long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
+    /// Read in a file of environment variables
+    #[arg(long, value_name = "FILE")]
+    env_from_file: Vec<PathBuf>,
+    /// Connect standard input, unless it is --interactive=false
+    #[arg(short, long, default_value = "true")]
+    interactive: bool,
+    /// Container label
+    #[arg(short, long, value_name = "KEY=VALUE", value_parser = key_value)]
+    label: Vec<(String, String)>,
     /// Assign a name to the container [default: a random name]
     #[arg(long)]
     name: Option<String>,
@@ -57,15 +77,42 @@ pub(super) struct Run {
     /// Do not allocate a pseudo-TTY
     #[arg(short = 'T', long)]
     no_tty: bool,
+    /// Publish a port of the container
+    #[arg(short, long, value_name = "[[IP:]PORT:]PORT")]
+    publish: Vec<String>,
+    /// When to download images [default: their pull_policy]
+    #[arg(long, value_enum, value_name = "WHEN")]
+    pull: Option<PullPolicy>,
+    /// Suppress the build and pull output
+    #[arg(short, long)]
+    quiet: bool,
+    /// Suppress the build output
+    #[arg(long)]
+    quiet_build: bool,
+    /// Suppress the pull output
+    #[arg(long)]
+    quiet_pull: bool,
+    /// Remove containers of services that are no longer in the files
+    #[arg(long)]
+    remove_orphans: bool,
     /// Remove the container and its unnamed volumes when it exits
     #[arg(long)]
     rm: bool,
     /// Publish the ports of the service
     #[arg(short = 'P', long)]
     service_ports: bool,
+    /// Allocate a pseudo-TTY if the input and output are terminals, which is the default
+    #[arg(short, long, default_value = "true")]
+    tty: bool,
+    /// Let other containers reach it under the names of the service
+    #[arg(long)]
+    use_aliases: bool,
     /// Username or UID
     #[arg(short, long, value_name = "USER[:GROUP]")]
     user: Option<String>,
+    /// Mount a volume or a path of this machine
+    #[arg(short, long, value_name = "[SOURCE:]TARGET[:OPTIONS]", value_parser = syntax::volume::volume)]
+    volume: Vec<Mount>,
     /// Working directory inside the container
     #[arg(short, long, value_name = "PATH")]
     workdir: Option<String>,
@@ -79,97 +126,139 @@ pub(super) struct Run {
 impl Run {
     pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
         let services = [self.service.clone()];
-        let application = flags.open(host, &services).await?;
+        let mut application = flags.open(host, &services).await?;
+        if let Some(policy) = self.pull {
+            application.set_pull(policy);
+        }
         let (connection, project) = (&application.connection, &application.project);
         let service = select(project, &self.service)?;
-        let needed = project.with_dependencies(&services);
-        for other in needed
-            .iter()
-            .filter(|other| !self.no_build && (!self.no_deps || other.name == service.name))
-        {
-            build(connection, project, other, &[]).await?;
+        let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+        let has_terminal = has_terminal && self.tty && !self.no_tty && !self.detach;
+        let mut container = project.container(service, 1);
+        self.set_connections(project, &mut container)?;
+        self.set_program(&mut container, has_terminal)?;
+        let needed = selected(project, &services, !self.no_deps);
+        if !self.no_build {
+            let is_quiet = self.quiet || self.quiet_build;
+            application.build(&needed, self.build, is_quiet).await?;
         }
         application.prepare().await?;
         let mut interrupts = Interrupts::new()?;
-        if !self.no_deps {
-            let mut needed = needed;
-            needed.retain(|other| other.name != service.name);
-            let turn = interrupts.cancel(application.take_turn()).await?;
-            let options = UpOptions::default();
-            application.up(&needed, &options, &mut interrupts).await?;
-            drop(turn);
-            for dependency in service.dependencies() {
-                interrupts.cancel(application.wait_for(dependency)).await?;
-            }
+        if !self.no_deps || self.remove_orphans {
+            self.start_others(&application, needed, &mut interrupts)
+                .await?;
         }
-        let has_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-        let has_terminal = has_terminal && !self.no_tty && !self.detach;
-        let is_detached = self.detach;
-        let detach_keys = self.detach_keys.clone();
-        let end = foreground::end(self.rm, false);
-        let mut container = project.container(service, 1);
-        self.apply(&project.name, &mut container, has_terminal)?;
-        contents::write(&project.name, &mut container)?;
-        let mut image = application.image(service, false)?;
+        for dependency in service.dependencies().iter().filter(|_| !self.no_deps) {
+            interrupts.cancel(application.wait_for(dependency)).await?;
+        }
+        complete(project, service, &mut container)?;
+        let mut image = application.image(service, self.quiet || self.quiet_pull)?;
         interrupts.cancel(image.pull_always()).await?;
         let created = interrupts.cancel(application.create(&mut image, container));
         let id = created.await?.id;
-        if is_detached {
+        if self.detach {
             foreground::start(connection, &id).await?;
             return Ok(output::line(id)?);
         }
         let options = SessionOptions {
-            has_input: true,
+            has_input: self.interactive,
             has_terminal,
-            detach_keys,
+            detach_keys: self.detach_keys,
             forwards_signals: !has_terminal,
         };
+        let end = foreground::end(self.rm, false);
         let ended = foreground::run(connection, &id, options, vec![], end).await?;
         ended.into_exit()
     }
 
-    /// Changes a container of the service to one with its own name and command.
-    fn apply(
-        self,
-        project: &str,
-        container: &mut Container,
-        has_terminal: bool,
+    /// Starts the dependencies, and removes orphans if the user asks for it.
+    async fn start_others(
+        &self,
+        application: &Application,
+        mut needed: Vec<&Service>,
+        interrupts: &mut Interrupts,
     ) -> Result<(), Error> {
+        needed.retain(|other| other.name != self.service);
+        let _turn = interrupts.cancel(application.take_turn()).await?;
+        let mut options = UpOptions {
+            is_quiet: self.quiet || self.quiet_pull,
+            ..UpOptions::default()
+        };
+        if self.remove_orphans {
+            options.orphans = application.orphans().await?;
+        }
+        application.up(&needed, &options, interrupts).await
+    }
+
+    /// Gives a container of the service its own name, ports and addresses, and more mounts.
+    fn set_connections(&self, project: &Project, container: &mut Container) -> Result<(), Error> {
         let random = TaskId::generate(&mut OsRandom).to_string();
-        let name = format!("{project}-{}-run-{}", self.service, &random[..SUFFIX_LEN]);
-        container.name = self.name.unwrap_or(name);
+        let name = format!(
+            "{}-{}-run-{}",
+            project.name,
+            self.service,
+            &random[..SUFFIX_LEN]
+        );
+        container.name = self.name.clone().unwrap_or(name);
+        for mount in &self.volume {
+            project.add_mount(container, mount.clone());
+        }
         let spec = &mut container.spec;
-        spec.restart = RestartPolicy::default();
-        spec.auto_remove = self.rm;
         if !self.service_ports {
             spec.ports.clear();
             spec.port_ranges.clear();
         }
+        for text in &self.publish {
+            spec.publish(syntax::port::ports(text).map_err(|problem| {
+                Error::Usage(format!("invalid value {text:?} for --publish: {problem}"))
+            })?);
+        }
         for network in &mut spec.networks {
             // Other containers must not find this one under the name or address of the service.
-            network.aliases.clear();
+            if !self.use_aliases {
+                network.aliases.clear();
+            }
             network.ips.clear();
             network.link_local_ips.clear();
             network.mac_address.clear();
         }
+        Ok(())
+    }
+
+    /// Makes a container of the service run the command once.
+    fn set_program(&self, container: &mut Container, has_terminal: bool) -> Result<(), Error> {
+        let spec = &mut container.spec;
+        spec.restart = RestartPolicy::default();
+        spec.auto_remove = self.rm;
         let task = &mut Arc::make_mut(&mut spec.task).container;
+        task.labels.extend(self.label.iter().cloned());
         task.labels
             .insert(ONE_OFF_LABEL.to_owned(), "True".to_owned());
         task.tty = has_terminal;
-        task.open_stdin = !self.detach;
+        task.open_stdin = self.interactive && !self.detach;
         if !self.command.is_empty() {
-            task.args = self.command;
+            task.args.clone_from(&self.command);
         }
-        if let Some(program) = self.entrypoint {
-            task.command = vec![program];
+        if let Some(program) = &self.entrypoint {
+            task.command = vec![program.clone()];
         }
-        if let Some(user) = self.user {
-            task.user = user;
+        if let Some(user) = &self.user {
+            task.user.clone_from(user);
         }
-        if let Some(directory) = self.workdir {
-            task.dir = directory.into();
+        if let Some(directory) = &self.workdir {
+            task.dir = directory.as_str().into();
         }
-        let given = env::all(&[], &self.env, |name| std::env::var(name).ok())?;
+        for name in &self.cap_drop {
+            task.capability_add.remove(&Text::from(name.as_str()));
+            task.capability_drop.insert(name.as_str().into());
+        }
+        for name in &self.cap_add {
+            task.capability_drop.remove(&Text::from(name.as_str()));
+            task.capability_add.insert(name.as_str().into());
+        }
+        let given = env::all(&self.env_from_file, &self.env, |name| {
+            std::env::var(name).ok()
+        })?;
         task.env = env::merge(std::mem::take(&mut task.env).into_iter().chain(given));
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proto::local::Container;
 
-use super::application::{Application, discard, displaced_name};
+use super::application::{Application, Timeout, discard, displaced_name};
 use super::plan::Step;
 use crate::commands::container::ls::is_running;
 use crate::error::Error;
@@ -101,7 +101,7 @@ impl Application {
                     "Container {} keeps its previous settings",
                     old.name
                 ));
-                errors.extend(self.restart(old).await.err());
+                errors.extend(self.restart(old, Timeout::default()).await.err());
                 restored.push(step);
             }
         }

@@ -1,22 +1,26 @@
 //! `swarmctl compose up`
 
 use clap::Args;
+use compose::Project;
 use types::Timestamp;
 
-use super::application::warn_of_orphan;
-use super::follow;
+use super::application::{Timeout, warn_of_orphan};
+use super::foreground::Foreground;
 use super::interrupts::Interrupts;
 use super::plan::UpOptions;
-use super::project::ProjectFlags;
-use crate::commands::build::project::build;
+use super::project::{ProjectFlags, select, selected};
+use crate::commands::container::new::PullPolicy;
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::flags::wait_timeout::WaitTimeout;
 
 /// Create and start the containers of an application, and replace those whose settings have changed
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl compose up
   swarmctl compose up -d web
+  swarmctl compose up --wait --pull always --scale web=3
+  swarmctl compose up --exit-code-from test
   swarmctl compose -f compose.yaml -f test.yaml -p test up --detach
 
 Without --detach, the output of the containers is shown until they end or Ctrl-C stops them.")]
@@ -30,26 +34,75 @@ pub(super) struct Up {
     /// Replace containers even if their settings have not changed
     #[arg(long)]
     force_recreate: bool,
+    /// Keep existing containers even if their settings have changed
+    #[arg(long, conflicts_with = "force_recreate")]
+    no_recreate: bool,
+    /// Do not start the services that these depend on
+    #[arg(long)]
+    no_deps: bool,
+    /// Number of containers of a service, instead of that in the files
+    #[arg(long, value_name = "SERVICE=NUMBER", value_parser = scale)]
+    scale: Vec<(String, u64)>,
+    /// When to download images [default: their pull_policy]
+    #[arg(long, value_enum, value_name = "WHEN")]
+    pull: Option<PullPolicy>,
     /// Remove containers of services that are no longer in the files
     #[arg(long)]
     remove_orphans: bool,
     /// Suppress the pull output
     #[arg(long)]
     quiet_pull: bool,
-    /// Build images before starting containers, which is the default
+    /// Fail if the sources of an image are missing, instead of using the existing one
     #[arg(long)]
     build: bool,
     /// Use existing images instead of building them
     #[arg(long, conflicts_with = "build")]
     no_build: bool,
+    /// Suppress the build output
+    #[arg(long)]
+    quiet_build: bool,
+    /// Run containers in the background, and wait until they run and are healthy
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    wait_timeout: WaitTimeout,
+    #[command(flatten)]
+    timeout: Timeout,
+    #[command(flatten)]
+    foreground: Foreground,
+}
+
+fn scale(text: &str) -> Result<(String, u64), &'static str> {
+    let pair = text.split_once('=');
+    let pair = pair.and_then(|(service, number)| Some((service.to_owned(), number.parse().ok()?)));
+    pair.ok_or("it must be SERVICE=NUMBER, such as web=3")
 }
 
 impl Up {
-    pub(super) async fn run(self, host: &Host, project: &ProjectFlags) -> Result<(), Error> {
-        let application = project.open(host, &self.services).await?;
-        let services = application.project.with_dependencies(&self.services);
-        for service in services.iter().filter(|_| !self.no_build) {
-            build(&application.connection, &application.project, service, &[]).await?;
+    pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
+        if self.foreground.aborts() && (self.detach || self.wait) {
+            let problem = "--exit-code-from and --abort-on-container-* need the foreground: remove \
+                           --detach and --wait";
+            return Err(Error::Usage(problem.to_owned()));
+        }
+        let mut application = flags.open(host, &self.services).await?;
+        self.set_scales(&mut application.project)?;
+        if let Some(policy) = self.pull {
+            application.set_pull(policy);
+        }
+        let services = selected(&application.project, &self.services, !self.no_deps);
+        if let Some(name) = &self.foreground.exit_code_from
+            && services
+                .iter()
+                .all(|service| service.name != *name || service.scale() == 0)
+        {
+            let problem = format!("--exit-code-from: this command starts no service {name:?}");
+            return Err(Error::Usage(problem));
+        }
+        if !self.no_build {
+            application
+                .build(&services, self.build, self.quiet_build)
+                .await?;
         }
         application.prepare().await?;
         let mut interrupts = Interrupts::new()?;
@@ -60,17 +113,39 @@ impl Up {
         }
         let options = UpOptions {
             is_forced: self.force_recreate,
+            keeps_containers: self.no_recreate,
+            skips_dependencies: self.no_deps,
             is_quiet: self.quiet_pull,
+            timeout: self.timeout,
             orphans,
         };
         let since = Timestamp::now();
         application.up(&services, &options, &mut interrupts).await?;
         drop(turn);
+        if self.wait {
+            let ready = application.wait_until_ready(&services);
+            return interrupts
+                .cancel(self.wait_timeout.limit(ready, "compose ps"))
+                .await;
+        }
         if self.detach {
             return Ok(());
         }
-        let shown = services.iter().filter(|service| service.is_attached);
-        let shown: Vec<String> = shown.map(|service| service.name.clone()).collect();
-        follow::until_interrupted(&application, &shown, since, interrupts).await
+        let shown = self
+            .foreground
+            .run(&application, &services, since, self.timeout, interrupts);
+        Box::pin(shown).await
+    }
+
+    fn set_scales(&self, project: &mut Project) -> Result<(), Error> {
+        for (name, count) in &self.scale {
+            select(project, name)?;
+            let services = project.services.iter_mut();
+            for service in services.filter(|service| service.name == *name) {
+                let invalid = |problem| Error::Usage(format!("--scale {name}={count}: {problem}"));
+                service.set_scale(*count).map_err(invalid)?;
+            }
+        }
+        Ok(())
     }
 }

@@ -98,11 +98,13 @@ fn is_unnamed(volume: &Volume) -> bool {
 
 /// Removes the volumes that a project has created and that its enabled services use; without files, all that
 /// it has created. Also removes the unnamed ones that were `mounted` in its containers and are unused now.
+/// Those of `users` stay.
 pub(super) async fn remove(
     connection: &Connection,
     name: &str,
     project: Option<&Project>,
     mounted: &BTreeSet<String>,
+    users: &[proto::local::Container],
 ) -> Result<(), Error> {
     let used = project.map(Project::local_volumes).unwrap_or_default();
     let mut errors = vec![];
@@ -121,6 +123,11 @@ pub(super) async fn remove(
             None => is_own && project.is_none(),
         };
         if !is_removed {
+            continue;
+        }
+        if let Some(user) = users.iter().find(|user| user.mounts.contains(&volume.name)) {
+            let reason = format!("container {} uses it", user.name);
+            output::note(format_args!("Volume {} remains: {reason}", volume.name));
             continue;
         }
         let request = RemoveVolumeRequest {

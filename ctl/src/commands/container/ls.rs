@@ -81,16 +81,22 @@ pub(crate) struct Ls {
 }
 
 impl Ls {
-    /// Only lists containers with this label.
-    pub(crate) fn with_label(mut self, label: &str, value: &str) -> Self {
+    /// Adds a filter to those of the user.
+    pub(crate) fn with_filter(mut self, key: &str, value: &str) -> Self {
         self.list.filters.push(Filter {
-            key: "label".to_owned(),
-            value: format!("{label}={value}"),
+            key: key.to_owned(),
+            value: value.to_owned(),
         });
         self
     }
 
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let (columns, rows) = self.table(&self.containers(host).await?);
+        self.print(&columns, rows)
+    }
+
+    /// The containers that the flags select.
+    pub(crate) async fn containers(&self, host: &Host) -> Result<Vec<Container>, Error> {
         let count_max = match self.latest {
             true => Some(1),
             false => usize::try_from(self.last).ok().filter(|last| *last > 0),
@@ -108,6 +114,10 @@ impl Ls {
             .map(listed)
             .collect::<Result<Vec<_>, _>>()?;
         selection.apply(&mut containers)?;
+        Ok(containers)
+    }
+
+    pub(crate) fn table(&self, containers: &[Container]) -> (Vec<Column>, Vec<Row>) {
         let now = Timestamp::now();
         let rows = containers
             .iter()
@@ -117,7 +127,11 @@ impl Ls {
         if self.size {
             columns[COLUMNS.len() - 1] = shown("Size", "SIZE");
         }
-        self.list.print(&columns, rows)
+        (columns.into(), rows)
+    }
+
+    pub(crate) fn print(&self, columns: &[Column], rows: Vec<Row>) -> Result<(), Error> {
+        self.list.print(columns, rows)
     }
 
     fn row(&self, container: &Container, now: Timestamp) -> Row {
@@ -168,7 +182,7 @@ pub(crate) fn is_running(container: &wire::Container) -> bool {
     state(container.state()).is_running()
 }
 
-fn state(state: wire::State) -> State {
+pub(crate) fn state(state: wire::State) -> State {
     match state {
         wire::State::Created => State::Created,
         wire::State::Running => State::Running,

@@ -17,7 +17,7 @@ use crate::flags::signing_keys;
 use crate::output;
 
 /// Upload an image to a registry
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 #[command(after_help = "Examples:
   swarmctl image tag web:1 registry.example.com/team/web:1
   swarmctl image push registry.example.com/team/web:1
@@ -38,6 +38,15 @@ pub(crate) struct Push {
 }
 
 impl Push {
+    /// The command for a single image.
+    pub(crate) fn of(image: &str, quiet: bool) -> Self {
+        Self {
+            image: image.to_owned(),
+            quiet,
+            ..Self::default()
+        }
+    }
+
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let image = reference(&self.image)?;
         let key = self

@@ -5,7 +5,7 @@ use clap::Args;
 use super::progress::WaitFlags;
 use super::report;
 use super::request::{DeployFlags, outcome};
-use crate::commands::build::project::build;
+use crate::commands::build::project::{build, needs_build};
 use crate::commands::service::Operation;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -33,6 +33,7 @@ impl Deploy {
         let mut spec = project.stack();
         for (service, spec) in project.services.iter().zip(&mut spec.services) {
             if !self.no_build
+                && needs_build(&connection, service).await?
                 && let Some(digest) = build(&connection, &project, service, &[]).await?
             {
                 self.deploy.pin(spec, &digest);

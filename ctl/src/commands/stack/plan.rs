@@ -10,6 +10,7 @@ use types::change_plan::{FieldChange, ObjectEffect};
 
 use super::is_service;
 use super::request::{DeployFlags, outcome};
+use crate::commands::build::project::needs_build;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output::change_plan;
@@ -42,7 +43,7 @@ impl Plan {
         let mut spec = project.stack();
         let mut built = BTreeMap::new();
         for (service, spec) in project.services.iter().zip(&mut spec.services) {
-            if service.build.is_some() && !self.no_build {
+            if !self.no_build && needs_build(&connection, service).await? {
                 let labels = &mut Arc::make_mut(&mut spec.task).container.labels;
                 labels.insert(BUILD_LABEL.to_owned(), String::new());
                 built.insert(spec.name.clone(), service.image());

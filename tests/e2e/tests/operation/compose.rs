@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod changes;
+mod daily;
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;

@@ -8,33 +8,33 @@ use harness::{Node, eventually};
 use rustix::process::{Pid, Signal};
 
 /// The user of the project `app`.
-struct User<'a> {
-    node: &'a Node,
-    directory: &'a Path,
+pub(super) struct User<'a> {
+    pub(super) node: &'a Node,
+    pub(super) directory: &'a Path,
 }
 
 impl User<'_> {
     /// Writes the file. `*box` has the settings of a container that runs until it is stopped.
-    fn write(&self, text: &str) {
+    pub(super) fn write(&self, text: &str) {
         let start = "name: app\nx-box: &box {image: 'box:1', stop_signal: KILL}\nservices:";
         let text = [start, text].concat();
         std::fs::write(self.directory.join("compose.yaml"), text).unwrap();
     }
 
-    fn succeeds(&self, words: &str) -> String {
+    pub(super) fn succeeds(&self, words: &str) -> String {
         let (is_success, text) = super::run(self.node, self.directory, words);
         assert!(is_success, "{words}: {text}");
         text
     }
 
-    fn fails(&self, words: &str) -> String {
+    pub(super) fn fails(&self, words: &str) -> String {
         let (is_success, text) = super::run(self.node, self.directory, words);
         assert!(!is_success, "{words}: {text}");
         text
     }
 
     /// The sorted words of the output of `swarmctl`.
-    fn ctl(&self, words: &str) -> String {
+    pub(super) fn ctl(&self, words: &str) -> String {
         let words: Vec<&str> = words.split(' ').collect();
         let text = self.node.ctl(&words).unwrap();
         let mut words: Vec<&str> = text.split_whitespace().collect();
@@ -42,15 +42,15 @@ impl User<'_> {
         words.join(" ")
     }
 
-    fn names(&self) -> String {
+    pub(super) fn names(&self) -> String {
         self.ctl("ps --all --format {{.Names}}")
     }
 
-    fn states(&self) -> String {
+    pub(super) fn states(&self) -> String {
         self.ctl("ps --all --format {{.Names}}/{{.ID}}/{{.State}}")
     }
 
-    fn clear(&self) {
+    pub(super) fn clear(&self) {
         self.succeeds("--profile * down --volumes --remove-orphans");
         assert_eq!(self.names(), "");
     }
@@ -77,6 +77,7 @@ pub(super) fn check(node: &Node, directory: &Path) {
     up_completes_its_step_despite_signals_and_other_commands(&user);
     dependents_follow_their_dependency(&user);
     deletions_keep_what_is_not_named(&user);
+    super::daily::check(&user);
     projects_with_capitals_keep_their_volumes(&user);
 }
 

@@ -1,0 +1,68 @@
+//! `swarmctl compose cp`
+
+use std::ffi::OsStr;
+
+use clap::Args;
+
+use super::application::service_of;
+use super::existing::Existing;
+use super::project::ProjectFlags;
+use crate::commands::cp::Cp;
+use crate::connection::connect::Host;
+use crate::error::Error;
+
+/// Copy files/folders between the containers of a service and the local filesystem
+#[derive(Args, Debug)]
+#[command(
+    mut_arg("source", |path| path.help("SERVICE:PATH, a local path, or - for an archive on standard input")),
+    mut_arg("destination", |path| path.help("SERVICE:PATH, a local path, or - for an archive on standard output")),
+    after_help = "Examples:
+  swarmctl compose cp web:/etc/nginx/nginx.conf .
+  swarmctl compose cp --index 2 conf/. web:/etc/nginx"
+)]
+pub(super) struct CopyFiles {
+    /// Number of the container [default: from the first one, to all of them]
+    #[arg(long, value_name = "NUMBER")]
+    index: Option<u64>,
+    #[command(flatten)]
+    copy: Cp,
+}
+
+impl CopyFiles {
+    pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
+        let [from, to] = [&self.copy.source, &self.copy.destination].map(|text| in_service(text));
+        let services = from.iter().chain(&to);
+        let services: Vec<String> = services.map(|(service, _)| (*service).to_owned()).collect();
+        let existing = Existing::find(host, flags, &services).await?;
+        let mut copy = self.copy.clone();
+        if let Some((service, path)) = from {
+            let container = existing.container(service, self.index)?;
+            copy.source = format!("{}:{path}", container.name).into();
+        }
+        let Some((service, path)) = to else {
+            return Box::pin(copy.run(host)).await;
+        };
+        let mut targets = vec![existing.container(service, self.index)?];
+        if self.index.is_none() {
+            let all = existing.containers();
+            targets = all
+                .filter(|container| service_of(container) == Some(service))
+                .collect();
+        }
+        if targets.len() > 1 && copy.source == "-" {
+            let problem = "standard input can only be copied to one container: use --index";
+            return Err(Error::Usage(problem.to_owned()));
+        }
+        for container in targets {
+            copy.destination = format!("{}:{path}", container.name).into();
+            Box::pin(copy.clone().run(host)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The parts of `SERVICE:PATH`. A local path with a colon starts with a directory.
+fn in_service(text: &OsStr) -> Option<(&str, &str)> {
+    let text = text.to_str().filter(|text| !text.starts_with(['/', '.']))?;
+    text.split_once(':')
+}

@@ -1,0 +1,149 @@
+//! The containers that an application has, for commands that create none.
+
+use compose::Project;
+use futures::future::join_all;
+use proto::local::{Container, KillRequest};
+
+use super::application::{Application, Timeout, number_of, service_containers, service_of, stop};
+use super::project::{ProjectFlags, is_named};
+use crate::commands::container::ls::is_running;
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output;
+
+/// Containers of services.
+pub(super) struct Existing {
+    pub(super) connection: Connection,
+    /// Groups of containers, each after those that it depends on.
+    levels: Vec<Vec<Container>>,
+}
+
+impl Existing {
+    /// The containers of the named services, or of all.
+    pub(super) async fn find(
+        host: &Host,
+        flags: &ProjectFlags,
+        services: &[String],
+    ) -> Result<Self, Error> {
+        let (all, _) = Self::with_project(host, flags, services).await?;
+        Ok(all.only(services))
+    }
+
+    /// The containers of all enabled services, and the files if they can be read. The name of a project
+    /// without `--file` selects all that it has, because the files of the directory can be those of another.
+    pub(super) async fn with_project(
+        host: &Host,
+        flags: &ProjectFlags,
+        services: &[String],
+    ) -> Result<(Self, Option<Project>), Error> {
+        let name = flags.given_name(host).await?;
+        let opened = flags.open_without_contents(host, services).await;
+        let Some(name) = name.filter(|_| !flags.selects_files()) else {
+            let application = opened?;
+            return Ok((Self::of(&application).await?, Some(application.project)));
+        };
+        let (connection, project) = match opened {
+            Ok(application) => (application.connection, Some(application.project)),
+            Err(_) => (host.connect().await?, None),
+        };
+        let mut rest = service_containers(&connection, &name).await?;
+        let exists = |service: &str| rest.iter().any(|other| service_of(other) == Some(service));
+        let unknown = services.iter().find(|service| !exists(service));
+        if let (Some(service), None) = (unknown, &project) {
+            return Err(Error::Usage(format!(
+                "project {name} has no container of a service {service:?}"
+            )));
+        }
+        let mut levels = match &project {
+            Some(project) => take_levels(project, &mut rest),
+            None => vec![],
+        };
+        // A container is younger than those whose namespaces it shares.
+        rest.sort_by_key(|container| container.created);
+        levels.push(rest);
+        Ok((Self { connection, levels }, project))
+    }
+
+    /// The containers of all enabled services.
+    pub(super) async fn of(application: &Application) -> Result<Self, Error> {
+        let (connection, project) = (application.connection.clone(), &application.project);
+        let mut all = service_containers(&connection, &project.name).await?;
+        let levels = take_levels(project, &mut all);
+        Ok(Self { connection, levels })
+    }
+
+    /// Keeps the containers of the named services, or all of them.
+    pub(super) fn only(mut self, services: &[String]) -> Self {
+        for level in &mut self.levels {
+            level.retain(|container| is_named(services, service_of(container).unwrap_or_default()));
+        }
+        self
+    }
+
+    /// In the order in which they start.
+    pub(super) fn containers(&self) -> impl Iterator<Item = &Container> {
+        self.levels.iter().flatten()
+    }
+
+    /// The container with this number in a service, or its first one.
+    pub(super) fn container(&self, service: &str, index: Option<u64>) -> Result<&Container, Error> {
+        let own = self.containers().filter(|container| {
+            service_of(container) == Some(service)
+                && (index.is_none() || number_of(container) == index)
+        });
+        let first = own.min_by_key(|container| number_of(container));
+        first.ok_or_else(|| {
+            Error::Failed(format!(
+                "service {service:?} has no container {}: run \"swarmctl compose up -d {service}\"",
+                index.unwrap_or(1)
+            ))
+        })
+    }
+
+    /// Stops the running containers, dependents first. A failure does not prevent the other stops.
+    pub(super) async fn stop(&self, timeout: Timeout) -> Result<(), Error> {
+        let mut errors = vec![];
+        for level in self.levels.iter().rev() {
+            let running = level.iter().filter(|container| is_running(container));
+            let stops = running.map(|container| self.stop_one(container, timeout));
+            errors.extend(join_all(stops).await.into_iter().filter_map(Result::err));
+        }
+        Error::join(errors)
+    }
+
+    async fn stop_one(&self, container: &Container, timeout: Timeout) -> Result<(), Error> {
+        stop(&self.connection, &container.id, timeout).await?;
+        output::note(format_args!("Container {} stopped", container.name));
+        Ok(())
+    }
+
+    /// Sends a signal to the running containers.
+    pub(super) async fn kill(&self, signal: &str) -> Result<(), Error> {
+        let mut client = self.connection.local_containers()?;
+        let mut errors = vec![];
+        for container in self.containers().filter(|container| is_running(container)) {
+            let request = KillRequest {
+                key: container.id.clone(),
+                signal: signal.to_owned(),
+            };
+            match client.kill(request).await {
+                Ok(_) => output::note(format_args!("Container {} killed", container.name)),
+                Err(status) => errors.push(status.into()),
+            }
+        }
+        Error::join(errors)
+    }
+}
+
+/// Takes the containers of the enabled services out of `all`.
+fn take_levels(project: &Project, all: &mut Vec<Container>) -> Vec<Vec<Container>> {
+    let mut levels = vec![];
+    for level in project.start_levels() {
+        let is_in_level = |name: &str| level.iter().any(|service| service.name == name);
+        let own = all.extract_if(.., |container| {
+            service_of(container).is_some_and(is_in_level)
+        });
+        levels.push(own.collect());
+    }
+    levels
+}

@@ -1,0 +1,168 @@
+//! `up` without `--detach`: shows the output of containers, and decides when the application ends.
+
+use clap::Args;
+use compose::Service;
+use proto::local::Container;
+use tokio::task::JoinSet;
+use types::Timestamp;
+
+use super::application::{Application, Timeout, service_of};
+use super::existing::Existing;
+use super::follow::{Prefixes, until_end};
+use super::interrupts::Interrupts;
+use crate::error::Error;
+use crate::output;
+
+/// A container that has ended, with its exit code unless it was removed.
+type End = Result<(Container, Option<i32>), Error>;
+
+#[derive(Args, Debug)]
+pub(super) struct Foreground {
+    /// Stop all containers when one ends, and exit with its code
+    #[arg(long)]
+    abort_on_container_exit: bool,
+    /// The same if its exit code is not 0
+    #[arg(long)]
+    abort_on_container_failure: bool,
+    /// Stop all containers when one ends, and exit with the code of this service
+    #[arg(long, value_name = "SERVICE")]
+    pub(super) exit_code_from: Option<String>,
+    #[command(flatten)]
+    prefixes: Prefixes,
+}
+
+impl Foreground {
+    /// Whether the end of a container can end the application.
+    pub(super) fn aborts(&self) -> bool {
+        self.abort_on_container_exit
+            || self.abort_on_container_failure
+            || self.exit_code_from.is_some()
+    }
+
+    /// Whether this end does. Other services continue after a job that they have waited for.
+    fn aborts_at(&self, service: &str, is_job: bool, code: i32) -> bool {
+        let at_any_exit = self.abort_on_container_exit
+            || self.exit_code_from.is_some() && !self.abort_on_container_failure;
+        let is_expected = is_job && self.exit_code_from.as_deref() != Some(service);
+        self.aborts() && code != 0 || at_any_exit && !is_expected
+    }
+
+    /// Prints the output of services since a time until all of them have ended. An interrupt stops them.
+    pub(super) async fn run(
+        &self,
+        application: &Application,
+        services: &[&Service],
+        since: Timestamp,
+        timeout: Timeout,
+        mut interrupts: Interrupts,
+    ) -> Result<(), Error> {
+        let mut followers = self.follow(&find(application, services).await?, services, since);
+        let mut cause = None;
+        loop {
+            let end = tokio::select! {
+                end = followers.join_next() => end,
+                () = interrupts.next() => break,
+            };
+            let Some(end) = end else {
+                return self.exit(application, services, 0).await;
+            };
+            let (container, code) = end.map_err(|error| Error::Failed(error.to_string()))??;
+            let service = service_of(&container).unwrap_or_default();
+            cause = code.filter(|code| self.aborts_at(service, application.is_job(service), *code));
+            if cause.is_some() {
+                break;
+            }
+        }
+        output::note("Stopping the containers; press Ctrl-C to kill them");
+        let running = find(application, services).await?;
+        tokio::select! {
+            stopped = running.stop(timeout) => stopped?,
+            () = interrupts.next() => find(application, services).await?.kill("SIGKILL").await?,
+        }
+        // The rest of the output.
+        while followers.join_next().await.is_some() {}
+        match cause {
+            Some(code) => self.exit(application, services, code).await,
+            None => Err(Error::Interrupted("stopped".to_owned())),
+        }
+    }
+
+    /// Follows the containers that are shown, and the others too if their end matters.
+    fn follow(&self, existing: &Existing, services: &[&Service], since: Timestamp) -> JoinSet<End> {
+        let is_shown = |container: &Container| {
+            let mut shown = services.iter().filter(|service| service.is_attached);
+            shown.any(|service| service_of(container) == Some(service.name.as_str()))
+        };
+        let mut containers: Vec<&Container> = existing.containers().collect();
+        containers.retain(|container| self.aborts() || is_shown(container));
+        let sources = self.prefixes.sources(&containers);
+        let mut followers = JoinSet::new();
+        for (container, (_, prefix)) in containers.into_iter().zip(sources) {
+            let prefix = is_shown(container).then_some(prefix);
+            let (connection, container) = (existing.connection.clone(), container.clone());
+            followers.spawn(async move {
+                let code = until_end(&connection, &container, prefix.as_deref(), since).await;
+                code.map(|code| (container, code))
+            });
+        }
+        followers
+    }
+
+    /// Ends with the code of the selected service, or else with `code`.
+    async fn exit(
+        &self,
+        application: &Application,
+        services: &[&Service],
+        mut code: i32,
+    ) -> Result<(), Error> {
+        if let Some(service) = &self.exit_code_from {
+            let ended = find(application, services).await?;
+            code = ended.container(service, None)?.exit_code;
+        }
+        if code == 0 {
+            return Ok(());
+        }
+        Err(Error::Program {
+            code: u8::try_from(code).unwrap_or(u8::MAX),
+            reason: String::new(),
+        })
+    }
+}
+
+async fn find(application: &Application, services: &[&Service]) -> Result<Existing, Error> {
+    let names: Vec<String> = services
+        .iter()
+        .map(|service| service.name.clone())
+        .collect();
+    Ok(Existing::of(application).await?.only(&names))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(flatten)]
+        foreground: Foreground,
+    }
+
+    #[test]
+    fn flags_select_the_ends_that_abort() {
+        // The ends are a success, a failure, and the success of a job.
+        for (flag, expected) in [
+            ("--no-color", [false, false, false]),
+            ("--abort-on-container-failure", [false, true, false]),
+            ("--abort-on-container-exit", [true, true, false]),
+            ("--exit-code-from=other", [true, true, false]),
+            ("--exit-code-from=web", [true, true, true]),
+        ] {
+            let flags = Line::try_parse_from(["up", flag]).unwrap().foreground;
+            let ends = [(false, 0), (false, 3), (true, 0)];
+            let found = ends.map(|(is_job, code)| flags.aborts_at("web", is_job, code));
+            assert_eq!(found, expected, "{flag}");
+        }
+    }
+}

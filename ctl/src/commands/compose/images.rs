@@ -1,0 +1,109 @@
+//! `swarmctl compose images`, and the removal of the images of an application.
+
+use std::collections::BTreeSet;
+
+use clap::{Args, ValueEnum};
+use compose::{Project, Service};
+use proto::daemon::{ListImagesRequest, RemoveImageRequest};
+use tonic::Code;
+
+use super::existing::Existing;
+use super::ls::print;
+use super::project::ProjectFlags;
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output;
+use crate::output::format::{Column, Format, row, shown};
+use crate::output::human;
+use crate::output::task_list::{truncate, without_digest};
+
+const COLUMNS: [Column; 5] = [
+    shown("ContainerName", "CONTAINER"),
+    shown("Repository", "REPOSITORY"),
+    shown("Tag", "TAG"),
+    shown("ID", "IMAGE ID"),
+    shown("Size", "SIZE"),
+];
+
+/// Length of an ID in tables.
+const ID_LEN: usize = 12;
+
+/// List the images of the containers of an application
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl compose images")]
+pub(super) struct Images {
+    /// Services [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Format output as table, json or a Go template such as {{.Repository}}
+    #[arg(long)]
+    format: Option<Format>,
+    /// Only display IDs
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl Images {
+    pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
+        let existing = Existing::find(host, flags, &self.services).await?;
+        let mut client = existing.connection.images()?;
+        let images = client.list(ListImagesRequest {}).await?.into_inner().images;
+        let (mut rows, mut seen) = (vec![], BTreeSet::new());
+        for container in existing.containers() {
+            let id = &container.image_id;
+            if self.quiet && !seen.insert(id) {
+                continue;
+            }
+            let name = without_digest(&container.image);
+            let tagged = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+            let (repository, tag) = tagged.unwrap_or((name, "latest"));
+            let image = images.iter().find(|image| image.id == *id);
+            let size = image.map(|image| human::size(image.size_bytes));
+            let cells = [
+                container.name.clone().into(),
+                repository.into(),
+                tag.into(),
+                truncate(id.trim_start_matches("sha256:"), ID_LEN).into(),
+                size.unwrap_or_default().into(),
+            ];
+            rows.push(row(&COLUMNS, cells));
+        }
+        print(&COLUMNS, rows, self.format.as_ref(), self.quiet)
+    }
+}
+
+/// The images that `down` removes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Removed {
+    // Those that are built without a name in the files
+    Local,
+    All,
+}
+
+/// Removes the images of the enabled services. Those that other containers use remain.
+pub(super) async fn remove(
+    connection: &Connection,
+    project: &Project,
+    removed: Removed,
+) -> Result<(), Error> {
+    let services = project.services.iter();
+    let services = services.filter(|service| removed == Removed::All || !service.names_image);
+    let names: BTreeSet<&str> = services.map(Service::image).collect();
+    let mut client = connection.images()?;
+    for name in names {
+        let request = RemoveImageRequest {
+            key: name.to_owned(),
+            force: false,
+        };
+        match client.remove(request).await {
+            Ok(_) => output::note(format_args!("Image {name} removed")),
+            Err(status) if status.code() == Code::NotFound => {}
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                output::note(format_args!("Image {name} remains: {}", status.message()));
+            }
+            Err(status) => return Err(status.into()),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,91 @@
+//! `swarmctl compose ls`
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use compose::{FILES_LABEL, PROJECT_LABEL};
+use proto::local::Container;
+
+use super::application::{all_containers, is_one_off};
+use crate::commands::container::ls::{is_running, state};
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::filter::Filters;
+use crate::flags::list::{ListFlags, help};
+use crate::output;
+use crate::output::format::{Column, Format, Row, print_list, row, shown};
+
+const COLUMNS: [Column; 3] = [
+    shown("Name", "NAME"),
+    shown("Status", "STATUS"),
+    shown("ConfigFiles", "CONFIG FILES"),
+];
+
+/// List the applications of this machine
+#[derive(Args, Debug)]
+#[command(mut_args(help("name", "{{.Name}}")))]
+#[command(after_help = "Examples:
+  swarmctl compose ls --all")]
+pub(super) struct Ls {
+    /// Show stopped applications too
+    #[arg(short, long)]
+    all: bool,
+    #[command(flatten)]
+    list: ListFlags,
+}
+
+impl Ls {
+    pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
+        let filters = Filters::new(&self.list.filters, &["name"])?;
+        let mut containers = all_containers(&host.connect().await?).await?;
+        containers
+            .retain(|container| !is_one_off(container) && (self.all || is_running(container)));
+        let mut projects: BTreeMap<&str, Vec<&Container>> = BTreeMap::new();
+        for container in &containers {
+            if let Some(name) = container.labels.get(PROJECT_LABEL) {
+                projects.entry(name).or_default().push(container);
+            }
+        }
+        projects.retain(|name, _| filters.any("name", |part| name.contains(part)));
+        let rows = projects.iter().map(|(name, own)| project_row(name, own));
+        print(
+            &COLUMNS,
+            rows.collect(),
+            self.list.format.as_ref(),
+            self.list.quiet,
+        )
+    }
+}
+
+fn project_row(name: &str, containers: &[&Container]) -> Row {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut files: Vec<&str> = vec![];
+    let mut seen = BTreeSet::new();
+    for container in containers {
+        *counts.entry(state(container.state()).name()).or_default() += 1;
+        let lists = container.labels.get(FILES_LABEL).into_iter();
+        let paths = lists.flat_map(|list| list.split(','));
+        files.extend(paths.filter(|path| seen.insert(*path)));
+    }
+    let counts = counts
+        .iter()
+        .map(|(state, count)| format!("{state}({count})"));
+    let status = counts.collect::<Vec<_>>().join(", ");
+    row(
+        &COLUMNS,
+        [name.into(), status.into(), files.join(",").into()],
+    )
+}
+
+/// Prints a list. As in Docker Compose, its JSON is a single array.
+pub(super) fn print(
+    columns: &[Column],
+    rows: Vec<Row>,
+    format: Option<&Format>,
+    is_quiet: bool,
+) -> Result<(), Error> {
+    if matches!(format, Some(Format::Json)) && !is_quiet {
+        return Ok(output::line(serde_json::Value::from(rows))?);
+    }
+    print_list(columns, rows, format, is_quiet)
+}

@@ -1,0 +1,128 @@
+//! `swarmctl compose pull` and `push`
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+
+use super::project::{ProjectFlags, selected};
+use crate::commands::container::new::{Image, PullPolicy};
+use crate::commands::image;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+
+/// Download the images of services
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl compose pull
+  swarmctl compose pull --include-deps web
+
+Containers keep their images until the next \"up\".")]
+pub(super) struct Pull {
+    /// Services [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Skip images that can be built
+    #[arg(long)]
+    ignore_buildable: bool,
+    /// Only warn of images that cannot be downloaded
+    #[arg(long)]
+    ignore_pull_failures: bool,
+    /// Include the services that these depend on
+    #[arg(long)]
+    include_deps: bool,
+    /// When to download an image [default: always, except with "pull_policy: never"]
+    #[arg(long, value_enum, value_name = "WHEN")]
+    policy: Option<PullPolicy>,
+    /// Suppress the progress
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+/// Upload the images that services build
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl compose push
+  swarmctl compose push web")]
+pub(super) struct Push {
+    /// Services with "build" and "image" [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Only warn of images that cannot be uploaded
+    #[arg(long)]
+    ignore_push_failures: bool,
+    /// Include the services that these depend on
+    #[arg(long)]
+    include_deps: bool,
+    /// Only display the digests
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl Pull {
+    pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
+        let application = flags.open_without_contents(host, &self.services).await?;
+        let services = selected(&application.project, &self.services, self.include_deps);
+        let builders = application.project.services.iter();
+        let builders = builders.filter(|service| service.build.is_some());
+        let built: BTreeSet<&str> = builders.map(compose::Service::image).collect();
+        let (mut seen, mut errors) = (BTreeSet::new(), vec![]);
+        for service in services {
+            let name = service.image();
+            let is_built = built.contains(name);
+            let is_never = self
+                .policy
+                .map_or(service.pull == compose::Pull::Never, |policy| {
+                    policy == PullPolicy::Never
+                });
+            let is_skipped = is_never || !service.names_image || is_built && self.ignore_buildable;
+            if is_skipped || !seen.insert(name) {
+                continue;
+            }
+            let policy = self.policy.unwrap_or(PullPolicy::Always);
+            let mut image = Image::new(&application.connection, name, policy, self.quiet)?;
+            match image.obtain().await {
+                Ok(()) if self.quiet => {}
+                Ok(()) => output::note(format_args!("Image {name} is up to date")),
+                Err(error) if is_built || self.ignore_pull_failures => warn(name, &error),
+                Err(error) => errors.push(Error::Failed(format!("image {name}: {error}"))),
+            }
+        }
+        Error::join(errors)
+    }
+}
+
+impl Push {
+    pub(super) async fn run(self, host: &Host, flags: &ProjectFlags) -> Result<(), Error> {
+        let application = flags.open_without_contents(host, &self.services).await?;
+        let (mut seen, mut errors) = (BTreeSet::new(), vec![]);
+        for service in selected(&application.project, &self.services, self.include_deps) {
+            let Some(build) = service.build.as_ref().filter(|_| service.names_image) else {
+                let name = &service.name;
+                output::note(format_args!(
+                    "Service {name} skipped: it needs \"build\" and \"image\""
+                ));
+                continue;
+            };
+            let tags = build
+                .flags
+                .iter()
+                .filter_map(|flag| flag.strip_prefix("--tag="));
+            for name in std::iter::once(service.image()).chain(tags) {
+                if !seen.insert(name) {
+                    continue;
+                }
+                match Box::pin(image::Push::of(name, self.quiet).run(host)).await {
+                    Ok(()) => {}
+                    Err(error) if self.ignore_push_failures => warn(name, &error),
+                    Err(error) => errors.push(Error::Failed(format!("image {name}: {error}"))),
+                }
+            }
+        }
+        Error::join(errors)
+    }
+}
+
+fn warn(image: &str, error: &Error) {
+    output::note(format_args!("warning: image {image}: {error}"));
+}

@@ -1,0 +1,30 @@
+//! `swarmctl compose version`
+
+use clap::Args;
+
+use crate::error::Error;
+use crate::output;
+
+/// Show the version of this program, by which scripts detect Compose
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl compose version")]
+pub(super) struct Version {
+    /// Only show the number
+    #[arg(long)]
+    short: bool,
+}
+
+impl Version {
+    pub(super) fn run(self) -> Result<(), Error> {
+        let start = if self.short {
+            ""
+        } else {
+            "swarmctl compose version "
+        };
+        Ok(output::line(format_args!(
+            "{start}{}",
+            env!("CARGO_PKG_VERSION")
+        ))?)
+    }
+}

@@ -333,6 +333,15 @@ pub(super) fn complete(
     contents::write(&project.name, container)?;
     let hash = hash(&container.spec);
     project.add_origin(service, container);
+    // Clients of Docker expose what they publish, and proxies look for it there.
+    let spec = &mut container.spec;
+    let ranges = spec.port_ranges.iter().map(|range| &range.port);
+    for port in spec.ports.iter().chain(ranges) {
+        let text = format!("{}/{}", port.target_port, port.protocol);
+        if !spec.exposed_ports.contains(&text) {
+            spec.exposed_ports.push(text);
+        }
+    }
     let task = std::sync::Arc::make_mut(&mut container.spec.task);
     task.container.labels.insert(HASH_LABEL.to_owned(), hash);
     Ok(())

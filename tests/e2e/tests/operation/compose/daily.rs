@@ -58,6 +58,10 @@ fn lists_describe_the_application(user: &User) {
         user.succeeds("images --format {{.Repository}} web"),
         "box\n"
     );
+    assert!(
+        user.ctl("inspect --format {{.Config.ExposedPorts}} app-web-1")
+            .contains("80/tcp")
+    );
     assert!(user.succeeds("top web").contains("sleep 999"));
 }
 

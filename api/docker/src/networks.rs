@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use control_api::ControlApi;
 use http::StatusCode;
-use selection::network::{Candidate, Keys, canonical_key};
+use selection::network::{Candidate, Keys};
 use serde::Deserialize;
 use serde_json::json;
 use transport::authorize::Caller;
 use types::NetworkId;
 use types::filter::{self, Filters as Checked};
 use types::local::NetworkEndpoint;
+use types::network::predefined::canonical_key;
 use worker_api::containers::container_id;
 use worker_api::networks::LocalNetwork;
 

@@ -1,14 +1,8 @@
 //! Filters and lookups of networks: those of a node, and those of its cluster.
 
 use types::filter::Filters;
-use types::id::ID_LEN;
-use types::network::NetworkDriver;
+use types::network::{NetworkDriver, predefined};
 use types::{Network, NetworkId};
-
-/// The networks that exist on every node, with the digit that their ID repeats.
-const PREDEFINED: [(&str, char); 3] = [("bridge", '0'), ("host", '1'), ("none", '2')];
-/// Length of an ID in tables. Shorter keys never select a predefined network, because `1` can be a name.
-const SHORT_ID_LEN: usize = 12;
 
 /// A network in a list.
 #[derive(Clone, Copy, Debug)]
@@ -44,21 +38,8 @@ impl Candidate<'_> {
 
 /// The ID that users see. Nodes and managers store none for predefined networks.
 pub fn id(network: &Network, is_predefined: bool) -> NetworkId {
-    let known = PREDEFINED
-        .into_iter()
-        .find(|(name, _)| is_predefined && *name == network.spec.name);
-    known
-        .and_then(|(_, digit)| digit.to_string().repeat(ID_LEN).parse().ok())
-        .unwrap_or(network.id)
-}
-
-/// Replaces the ID of a predefined network with its name, by which nodes and managers know it.
-pub fn canonical_key(key: &str) -> &str {
-    let is_id = |digit| {
-        (SHORT_ID_LEN..=ID_LEN).contains(&key.len()) && key.chars().all(|given| given == digit)
-    };
-    let known = PREDEFINED.into_iter().find(|(_, digit)| is_id(*digit));
-    known.map_or(key, |(name, _)| name)
+    let known = predefined::id(&network.spec.name).filter(|_| is_predefined);
+    known.unwrap_or(network.id)
 }
 
 /// The ways to name a network.
@@ -77,7 +58,7 @@ pub fn select<T>(
     key: &str,
     keys: impl Fn(&T) -> Keys<'_>,
 ) -> Vec<T> {
-    let key = canonical_key(key);
+    let key = predefined::canonical_key(key);
     let named = networks.into_iter().map(|network| {
         let Keys { name, is_local, .. } = keys(&network);
         // Only the cluster ignores the case of names.
@@ -140,15 +121,5 @@ mod tests {
             });
             assert_eq!(found, expected, "{text}");
         }
-    }
-
-    #[test]
-    fn predefined_networks_are_found_by_their_ids() {
-        for (name, _) in PREDEFINED {
-            let id = id(&network(name, NetworkDriver::Bridge), true);
-            assert_eq!(canonical_key(id.as_str()), name);
-            assert_eq!(canonical_key(&id.as_str()[..SHORT_ID_LEN]), name);
-        }
-        assert_eq!(canonical_key("1"), "1");
     }
 }

@@ -1,6 +1,7 @@
 //! Networks, their use by services and tasks, and published ports.
 
 mod endpoint;
+pub mod predefined;
 mod target;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

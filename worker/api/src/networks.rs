@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 pub use network_services::{LocalEndpoint, LocalNetwork};
-use selection::network::canonical_key;
 use types::filter::Filter;
 use types::local::NetworkEndpoint;
+use types::network::predefined::canonical_key;
 use types::{NetworkId, NetworkSpec};
 
 use crate::{ContainerParts, Error, required};

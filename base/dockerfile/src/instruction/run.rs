@@ -285,7 +285,7 @@ impl FromStr for Network {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text {
+        match types::network::predefined::canonical_key(text) {
             "" | "default" => Ok(Self::Default),
             "none" => Ok(Self::None),
             "host" => Ok(Self::Host),

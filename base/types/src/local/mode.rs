@@ -8,6 +8,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::network::predefined::canonical_key;
+
 /// Prefix of the modes that select another container, by name or ID.
 const CONTAINER: &str = "container:";
 
@@ -62,9 +64,9 @@ pub enum HostMode {
 pub struct ModeError(&'static str);
 
 impl NetworkMode {
-    /// The mode for the name of a network, or for `host`, `none` or `container:KEY`.
+    /// The mode for the name or ID of a network, or for `host`, `none` or `container:KEY`.
     pub fn new(text: &str) -> Self {
-        match text {
+        match canonical_key(text) {
             "" => Self::Listed,
             "bridge" => Self::Bridge,
             "host" => Self::Host,

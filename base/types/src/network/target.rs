@@ -37,7 +37,7 @@ impl NetworkTarget {
 
 impl From<String> for NetworkTarget {
     fn from(text: String) -> Self {
-        match text.as_str() {
+        match super::predefined::canonical_key(&text) {
             "host" => Self::Host,
             "none" => Self::None,
             "bridge" => Self::Bridge,

@@ -4,9 +4,9 @@ use std::mem::take;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use clap::Args;
-use selection::network::canonical_key;
 use types::local::{NetworkEndpoint, NetworkMode};
 use types::network::PublishedPort;
+use types::network::predefined::canonical_key;
 
 use crate::error::Error;
 use crate::flags::parse::csv;

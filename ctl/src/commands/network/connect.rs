@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use clap::Args;
 use proto::control::{ConnectNetworkRequest, DisconnectNetworkRequest};
 use proto::local;
-use selection::network::canonical_key;
 use tonic::{Code, Status};
+use types::network::predefined::canonical_key;
 
 use super::scopes::{Found, Scopes};
 use crate::connection::connect::Host;

@@ -8,10 +8,11 @@ use proto::daemon::get_status_response::State;
 use proto::local::local_networks_client::LocalNetworksClient;
 use proto::local::{ListNetworksRequest, LocalNetwork};
 use proto::objects::{self, NodeRole};
-use selection::network::{Keys, canonical_key};
+use selection::network::Keys;
 use tonic::Code;
 use tonic::transport::Channel;
 use types::Network;
+use types::network::predefined::canonical_key;
 
 use crate::connection::connect::{Connection, Control, Host};
 use crate::error::Error;

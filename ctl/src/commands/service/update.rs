@@ -6,7 +6,6 @@ use std::sync::Arc;
 use clap::Args;
 use proto::control::plan_service_request::Change;
 use proto::control::{GetNetworkRequest, PlanServiceRequest};
-use selection::network::canonical_key;
 use types::constraint::Constraint;
 use types::container_spec::{Capability, Mount, MountTarget, Ulimit, UlimitName};
 use types::image::ImageName;
@@ -201,7 +200,7 @@ impl Update {
             .iter_mut()
             .map(|network| &mut network.target);
         for key in self.network_rm.iter_mut().chain(added) {
-            let given = canonical_key(&key.to_string()).to_owned();
+            let given = key.to_string();
             let request = GetNetworkRequest { key: given.clone() };
             let response = connection.control().get_network(request).await?;
             let view = response.into_inner().network.unwrap_or_default();

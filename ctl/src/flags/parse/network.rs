@@ -4,7 +4,6 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use selection::network::canonical_key;
 use types::network::{AddressPool, NetworkAttachmentSpec, NetworkTarget};
 
 use super::csv;
@@ -13,11 +12,11 @@ use super::csv;
 pub(crate) fn attachment(text: &str) -> Result<NetworkAttachmentSpec, String> {
     let mut attachment = NetworkAttachmentSpec::default();
     if !text.contains('=') {
-        attachment.target = canonical_key(text).into();
+        attachment.target = text.into();
     } else {
         for field in csv::fields(text)? {
             match field.split_once('=').unwrap_or((&field, "")) {
-                ("name", name) => attachment.target = canonical_key(name).into(),
+                ("name", name) => attachment.target = name.into(),
                 ("alias", alias) => attachment.aliases.push(alias.to_owned()),
                 ("driver-opt", option) => {
                     let (key, value) = option.split_once('=').ok_or_else(|| {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use selection::network::canonical_key;
 use store::State;
 use types::ServiceSpec;
 use types::network::NetworkTarget;
@@ -22,7 +21,7 @@ pub(crate) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
             return Err(Invalid::new(field, problem).into());
         }
         let requested = attachment.target.to_string();
-        let target = match super::predefined(canonical_key(&requested)) {
+        let target = match super::predefined(&requested) {
             Some(driver) => driver.to_string().into(),
             None => {
                 let network = key::network(state, &requested).map_err(|error| match error {

@@ -1,0 +1,44 @@
+//! The networks that exist on every node. Nodes and managers know them by name; only users see their IDs.
+
+use crate::NetworkId;
+use crate::id::ID_LEN;
+
+/// Their names, with the digit that their ID repeats.
+const NETWORKS: [(&str, char); 3] = [("bridge", '0'), ("host", '1'), ("none", '2')];
+/// Length of an ID in tables. Shorter keys never select a predefined network, because `1` can be a name.
+const SHORT_ID_LEN: usize = 12;
+
+/// The ID of the predefined network with this name.
+pub fn id(name: &str) -> Option<NetworkId> {
+    let (_, digit) = NETWORKS.into_iter().find(|(known, _)| *known == name)?;
+    digit.to_string().repeat(ID_LEN).parse().ok()
+}
+
+/// Replaces the ID of a predefined network with its name, and keeps other keys.
+pub fn canonical_key(key: &str) -> &str {
+    let is_id = |digit| {
+        (SHORT_ID_LEN..=ID_LEN).contains(&key.len()) && key.chars().all(|given| given == digit)
+    };
+    let known = NETWORKS.into_iter().find(|(_, digit)| is_id(*digit));
+    known.map_or(key, |(name, _)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::local::NetworkMode;
+    use crate::network::NetworkTarget;
+
+    #[test]
+    fn ids_select_the_same_network_as_names() {
+        for (name, _) in NETWORKS {
+            let id = id(name).unwrap();
+            for key in [id.as_str(), &id.as_str()[..SHORT_ID_LEN]] {
+                assert_eq!(canonical_key(key), name);
+                assert_eq!(NetworkMode::new(key), NetworkMode::new(name));
+                assert_eq!(NetworkTarget::from(key), NetworkTarget::from(name));
+            }
+        }
+        assert_eq!(canonical_key("1"), "1");
+    }
+}

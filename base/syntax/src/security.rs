@@ -62,7 +62,9 @@ pub fn security_option(
     match (name, value) {
         ("no-new-privileges", value) => Ok(SecurityOption::NoNewPrivileges(boolean(name, value)?)),
         ("seccomp", Some(value)) => seccomp(value, read).map(SecurityOption::Seccomp),
-        ("apparmor", Some("default")) => Ok(SecurityOption::AppArmor(AppArmorMode::Default)),
+        ("apparmor", Some("default" | "docker-default")) => {
+            Ok(SecurityOption::AppArmor(AppArmorMode::Default))
+        }
         ("apparmor", Some("unconfined")) => Ok(SecurityOption::AppArmor(AppArmorMode::Disabled)),
         ("apparmor", _) => Err("apparmor must be default or unconfined".to_owned()),
         ("label", value) => label(value.unwrap_or_default()),

@@ -259,6 +259,10 @@ fn security_options_are_read_as_by_docker() {
             seccomp(SeccompMode::Custom, r#"{"defaultAction":"SCMP_ACT_ALLOW"}"#),
         ),
         (
+            "apparmor=docker-default",
+            SecurityOption::AppArmor(AppArmorMode::Default),
+        ),
+        (
             "apparmor=unconfined",
             SecurityOption::AppArmor(AppArmorMode::Disabled),
         ),

@@ -435,6 +435,9 @@ impl Inner {
             if exit.oom_killed && !lock(&self.observed).is_oom_reported {
                 self.report("oom", |event| event);
             }
+            if !self.task().is_local() {
+                self.shared.report_unmounts(self.id);
+            }
             let record = self.shared.records.get(self.id);
             let started = record.filter(|record| record.started_at.is_set());
             let run = started.map_or(0, |record| {

@@ -81,8 +81,10 @@ impl Shared {
         let image_id = image.or(record.image).ok_or_else(unknown)?;
         let image = self.images.config(&image_id);
         let image = image.map_err(|error| Error::fatal(&error))?;
+        let mut plan = plan::plan(&task, self.node(), &image, Vec::new())?;
+        plan::follow_node(&mut plan.spec.mounts, &self.state_dir);
         Ok(Facts {
-            plan: plan::plan(&task, self.node(), &image, Vec::new())?,
+            plan,
             sandbox,
             task,
             container,

@@ -120,6 +120,11 @@ impl ContainerExecutor {
         self.shared.adjust_networks(task, container).await
     }
 
+    /// Reports that a container which has ended no longer uses its volumes.
+    pub fn report_unmounts(&self, task: TaskId) {
+        self.shared.report_unmounts(task);
+    }
+
     /// Removes a container with its files. Its volumes remain.
     pub async fn remove_local(&self, task: &Arc<Task>) -> Result<(), Error> {
         self.controller(Arc::clone(task)).remove().await?;

@@ -8,9 +8,9 @@ use datapath_client::resolv_conf::ResolvConf;
 use network::Sandbox;
 use network_services::{host_resolv_conf, reachable_resolv_conf, user_resolv_conf};
 use runtime::spec::{Dns, HostEntry};
-use types::Task;
-use types::container_spec::HostAddress;
+use types::container_spec::{DOMAIN_NAME, HostAddress};
 use types::network::NetworkTarget;
+use types::{Task, Text};
 
 /// Length of the default hostname, the start of the task ID as in Docker.
 const HOSTNAME_ID_BYTES: usize = 12;
@@ -31,13 +31,21 @@ pub(crate) fn hosts(
         };
         Some((address, alias.name.clone()))
     });
+    let own_names = with_variants(own_name, task);
     aliases
-        .chain(own.into_iter().map(|address| (address, own_name.clone())))
-        .map(|(address, name)| HostEntry {
-            address,
-            names: vec![name],
-        })
+        .map(|(address, name)| (address, vec![name]))
+        .chain(own.into_iter().map(|address| (address, own_names.clone())))
+        .map(|(address, names)| HostEntry { address, names })
         .collect()
+}
+
+/// The hostname with its domain, as given, and without any domain. `hostname -f` prints the first.
+fn with_variants(hostname: String, task: &Task) -> Vec<String> {
+    let domain = task.spec.container.sysctls.get(&Text::from(DOMAIN_NAME));
+    let domain = domain.filter(|domain| !domain.is_empty());
+    let full = domain.map(|domain| format!("{hostname}.{domain}"));
+    let short = hostname.split_once('.').map(|(short, _)| short.to_owned());
+    full.into_iter().chain([hostname]).chain(short).collect()
 }
 
 /// The hostname of the container; `hostname` is that of its plan.

@@ -30,6 +30,7 @@ mod volumes;
 
 pub(crate) use host::{add_all_devices, io_limits, resolve, resolve_binds};
 pub(crate) use log::log;
+pub(crate) use mounts::follow_node;
 pub(crate) use volumes::{ImageMount, images};
 
 /// Plan of a container.

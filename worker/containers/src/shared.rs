@@ -13,11 +13,11 @@ use runtime::Runtime;
 use template::task::TaskNode;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
-use types::{Event, Labels, LogDriver, Platform, Task, TaskId};
+use types::{Event, EventKind, Labels, LogDriver, Platform, Task, TaskId, Timestamp};
 use volume::VolumeStore;
 
 use crate::NodeResources;
-use crate::container_event::container_event;
+use crate::container_event::{container_event, container_id};
 use crate::health_log::HealthLogs;
 use crate::records::Records;
 use crate::turns::Turns;
@@ -88,6 +88,17 @@ impl Shared {
         // The image of a task that has ended may have been removed.
         let config = image.and_then(|image| self.images.config(&image).ok());
         container_event(task, &config.unwrap_or_default(), action)
+    }
+
+    /// Reports that a container which has ended no longer uses its volumes.
+    pub(crate) fn report_unmounts(&self, task: TaskId) {
+        for name in self.records.get(task).unwrap_or_default().volumes {
+            let driver = self.volumes.get(&name).map(|found| found.volume.driver);
+            let event = Event::local(Timestamp::now(), EventKind::Volume, "unmount", name)
+                .with("container", container_id(task))
+                .with("driver", driver.unwrap_or_default());
+            self.events.report(event);
+        }
     }
 
     pub(crate) fn node(&self) -> TaskNode<'_> {

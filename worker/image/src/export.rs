@@ -149,7 +149,11 @@ impl ImageStore {
             .tar
             .into_inner()
             .and_then(|mut writer| writer.flush());
-        finished.map_err(unwritten)
+        finished.map_err(unwritten)?;
+        for id in names_or_ids.iter().filter_map(|key| self.resolve(key).ok()) {
+            self.report("save", id, id);
+        }
+        Ok(())
     }
 
     /// The given name, or all names if an image is given by ID.

@@ -78,10 +78,21 @@ impl ImageStore {
         self
     }
 
-    /// Reports what has happened to an image.
+    /// Reports what has happened to an image, with its labels if it still exists. Locks the store.
     pub fn report(&self, action: &str, id: impl ToString, name: impl ToString) {
+        let (id, name) = (id.to_string(), name.to_string());
+        let config = self.resolve(&id).and_then(|image| self.config(&image));
+        let mut attributes = config.map(|config| config.labels).unwrap_or_default();
+        // These labels mark the events of tasks, which more users may read.
+        attributes.retain(|label, _| !label.starts_with("com.docker.swarm."));
         let event = Event::local(Timestamp::now(), EventKind::Image, action, id);
-        self.events.report(event.with("name", name));
+        self.events.report(
+            Event {
+                attributes,
+                ..event
+            }
+            .with("name", name),
+        );
     }
 
     /// Reports a removal. `before` contains the names that the images had.

@@ -167,6 +167,7 @@ impl LocalContainers {
             .saturating_sub(container.status.started_at);
         let run = Duration::from_nanos(run);
         let executor = &self.shared.executor;
+        executor.report_unmounts(container.id);
         let die = executor.event(&container.task(), Some(container.image), "die");
         let die = die
             .with("exitCode", exit.code)

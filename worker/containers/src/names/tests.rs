@@ -163,3 +163,13 @@ fn resolver_follows_the_networks_unless_a_program_has_replaced_it() {
     update_resolver(&path, &task, Some(&bridge)).unwrap();
     assert_eq!(std::fs::read_to_string(&path).unwrap(), own);
 }
+
+#[test]
+fn hostname_resolves_with_and_without_its_domain() {
+    let mut task = crate::plan::tests::task();
+    let short = with_variants("web.example.test".to_owned(), &task);
+    assert_eq!(short, ["web.example.test", "web"]);
+    let sysctls = &mut Arc::make_mut(&mut task.spec).container.sysctls;
+    sysctls.insert(DOMAIN_NAME.into(), "example.test".to_owned());
+    assert_eq!(with_variants("web".to_owned(), &task), short);
+}

@@ -1,6 +1,7 @@
 //! Plans the mounts of a container and checks their sources.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use runtime::spec::{MountSource, Propagation, RuntimeMount};
 use types::Task;
@@ -79,6 +80,21 @@ pub(super) fn check_sources(mounts: &[RuntimeMount]) -> Result<(), Error> {
     Ok(())
 }
 
+/// Lets bind mounts that contain the directory of the containers follow the node, as in Docker. Otherwise
+/// they would keep the mounts of other containers, which could then not be removed.
+pub(crate) fn follow_node(mounts: &mut [RuntimeMount], state_dir: &Path) {
+    for mount in mounts {
+        if let MountSource::Bind {
+            path, propagation, ..
+        } = &mut mount.source
+            && *propagation == Propagation::Private
+            && state_dir.starts_with(&*path)
+        {
+            *propagation = Propagation::Slave;
+        }
+    }
+}
+
 fn bind(source: String, options: &BindOptions) -> MountSource {
     MountSource::Bind {
         path: source.into(),
@@ -114,5 +130,35 @@ fn tmpfs(mount: &container_spec::Mount) -> MountSource {
     MountSource::Tmpfs {
         size_bytes: (mount.tmpfs_size_bytes > 0).then_some(mount.tmpfs_size_bytes),
         mode: (mount.tmpfs_mode > 0).then_some(mount.tmpfs_mode),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mounts_that_contain_the_state_follow_the_node() {
+        let mount = |source: &str, propagation| RuntimeMount {
+            target: "/host".to_owned(),
+            source: bind(
+                source.to_owned(),
+                &BindOptions {
+                    propagation,
+                    ..BindOptions::default()
+                },
+            ),
+            readonly: false,
+        };
+        for (source, requested, expected) in [
+            ("/", Requested::Rprivate, Requested::Rslave),
+            ("/var/lib", Requested::Rprivate, Requested::Rslave),
+            ("/var/li", Requested::Rprivate, Requested::Rprivate),
+            ("/", Requested::Rshared, Requested::Rshared),
+        ] {
+            let mut mounts = [mount(source, requested)];
+            follow_node(&mut mounts, Path::new("/var/lib/swarmd"));
+            assert_eq!(mounts, [mount(source, expected)], "{source}");
+        }
     }
 }

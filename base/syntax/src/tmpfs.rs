@@ -4,6 +4,27 @@ use types::container_spec::{Mount, MountKind};
 
 use super::amount;
 
+/// Flags of `mount`, each with the default that it replaces.
+const FLAGS: [(&str, &str); 6] = [
+    ("suid", "nosuid"),
+    ("dev", "nodev"),
+    ("noatime", "atime"),
+    ("nodiratime", "diratime"),
+    ("strictatime", "nostrictatime"),
+    ("sync", "async"),
+];
+
+/// Flags that describe every tmpfs of a container, or that current kernels ignore.
+const WITHOUT_EFFECT: [&str; 7] = [
+    "defaults",
+    "relatime",
+    "norelatime",
+    "mand",
+    "nomand",
+    "private",
+    "rprivate",
+];
+
 /// Parses a temporary file system. Programs in it cannot be executed by default, as in Docker.
 pub fn tmpfs(text: &str) -> Result<Mount, String> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
@@ -17,7 +38,12 @@ pub fn tmpfs(text: &str) -> Result<Mount, String> {
     };
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=') {
-            Some(("size", size)) => mount.tmpfs_size_bytes = amount::bytes(size)?,
+            Some(("size", size)) if !size.ends_with('%') => {
+                mount.tmpfs_size_bytes = amount::bytes(size)?;
+                mount
+                    .tmpfs_options
+                    .retain(|earlier| name_of(earlier) != "size");
+            }
             Some(("mode", mode)) => {
                 let parsed = u32::from_str_radix(mode, 8);
                 mount.tmpfs_mode =
@@ -25,17 +51,49 @@ pub fn tmpfs(text: &str) -> Result<Mount, String> {
             }
             None if matches!(option, "ro" | "rw") => mount.read_only = option == "ro",
             None if matches!(option, "exec" | "noexec") => mount.tmpfs_exec = option == "exec",
-            // These are always set.
-            None if matches!(option, "nosuid" | "nodev") => {}
-            _ => {
-                return Err(format!(
-                    "unknown option {option:?}: valid options are size, mode, ro, rw, exec, noexec, \
-                     nosuid and nodev"
-                ));
-            }
+            _ => add_option(&mut mount.tmpfs_options, option)?,
         }
     }
     Ok(mount)
+}
+
+/// Adds an option for which a mount has no field. It replaces earlier ones, and defaults are omitted.
+pub fn add_option(options: &mut Vec<String>, option: &str) -> Result<(), String> {
+    if let Some((flag, _)) = FLAGS.iter().find(|(_, default)| *default == option) {
+        options.retain(|earlier| earlier.as_str() != *flag);
+        return Ok(());
+    }
+    let is_number = |text: &str| text.parse::<u32>().is_ok() && !text.starts_with('+');
+    let (is_valid, expected) = match option.split_once('=') {
+        Some(("uid" | "gid", id)) => (is_number(id), "a number"),
+        Some(("size", size)) => (
+            size.strip_suffix('%').is_some_and(is_number),
+            "a percentage",
+        ),
+        Some(("nr_inodes" | "nr_blocks", count)) => {
+            let digits = count.strip_suffix(['k', 'm', 'g']).unwrap_or(count);
+            (is_number(digits), "a number, which can end with k, m or g")
+        }
+        Some(("mpol", policy)) => (!policy.is_empty(), "a memory policy"),
+        None if WITHOUT_EFFECT.contains(&option) => return Ok(()),
+        None if option == "dirsync" || FLAGS.iter().any(|(flag, _)| *flag == option) => (true, ""),
+        _ => {
+            return Err(format!(
+                "unknown option {option:?}: valid options are size, mode, uid, gid, nr_inodes, nr_blocks, \
+                 mpol, and flags of mount such as ro, exec, suid, dev and noatime"
+            ));
+        }
+    };
+    if !is_valid {
+        return Err(format!("the value of {option:?} must be {expected}"));
+    }
+    options.retain(|earlier| name_of(earlier) != name_of(option));
+    options.push(option.to_owned());
+    Ok(())
+}
+
+fn name_of(option: &str) -> &str {
+    option.split_once('=').map_or(option, |(name, _)| name)
 }
 
 #[cfg(test)]
@@ -62,10 +120,26 @@ mod tests {
             ("run", "absolute path"),
             ("/run:size=x", "it must be a size"),
             ("/run:mode=9", "is not an octal"),
-            ("/run:uid=5", "unknown option \"uid=5\""),
+            ("/run:huge=never", "unknown option \"huge=never\""),
+            ("/run:uid=x", "\"uid=x\" must be a number"),
+            ("/run:size=%", "must be a percentage"),
         ] {
             let problem = tmpfs(text).unwrap_err();
             assert!(problem.contains(words), "{text}: {problem}");
+        }
+    }
+
+    #[test]
+    fn further_options_replace_earlier_ones() {
+        for (given, expected) in [
+            ("defaults,nosuid,nodev", ""),
+            ("uid=1,gid=2,uid=3", "gid=2,uid=3"),
+            ("suid,dev,nosuid,noatime", "dev,noatime"),
+            ("size=1m,size=10%,nr_inodes=1k", "size=10%,nr_inodes=1k"),
+            ("size=10%,size=1m", ""),
+        ] {
+            let mount = tmpfs(&format!("/run:{given}")).unwrap();
+            assert_eq!(mount.tmpfs_options.join(","), expected, "{given}");
         }
     }
 }

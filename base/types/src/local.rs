@@ -46,6 +46,13 @@ pub struct LocalSpec {
     pub storage_bytes: u64,
     /// Arbitrary values for programs that prepare the container.
     pub annotations: Labels,
+    /// Whether it sees the cgroups of the node.
+    #[serde(skip_serializing_if = "HostMode::is_isolated")]
+    pub cgroupns_mode: HostMode,
+    /// Whether its input ends with that of a client. Without a choice, it ends with that of a client that has
+    /// attached before the start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stdin_once: Option<bool>,
 }
 
 impl LocalSpec {

@@ -82,6 +82,9 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
         uts_mode: fields.parse("uts", str::parse).unwrap_or_default(),
         volumes_from: fields.texts("volumes_from"),
         userns_mode: userns_mode(fields),
+        cgroupns_mode: fields
+            .parse("cgroup", HostMode::of_cgroups)
+            .unwrap_or_default(),
         links: fields.texts("links"),
         cgroup_parent: fields.text("cgroup_parent"),
         storage_bytes: storage_bytes(fields),
@@ -89,6 +92,7 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
         // Compose files have no keys for these.
         publish_all: false,
         auto_remove: false,
+        stdin_once: None,
     };
     Local {
         spec,

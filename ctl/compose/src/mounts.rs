@@ -13,12 +13,22 @@ pub(crate) fn mounts(fields: &mut Fields) -> Vec<Mount> {
         .map_or_else(Vec::new, |item| item.items(false));
     let mut mounts: Vec<Mount> = volumes.iter().filter_map(mount).collect();
     let tmpfs = fields.items("tmpfs");
-    mounts.extend(
-        tmpfs
-            .iter()
-            .filter_map(|item| item.parse(syntax::tmpfs::tmpfs)),
-    );
+    mounts.extend(tmpfs.iter().filter_map(tmpfs_mount));
     mounts
+}
+
+fn tmpfs_mount(item: &Item) -> Option<Mount> {
+    let mount = item.parse(syntax::tmpfs::tmpfs)?;
+    // Docker ignores the whole key in a stack.
+    if item.context.input.dialect == Dialect::Stack
+        && let Some(option) = mount.tmpfs_options.first()
+    {
+        item.ignored(format_args!(
+            "it has no effect: services lack the option {option:?}"
+        ));
+        return None;
+    }
+    Some(mount)
 }
 
 fn mount(item: &Item) -> Option<Mount> {

@@ -6,16 +6,7 @@ use crate::fields::{Fields, Item};
 type Key = (&'static str, &'static [&'static str], &'static str);
 
 const EVERYWHERE: &[Key] = &[
-    (
-        "cgroup",
-        &["private"],
-        "containers have their own cgroup namespace: remove it",
-    ),
-    (
-        "cgroupns_mode",
-        &["private"],
-        "containers have their own cgroup namespace: remove it",
-    ),
+    ("cgroupns_mode", &["private"], "use \"cgroup\""),
     ("cpu_count", &[], "use \"cpus\""),
     ("cpu_percent", &[], "use \"cpus\""),
     (
@@ -102,6 +93,11 @@ const IN_SWARM: &[Key] = &[
         "ipc",
         &["private", "shareable"],
         "tasks have their own shared memory: use \"shm_size\"",
+    ),
+    (
+        "cgroup",
+        &["private"],
+        "tasks have their own cgroup namespace: remove it",
     ),
     ("uts", &[], "use \"hostname\""),
     (

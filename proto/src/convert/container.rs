@@ -42,6 +42,7 @@ messages! {
     }
     default Mount = objects::Mount {
         kind, source, target, read_only, tmpfs_size_bytes, tmpfs_mode, tmpfs_exec, volume,
+        tmpfs_options,
     } + image: ImageOptions {
         subpath = image_subpath,
     } + bind: BindOptions {

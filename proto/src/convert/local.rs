@@ -16,7 +16,7 @@ messages! {
     required LocalSpec = local::ContainerSpec {
         task, network_mode, networks, ports, publish_all, exposed_ports, restart, auto_remove,
         privileged, pid_mode, ipc_mode, uts_mode, volumes_from, links, port_ranges, userns_mode,
-        cgroup_parent, storage_bytes, annotations,
+        cgroup_parent, storage_bytes, annotations, cgroupns_mode, stdin_once,
     }
     required PortRange = local::PortRange { port, last }
     required NetworkEndpoint = local::NetworkEndpoint {

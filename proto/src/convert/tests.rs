@@ -92,6 +92,7 @@ fn task_spec() -> TaskSpec {
                     subpath: "c".into(),
                 },
                 tmpfs_exec: true,
+                tmpfs_options: vec!["uid=5".into()],
                 bind: BindOptions {
                     propagation: Propagation::Rslave,
                     recursive: BindRecursive::Writable,

@@ -57,6 +57,12 @@ pub struct ContainerSpec {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// `host`, or empty for an own cgroup namespace.
+    #[prost(string, tag = "30")]
+    pub cgroupns_mode: ::prost::alloc::string::String,
+    /// Whether the input ends with that of a client. Unset: only if the client has attached before the start.
+    #[prost(bool, optional, tag = "31")]
+    pub stdin_once: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PortRange {

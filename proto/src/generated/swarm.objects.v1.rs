@@ -500,6 +500,9 @@ pub struct Mount {
     pub create_mountpoint: bool,
     #[prost(enumeration = "Relabel", tag = "154")]
     pub relabel: i32,
+    /// Further options of `mount` for a tmpfs. Only containers without a service have them.
+    #[prost(string, repeated, tag = "155")]
+    pub tmpfs_options: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeOptions {

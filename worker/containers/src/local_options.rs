@@ -1,16 +1,18 @@
 //! Properties of containers without a service that those of tasks cannot have.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use image::ImageId;
 use runtime::RuntimeSpec;
 use runtime::spec::{
     CapabilityChanges, MountSource, Namespace, Propagation, Relabel, RuntimeMount, Seccomp,
 };
-use types::container_spec::{AppArmorMode, SeccompMode};
+use types::container_spec::{AppArmorMode, SeccompMode, plain_path};
 use types::{Labels, Task};
 
 use crate::plan;
+
+const CGROUPS: &str = "/sys/fs/cgroup";
 
 /// Properties of a local container that a service cannot have.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +37,10 @@ pub struct LocalOptions {
     pub ipc: Namespace,
     /// Whether it has the hostname of the node, also after a change.
     pub shares_hostname: bool,
+    /// Whether it has the cgroup namespace of the node.
+    pub shares_cgroups: bool,
+    /// See [`RuntimeSpec::stdin_once`].
+    pub stdin_once: Option<bool>,
 }
 
 /// The network of a running container, for another one.
@@ -61,6 +67,8 @@ impl LocalOptions {
             pid: Namespace::Own,
             ipc: Namespace::Own,
             shares_hostname: false,
+            shares_cgroups: false,
+            stdin_once: None,
         }
     }
 
@@ -72,6 +80,30 @@ impl LocalOptions {
         spec.without_user_namespace = self.without_user_namespace;
     }
 
+    /// With cgroup version 2, a container sees the cgroups of its namespace: here, all of them. Blocks.
+    fn share_cgroups(&self, spec: &mut RuntimeSpec, task: &Task) {
+        spec.shares_cgroups = true;
+        let mounts = task.spec.container.mounts.iter();
+        let mut targets = mounts.map(|mount| plain_path(&mount.target));
+        let is_replaced =
+            targets.any(|target| target == plain_path(CGROUPS) || target == plain_path("/sys"));
+        if is_replaced || !Path::new(CGROUPS).join("cgroup.controllers").exists() {
+            return;
+        }
+        // A new mount in this namespace would reset the options of the node's one.
+        spec.mounts.push(RuntimeMount {
+            target: CGROUPS.to_owned(),
+            source: MountSource::Bind {
+                path: CGROUPS.into(),
+                propagation: Propagation::Private,
+                recursive: false,
+                writable_below: false,
+                relabel: Relabel::None,
+            },
+            readonly: !self.is_privileged,
+        });
+    }
+
     /// Completes the plan of a container. Blocks.
     pub(crate) fn apply(&self, spec: &mut RuntimeSpec, task: &Task) -> Result<(), plan::Error> {
         self.apply_to_files(spec);
@@ -80,6 +112,10 @@ impl LocalOptions {
         spec.pid = self.pid.clone();
         spec.ipc = self.ipc.clone();
         spec.shares_hostname = self.shares_hostname;
+        spec.stdin_once = self.stdin_once;
+        if self.shares_cgroups {
+            self.share_cgroups(spec, task);
+        }
         if let Some(network) = &self.network {
             spec.network = Namespace::Join(network.namespace.clone());
             // Defaults would replace the settings of the other container.

@@ -112,6 +112,8 @@ pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
         cgroup_parent,
         storage_bytes,
         annotations,
+        cgroupns_mode,
+        stdin_once,
         // The plan of the container has these.
         task: _,
         volumes_from: _,
@@ -136,6 +138,8 @@ pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
         annotations: annotations.clone(),
         without_user_namespace: *userns_mode == HostMode::Host,
         is_privileged: *privileged,
+        shares_cgroups: *cgroupns_mode == HostMode::Host,
+        stdin_once: *stdin_once,
         shares_hostname: *uts_mode == HostMode::Host,
         ..LocalOptions::new(container.image)
     }

@@ -79,8 +79,8 @@ pub enum Request {
     ///
     /// Answered with [`Reply::Attached`], and after the container has exited. Clients that are attached
     /// before the start are those for which the program runs, like a command in a shell: it waits for them
-    /// to read its output, and its input ends with theirs. It never waits for others, which receive
-    /// [`Reply::Disconnected`] if a pipe is full.
+    /// to read its output, and by default its input ends with theirs. It never waits for others, which
+    /// receive [`Reply::Disconnected`] if a pipe is full.
     Attach { has_input: bool },
     /// Return the current state.
     State,

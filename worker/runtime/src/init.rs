@@ -137,7 +137,9 @@ impl Init<'_> {
             environment::complete(spec, &self.private.env, &hostname, &user.home),
         )?;
         wait_for(&self.channel, ADMITTED)?;
-        privilege::new_cgroup_namespace()?;
+        if !spec.shares_cgroups {
+            privilege::new_cgroup_namespace()?;
+        }
         rootfs::show_cgroups(&mut rootfs, self.config)?;
         rootfs::protect(&rootfs, self.config)?;
         let terminal = rootfs.terminal.take();

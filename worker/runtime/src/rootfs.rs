@@ -38,7 +38,7 @@ use crate::selinux::{self, SelinuxLabels};
 use crate::spec::RuntimeSpec;
 use crate::state::{ROOTFS_DIR, ShimConfig, UPPER_DIR, WORK_DIR};
 use crate::syscall;
-use crate::user_namespace::{UserNamespace, host_id};
+use crate::user_namespace::{IdRange, UserNamespace, host_id};
 use mount::{Fresh, attach, detached};
 use overlay::Upper;
 use rustix::fs::{CWD, Mode, OFlags, openat};
@@ -76,7 +76,7 @@ pub(crate) fn enter(
     let spec = &config.spec;
     let (labels, file_label) = (config.selinux.as_ref(), config.file_label());
     // Only these mounts can propagate between the container and the host.
-    let mut mounts = open_mounts(spec, labels)?;
+    let mut mounts = open_mounts(spec, labels, config.ids)?;
     make_private().during(Step::PivotRoot, "make / private")?;
     let shared_memory = shared_memory::open(&spec.ipc)?;
     let cgroups = hierarchies.views(&config.cgroup_parent, &config.id)?;
@@ -183,10 +183,11 @@ pub(crate) fn protect(rootfs: &Rootfs, config: &ShimConfig) -> Result<()> {
 fn open_mounts<'a>(
     spec: &'a RuntimeSpec,
     labels: Option<&SelinuxLabels>,
+    ids: Option<IdRange>,
 ) -> Result<Vec<(&'a str, OwnedFd, Leaf)>> {
     let mounts = spec.mounts.iter();
     let opened = mounts.map(|mount| {
-        let (source, leaf) = mount::open(mount, labels)?;
+        let (source, leaf) = mount::open(mount, labels, ids)?;
         Ok((mount.target.as_str(), source, leaf))
     });
     opened.collect()

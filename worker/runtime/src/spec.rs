@@ -85,6 +85,8 @@ pub struct RuntimeSpec {
     pub ipc: Namespace,
     /// Whether it has the hostname of the host, also after a change.
     pub shares_hostname: bool,
+    /// Whether it has the cgroup namespace of the host.
+    pub shares_cgroups: bool,
     /// Lines added to `/etc/hosts`.
     pub extra_hosts: Vec<HostEntry>,
     /// Content of `/etc/resolv.conf`; `None` copies the host's.
@@ -101,6 +103,8 @@ pub struct RuntimeSpec {
     pub tty: bool,
     /// Whether standard input stays open for attached clients, instead of being the null device.
     pub open_stdin: bool,
+    /// Whether this input ends with that of a client. `None` means: if it has attached before the start.
+    pub stdin_once: Option<bool>,
     /// Device nodes in addition to the default ones.
     pub devices: Vec<DeviceNode>,
     /// Programs of the host that prepare the container's file system.
@@ -143,6 +147,7 @@ impl Default for RuntimeSpec {
             pid: Namespace::Own,
             ipc: Namespace::Own,
             shares_hostname: false,
+            shares_cgroups: false,
             extra_hosts: Vec::new(),
             dns: None,
             shm_size_bytes: SHM_SIZE_BYTES,
@@ -151,6 +156,7 @@ impl Default for RuntimeSpec {
             init: false,
             tty: false,
             open_stdin: false,
+            stdin_once: None,
             devices: Vec::new(),
             hooks: Vec::new(),
             annotations: BTreeMap::new(),
@@ -220,7 +226,7 @@ pub enum MountSource {
         fs_type: String,
         /// Source for the type, possibly empty.
         source: String,
-        /// `key=value` or `flag` options.
+        /// `key=value` or `flag` options, as for `mount`. The defaults are `nosuid` and `nodev`.
         options: Vec<String>,
     },
 }

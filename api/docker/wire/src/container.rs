@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use types::container_spec::{DOMAIN_NAME, DnsConfig, Healthcheck, Mount, MountKind, plain_path};
-use types::local::{LocalSpec, NetworkEndpoint, NetworkMode};
+use types::local::{HostMode, LocalSpec, NetworkEndpoint, NetworkMode};
 use types::{ContainerSpec, Labels, TaskSpec};
 
 use crate::Error;
@@ -40,6 +40,7 @@ pub struct NewContainer {
     exposed_ports: BTreeMap<String, IgnoredAny>,
     pub tty: bool,
     open_stdin: bool,
+    stdin_once: bool,
     env: Vec<String>,
     cmd: Option<Words>,
     healthcheck: Option<Healthcheck>,
@@ -106,6 +107,11 @@ impl NewContainer {
             uts_mode: HostConfig::mode("UTSMode", &host.uts_mode)?,
             volumes_from: host.volumes_from.clone(),
             userns_mode: HostConfig::mode("UsernsMode", &host.userns_mode)?,
+            cgroupns_mode: HostMode::of_cgroups(&host.cgroupns_mode).map_err(|error| {
+                let problem = format!("{:?} is not supported: {error}", host.cgroupns_mode);
+                Error::field("HostConfig.CgroupnsMode", problem)
+            })?,
+            stdin_once: self.open_stdin.then_some(self.stdin_once),
             links: links.into_iter().collect(),
             cgroup_parent: host.cgroup_parent.clone(),
             storage_bytes: host.storage_bytes()?,

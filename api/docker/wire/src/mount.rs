@@ -72,19 +72,15 @@ impl Mount {
         };
         let bind = self.bind_options.unwrap_or_default();
         let tmpfs = self.tmpfs_options.unwrap_or_default();
-        let mut is_executable = false;
+        let (mut is_executable, mut tmpfs_options) = (false, vec![]);
         for option in &tmpfs.options {
             match option.iter().map(String::as_str).collect::<Vec<_>>()[..] {
                 ["exec"] => is_executable = true,
                 ["noexec"] => is_executable = false,
-                ["nosuid" | "nodev" | "rw"] => {}
-                _ => {
-                    let problem = format!("{option:?} is not supported: use exec or noexec");
-                    return Err(Error::field(
-                        &format!("{field}.TmpfsOptions.Options"),
-                        problem,
-                    ));
-                }
+                ["rw"] => {}
+                _ => syntax::tmpfs::add_option(&mut tmpfs_options, &option.join("=")).map_err(
+                    |problem| Error::field(&format!("{field}.TmpfsOptions.Options"), problem),
+                )?,
             }
         }
         Ok(StoredMount {
@@ -97,6 +93,7 @@ impl Mount {
             volume: self.volume_options.unwrap_or_default(),
             image: self.image_options.unwrap_or_default(),
             tmpfs_exec: is_executable,
+            tmpfs_options,
             bind: Bind {
                 propagation: bind.propagation,
                 recursive: match () {
@@ -123,10 +120,18 @@ impl From<&StoredMount> for Mount {
             read_only_force_recursive: recursive == BindRecursive::Readonly,
             relabel: mount.bind.relabel,
         };
+        let further = mount.tmpfs_options.iter().map(String::as_str);
+        let options = mount
+            .tmpfs_exec
+            .then_some("exec")
+            .into_iter()
+            .chain(further);
         let tmpfs = TmpfsOptions {
             size_bytes: mount.tmpfs_size_bytes,
             mode: mount.tmpfs_mode,
-            options: Vec::from_iter(mount.tmpfs_exec.then(|| vec!["exec".to_owned()])),
+            options: options
+                .map(|option| option.splitn(2, '=').map(str::to_owned).collect())
+                .collect(),
         };
         Self {
             kind: mount.kind.to_string(),

@@ -32,6 +32,9 @@ pub struct Mount {
     pub image: ImageOptions,
     /// Whether programs in a tmpfs can be executed.
     pub tmpfs_exec: bool,
+    /// Further options of `mount` for a tmpfs, such as `uid=1000`. Services cannot have them.
+    #[serde(rename = "TmpfsMountOptions", skip_serializing_if = "Vec::is_empty")]
+    pub tmpfs_options: Vec<String>,
     /// Options of a bind mount.
     #[serde(rename = "BindOptions")]
     pub bind: BindOptions,

@@ -49,10 +49,10 @@ pub enum IpcMode {
     Container(String),
 }
 
-/// The namespace of the hostname, or that of users, which no containers share with each other.
+/// The namespace of the hostname, of users or of cgroups, which no containers share with each other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HostMode {
-    /// Its own hostname, or the users of the node's other containers.
+    /// Its own hostname or cgroups, or the users of the node's other containers.
     #[default]
     Isolated,
     Host,
@@ -81,6 +81,22 @@ impl NetworkMode {
     /// Whether the container can have no other network.
     pub fn is_exclusive(&self) -> bool {
         matches!(self, Self::Host | Self::None | Self::Container(_))
+    }
+}
+
+impl HostMode {
+    /// Whether it is the default.
+    pub fn is_isolated(&self) -> bool {
+        *self == Self::Isolated
+    }
+
+    /// Parses the mode of the cgroup namespace, whose default has a name.
+    pub fn of_cgroups(text: &str) -> Result<Self, ModeError> {
+        match text {
+            "" | "private" => Ok(Self::Isolated),
+            "host" => Ok(Self::Host),
+            _ => Err(ModeError("private or host")),
+        }
     }
 }
 

@@ -112,9 +112,9 @@ pub(super) struct SpecFlags {
     /// User namespace: host, on a node with --userns-remap
     #[arg(long, value_name = "NAMESPACE", value_parser = host_mode())]
     userns: Option<HostMode>,
-    /// No effect; accepted for compatibility with Docker
-    #[arg(long, hide = true, value_parser = ["private"])]
-    cgroupns: Option<String>,
+    /// Cgroup namespace: private or host
+    #[arg(long, value_name = "NAMESPACE", value_parser = cgroup_mode())]
+    cgroupns: Option<HostMode>,
     /// No effect; accepted for compatibility with Docker
     #[arg(long, hide = true, value_parser = ["default"])]
     isolation: Option<String>,
@@ -143,6 +143,10 @@ pub(super) struct SpecFlags {
 /// Lists the value, so that help and completion show it.
 fn host_mode() -> impl TypedValueParser<Value = HostMode> {
     PossibleValuesParser::new(["host"]).try_map(|text| text.parse())
+}
+
+fn cgroup_mode() -> impl TypedValueParser<Value = HostMode> {
+    PossibleValuesParser::new(["private", "host"]).try_map(|text| HostMode::of_cgroups(&text))
 }
 
 fn oom_kill_disable(text: &str) -> Result<bool, String> {
@@ -198,6 +202,8 @@ impl SpecFlags {
             ipc_mode: self.ipc.take().unwrap_or_default(),
             uts_mode: self.uts.unwrap_or_default(),
             userns_mode: self.userns.unwrap_or_default(),
+            cgroupns_mode: self.cgroupns.unwrap_or_default(),
+            stdin_once: None,
             cgroup_parent: std::mem::take(&mut self.cgroup_parent),
             storage_bytes: self.storage_opt.unwrap_or_default(),
             annotations: std::mem::take(&mut self.annotation).into_iter().collect(),

@@ -55,6 +55,13 @@ fn tmpfs(field: &str, mount: &Mount) -> Checked {
             "is not valid for a tmpfs",
         ));
     }
+    // Nodes of earlier versions would ignore them.
+    if let Some(option) = mount.tmpfs_options.first() {
+        return Err(Invalid::new(
+            format!("{field}.TmpfsOptions.Options"),
+            format!("{option:?} is not supported for services: use exec or noexec"),
+        ));
+    }
     if mount.tmpfs_mode > MODE_MAX {
         return Err(Invalid::new(
             format!("{field}.TmpfsOptions.Mode"),

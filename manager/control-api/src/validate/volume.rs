@@ -22,7 +22,7 @@ pub(super) fn volume_and_image(field: &str, mount: &Mount) -> Checked {
         (
             "TmpfsOptions",
             MountKind::Tmpfs,
-            mount.tmpfs_size_bytes == 0 && mount.tmpfs_mode == 0,
+            mount.tmpfs_size_bytes == 0 && mount.tmpfs_mode == 0 && mount.tmpfs_options.is_empty(),
         ),
     ];
     if let Some((name, ..)) =

@@ -110,8 +110,8 @@ fn bind(source: String, options: &BindOptions) -> MountSource {
 }
 
 fn tmpfs(mount: &container_spec::Mount) -> MountSource {
-    if mount.tmpfs_exec {
-        // A tmpfs with default options is not executable.
+    if mount.tmpfs_exec || !mount.tmpfs_options.is_empty() {
+        // Unlike a tmpfs with default options, other file systems are executable.
         let mode = if mount.tmpfs_mode > 0 {
             mount.tmpfs_mode
         } else {
@@ -121,6 +121,9 @@ fn tmpfs(mount: &container_spec::Mount) -> MountSource {
         options.extend(
             (mount.tmpfs_size_bytes > 0).then(|| format!("size={}", mount.tmpfs_size_bytes)),
         );
+        options.extend((!mount.tmpfs_exec).then(|| "noexec".to_owned()));
+        // The last size applies.
+        options.extend_from_slice(&mount.tmpfs_options);
         return MountSource::Filesystem {
             fs_type: "tmpfs".to_owned(),
             source: String::new(),

@@ -98,3 +98,19 @@ async fn only_shareable_ipc_namespaces_are_shared() {
     }
     node.clear().await;
 }
+
+#[tokio::test]
+async fn cgroup_namespace_can_be_that_of_the_node() {
+    let Some(node) = Node::new() else { return };
+    let own = std::fs::read_link("/proc/self/ns/cgroup").unwrap();
+    for (name, mode, is_shared) in [("private", "", false), ("host", "host", true)] {
+        let looking = LocalSpec {
+            cgroupns_mode: mode.parse().unwrap(),
+            ..spec("readlink /proc/self/ns/cgroup")
+        };
+        node.local().create(name, looking).await.unwrap();
+        let seen = node.output(name).await;
+        assert_eq!(seen[0] == own.to_str().unwrap(), is_shared, "{seen:?}");
+    }
+    node.clear().await;
+}

@@ -6,6 +6,7 @@ use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::selinux::{self, SelinuxLabels};
 use crate::spec::{MountSource, Propagation, RuntimeMount};
 use crate::syscall::{MountAttributes, mount_setattr};
+use crate::user_namespace::{IdRange, host_id};
 use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat, symlinkat};
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, OpenTreeFlags, fsconfig_create,
@@ -104,6 +105,7 @@ pub(super) fn attach(mount: impl AsFd, at: impl AsFd) -> rustix::io::Result<()> 
 pub(super) fn open(
     mount: &RuntimeMount,
     labels: Option<&SelinuxLabels>,
+    ids: Option<IdRange>,
 ) -> Result<(OwnedFd, Leaf)> {
     let file_label = labels.map(|labels| labels.files.as_str());
     let target = &mount.target;
@@ -145,6 +147,7 @@ pub(super) fn open(
             source,
             options,
         } => {
+            let (attributes, options) = split_options(options, ids)?;
             let mut pairs: Vec<(&str, &str)> = options
                 .iter()
                 .map(|one| one.split_once('=').unwrap_or((one, "")))
@@ -152,9 +155,7 @@ pub(super) fn open(
             if !source.is_empty() {
                 pairs.push(("source", source));
             }
-            let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID
-                | MountAttrFlags::MOUNT_ATTR_NODEV
-                | read_only(mount.readonly);
+            let attributes = attributes | read_only(mount.readonly);
             let label = file_label.filter(|_| fs_type == "tmpfs");
             let made = Fresh::new(fs_type, attributes).with(&pairs);
             let made = made.labeled(label).make();
@@ -164,6 +165,37 @@ pub(super) fn open(
             ))
         }
     }
+}
+
+/// Separates the attributes of a mount from the options of its file system, whose owners become those on
+/// the host.
+fn split_options(
+    options: &[String],
+    ids: Option<IdRange>,
+) -> Result<(MountAttrFlags, Vec<String>)> {
+    let mut attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NODEV;
+    let mut rest = Vec::new();
+    for option in options {
+        match option.split_once('=').unwrap_or((option.as_str(), "")) {
+            ("suid", "") => attributes.remove(MountAttrFlags::MOUNT_ATTR_NOSUID),
+            ("dev", "") => attributes.remove(MountAttrFlags::MOUNT_ATTR_NODEV),
+            ("noexec", "") => attributes.insert(MountAttrFlags::MOUNT_ATTR_NOEXEC),
+            ("noatime", "") => attributes.insert(MountAttrFlags::MOUNT_ATTR_NOATIME),
+            ("nodiratime", "") => attributes.insert(MountAttrFlags::MOUNT_ATTR_NODIRATIME),
+            ("strictatime", "") => attributes.insert(MountAttrFlags::MOUNT_ATTR_STRICTATIME),
+            (name @ ("uid" | "gid"), id) => {
+                let invalid = |_| RuntimeError::refuse(Step::Mount, option, "it must be a number");
+                let id = host_id(ids, id.parse::<u32>().map_err(invalid)?)?;
+                rest.push(format!("{name}={id}"));
+            }
+            _ => rest.push(option.clone()),
+        }
+    }
+    // The kernel refuses both, and `mount` prefers this one.
+    if attributes.contains(MountAttrFlags::MOUNT_ATTR_STRICTATIME) {
+        attributes.remove(MountAttrFlags::MOUNT_ATTR_NOATIME);
+    }
+    Ok((attributes, rest))
 }
 
 fn open_bind(
@@ -312,7 +344,18 @@ fn read_only(readonly: bool) -> MountAttrFlags {
 
 #[cfg(test)]
 mod tests {
-    use super::check_target;
+    use super::*;
+
+    #[test]
+    fn options_become_attributes_and_owners_on_the_host() {
+        let options = ["mode=700", "noexec", "suid", "noatime", "uid=5"].map(String::from);
+        let (attributes, rest) = split_options(&options, "2013265920:65536".parse().ok()).unwrap();
+        let expected = MountAttrFlags::MOUNT_ATTR_NODEV
+            | MountAttrFlags::MOUNT_ATTR_NOEXEC
+            | MountAttrFlags::MOUNT_ATTR_NOATIME;
+        assert_eq!(attributes, expected);
+        assert_eq!(rest, ["mode=700", "uid=2013265925"]);
+    }
 
     #[test]
     fn mounts_over_root_and_proc_are_rejected() {

@@ -77,7 +77,7 @@ pub(crate) fn enter(
     let namespace = isolate(files, &given.volumes)?;
     let mut mounts = Vec::with_capacity(given.binds.len() + given.volumes.len());
     for bind in &given.binds {
-        let (source, leaf) = mount::open(bind, None)?;
+        let (source, leaf) = mount::open(bind, None, files.ids)?;
         mounts.push((bind.target.as_str(), source, leaf));
     }
     let volumes = volume::open(&given.volumes, &file_systems, namespace.as_ref(), None)?;

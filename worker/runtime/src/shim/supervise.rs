@@ -297,7 +297,7 @@ impl Supervisor {
         };
         let mut attached = AttachedClient::new(client, descriptors, program)?;
         attached.is_awaited = self.phase == Phase::Created;
-        attached.ends_input = attached.is_awaited && stdin.is_some();
+        attached.ends_input = spec.stdin_once.unwrap_or(attached.is_awaited) && stdin.is_some();
         for output in &self.outputs {
             output.send_begun(&mut attached);
         }

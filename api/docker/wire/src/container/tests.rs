@@ -77,7 +77,7 @@ fn ports_and_mounts_have_several_forms() {
 fn values_without_an_equal_are_refused() {
     for (field, value) in [
         ("Binds", json!(["./here:/x"])),
-        ("CgroupnsMode", json!("host")),
+        ("CgroupnsMode", json!("other")),
         ("DeviceRequests", json!([{"Driver": "amd", "Count": 1}])),
         ("IpcMode", json!("none")),
         ("MaskedPaths", json!([])),

@@ -118,11 +118,13 @@ impl HostConfig {
             cgroup_parent,
             storage_bytes,
             annotations,
+            cgroupns_mode,
             // Tasks have these too.
             task: _,
             ports: _,
             // `Config` has them.
             exposed_ports: _,
+            stdin_once: _,
         } = spec;
         self.network_mode = match (network_mode, networks.first()) {
             (NetworkMode::Listed, Some(first)) => first.network.clone(),
@@ -139,6 +141,9 @@ impl HostConfig {
         self.pid_mode = pid_mode.to_string();
         if *ipc_mode != IpcMode::Unset {
             self.ipc_mode = ipc_mode.to_string();
+        }
+        if !cgroupns_mode.is_isolated() {
+            self.cgroupns_mode = cgroupns_mode.to_string();
         }
         self.uts_mode = uts_mode.to_string();
         self.userns_mode = userns_mode.to_string();

@@ -41,8 +41,11 @@ impl HostConfig {
     /// Checks the fields that a spec does not have, because they can only have one meaning.
     pub(crate) fn check(&self) -> Result<(), Error> {
         for (field, value, allowed) in [
-            ("CgroupnsMode", &self.cgroupns_mode, &["private"][..]),
-            ("Runtime", &self.runtime, &["runc", "io.containerd.runc.v2"]),
+            (
+                "Runtime",
+                &self.runtime,
+                &["runc", "io.containerd.runc.v2"][..],
+            ),
             ("Isolation", &self.isolation, &["default"]),
         ] {
             if !(value.is_empty() || allowed.contains(&value.as_str())) {

@@ -93,6 +93,8 @@ fn with_defaults(mut spec: LocalSpec) -> LocalSpec {
     if spec.ipc_mode == IpcMode::Private {
         spec.ipc_mode = IpcMode::Unset;
     }
+    // Only Docker's clients choose it.
+    spec.stdin_once = None;
     let resources = &mut Arc::make_mut(&mut spec.task).resources;
     let memory = resources.limits.memory_bytes.cast_signed();
     resources.swap_bytes.take_if(|swap| *swap == memory);
@@ -199,7 +201,12 @@ fn stacks_have_a_key_or_report_it() {
     let default = service("");
     assert!(default.is_some());
     // Services expose all ports on their networks, and always have the namespaces of these rows.
-    let without_effect = ["expose:", "ipc: shareable", "userns_mode: host"];
+    let without_effect = [
+        "expose:",
+        "ipc: shareable",
+        "userns_mode: host",
+        "tmpfs: ['/own",
+    ];
     for (_, keys, _) in OPTIONS.iter().filter(|(_, keys, _)| *keys != NO_KEY) {
         let is_expected = without_effect.iter().any(|key| keys.starts_with(key));
         assert_eq!(service(keys) == default, is_expected, "{keys}");

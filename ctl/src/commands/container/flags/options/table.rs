@@ -14,6 +14,7 @@ pub(super) const OF_SERVICES: &[&str] = &[
     "task.placement.",
     "task.networks:",
     "task.force_update:",
+    "stdin_once:",
 ];
 
 /// Flags of `run`, keys of a service in a compose file, and the body of `POST /containers/create`.
@@ -72,6 +73,7 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
     ("--ipc shareable", "ipc: shareable", r#"{"HostConfig": {"IpcMode": "shareable"}}"#),
     ("--ipc container:db", "ipc: 'container:db'", r#"{"HostConfig": {"IpcMode": "container:db"}}"#),
     ("--uts host", "uts: host", r#"{"HostConfig": {"UTSMode": "host"}}"#),
+    ("--cgroupns host", "cgroup: host", r#"{"HostConfig": {"CgroupnsMode": "host"}}"#),
     ("--userns host", "userns_mode: host", r#"{"HostConfig": {"UsernsMode": "host"}}"#),
     // Files and devices
     ("--read-only", "read_only: true", r#"{"HostConfig": {"ReadonlyRootfs": true}}"#),
@@ -91,6 +93,8 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
         ]}}"#),
     ("--mount type=image,src=box,dst=/box", "volumes: [{type: image, source: box, target: /box}]",
         r#"{"HostConfig": {"Mounts": [{"Type": "image", "Source": "box", "Target": "/box"}]}}"#),
+    ("--tmpfs /own:uid=5,noatime", "tmpfs: ['/own:uid=5,noatime']",
+        r#"{"HostConfig": {"Tmpfs": {"/own": "uid=5,noatime"}}}"#),
     ("--tmpfs /run:size=1m,mode=700,exec", "tmpfs: ['/run:size=1m,mode=700,exec']",
         r#"{"HostConfig": {"Tmpfs": {"/run": "size=1m,mode=700,exec"}}}"#),
     ("--volumes-from db:ro", "volumes_from: ['container:db:ro']",

@@ -10,6 +10,7 @@ use super::mount::boolean;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecurityOption {
     NoNewPrivileges(bool),
+    WritableCgroups(bool),
     Seccomp(SeccompOptions),
     AppArmor(AppArmorMode),
     /// Replaces the whole SELinux label.
@@ -32,6 +33,7 @@ impl SecurityOption {
     pub fn apply(self, privileges: &mut Privileges) {
         match self {
             Self::NoNewPrivileges(given) => privileges.no_new_privileges = given,
+            Self::WritableCgroups(given) => privileges.writable_cgroups = given,
             Self::Seccomp(given) => privileges.seccomp = given,
             Self::AppArmor(given) => privileges.apparmor.mode = given,
             Self::Label(given) => privileges.selinux = given,
@@ -61,6 +63,7 @@ pub fn security_option(
     };
     match (name, value) {
         ("no-new-privileges", value) => Ok(SecurityOption::NoNewPrivileges(boolean(name, value)?)),
+        ("writable-cgroups", value) => Ok(SecurityOption::WritableCgroups(boolean(name, value)?)),
         ("seccomp", Some(value)) => seccomp(value, read).map(SecurityOption::Seccomp),
         ("apparmor", Some("default" | "docker-default")) => {
             Ok(SecurityOption::AppArmor(AppArmorMode::Default))
@@ -70,7 +73,7 @@ pub fn security_option(
         ("label", value) => label(value.unwrap_or_default()),
         _ => Err(
             "it must be no-new-privileges, seccomp=FILE, seccomp=unconfined, apparmor=unconfined, \
-             label=disable or label=type:TYPE"
+             label=disable, label=type:TYPE or writable-cgroups=true"
                 .to_owned(),
         ),
     }

@@ -35,6 +35,7 @@ messages! {
         selinux.role = selinux_role,
         selinux.kind = selinux_type,
         selinux.level = selinux_level,
+        writable_cgroups = writable_cgroups,
     }
     omitted DnsConfig = objects::DnsConfig { nameservers, search, options }
     default Healthcheck = objects::Healthcheck {

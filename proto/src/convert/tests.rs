@@ -105,6 +105,7 @@ fn task_spec() -> TaskSpec {
             capability_drop: ["CAP_B".into()].into(),
             privileges: Privileges {
                 no_new_privileges: true,
+                writable_cgroups: true,
                 seccomp: SeccompOptions {
                     mode: SeccompMode::Custom,
                     profile: "{}".into(),

@@ -438,6 +438,9 @@ pub struct ContainerSpec {
     pub selinux_type: ::prost::alloc::string::String,
     #[prost(string, tag = "165")]
     pub selinux_level: ::prost::alloc::string::String,
+    /// Only containers without a service have it.
+    #[prost(bool, tag = "190")]
+    pub writable_cgroups: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Device {

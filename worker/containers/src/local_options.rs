@@ -100,7 +100,7 @@ impl LocalOptions {
                 writable_below: false,
                 relabel: Relabel::None,
             },
-            readonly: !self.is_privileged,
+            readonly: !(self.is_privileged || spec.writable_cgroups),
         });
     }
 

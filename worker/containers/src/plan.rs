@@ -167,12 +167,14 @@ fn confined(privileges: &Privileges) -> Result<RuntimeSpec, Error> {
         seccomp,
         apparmor,
         selinux,
+        writable_cgroups,
     } = privileges;
     Ok(RuntimeSpec {
         no_new_privileges: *no_new_privileges,
         seccomp: self::seccomp(seccomp)?,
         without_apparmor: apparmor.mode == AppArmorMode::Disabled,
         selinux: selinux.clone(),
+        writable_cgroups: *writable_cgroups,
         ..RuntimeSpec::default()
     })
 }

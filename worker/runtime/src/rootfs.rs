@@ -164,7 +164,7 @@ pub(crate) fn show_cgroups(rootfs: &mut Rootfs, config: &ShimConfig) -> Result<(
     if is_replaced(spec, "/sys") || is_replaced(spec, "/sys/fs/cgroup") {
         return Ok(());
     }
-    let is_read_only = !spec.writable_sys;
+    let is_read_only = !(spec.writable_sys || spec.writable_cgroups);
     mount::mount_cgroups(&rootfs.root, views, is_read_only, config.file_label())
 }
 

@@ -52,6 +52,8 @@ pub struct RuntimeSpec {
     pub makes_layer: bool,
     /// Whether `/sys` and the cgroups are writable.
     pub writable_sys: bool,
+    /// Whether the cgroups are writable although `/sys` is not.
+    pub writable_cgroups: bool,
     /// Mounts in addition to `/proc`, `/sys` and `/dev`. One with the same target replaces a
     /// default mount.
     pub mounts: Vec<RuntimeMount>,
@@ -130,6 +132,7 @@ impl Default for RuntimeSpec {
             storage_bytes: None,
             makes_layer: false,
             writable_sys: false,
+            writable_cgroups: false,
             mounts: Vec::new(),
             volumes: Vec::new(),
             capabilities: CapabilityChanges::default(),

@@ -151,7 +151,10 @@ impl ContainerSpec {
             read_only: self.read_only,
             capability_add: self.capability_add.into_iter().map(Into::into).collect(),
             capability_drop: self.capability_drop.into_iter().map(Into::into).collect(),
-            privileges: self.privileges.unwrap_or_default().into_stored()?,
+            privileges: StoredPrivileges {
+                writable_cgroups: stored.privileges.writable_cgroups,
+                ..self.privileges.unwrap_or_default().into_stored()?
+            },
             ulimits: self.ulimits,
             healthcheck: self.healthcheck,
             secrets: secrets.collect::<Result<_, _>>()?,
@@ -207,6 +210,7 @@ impl Privileges {
             },
             apparmor: self.apparmor.unwrap_or_default(),
             selinux: self.selinux.unwrap_or_default(),
+            writable_cgroups: false,
         })
     }
 }

@@ -16,6 +16,9 @@ pub struct Privileges {
     pub apparmor: AppArmorOptions,
     #[serde(rename = "SELinuxContext")]
     pub selinux: SelinuxContext,
+    /// Whether the processes can change their cgroups. Services cannot have it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub writable_cgroups: bool,
 }
 
 /// Filter for system calls.

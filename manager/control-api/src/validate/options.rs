@@ -29,6 +29,13 @@ pub(super) fn options(spec: &ContainerSpec) -> Checked {
     }
     let rules = &spec.device_cgroup_rules;
     each("ContainerSpec.DeviceCgroupRules", rules, |it| it.value())?;
+    // Nodes of earlier versions would ignore it.
+    if spec.privileges.writable_cgroups {
+        return Err(Invalid::new(
+            "ContainerSpec.Privileges.WritableCgroups",
+            "is not supported for services: remove the security option writable-cgroups",
+        ));
+    }
     selinux(&spec.privileges.selinux)?;
     let profile = "ContainerSpec.Privileges.Seccomp.Profile";
     valid(profile, spec.privileges.seccomp.parse()).map(drop)

@@ -114,3 +114,18 @@ async fn cgroup_namespace_can_be_that_of_the_node() {
     }
     node.clear().await;
 }
+
+#[tokio::test]
+async fn cgroups_are_writable_on_request() {
+    let Some(node) = Node::new() else { return };
+    for (name, expected) in [("default", "ro"), ("writable", "rw")] {
+        let script = spec("grep '^[^ ]* [^ ]* cgroup' /proc/mounts | head -n 1");
+        let looking = with(script, |task| {
+            task.container.privileges.writable_cgroups = expected == "rw";
+        });
+        node.local().create(name, looking).await.unwrap();
+        let seen = node.output(name).await;
+        assert!(seen[0].contains(&format!(" {expected},")), "{seen:?}");
+    }
+    node.clear().await;
+}

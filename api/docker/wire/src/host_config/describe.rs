@@ -239,6 +239,7 @@ fn security_options(privileges: &Privileges) -> Vec<String> {
             "apparmor=unconfined",
             "",
         ),
+        (privileges.writable_cgroups, "writable-cgroups=true", ""),
         (label.disable, "label=disable", ""),
         (!label.user.is_empty(), "label=user:", &label.user),
         (!label.role.is_empty(), "label=role:", &label.role),

@@ -74,6 +74,14 @@ fn mounts() {
         ),
         (
             vec![Mount {
+                tmpfs_options: vec!["uid=5".to_owned()],
+                ..tmpfs("/b")
+            }],
+            "ContainerSpec.Mounts[0].TmpfsOptions.Options: \"uid=5\" is not supported for services: \
+             use exec or noexec",
+        ),
+        (
+            vec![Mount {
                 tmpfs_size_bytes: 1,
                 ..bind("/a", "/b")
             }],

@@ -66,6 +66,8 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
     ("--security-opt seccomp=src/commands/container/flags/options/seccomp.json",
         "security_opt: [seccomp=seccomp.json]",
         r#"{"HostConfig": {"SecurityOpt": ["seccomp={\"defaultAction\":\"SCMP_ACT_ALLOW\"}"]}}"#),
+    ("--security-opt writable-cgroups=true", "security_opt: ['writable-cgroups=true']",
+        r#"{"HostConfig": {"SecurityOpt": ["writable-cgroups=true"]}}"#),
     ("--sysctl net.core.somaxconn=7", "sysctls: {net.core.somaxconn: 7}",
         r#"{"HostConfig": {"Sysctls": {"net.core.somaxconn": "7"}}}"#),
     ("--pid host", "pid: host", r#"{"HostConfig": {"PidMode": "host"}}"#),

@@ -40,7 +40,7 @@ const PARAMETERS: &[Parameters] = &[
     ("POST /secrets/{id}/update", "version", Yes),
     ("GET /configs", "filters", Yes),
     ("POST /configs/{id}/update", "version", Yes),
-    ("GET /networks", "filters", Different("`name` is a part of the name, not a regular expression")),
+    ("GET /networks", "filters", Yes),
     ("POST /networks/prune", "filters", Different("only removes networks of this node")),
     ("GET /networks/{id}", "verbose scope", Yes),
     ("GET /plugins", "filters", Different("no effect: the list is empty")),

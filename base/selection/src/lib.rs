@@ -8,6 +8,7 @@ pub mod network;
 pub mod prune;
 pub mod volume;
 
+use regex_lite::Regex;
 use types::filter::InvalidFilter;
 
 /// A filter is invalid.
@@ -35,6 +36,13 @@ fn invalid(key: &str, value: &str, problem: &str) -> Error {
         value: value.to_owned(),
         problem: problem.to_owned(),
     }
+}
+
+/// Whether the value of a filter is a regular expression that matches a part of the text. As in Docker, an
+/// invalid one matches nothing.
+fn is_match(value: &str, text: &str) -> bool {
+    // Most values are parts of names, and need no compilation.
+    text.contains(value) || Regex::new(value).is_ok_and(|pattern| pattern.is_match(text))
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ use types::filter::Filters;
 use types::network::{NetworkDriver, predefined};
 use types::{Network, NetworkId};
 
+use crate::is_match;
+
 /// A network in a list.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate<'a> {
@@ -25,7 +27,7 @@ impl Candidate<'_> {
         // Docker has another name for this driver.
         let is_null = |value: &str| spec.driver == NetworkDriver::None && value == "null";
         filters.any("id", |value| id.as_str().starts_with(value))
-            && filters.any("name", |value| spec.name.contains(value))
+            && filters.any("name", |value| is_match(value, &spec.name))
             && filters.any("driver", |value| {
                 spec.driver.to_string() == value || is_null(value)
             })
@@ -99,6 +101,10 @@ mod tests {
             ("id=00000", [true, false]),
             ("id=222", [false, true]),
             ("name=ool", [true, false]),
+            ("name=^tools$", [true, false]),
+            ("name=^ool", [false, false]),
+            ("name=^(t|n)o", [true, true]),
+            ("name=(", [false, false]),
             ("driver=bridge", [true, false]),
             ("driver=none", [false, true]),
             ("driver=null", [false, true]),

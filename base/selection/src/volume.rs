@@ -4,6 +4,8 @@ use types::Labels;
 use types::filter::Filters;
 use types::volume::{ANONYMOUS_LABEL, LOCAL_DRIVER};
 
+use crate::is_match;
+
 /// Keys of the filters of a list.
 pub const KEYS: &[&str] = &["dangling", "driver", "label", "name"];
 /// Keys of the filters that prune.
@@ -23,7 +25,7 @@ impl Candidate<'_> {
     pub fn matches(&self, filters: &Filters<'_>) -> bool {
         filters.flag("dangling", !self.is_used)
             && filters.any("driver", |value| self.driver == value)
-            && filters.any("name", |value| self.name.contains(value))
+            && filters.any("name", |value| is_match(value, self.name))
             && filters.labels("label", self.labels)
             && filters.no_labels("label!", self.labels)
     }

@@ -116,6 +116,7 @@ mod tests {
             (&["dangling=false"], "db10\n"),
             (&["driver=nfs"], "media\n"),
             (&["name=db"], "db2\ndb10\n"),
+            (&["name=^db.$"], "db2\n"),
             (&["label=team=shop"], "db10\nmedia\n"),
             (&["label!=team=shop"], "db2\n"),
         ] {

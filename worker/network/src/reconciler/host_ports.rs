@@ -1,5 +1,6 @@
 //! Ports that the node publishes for single containers.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use types::local::PortRange;
@@ -57,7 +58,7 @@ pub(super) fn assign<'a>(
         })
         .collect();
     let listeners = Listeners::read();
-    let mut chosen = Vec::new();
+    let mut chosen = BTreeMap::new();
     // The cluster-wide allocator uses the range below.
     let dynamic = PORTS_DYNAMIC.end().saturating_add(1)..=HOST_PORT_MAX;
     let requested = requested.into_iter().map(|port| {
@@ -68,8 +69,10 @@ pub(super) fn assign<'a>(
         let numbers = port.published_port..=last;
         (port, Some(numbers))
     });
-    // Last, because they can avoid the others.
-    for (mut port, numbers) in requested.chain(ranges) {
+    let mut requests: Vec<_> = requested.chain(ranges).enumerate().collect();
+    // Ports with more numbers to choose from come later, because they can avoid the others.
+    requests.sort_by_key(|(_, (_, numbers))| numbers.as_ref().map(ExactSizeIterator::len));
+    for (position, (mut port, numbers)) in requests {
         let holder = |number| held.iter().find(|held| held.conflicts(&port, number));
         let socket = |number| listeners.at(port.protocol, number, port.host_ip);
         if let Some(numbers) = numbers {
@@ -98,9 +101,9 @@ pub(super) fn assign<'a>(
             });
         }
         held.push(HeldPort::new(&port, name.to_owned()));
-        chosen.push(port);
+        chosen.insert(position, port);
     }
-    Ok(chosen)
+    Ok(chosen.into_values().collect())
 }
 
 #[cfg(test)]
@@ -173,6 +176,18 @@ mod tests {
         let ports = assign((requested, vec![]), "new", [].into_iter(), &none).unwrap();
         assert!(ports[0].published_port > *PORTS_DYNAMIC.end());
         assert!(ports[1].published_port > ports[0].published_port);
+    }
+
+    #[test]
+    fn dynamic_port_avoids_a_later_fixed_one() {
+        let none = ReservedPorts::default();
+        let number_of = |requested| {
+            let ports = assign((requested, vec![]), "new", [].into_iter(), &none).unwrap();
+            ports[0].published_port
+        };
+        let first_free = number_of(vec![port("127.0.0.9", 0)]);
+        let requested = vec![port("127.0.0.9", 0), port("127.0.0.9", first_free)];
+        assert_ne!(number_of(requested), first_free);
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use pkcs8::der::{AnyRef, Encode as _};
+use pkcs8::{AlgorithmIdentifierRef, ObjectIdentifier, PrivateKeyInfo};
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PublicKeyData, SigningKey};
 use zeroize::{Zeroize, Zeroizing};
 
@@ -11,6 +13,15 @@ use crate::Error;
 pub(crate) const PLAIN_KEY_TAG: &str = "PRIVATE KEY";
 /// PEM label of an encrypted PKCS #8 key.
 pub(crate) const ENCRYPTED_KEY_TAG: &str = "ENCRYPTED PRIVATE KEY";
+const EC_KEY_TAG: &str = "EC PRIVATE KEY";
+const RSA_KEY_TAG: &str = "RSA PRIVATE KEY";
+const EC_PARAMETERS_END: &str = "-----END EC PARAMETERS-----";
+
+// Algorithms and curves (RFC 5480, RFC 8017).
+const EC_KEY: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
+const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
+const P384: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.34");
+const RSA_KEY: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
 
 /// An ECDSA P-256 key, or any supported key of a user-provided root CA. Wiped from memory on drop.
 pub struct PrivateKey {
@@ -28,22 +39,38 @@ impl PrivateKey {
         Ok(Self { pair })
     }
 
-    /// Parses an unencrypted PKCS #8 key.
+    /// Parses an unencrypted key: PKCS #8, or OpenSSL's traditional formats SEC 1 and PKCS #1.
     pub fn from_pem(text: &str) -> Result<Self, Error> {
-        let block = pem::parse(text).map_err(|e| Error::Pem {
-            what: "the private key",
-            why: e.to_string(),
-        })?;
+        // `openssl ecparam -genkey` writes the curve before the key.
+        let text = text
+            .split_once(EC_PARAMETERS_END)
+            .map_or(text, |(_, key)| key);
+        let block = pem::parse(text).map_err(unreadable)?;
         let tag = block.tag().to_owned();
+        let is_encrypted = block.headers().get("DEK-Info").is_some();
         let der = Zeroizing::new(block.into_contents());
         match tag.as_str() {
             PLAIN_KEY_TAG => Self::from_der(&der),
             ENCRYPTED_KEY_TAG => Err(Error::KeyEncrypted),
-            other => Err(Error::Pem {
-                what: "the private key",
-                why: format!("it contains a {other}, not a PKCS #8 {PLAIN_KEY_TAG}"),
-            }),
+            EC_KEY_TAG | RSA_KEY_TAG if is_encrypted => Err(Error::KeyEncrypted),
+            EC_KEY_TAG => Self::from_bare_der(&der, EC_KEY, AnyRef::from(&P256))
+                .or_else(|_| Self::from_bare_der(&der, EC_KEY, AnyRef::from(&P384))),
+            RSA_KEY_TAG => Self::from_bare_der(&der, RSA_KEY, AnyRef::NULL),
+            other => Err(unreadable(format!(
+                "it contains a {other}: use a {PLAIN_KEY_TAG}, {EC_KEY_TAG} or {RSA_KEY_TAG}"
+            ))),
         }
+    }
+
+    /// Reads a key without the envelope of PKCS #8, which names its algorithm.
+    fn from_bare_der(
+        der: &[u8],
+        oid: ObjectIdentifier,
+        parameters: AnyRef<'_>,
+    ) -> Result<Self, Error> {
+        let parameters = Some(parameters);
+        let wrapped = PrivateKeyInfo::new(AlgorithmIdentifierRef { oid, parameters }, der);
+        Self::from_der(&Zeroizing::new(wrapped.to_der().map_err(unreadable)?))
     }
 
     fn from_der(der: &[u8]) -> Result<Self, Error> {
@@ -85,6 +112,13 @@ impl PrivateKey {
     }
 }
 
+fn unreadable(why: impl fmt::Display) -> Error {
+    Error::Pem {
+        what: "the private key",
+        why: why.to_string(),
+    }
+}
+
 impl PublicKeyData for PrivateKey {
     fn der_bytes(&self) -> &[u8] {
         self.pair.der_bytes()
@@ -110,5 +144,28 @@ impl Drop for PrivateKey {
 impl fmt::Debug for PrivateKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PrivateKey(redacted)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_in_the_format_of_openssl_are_read() {
+        let curve = pem::encode(&pem::Pem::new("EC PARAMETERS", P256.to_der().unwrap()));
+        for algorithm in [
+            &rcgen::PKCS_ECDSA_P256_SHA256,
+            &rcgen::PKCS_ECDSA_P384_SHA384,
+        ] {
+            let pair = KeyPair::generate_for(algorithm).unwrap();
+            let wrapped = PrivateKeyInfo::try_from(pair.serialized_der()).unwrap();
+            let bare = pem::encode(&pem::Pem::new(EC_KEY_TAG, wrapped.private_key));
+            for text in [format!("{curve}{bare}"), bare] {
+                let key = PrivateKey::from_pem(&text).unwrap();
+                assert_eq!(key.public_key_bits(), pair.der_bytes());
+                assert!(key.to_pem().starts_with("-----BEGIN PRIVATE KEY-----"));
+            }
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use identity::{RootBundle, RootCa, check_next_root};
+use identity::{PrivateKey, RootBundle, RootCa, check_next_root};
 use transport::Tls;
 use transport::external_ca;
 use types::cluster::{ExternalCa, RootCaState, RootRotation};
@@ -104,7 +104,7 @@ impl ControlApi {
         } else {
             let checked = check_next_root(&request.cert_pem, &request.key_pem, now);
             checked.map_err(|error| invalid("SigningCACert", error))?;
-            (request.cert_pem.clone(), request.key_pem.clone())
+            (request.cert_pem.clone(), as_pkcs8(&request.key_pem)?)
         };
         let bundle = RootBundle::from_pem(cert_pem.clone())
             .map_err(|error| invalid("SigningCACert", error))?;
@@ -285,6 +285,15 @@ fn text(bundle: &RootBundle) -> String {
 
 fn invalid(field: &str, problem: impl std::fmt::Display) -> Error {
     Error::Invalid(Invalid::new(format!("CAConfig.{field}"), problem))
+}
+
+/// Converts the key of a root CA to the only format that managers of earlier releases read.
+fn as_pkcs8(key_pem: &str) -> Result<String, Error> {
+    if key_pem.is_empty() {
+        return Ok(String::new());
+    }
+    let key = PrivateKey::from_pem(key_pem).map_err(|error| invalid("SigningCAKey", error))?;
+    Ok(key.to_pem().to_string())
 }
 
 fn broken(error: identity::Error) -> Error {

@@ -89,6 +89,7 @@ impl Daemon for DockerDaemon {
         LocalNode {
             state: match view.state {
                 LocalNodeState::Inactive => LocalState::Inactive,
+                LocalNodeState::Pending if view.is_changing_role => LocalState::Active,
                 LocalNodeState::Pending => LocalState::Pending,
                 LocalNodeState::Active => LocalState::Active,
                 LocalNodeState::Error => LocalState::Error,
@@ -97,6 +98,7 @@ impl Daemon for DockerDaemon {
             id: member.map(|member| member.node_id),
             addr: member.map_or_else(String::new, |member| member.advertise_addr.clone()),
             is_manager: member.is_some_and(|member| member.role == NodeRole::Manager),
+            is_changing_role: view.is_changing_role,
             error: view.error,
             managers: view.managers,
         }

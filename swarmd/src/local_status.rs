@@ -26,6 +26,8 @@ pub struct LocalNodeStatus {
     pub state: LocalNodeState,
     /// Its identity in the swarm.
     pub member: Option<NodeMembership>,
+    /// Whether it is being promoted or demoted, while its tasks keep running.
+    pub is_changing_role: bool,
     /// The error, or empty.
     pub error: String,
     /// Addresses of the managers.

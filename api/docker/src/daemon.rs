@@ -40,6 +40,8 @@ pub struct LocalNode {
     /// Its advertise address, `ip:port`; empty without a swarm.
     pub addr: String,
     pub is_manager: bool,
+    /// Whether it is being promoted or demoted. As in Docker, it is active meanwhile.
+    pub is_changing_role: bool,
     /// Addresses of the managers.
     pub managers: Vec<String>,
 }

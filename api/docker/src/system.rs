@@ -148,7 +148,7 @@ async fn swarm_info(request: &Request) -> SwarmInfo {
     };
     info.remote_managers = node.managers.iter().map(manager).collect();
     let Some(api) = request.unconfirmed_cluster() else {
-        if node.is_manager && node.state == LocalState::Active {
+        if node.is_manager && node.state == LocalState::Active && !node.is_changing_role {
             // Its manager stops. Clients take an active node without one for a worker.
             info.local_node_state = LocalState::Pending.as_str();
         }

@@ -292,6 +292,7 @@ impl NodeActor {
         {
             self.environment.control.on(manager.api().clone());
             *is_open = true;
+            self.facts.is_promoted = false;
         }
     }
 

@@ -174,6 +174,10 @@ impl NodeActor {
                     None => Step::Acted,
                 },
                 action => {
+                    if action == Action::StopManager {
+                        // Users must know the reason while the manager stops.
+                        self.publish();
+                    }
                     // Boxed, because the callers' futures are already large.
                     Box::pin(self.carry_out(action)).await;
                     Step::Acted

@@ -30,6 +30,8 @@ pub(super) struct Facts {
     pub(super) manager: ManagerState,
     /// The machine no longer has the address of this node, but another one.
     pub(super) has_new_address: bool,
+    /// The node was a worker, and its manager does not serve users yet.
+    pub(super) is_promoted: bool,
     /// Whether there is a Raft log on disk.
     pub(super) has_raft_log: bool,
     /// Whether the agent was started.
@@ -163,6 +165,11 @@ impl Facts {
             false => self.renewals = Attempts::default(),
         }
         self.role_changes = Attempts::default();
+        let was_worker = self
+            .certificate
+            .is_some_and(|old| old.role == NodeRole::Worker);
+        self.is_promoted =
+            certificate.role == NodeRole::Manager && (was_worker || self.is_promoted);
         self.certificate = Some(certificate);
         // The certificate is based on a newer state than earlier notices.
         self.is_renewal_requested = false;
@@ -205,6 +212,13 @@ impl Facts {
     pub(super) fn should_manage(&self) -> bool {
         let role = self.certificate.map(|it| it.role);
         role == Some(NodeRole::Manager) && self.membership != Membership::Removed
+    }
+
+    /// Whether a node that runs its tasks starts or stops its manager because of a new role.
+    pub(super) fn is_changing_role(&self) -> bool {
+        let is_demoted = self.membership == Membership::Removed
+            || (self.manager != ManagerState::Stopped && !self.should_manage());
+        self.is_known && (self.is_promoted || is_demoted)
     }
 
     /// Whether the certificate must be renewed now.

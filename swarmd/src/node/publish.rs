@@ -67,6 +67,7 @@ impl NodeActor {
         let status = LocalNodeStatus {
             state,
             member,
+            is_changing_role: self.facts.is_changing_role(),
             error,
             managers: self.current_managers(),
         };

@@ -407,3 +407,20 @@ fn pauses_survive_a_clock_that_is_set_back() {
     assert!(attempts.is_due(NOW.plus(PAUSE_MIN)));
     assert!(attempts.is_due(Timestamp(NOW.0 / 2)));
 }
+
+#[test]
+fn only_promotion_and_demotion_change_the_role() {
+    let renewed = |facts, role| after(facts, |facts| facts.renewed(certificate(role), NOW));
+    let removed = after(manager(), |facts| facts.membership = Membership::Removed);
+    let failed = after(manager(), |facts| facts.manager = ManagerState::Ended);
+    for (facts, expected) in [
+        (renewed(worker(), NodeRole::Manager), true),
+        (renewed(manager(), NodeRole::Worker), true),
+        (removed, true),
+        (renewed(worker(), NodeRole::Worker), false),
+        (renewed(manager(), NodeRole::Manager), false),
+        (failed, false),
+    ] {
+        assert_eq!(facts.is_changing_role(), expected, "{facts:#?}");
+    }
+}

@@ -238,6 +238,12 @@ pub(crate) fn find(
         let is_get = *method == Method::HEAD && route.method == Method::GET;
         (route.method == *method || is_get) && route.since <= version
     };
+    // Docker has both paths for this list.
+    let path = if path == "/networks/" {
+        "/networks"
+    } else {
+        path
+    };
     let mut routes = ROUTES.iter().filter(is_same);
     routes.find_map(|route| route.params(path).map(|params| (route, params)))
 }

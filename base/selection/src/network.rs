@@ -26,7 +26,7 @@ impl Candidate<'_> {
         let scope = if self.is_local { "local" } else { "swarm" };
         // Docker has another name for this driver.
         let is_null = |value: &str| spec.driver == NetworkDriver::None && value == "null";
-        filters.any("id", |value| id.as_str().starts_with(value))
+        filters.any("id", |value| is_match(value, id.as_str()))
             && filters.any("name", |value| is_match(value, &spec.name))
             && filters.any("driver", |value| {
                 spec.driver.to_string() == value || is_null(value)
@@ -100,6 +100,7 @@ mod tests {
         for (text, expected) in [
             ("id=00000", [true, false]),
             ("id=222", [false, true]),
+            ("id=^2+$", [false, true]),
             ("name=ool", [true, false]),
             ("name=^tools$", [true, false]),
             ("name=^ool", [false, false]),

@@ -120,6 +120,9 @@ pub struct NetworkEndpoint {
     pub link_local_ips: Vec<IpAddr>,
     /// Requested MAC address; can be empty.
     pub mac_address: String,
+    /// Name and kernel parameters of the interface. As in Docker, unknown options have no effect.
+    #[serde(skip_serializing_if = "Labels::is_empty")]
+    pub driver_options: Labels,
 }
 
 /// A local container on networks of the swarm, as its node describes it to the managers.

@@ -92,6 +92,9 @@ impl std::fmt::Display for KeyDigest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct NodeSpec {
+    /// A name that Docker's clients can store. Commands and constraints use the hostname.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub name: String,
     /// Labels for placement constraints and preferences.
     pub labels: Labels,
     pub role: NodeRole,

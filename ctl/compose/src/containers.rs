@@ -252,6 +252,7 @@ impl Project {
                 ips: attachment.ips.clone(),
                 mac_address: attachment.mac_address.clone(),
                 link_local_ips: attachment.link_local_ips.clone(),
+                driver_options: attachment.driver_options.clone(),
             }
         });
         endpoints.collect()

@@ -187,8 +187,6 @@ pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
             continue;
         };
         if !is_stack {
-            let instead = "only services of a swarm have them: remove it";
-            fields.unsupported("driver_opts", &[], instead);
             continue;
         }
         for key in ["ipv4_address", "ipv6_address", "mac_address"] {

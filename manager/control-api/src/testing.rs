@@ -226,6 +226,7 @@ fn node(number: u64, managers: u64) -> Node {
     };
     Node {
         spec: NodeSpec {
+            name: String::new(),
             labels: Labels::new(),
             role,
             availability: Availability::Active,

@@ -127,6 +127,7 @@ fn schedule(schedule: &Schedule, mode: ServiceMode) -> Checked {
 
 /// Validates the labels of a node. All roles and availabilities are valid.
 pub fn node_spec(spec: &NodeSpec) -> Checked {
+    text::no_nul("Name", &spec.name)?;
     labels("Labels", &spec.labels)
 }
 

@@ -20,7 +20,7 @@ messages! {
     required Node = objects::Node {
         id, meta, spec, role, description, status, manager_status, network_index, certificate,
     }
-    required NodeSpec = objects::NodeSpec { labels, role, availability }
+    required NodeSpec = objects::NodeSpec { name, labels, role, availability }
     default NodeDescription = objects::NodeDescription {
         hostname, platform, resources, engine_version, engine_labels, network, tls, images, volumes,
         feature_level, has_unreadable_logs,

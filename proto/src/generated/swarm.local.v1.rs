@@ -72,7 +72,7 @@ pub struct PortRange {
     #[prost(uint32, tag = "2")]
     pub last: u32,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NetworkEndpoint {
     /// Name or ID.
     #[prost(string, tag = "1")]
@@ -87,6 +87,11 @@ pub struct NetworkEndpoint {
     /// Additional addresses that are only valid on this network.
     #[prost(string, repeated, tag = "5")]
     pub link_local_ips: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub driver_options: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestartPolicy {
@@ -395,7 +400,7 @@ pub struct PruneNetworksResponse {
     #[prost(string, repeated, tag = "1")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConnectNetworkRequest {
     #[prost(string, tag = "1")]
     pub container: ::prost::alloc::string::String,

@@ -577,6 +577,8 @@ pub struct NodeSpec {
     pub role: i32,
     #[prost(enumeration = "Availability", tag = "3")]
     pub availability: i32,
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeDescription {

@@ -35,7 +35,7 @@ impl LocalContainers {
                     container.name
                 )));
             }
-            networks.connected(&container.spec, endpoint)
+            networks.connected(&container.spec, endpoint, container.is_running())
         };
         self.change_networks(key, change).await
     }

@@ -10,6 +10,7 @@ use std::os::fd::OwnedFd;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use netlink_packet_route::link::LinkAttribute;
 
+use crate::interface_options::NAME_PLACEHOLDER;
 use crate::message;
 use crate::namespace;
 use crate::observe;
@@ -109,6 +110,11 @@ fn set_parameters(interface: &Interface) -> io::Result<()> {
         // Requests arrive here from any address, independent of the return route.
         set(&format!("/proc/sys/net/ipv4/conf/{name}/rp_filter"), "0")?;
         set("/proc/sys/net/ipv4/conf/all/rp_filter", "0")?;
+    }
+    for (path, value) in &interface.sysctls {
+        let path = format!("/proc/sys/net/{}", path.replace(NAME_PLACEHOLDER, name));
+        let written = std::fs::write(&path, value);
+        written.map_err(|error| io::Error::new(error.kind(), format!("{path}: {error}")))?;
     }
     Ok(())
 }

@@ -95,6 +95,15 @@ pub enum Error {
     /// A network of this node has the same name.
     #[error("network with name {0} already exists")]
     NameTaken(String),
+    /// The user has chosen the name of another interface of the container.
+    #[error("the container already has an interface {0}: choose another name")]
+    InterfaceTaken(String),
+    /// The user has named a bridge like a link of the machine or the bridge of another network.
+    #[error(
+        "this node already has an interface {0}: choose another value for \
+         com.docker.network.bridge.name, or use --driver macvlan to join an existing network"
+    )]
+    BridgeTaken(LinkName),
     /// The requested subnet of a network overlaps with another one.
     #[error(
         "subnet {subnet} overlaps with {other}, which {user} uses: choose another subnet, or omit \

@@ -10,6 +10,7 @@ use types::network::{Affinity, NetworkDriver, Protocol, PublishMode, PublishedPo
 use types::{NetworkId, ServiceId};
 
 use crate::desired::bridge_of;
+use crate::driver_options::masquerades;
 use crate::ended::Endpoint;
 use crate::inputs::NetworkInputs;
 use crate::local::LocalSubnets;
@@ -259,6 +260,7 @@ pub(crate) fn node_bridges(
                 })
                 .collect(),
             isolated: *is_isolated,
+            masquerades: network.is_none_or(|one| masquerades(&one.spec)),
         });
     }
     node_bridges.internal = internal.into_iter().collect();

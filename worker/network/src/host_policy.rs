@@ -51,6 +51,9 @@ pub(crate) fn host_policy(inputs: DesiredInputs<'_>, bridges: &MachineFacts) -> 
         let InterfaceKind::Bridge { bridge, .. } = &interface.base else {
             continue;
         };
+        if !bridge.is_ours() {
+            policy.named_bridges.insert(bridge.to_string());
+        }
         let network = interface.network.and_then(|id| view.network(id));
         let bridges = match (interface.network, network) {
             (None, _) => &mut policy.gateway_bridges,
@@ -115,7 +118,8 @@ pub(crate) fn interfaces_of(addresses: &[IpAddr], observed: &Observed) -> Option
             if found.addr() == *address && observed.loopbacks.contains(link) {
                 return Some(BTreeSet::new());
             }
-            if found.contains(address) && !link.is_ours() {
+            let is_ours = link.is_ours() || observed.state.links.contains_key(link);
+            if found.contains(address) && !is_ours {
                 interfaces.insert(link.to_string());
             }
         }

@@ -4,7 +4,8 @@
 //! node's containers ([`Sandbox`]): `desired` derives it, `plan` compares it with the observed
 //! state, and `machine` applies the changes. All objects are in the node's network namespace with
 //! names that start with `sw-`, or in a container's namespace. Therefore nothing is lost when the
-//! daemon crashes, and unknown objects with this prefix can be removed.
+//! daemon crashes, and unknown objects with this prefix can be removed. A bridge that a user has named
+//! is recognized by its link group instead.
 //!
 //! An overlay network is a bridge without addresses and with one VXLAN device per subnet and
 //! address family. There is no learning and no flooding to other nodes: FDB and neighbor entries
@@ -23,6 +24,7 @@ mod container_side;
 mod counters;
 mod deletions;
 mod desired;
+mod driver_options;
 mod encrypted;
 mod ended;
 mod error;
@@ -30,6 +32,7 @@ mod filter;
 mod host;
 mod host_policy;
 mod inputs;
+mod interface_options;
 mod listeners;
 mod local;
 mod machine;
@@ -59,9 +62,13 @@ mod verify_result;
 pub mod wireguard;
 
 pub use counters::Counts;
+pub use driver_options::{
+    BRIDGE_NAME_OPTION, INTERFACE_PREFIX_OPTION, MASQUERADE_OPTION, is_bridge_name,
+};
 pub use error::Error;
 pub use filter::NAMES_PORT;
 pub use inputs::{DEFAULT_BRIDGE, NetworkInputs};
+pub use interface_options::{InterfaceOptions, is_interface_name};
 pub use listeners::programs_on_node_ports;
 pub use mtu::path;
 pub use network::{AttachmentChange, NetworkHandle};

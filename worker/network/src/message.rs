@@ -68,6 +68,9 @@ pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, device: Option<u32>) ->
         LinkAttribute::IfName(name.as_str().to_owned()),
         LinkAttribute::LinkInfo(vec![LinkInfo::Kind(kind), LinkInfo::Data(data)]),
     ];
+    message
+        .attributes
+        .extend((!name.is_ours()).then_some(NAMED));
     Some(Request {
         message: RouteNetlinkMessage::NewLink(message),
         flags: CREATE,
@@ -196,6 +199,14 @@ pub(crate) fn set_port(index: u32, port: &BridgePort) -> Request {
 
 /// Group of the links to delete. Unused by others: the number consists of the letters "swrm".
 const MARKED: LinkAttribute = LinkAttribute::Group(0x7377_726d);
+
+/// Group of the bridges that users have named, which they have from their creation: the letters "swbr".
+const NAMED: LinkAttribute = LinkAttribute::Group(0x7377_6272);
+
+/// Whether the group of a link shows that it is ours, whatever its name is.
+pub(crate) fn has_our_group(link: &LinkMessage) -> bool {
+    link.attributes.contains(&NAMED) || link.attributes.contains(&MARKED)
+}
 
 /// Marks a link for [`delete_marked_links`].
 pub(crate) fn mark_link(name: &LinkName) -> Request {

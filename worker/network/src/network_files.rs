@@ -46,7 +46,11 @@ impl NetworkFiles {
 
     /// The subnets of all networks, whether or not they are in use.
     pub(crate) fn subnets(&self) -> impl Iterator<Item = IpNet> {
-        let pools = self.all.values().flat_map(|network| &network.spec.pools);
+        let networks = self
+            .all
+            .values()
+            .filter(|network| !network.spec.config_only);
+        let pools = networks.flat_map(|network| &network.spec.pools);
         pools.map(|pool| pool.subnet)
     }
 

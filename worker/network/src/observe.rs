@@ -17,6 +17,7 @@ use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use types::network::Mac;
 
 use crate::machine_subnets::{self, MachineSubnets};
+use crate::message::has_our_group;
 use crate::socket::Socket;
 use crate::state::{BridgePort, KernelState, Link, LinkKind, LinkName};
 use crate::wireguard;
@@ -58,11 +59,13 @@ pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
         ..Observed::default()
     };
     let mut mtus = BTreeMap::new();
+    let mut own = BTreeMap::new();
     for (index, name, message) in &links {
         let link = link(message, &names);
         mtus.insert(*index, link.mtu);
         let is_a = |kind: &str| matches!(&link.kind, LinkKind::Other(found) if found == kind);
-        if name.is_ours() {
+        if name.is_ours() || has_our_group(message) {
+            own.insert(*index, name.clone());
             observed.state.links.insert(name.clone(), link);
         } else if link.kind == LinkKind::Bridge || is_a("Bridge") {
             observed.other_bridges.insert(name.clone());
@@ -76,18 +79,20 @@ pub(crate) fn observe(socket: &mut Socket) -> io::Result<Observed> {
         };
         let mtu = mtus.get(&index).copied().unwrap_or_default();
         observed.addresses.push((address, name.clone(), mtu));
-        if name.is_ours() && !is_link_local(address.addr()) {
+        if own.contains_key(&index) && !is_link_local(address.addr()) {
             observed.state.addresses.insert((name.clone(), address));
         }
     }
-    let is_other = |name: &LinkName| !name.is_ours() && name.as_str() != wireguard::DEVICE;
+    let own_links = &observed.state.links;
+    let is_other =
+        |name: &LinkName| !own_links.contains_key(name) && name.as_str() != wireguard::DEVICE;
     let ours = names.iter().filter(|(_, name)| !is_other(name));
     let ours: BTreeSet<u32> = ours.map(|(index, _)| *index).collect();
     let others = observed.addresses.iter();
     let others = others.filter(|(_, link, _)| is_other(link));
     observed.machine = machine_subnets::read(socket, others.map(|one| one.0), &ours)?;
-    observe_forwarding(socket, &names, &mut observed.state)?;
-    observe_neighbors(socket, &names, &mut observed.state)?;
+    observe_forwarding(socket, &own, &mut observed.state)?;
+    observe_neighbors(socket, &own, &mut observed.state)?;
     Ok(observed)
 }
 
@@ -254,7 +259,7 @@ pub(crate) fn addresses(socket: &mut Socket) -> io::Result<Vec<(u32, IpNet)>> {
 
 fn observe_forwarding(
     socket: &mut Socket,
-    names: &BTreeMap<u32, LinkName>,
+    own: &BTreeMap<u32, LinkName>,
     state: &mut KernelState,
 ) -> io::Result<()> {
     let mut request = NeighbourMessage::default();
@@ -263,10 +268,7 @@ fn observe_forwarding(
         let RouteNetlinkMessage::NewNeighbour(message) = response else {
             continue;
         };
-        let Some(name) = names
-            .get(&message.header.ifindex)
-            .filter(|name| name.is_ours())
-        else {
+        let Some(name) = own.get(&message.header.ifindex) else {
             continue;
         };
         let Entry {
@@ -291,7 +293,7 @@ fn observe_forwarding(
 
 fn observe_neighbors(
     socket: &mut Socket,
-    names: &BTreeMap<u32, LinkName>,
+    own: &BTreeMap<u32, LinkName>,
     state: &mut KernelState,
 ) -> io::Result<()> {
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
@@ -301,9 +303,7 @@ fn observe_neighbors(
             let RouteNetlinkMessage::NewNeighbour(message) = response else {
                 continue;
             };
-            let name = names
-                .get(&message.header.ifindex)
-                .filter(|name| name.is_ours());
+            let name = own.get(&message.header.ifindex);
             let entry = Entry::of(&message);
             if let (Some(name), Some(mac), Some(address)) = (name, entry.mac, entry.destination)
                 && message.header.state == NeighbourState::Permanent

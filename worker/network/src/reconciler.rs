@@ -178,6 +178,7 @@ impl Reconciler {
 
     fn reserve(&mut self, task: TaskId, request: NetworkRequest) -> Result<Sandbox, Error> {
         self.take_view();
+        self.check_bridge_names(&request)?;
         let known = (self.view.as_deref(), &self.filter.balancing.held);
         self.reservations.reserve(task, request, known)
     }

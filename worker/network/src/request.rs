@@ -8,6 +8,8 @@ use types::NetworkId;
 use types::local::PortRange;
 use types::network::{Mac, NetworkAttachment, PublishedPort};
 
+use crate::interface_options::InterfaceOptions;
+
 /// Networks and ports that a container needs.
 #[derive(Clone, Debug, Default)]
 pub struct NetworkRequest {
@@ -53,4 +55,5 @@ pub struct ChosenAddresses {
     pub mac: Option<Mac>,
     /// Additional addresses with prefix length that are only valid on the network.
     pub link_local: Vec<IpNet>,
+    pub interface: InterfaceOptions,
 }

@@ -1,5 +1,6 @@
 //! Network interfaces of a container.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -8,6 +9,7 @@ use types::network::{Mac, Network, NetworkAttachment, NetworkDriver, PublishedPo
 use types::{NetworkId, TaskId};
 
 use crate::Error;
+use crate::driver_options::{INTERFACE_PREFIX_OPTION, named_bridge};
 use crate::inputs::DEFAULT_BRIDGE;
 use crate::local::LocalSubnet;
 use crate::request::ChosenAddresses;
@@ -15,6 +17,9 @@ use crate::state::LinkName;
 
 /// Option of a bridge network: with the value `false`, its containers do not reach each other.
 pub const ISOLATION_OPTION: &str = "com.docker.network.bridge.enable_icc";
+
+/// Start of the names of interfaces in containers.
+const NAME_PREFIX: &str = "eth";
 
 /// Network configuration of a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +64,10 @@ pub struct Interface {
     pub mesh_gateways: Vec<IpAddr>,
     /// MTU requested by the user.
     pub requested_mtu: Option<u32>,
+    /// Kernel parameters requested by the user, by their path in `/proc/sys/net` with a placeholder for
+    /// the name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sysctls: BTreeMap<String, String>,
 }
 
 /// Kind of an interface.
@@ -230,9 +239,9 @@ pub(crate) fn plan(
             .filter(move |planned| planned.network.spec.ingress == is_ingress)
     });
     for planned in in_order {
-        interfaces.push(interface(task, interfaces.len(), planned)?);
+        interfaces.push(interface(task, &interfaces, planned)?);
     }
-    interfaces.extend(outbound_interface(task, interfaces.len(), outbound));
+    interfaces.extend(outbound_interface(task, &interfaces, outbound));
     keep_first_gateways(&mut interfaces);
     Ok(Sandbox::new(task, interfaces))
 }
@@ -243,29 +252,36 @@ pub(crate) fn extend(
     planned: &PlannedAttachment<'_>,
     outbound: Outbound<'_>,
 ) -> Result<(), Error> {
-    let added = interface(sandbox.task, free_number(sandbox), planned)?;
+    let added = interface(sandbox.task, &sandbox.interfaces, planned)?;
     sandbox.interfaces.push(added);
-    let outbound_interface = outbound_interface(sandbox.task, free_number(sandbox), outbound);
+    let outbound_interface = outbound_interface(sandbox.task, &sandbox.interfaces, outbound);
     sandbox.interfaces.extend(outbound_interface);
     keep_first_gateways(&mut sandbox.interfaces);
     Ok(())
 }
 
-fn free_number(sandbox: &Sandbox) -> usize {
+/// The first number with which a new interface gets a free name in the container and on the node.
+fn free_number(task: TaskId, prefix: &str, others: &[Interface]) -> usize {
     let is_free = |number: &usize| {
-        let name = format!("eth{number}");
-        sandbox.interfaces.iter().all(|one| one.name != name)
+        let (name, port) = (format!("{prefix}{number}"), LinkName::port(task, *number));
+        others
+            .iter()
+            .all(|one| one.name != name && one.port() != Some(&port))
     };
-    (0..=sandbox.interfaces.len())
-        .find(is_free)
-        .expect("of one more number than there are interfaces one is free")
+    // Each interface occupies at most two numbers, but the names of ports repeat.
+    (0..=2 * others.len()).find(is_free).unwrap_or(others.len())
 }
 
 /// The outbound interface, if the container needs one.
-fn outbound_interface(task: TaskId, number: usize, outbound: Outbound<'_>) -> Option<Interface> {
+fn outbound_interface(
+    task: TaskId,
+    others: &[Interface],
+    outbound: Outbound<'_>,
+) -> Option<Interface> {
+    let number = free_number(task, NAME_PREFIX, others);
     let addresses: Vec<IpNet> = outbound.iter().map(|(_, address)| *address).collect();
     Some(Interface {
-        name: format!("eth{number}"),
+        name: format!("{NAME_PREFIX}{number}"),
         network: None,
         is_ingress: false,
         base: InterfaceKind::Bridge {
@@ -280,6 +296,7 @@ fn outbound_interface(task: TaskId, number: usize, outbound: Outbound<'_>) -> Op
         gateways: outbound.iter().map(|(subnet, _)| subnet.gateway).collect(),
         mesh_gateways: Vec::new(),
         requested_mtu: None,
+        sysctls: BTreeMap::new(),
     })
 }
 
@@ -301,7 +318,7 @@ pub(crate) fn keep_first_gateways(interfaces: &mut [Interface]) {
 
 fn interface(
     task: TaskId,
-    number: usize,
+    others: &[Interface],
     planned: &PlannedAttachment<'_>,
 ) -> Result<Interface, Error> {
     let PlannedAttachment {
@@ -311,6 +328,16 @@ fn interface(
         chosen,
     } = planned;
     let spec = &network.spec;
+    let options = chosen
+        .map(|chosen| chosen.interface.clone())
+        .unwrap_or_default();
+    let prefix = spec.options.get(INTERFACE_PREFIX_OPTION);
+    let prefix = prefix.map_or(NAME_PREFIX, String::as_str);
+    let number = free_number(task, prefix, others);
+    let name = options.name.unwrap_or_else(|| format!("{prefix}{number}"));
+    if others.iter().any(|other| other.name == name) {
+        return Err(Error::InterfaceTaken(name));
+    }
     let base = base(network, LinkName::port(task, number))?;
     let is_global = spec.driver.is_global();
     let addresses: Vec<IpNet> = if is_global {
@@ -323,7 +350,7 @@ fn interface(
     };
     let gateways = local.iter().map(|(subnet, _)| subnet.gateway);
     Ok(Interface {
-        name: format!("eth{number}"),
+        name,
         network: Some(network.id),
         is_ingress: spec.ingress,
         base,
@@ -341,6 +368,7 @@ fn interface(
         // Overlay networks have external access through the outbound bridge only.
         gateways: gateways.filter(|_| !spec.internal && !is_global).collect(),
         requested_mtu: requested_mtu(network),
+        sysctls: options.sysctls,
     })
 }
 
@@ -372,7 +400,10 @@ fn base(network: &Network, port: LinkName) -> Result<InterfaceKind, Error> {
     match spec.driver {
         NetworkDriver::Overlay if spec.ingress => Ok(bridge(LinkName::ingress())),
         NetworkDriver::Overlay => Ok(bridge(LinkName::overlay(network.id))),
-        NetworkDriver::Bridge => Ok(bridge(LinkName::bridge(network.id))),
+        NetworkDriver::Bridge => {
+            let name = named_bridge(spec).unwrap_or_else(|| LinkName::bridge(network.id));
+            Ok(bridge(name))
+        }
         NetworkDriver::Macvlan => device(DeviceKind::Macvlan, "macvlan_mode"),
         NetworkDriver::Ipvlan => device(DeviceKind::Ipvlan, "ipvlan_mode"),
         NetworkDriver::Host | NetworkDriver::None => {

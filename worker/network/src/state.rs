@@ -81,9 +81,10 @@ impl LinkName {
 
     /// Whether it is a bridge of this node, not of an overlay network.
     fn is_local_bridge(&self) -> bool {
-        *self == Self::outbound() || self.0.starts_with("sw-b")
+        *self == Self::outbound() || self.0.starts_with("sw-b") || !self.is_ours()
     }
 
+    /// Whether it has our prefix. Of our links, only bridges that users have named lack it.
     pub(crate) fn is_ours(&self) -> bool {
         self.0.starts_with(PREFIX)
     }
@@ -124,6 +125,12 @@ pub(crate) struct KernelState {
 }
 
 impl KernelState {
+    /// The bridges that users have named.
+    pub(crate) fn named_bridges(&self) -> impl Iterator<Item = String> {
+        let named = self.links.keys().filter(|name| !name.is_ours());
+        named.map(ToString::to_string)
+    }
+
     /// Isolates containers with the packet filter instead of the bridge if `br_netfilter` is
     /// active, because published ports must still be reachable.
     pub(crate) fn without_isolation(&mut self) {

@@ -109,7 +109,7 @@ impl Node {
             id: node.id,
             meta: node.meta,
             spec: NodeSpec {
-                name: String::new(),
+                name: node.spec.name.clone(),
                 labels: node.spec.labels.clone(),
                 role: node.spec.role.to_string(),
                 availability: node.spec.availability.to_string(),
@@ -152,10 +152,8 @@ impl TryFrom<NodeSpec> for StoredSpec {
     type Error = Error;
 
     fn try_from(spec: NodeSpec) -> Result<Self, Error> {
-        if !spec.name.is_empty() {
-            return Err(Error::field("Name", "a node has the name of its machine"));
-        }
         Ok(Self {
+            name: spec.name,
             labels: spec.labels,
             role: match spec.role.as_str() {
                 "worker" => NodeRole::Worker,

@@ -55,11 +55,11 @@ impl NetworkFlags {
     pub(super) fn take_networks(&mut self) -> Result<(NetworkMode, Vec<NetworkEndpoint>), Error> {
         let ipv4 = self.ip.map(IpAddr::from);
         let settings = NetworkEndpoint {
-            network: String::new(),
             aliases: take(&mut self.network_alias),
             ips: ipv4.into_iter().chain(self.ip6.map(IpAddr::from)).collect(),
             mac_address: self.mac_address.take().unwrap_or_default(),
             link_local_ips: take(&mut self.link_local_ip),
+            ..NetworkEndpoint::default()
         };
         let mut networks = take(&mut self.network);
         if networks.is_empty() {
@@ -139,11 +139,18 @@ fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
                         .link_local_ips
                         .push(value.parse().map_err(problem)?);
                 }
+                "driver-opt" => {
+                    let problem = || format!("{key} {value:?} must be driver-opt=KEY=VALUE");
+                    let (name, setting) = value.split_once('=').ok_or_else(problem)?;
+                    endpoint
+                        .driver_options
+                        .insert(name.to_owned(), setting.to_owned());
+                }
                 "mac-address" => endpoint.mac_address = mac_address(value)?,
                 _ => {
                     return Err(format!(
-                        "unexpected key {key:?}: valid keys are name, alias, ip, ip6, link-local-ip \
-                         and mac-address"
+                        "unexpected key {key:?}: valid keys are name, alias, ip, ip6, link-local-ip, \
+                         mac-address and driver-opt"
                     ));
                 }
             }

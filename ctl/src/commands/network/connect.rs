@@ -82,6 +82,7 @@ impl Connect {
                 ips: request.addresses.clone(),
                 mac_address: self.mac_address.clone(),
                 link_local_ips: self.link_local_ip.iter().map(ToString::to_string).collect(),
+                ..local::NetworkEndpoint::default()
             };
             let local_request = local::ConnectNetworkRequest {
                 container: request.task.clone(),

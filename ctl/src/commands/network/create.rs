@@ -95,8 +95,8 @@ impl Create {
         let (scope, has_driver) = (self.scope.clone(), self.driver.is_some());
         let mut spec = self.into_spec()?;
         let mut scopes = Scopes::connect(host).await?;
-        let needs_swarm = (has_driver && spec.driver == NetworkDriver::Overlay)
-            || (spec.ingress || spec.encrypted || spec.config_only || spec.config_from.is_some());
+        let needs_swarm =
+            (has_driver && spec.driver == NetworkDriver::Overlay) || spec.ingress || spec.encrypted;
         let is_local = match scope.as_deref() {
             Some(scope) => scope == "local",
             None => !scopes.has_swarm && !needs_swarm,

@@ -85,8 +85,7 @@ fn container(number: u128, name: &str, networks: &[(&str, &str)]) -> ConnectedCo
         network: (*network).to_owned(),
         aliases: vec!["alias".to_owned()],
         ips: ip.parse().into_iter().collect(),
-        mac_address: String::new(),
-        link_local_ips: vec![],
+        ..NetworkEndpoint::default()
     });
     ConnectedContainer {
         id: TaskId::from_number(number),

@@ -9,6 +9,7 @@ fn node_and_cluster_roundtrip() {
         id: NodeId::from_number(8),
         meta: meta(),
         spec: NodeSpec {
+            name: "first".to_owned(),
             labels: labels(),
             role: NodeRole::Manager,
             availability: Availability::Drain,

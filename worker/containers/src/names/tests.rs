@@ -24,6 +24,7 @@ fn interface(network: Option<NetworkId>, addresses: &[&str]) -> Interface {
         gateways: vec![],
         mesh_gateways: vec![],
         requested_mtu: None,
+        sysctls: [].into(),
         link_local: vec![],
     }
 }

@@ -43,11 +43,17 @@ impl ArpGuard {
         Ok(Self { forwarder })
     }
 
-    /// Answers requests for these addresses only on interfaces whose names begin with `prefix`.
-    pub fn replace(&mut self, prefix: &str, addresses: &BTreeSet<Ipv4Addr>) -> Result<Applied> {
+    /// Answers requests for these addresses only on interfaces whose names begin with `prefix`, and
+    /// on the bridges in `named`.
+    pub fn replace(
+        &mut self,
+        prefix: &str,
+        named: &BTreeSet<String>,
+        addresses: &BTreeSet<Ipv4Addr>,
+    ) -> Result<Applied> {
         let rules = match addresses.is_empty() {
             true => Ruleset::default(),
-            false => rules(prefix, addresses),
+            false => rules(prefix, named, addresses),
         };
         self.forwarder.replace(rules, Services::new())
     }
@@ -58,7 +64,7 @@ impl ArpGuard {
     }
 }
 
-fn rules(prefix: &str, addresses: &BTreeSet<Ipv4Addr>) -> Ruleset {
+fn rules(prefix: &str, named: &BTreeSet<String>, addresses: &BTreeSet<Ipv4Addr>) -> Ruleset {
     let mut rules = Ruleset::default();
     let table = rules.table(Family::Arp, TABLE);
     let elements = addresses.iter();
@@ -77,6 +83,12 @@ fn rules(prefix: &str, addresses: &BTreeSet<Ipv4Addr>) -> Ruleset {
         .contains(ADDRESSES, Register(0), false)
         .verdict(Verdict::Drop);
     let hook = Hook::new("filter", Hook::ARP_INPUT, 0);
-    table.chain("requests", Some(hook), vec![request]);
+    let on_named = named.iter().map(|bridge| {
+        Expressions::default()
+            .interface(Register(0), Meta::InputName, Compare::Equal, bridge)
+            .verdict(Verdict::Accept)
+    });
+    let requests: Vec<Expressions> = on_named.chain([request]).collect();
+    table.chain("requests", Some(hook), requests);
     rules
 }

@@ -26,6 +26,8 @@ const IDENTIFIER_END: u32 = 1 << 24;
 pub struct HostPolicy {
     /// Prefix of the names of all interfaces that connect containers.
     pub container_prefix: String,
+    /// Bridges of containers that have other names. The same rules apply to them.
+    pub named_bridges: BTreeSet<String>,
     /// Bridges whose containers may open connections to the node and through it.
     pub gateway_bridges: BTreeSet<String>,
     /// Bridges whose containers may only answer.
@@ -128,6 +130,7 @@ impl HostFirewall {
 
 fn check(policy: &HostPolicy) -> Result<()> {
     let mut names: Vec<&String> = vec![&policy.container_prefix];
+    names.extend(&policy.named_bridges);
     names.extend(&policy.gateway_bridges);
     names.extend(&policy.answering_bridges);
     names.extend(&policy.vxlan_interfaces);

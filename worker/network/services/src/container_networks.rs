@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use network::InterfaceOptions;
 use types::TaskId;
 use types::local::{LocalSpec, NetworkEndpoint, NetworkMode, PortRange};
 use types::network::{
@@ -77,6 +78,7 @@ pub(crate) struct CheckedEndpoint {
     pub(crate) mac: Option<Mac>,
     /// With prefix lengths.
     pub(crate) link_local: Vec<IpNet>,
+    pub(crate) interface: InterfaceOptions,
 }
 
 /// Another name of a container, which only this container resolves.
@@ -219,6 +221,7 @@ fn endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
         ips,
         mac_address,
         link_local_ips,
+        driver_options,
     } = requested;
     let is_exclusive = ["host", "none"].contains(&network.as_str());
     if is_exclusive || network.is_empty() || network.starts_with("container:") {
@@ -258,6 +261,7 @@ fn endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
             .iter()
             .map(link_local)
             .collect::<Result<_>>()?,
+        interface: InterfaceOptions::new(driver_options).map_err(InvalidNetworks)?,
     })
 }
 

@@ -283,9 +283,11 @@ impl Networks {
         let (own, cluster) = (self.network.networks(), self.endpoints());
         let network = interface.network;
         let network = network.and_then(|id| own.get(&id).or_else(|| cluster.networks.get(&id)));
-        // A network with `config-from` has the address families of its source.
-        let has_ipv6 =
-            network.is_some_and(|network| network.spec.ipv6 || network.spec.config_from.is_some());
+        // A network of the swarm with `config-from` has the address families of its source.
+        let has_ipv6 = network.is_some_and(|network| {
+            network.spec.ipv6
+                || (network.spec.config_from.is_some() && !own.contains_key(&network.id))
+        });
         interface.named_addresses(has_ipv6)
     }
 

@@ -14,6 +14,7 @@ pub(super) struct Arp {
     /// `None` while the rules are not known to be in force.
     guard: Option<ArpGuard>,
     addresses: BTreeSet<Ipv4Addr>,
+    named_bridges: BTreeSet<String>,
     /// Whether the kernel cannot filter ARP packets.
     is_unsupported: bool,
 }
@@ -29,11 +30,15 @@ impl Arp {
                 IpAddr::V6(_) => None,
             })
             .collect();
-        let is_known = self.guard.is_some() && self.addresses == addresses;
+        let named_bridges: BTreeSet<String> = desired.named_bridges().collect();
+        let is_known = self.guard.is_some()
+            && self.addresses == addresses
+            && self.named_bridges == named_bridges;
         if self.is_unsupported || is_known {
             return;
         }
         self.addresses = addresses;
+        self.named_bridges = named_bridges;
         self.install();
     }
 
@@ -45,7 +50,7 @@ impl Arp {
     fn install(&mut self) {
         let guard = self.guard.take().map_or_else(ArpGuard::open_here, Ok);
         let installed = guard.and_then(|mut guard| {
-            guard.replace(PREFIX, &self.addresses)?;
+            guard.replace(PREFIX, &self.named_bridges, &self.addresses)?;
             Ok(guard)
         });
         match installed {

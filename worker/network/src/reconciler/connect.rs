@@ -47,6 +47,7 @@ impl Reconciler {
         let Some(before) = self.reservations.records.all().get(&task).cloned() else {
             return Ok(AttachmentChange::Unknown);
         };
+        self.check_bridge_names(request)?;
         let view = self.view.as_deref();
         let sandbox = self.reservations.adjusted(&before.sandbox, request, view)?;
         if sandbox == before.sandbox {

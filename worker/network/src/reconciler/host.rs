@@ -63,6 +63,7 @@ impl Host {
                 policy.vxlan_peers.entry(vni).or_default();
             }
         }
+        policy.named_bridges.extend(links.named_bridges());
         // Until the new rules are in force, only networks in both policies are protected.
         self.guarded.retain(|vni| guarded.contains(vni));
         self.is_bare = false;

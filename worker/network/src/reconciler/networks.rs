@@ -8,8 +8,10 @@ use types::{NetworkId, NodeId};
 use super::Reconciler;
 use super::reservations::Reservations;
 use crate::Error;
+use crate::driver_options::named_bridge;
 use crate::inputs::{DEFAULT_BRIDGE, NetworkInputs};
 use crate::local::{first_host, free_ipv4, free_ipv6};
+use crate::request::NetworkRequest;
 use crate::sandbox::Sandbox;
 
 /// Maximum number of networks. There are 31 default subnets.
@@ -19,8 +21,39 @@ impl Reconciler {
     pub(super) fn create_network(&mut self, network: Network) -> Result<(), Error> {
         self.take_view();
         let view = self.view.clone().ok_or(Error::NoView)?;
+        self.check_bridge_name(&network)?;
         self.reservations.create_network(network, &view)?;
         self.networks_changed();
+        Ok(())
+    }
+
+    /// Rejects networks whose bridge would replace a link of the machine, which can appear at any time.
+    pub(super) fn check_bridge_names(&mut self, request: &NetworkRequest) -> Result<(), Error> {
+        let Some(view) = self.view.clone() else {
+            return Ok(());
+        };
+        for attachment in &request.attachments {
+            if let Some(network) = view.network(attachment.network) {
+                self.check_bridge_name(network)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_bridge_name(&mut self, network: &Network) -> Result<(), Error> {
+        let Some(name) = named_bridge(&network.spec) else {
+            return Ok(());
+        };
+        let mut others = self.reservations.networks.all().values();
+        let is_of_network = others.any(|other| {
+            other.id != network.id && named_bridge(&other.spec).as_ref() == Some(&name)
+        });
+        let observed = self.links.observe()?;
+        let is_of_machine =
+            observed.indices.contains_key(&name) && !observed.state.links.contains_key(&name);
+        if is_of_network || is_of_machine {
+            return Err(Error::BridgeTaken(name));
+        }
         Ok(())
     }
 
@@ -49,6 +82,9 @@ impl Reservations {
         }
         if all.len() >= NETWORKS_MAX {
             return Err(Error::TooManyNetworks(NETWORKS_MAX));
+        }
+        if network.spec.config_only {
+            return self.networks.put(network).map(drop);
         }
         // An unused default bridge gives way.
         self.release_subnets()?;
@@ -92,10 +128,13 @@ impl Reservations {
             let subnets = network.subnets.iter();
             subnets.map(move |subnet| (subnet.subnet, user.clone()))
         });
-        let own = self.networks.all().values().flat_map(|network| {
-            let pools = network.spec.pools.iter();
-            pools.map(|pool| (pool.subnet, format!("network {}", network.spec.name)))
-        });
+        let own = self.networks.all().values();
+        let own = own
+            .filter(|network| !network.spec.config_only)
+            .flat_map(|network| {
+                let pools = network.spec.pools.iter();
+                pools.map(|pool| (pool.subnet, format!("network {}", network.spec.name)))
+            });
         let bridge = self.records.subnets.of(DEFAULT_BRIDGE).iter();
         let bridge = bridge.map(|one| (one.subnet, "network bridge".to_owned()));
         let others = self.records.subnets.all();

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use swarm_network::ISOLATION_OPTION;
+use swarm_network::{BRIDGE_NAME_OPTION, ISOLATION_OPTION};
 use test_machine::has_namespaces;
-use types::network::NetworkDriver;
+use types::network::{GOSSIP_PORT, NetworkDriver};
 
 use crate::firewall::{delivers, second_wire};
 use crate::lab::{Lab, eventually};
@@ -59,4 +59,35 @@ async fn bridges_are_closed_to_other_networks_and_machines() {
             });
         }
     });
+}
+
+#[tokio::test]
+async fn named_bridge_is_protected_and_removed_like_others() {
+    if !has_namespaces() {
+        return;
+    }
+    let mut lab = Lab::new(1, "4");
+    let named = lab.add_network(NetworkDriver::Bridge, vec![], |spec| {
+        spec.options = [(BRIDGE_NAME_OPTION.to_owned(), "br-own".to_owned())].into();
+    });
+    let other = lab.add_network(NetworkDriver::Bridge, vec![], |_| {});
+    let (container, sandbox) = lab.run(0, &[(named, "")]).await;
+    let (stranger, _) = lab.run(0, &[(other, "")]).await;
+    lab.settle(0).await;
+    let (node, container) = (&lab.nodes[0].namespace, lab.container(container));
+    let (address, gateway) = (sandbox.own_addresses()[0], sandbox.node_address().unwrap());
+    assert!(
+        node.ip("address show br-own")
+            .contains(&gateway.to_string())
+    );
+    container.reaches(node, gateway).unwrap();
+    let gossip = SocketAddr::new(gateway, GOSSIP_PORT);
+    assert!(!delivers(container, node, gossip));
+    let machine = second_wire(node, 1);
+    for client in [&machine, lab.container(stranger)] {
+        assert!(!delivers(client, container, SocketAddr::new(address, 9000)));
+    }
+    lab.network(0).release(sandbox.task).await.unwrap();
+    lab.settle(0).await;
+    assert!(!node.ip("link").contains("br-own"));
 }

@@ -46,21 +46,9 @@ impl From<&NetworkEndpoint> for EndpointIpam {
 impl EndpointSettings {
     pub fn into_endpoint(self, network: String) -> Result<NetworkEndpoint, Error> {
         let ipam = self.ipam.unwrap_or_default();
-        for (field, is_set, reason) in [
-            (
-                "DriverOpts",
-                !self.driver_opts.is_empty(),
-                "set options when you create the network",
-            ),
-            (
-                "GwPriority",
-                self.gw_priority != 0,
-                "the default gateway is that of the first network",
-            ),
-        ] {
-            if is_set {
-                return Err(Error::field(field, format!("not supported: {reason}")));
-            }
+        if self.gw_priority != 0 {
+            let problem = "not supported: the default gateway is that of the first network";
+            return Err(Error::field("GwPriority", problem));
         }
         Ok(NetworkEndpoint {
             network,
@@ -72,6 +60,7 @@ impl EndpointSettings {
                 .collect(),
             mac_address: self.mac_address.to_ascii_lowercase(),
             link_local_ips: ipam.link_local_ips,
+            driver_options: self.driver_opts,
         })
     }
 }

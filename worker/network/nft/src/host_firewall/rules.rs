@@ -47,16 +47,14 @@ pub(super) fn of(policy: &HostPolicy) -> Ruleset {
 
 /// Packets to the node itself.
 fn input(layout: Layout, policy: &HostPolicy, table: &mut Table) {
-    let prefix = &policy.container_prefix;
-    let from_containers = begins(Meta::InputName, Compare::Equal, prefix);
     let vxlan = Expressions::default()
         .destination_port_is(Register(0), UDP, policy.vxlan_port)
         .payload(Register(0), Header::Transport, 12, 3)
         .lookup_verdict(VXLAN_NETWORKS, Register(0));
-    let rules = vec![
-        from_containers.verdict(Verdict::Goto(FROM_CONTAINERS)),
-        vxlan,
-    ];
+    let mut rules: Vec<Expressions> = of_containers(Meta::InputName, policy)
+        .map(|rule| rule.verdict(Verdict::Goto(FROM_CONTAINERS)))
+        .collect();
+    rules.push(vxlan);
     let hook = Hook::new("filter", Hook::INPUT, PRIORITY_FILTER);
     table.chain("input", Some(hook), rules);
     table.chain(FROM_CONTAINERS, None, from_containers_rules(layout, policy));
@@ -148,15 +146,17 @@ const REDIRECT_V6: u8 = 137;
 /// Packets that the node forwards.
 fn forward(layout: Layout, policy: &HostPolicy, table: &mut Table) {
     let prefix = &policy.container_prefix;
-    let leaves = |how| {
-        begins(Meta::InputName, how, prefix).interface_prefix(
-            Register(0),
-            Meta::OutputName,
-            Compare::Different,
-            prefix,
-        )
+    let leaves = |rule: Expressions| {
+        rule.interface_prefix(Register(0), Meta::OutputName, Compare::Different, prefix)
     };
-    let mut rules = vec![leaves(Compare::Equal).verdict(Verdict::Goto(CONTAINERS_OUT))];
+    // The table of the routing mesh decides about packets to containers.
+    let to_named = policy
+        .named_bridges
+        .iter()
+        .map(|bridge| named(Meta::OutputName, bridge));
+    let mut rules: Vec<Expressions> = to_named.map(|rule| rule.verdict(Verdict::Accept)).collect();
+    let from_containers = of_containers(Meta::InputName, policy);
+    rules.extend(from_containers.map(|rule| leaves(rule).verdict(Verdict::Goto(CONTAINERS_OUT))));
     add_addresses(layout, table, NODES, &policy.nodes);
     table.chain(CONTAINERS_OUT, None, containers_out(layout, policy));
     let forwarding = match layout.family {
@@ -164,7 +164,8 @@ fn forward(layout: Layout, policy: &HostPolicy, table: &mut Table) {
         _ => &policy.forwarding_v4,
     };
     if let Forwarding::Only { from, bridges } = forwarding {
-        rules.push(leaves(Compare::Different).verdict(Verdict::Goto(FOREIGN)));
+        let from_others = begins(Meta::InputName, Compare::Different, prefix);
+        rules.push(leaves(from_others).verdict(Verdict::Goto(FOREIGN)));
         let routed = from.iter();
         let mut foreign: Vec<_> = routed
             .map(|interface| coming_from(interface).verdict(Verdict::Accept))
@@ -205,13 +206,14 @@ fn output(layout: Layout, policy: &HostPolicy) -> Vec<Expressions> {
     groups
         .into_iter()
         .filter(|group| family_of(*group) == layout.family)
-        .map(|group| {
-            let to_containers = begins(Meta::OutputName, Compare::Equal, &policy.container_prefix);
-            layout
-                .load_destination(to_containers, Register(0))
-                .equals(Register(0), &address_bytes(group))
-                .counter()
-                .verdict(Verdict::Drop)
+        .flat_map(|group| {
+            of_containers(Meta::OutputName, policy).map(move |to_containers| {
+                layout
+                    .load_destination(to_containers, Register(0))
+                    .equals(Register(0), &address_bytes(group))
+                    .counter()
+                    .verdict(Verdict::Drop)
+            })
         })
         .collect()
 }
@@ -227,7 +229,18 @@ fn begins(which: Meta, how: Compare, prefix: &str) -> Expressions {
 }
 
 fn coming_from(interface: &str) -> Expressions {
-    Expressions::default().interface(Register(0), Meta::InputName, Compare::Equal, interface)
+    named(Meta::InputName, interface)
+}
+
+fn named(which: Meta, interface: &str) -> Expressions {
+    Expressions::default().interface(Register(0), which, Compare::Equal, interface)
+}
+
+/// The starts of rules that together match all interfaces of containers.
+fn of_containers(which: Meta, policy: &HostPolicy) -> impl Iterator<Item = Expressions> {
+    let prefixed = begins(which, Compare::Equal, &policy.container_prefix);
+    let bridges = policy.named_bridges.iter();
+    std::iter::once(prefixed).chain(bridges.map(move |bridge| named(which, bridge)))
 }
 
 fn icmp_type_is(protocol: u8, kind: u8) -> Expressions {

@@ -57,6 +57,8 @@ pub struct Outbound {
     /// Whether its containers are isolated from each other. (The caller must isolate the bridge
     /// ports.)
     pub isolated: bool,
+    /// Whether packets leave the node with its address instead of that of their container.
+    pub masquerades: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -375,8 +377,10 @@ fn masquerade(layout: Layout, bridges: &NodeBridges) -> Vec<Expressions> {
             // the reply must return through this node.
             let hairpin = coming_from(layout, translated.clone(), *subnet);
             rules.push(match_output(hairpin, Compare::Equal, bridge).masquerade());
-            let out = coming_from(layout, Expressions::default(), *subnet);
-            rules.push(match_output(out, Compare::Different, bridge).masquerade());
+            if outbound.masquerades {
+                let out = coming_from(layout, Expressions::default(), *subnet);
+                rules.push(match_output(out, Compare::Different, bridge).masquerade());
+            }
         }
     }
     rules

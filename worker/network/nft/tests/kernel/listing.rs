@@ -107,6 +107,7 @@ fn host_policy() -> Result<HostPolicy> {
     };
     Ok(HostPolicy {
         container_prefix: "sw-".to_owned(),
+        named_bridges: names(&["br-own"]),
         gateway_bridges: names(&["sw-out"]),
         answering_bridges: names(&["sw-in"]),
         vxlan_port: 4789,
@@ -161,6 +162,7 @@ fn nft_lists_the_rules_of_a_node() -> Result<()> {
             bridge: "out".to_owned(),
             subnets: vec![subnet("172.30.0.0", 20)?, subnet("fd30::", 64)?],
             isolated: true,
+            masquerades: true,
         }],
         internal: vec!["internal".to_owned()],
     };

@@ -41,6 +41,7 @@ fn interface(network: NetworkId, address: &str) -> Interface {
         gateways: vec![],
         mesh_gateways: vec![],
         requested_mtu: None,
+        sysctls: [].into(),
         link_local: vec![],
     }
 }

@@ -36,15 +36,17 @@ impl Networks {
         running.borrow().get(&id).cloned()
     }
 
-    /// The spec of a container that is also connected to this network.
+    /// The spec of a container that is also connected to this network. One that already has it and does
+    /// not run gets the additional settings.
     ///
     /// # Errors
-    /// If the network does not exist, the container already has it, or it shares the network of the
+    /// If the network does not exist, the container already runs on it, or it shares the network of the
     /// node or of another container.
     pub fn connected(
         &self,
         spec: &LocalSpec,
         endpoint: NetworkEndpoint,
+        is_running: bool,
     ) -> Result<LocalSpec, LocalNetworkError> {
         let mut spec = listed(spec)?;
         let id = match self.is_of_swarm(&endpoint.network) {
@@ -54,13 +56,17 @@ impl Networks {
         let is_same = |one: &NetworkEndpoint| {
             one.network == endpoint.network || id.is_some_and(|id| self.is(one, id))
         };
-        if spec.networks.iter().any(is_same) {
-            return Err(LocalNetworkError::Invalid(format!(
-                "the container is already connected to network {}",
-                endpoint.network
-            )));
+        let known = spec.networks.iter().position(is_same);
+        match known {
+            Some(_) if is_running => {
+                return Err(LocalNetworkError::Invalid(format!(
+                    "the container is already connected to network {}",
+                    endpoint.network
+                )));
+            }
+            Some(index) => add_settings(&mut spec.networks[index], endpoint),
+            None => spec.networks.push(endpoint),
         }
-        spec.networks.push(endpoint);
         spec.network_mode = NetworkMode::Listed;
         check(spec)
     }
@@ -195,14 +201,15 @@ impl Networks {
                 return Err(Error::Fatal(format!("network {name} is requested twice")));
             }
             request.attachments.push(attachment);
-            if is_allocated {
-                continue;
-            }
-            let chosen = ChosenAddresses {
-                ips: endpoint.ips.clone(),
-                mac: endpoint.mac,
-                link_local: endpoint.link_local.clone(),
+            let mut chosen = ChosenAddresses {
+                interface: endpoint.interface.clone(),
+                ..ChosenAddresses::default()
             };
+            if !is_allocated {
+                chosen.ips.clone_from(&endpoint.ips);
+                chosen.mac = endpoint.mac;
+                chosen.link_local.clone_from(&endpoint.link_local);
+            }
             request.chosen.insert(network, chosen);
         }
         self.add_host_address(&mut request);
@@ -278,6 +285,24 @@ fn service_at(endpoints: &EndpointTable, port: &PublishedPort) -> Option<String>
     service.map(|service| service.name.clone())
 }
 
+/// Adds names and options to an endpoint, and replaces those of its addresses that are given again.
+fn add_settings(endpoint: &mut NetworkEndpoint, added: NetworkEndpoint) {
+    endpoint
+        .aliases
+        .retain(|alias| !added.aliases.contains(alias));
+    endpoint.aliases.extend(added.aliases);
+    endpoint.driver_options.extend(added.driver_options);
+    if !added.ips.is_empty() {
+        endpoint.ips = added.ips;
+    }
+    if !added.link_local_ips.is_empty() {
+        endpoint.link_local_ips = added.link_local_ips;
+    }
+    if !added.mac_address.is_empty() {
+        endpoint.mac_address = added.mac_address;
+    }
+}
+
 /// The spec with all networks in their list, none of them in the mode.
 pub(super) fn listed(spec: &LocalSpec) -> Result<LocalSpec, LocalNetworkError> {
     let networks = ContainerNetworks::new(Vec::new(), spec, &[]).map_err(unusable)?;
@@ -309,4 +334,25 @@ pub(super) fn check(spec: LocalSpec) -> Result<LocalSpec, LocalNetworkError> {
 
 fn unusable(error: InvalidNetworks) -> LocalNetworkError {
     LocalNetworkError::Invalid(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn second_connection_keeps_earlier_settings() {
+        let mut endpoint = NetworkEndpoint {
+            aliases: vec!["old".to_owned(), "db".to_owned()],
+            ips: vec![[10, 1, 0, 5].into()],
+            ..NetworkEndpoint::default()
+        };
+        let added = NetworkEndpoint {
+            aliases: vec!["db".to_owned(), "new".to_owned()],
+            ..NetworkEndpoint::default()
+        };
+        add_settings(&mut endpoint, added);
+        assert_eq!(endpoint.aliases, ["old", "db", "new"]);
+        assert_eq!(endpoint.ips.len(), 1);
+    }
 }

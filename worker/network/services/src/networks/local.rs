@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use network::{DEFAULT_BRIDGE, ISOLATION_OPTION, NodeOnlyNetworks, RunningSandboxes, Sandbox};
+use network::{DEFAULT_BRIDGE, NodeOnlyNetworks, RunningSandboxes, Sandbox};
 use selection::prune;
 use types::filter::{Filter, Filters};
 use types::id::OsRandom;
@@ -15,11 +15,9 @@ use types::{Event, EventKind, Meta, Network, NetworkId, NetworkSpec, TaskId, Tim
 use super::Networks;
 use crate::container_networks::DEFAULT_BRIDGE_NAMES;
 
-/// Driver options of bridge networks.
-const BRIDGE_OPTIONS: &[&str] = &[ISOLATION_OPTION, HOST_ADDRESS_OPTION];
-/// Option of a bridge network: the address at which its containers publish ports by default.
-pub(crate) const HOST_ADDRESS_OPTION: &str = "com.docker.network.bridge.host_binding_ipv4";
-const MTU_OPTIONS: &[&str] = &["com.docker.network.driver.mtu", "mtu"];
+mod options;
+
+pub(crate) use options::HOST_ADDRESS_OPTION;
 
 const NAME_BYTES_MAX: usize = 128;
 /// Maximum number of subnets of a network.
@@ -71,6 +69,7 @@ impl Networks {
     /// # Errors
     /// If the spec is invalid, or the name or a subnet is in use.
     pub async fn create_network(&self, spec: NetworkSpec) -> Result<NetworkId> {
+        let spec = configured(spec, &self.network.networks())?;
         check(&spec)?;
         if predefined(&spec.name).is_some() {
             return Err(network::Error::NameTaken(spec.name).into());
@@ -153,6 +152,15 @@ impl Networks {
             return Err(LocalNetworkError::Predefined(key.to_owned()));
         }
         let network = find(&self.network.networks(), key)?;
+        let is_user =
+            |other: &&Arc<Network>| other.spec.config_from.as_ref() == Some(&network.spec.name);
+        let user = self.network.networks().values().find(is_user).cloned();
+        if let Some(user) = user {
+            return Err(LocalNetworkError::Invalid(format!(
+                "configuration network {:?} is in use: remove network {} first",
+                network.spec.name, user.spec.name
+            )));
+        }
         let removed = self.network.remove_network(network.id).await;
         removed.map_err(|error| self.with_names(error))?;
         self.report("destroy", &network);
@@ -167,7 +175,10 @@ impl Networks {
             .map_err(|error| LocalNetworkError::Invalid(error.to_string()))?;
         let mut removed = Vec::new();
         for network in self.network.networks().values() {
-            if !selection.matches(&network.spec.labels, network.meta.created_at) {
+            // As in Docker, configurations remain, because no container ever uses them.
+            if network.spec.config_only
+                || !selection.matches(&network.spec.labels, network.meta.created_at)
+            {
                 continue;
             }
             match self.network.remove_network(network.id).await {
@@ -255,6 +266,36 @@ fn predefined_network(driver: NetworkDriver, running: &RunningSandboxes) -> Arc<
     })
 }
 
+/// Copies the settings of the network that `config_from` names. A configuration itself has no driver, so
+/// that no container can be connected to it.
+fn configured(mut spec: NetworkSpec, networks: &NodeOnlyNetworks) -> Result<NetworkSpec> {
+    if spec.config_only {
+        spec.driver = NetworkDriver::None;
+    }
+    let Some(key) = spec.config_from.take() else {
+        return Ok(spec);
+    };
+    let source = find(networks, &key)?;
+    if !source.spec.config_only {
+        return Err(LocalNetworkError::Invalid(format!(
+            "network {key} is not a configuration: create one with --config-only"
+        )));
+    }
+    if spec.config_only || spec.ipv6 || !spec.pools.is_empty() || !spec.options.is_empty() {
+        return Err(LocalNetworkError::Invalid(format!(
+            "configuration {key} contains subnets, options and --ipv6: omit them and --config-only"
+        )));
+    }
+    Ok(NetworkSpec {
+        config_from: Some(source.spec.name.clone()),
+        options: source.spec.options.clone(),
+        pools: source.spec.pools.clone(),
+        ipv6: source.spec.ipv6,
+        internal: spec.internal || source.spec.internal,
+        ..spec
+    })
+}
+
 /// Rejects networks that this node cannot provide.
 fn check(spec: &NetworkSpec) -> Result<()> {
     let invalid = |problem: String| Err(LocalNetworkError::Invalid(problem));
@@ -267,14 +308,12 @@ fn check(spec: &NetworkSpec) -> Result<()> {
              '-', with a letter or digit first"
         ));
     }
-    let is_global =
-        spec.ingress || spec.encrypted || spec.config_only || spec.config_from.is_some();
-    if spec.driver == NetworkDriver::Overlay || is_global {
+    if spec.driver == NetworkDriver::Overlay || spec.ingress || spec.encrypted {
         return invalid(format!(
             "network {name} requires a swarm: run `swarmctl swarm init`, or use --driver bridge"
         ));
     }
-    if matches!(spec.driver, NetworkDriver::Host | NetworkDriver::None) {
+    if matches!(spec.driver, NetworkDriver::Host | NetworkDriver::None) && !spec.config_only {
         return invalid(format!(
             "only one network of driver {} exists, with the same name",
             spec.driver
@@ -286,7 +325,10 @@ fn check(spec: &NetworkSpec) -> Result<()> {
     if spec.labels.len().max(spec.options.len()) > LABELS_MAX {
         return invalid(format!("more than {LABELS_MAX} labels or options"));
     }
-    options(spec)?;
+    // The driver is that of the network that uses the configuration.
+    if !spec.config_only {
+        options::check(spec).map_err(LocalNetworkError::Invalid)?;
+    }
     if spec.pools.len() > POOLS_MAX {
         return invalid(format!("more than {POOLS_MAX} subnets"));
     }
@@ -302,46 +344,6 @@ fn check(spec: &NetworkSpec) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn options(spec: &NetworkSpec) -> Result<()> {
-    let invalid = |problem: String| Err(LocalNetworkError::Invalid(problem));
-    let known = match spec.driver {
-        NetworkDriver::Macvlan => &["parent", "macvlan_mode"][..],
-        NetworkDriver::Ipvlan => &["parent", "ipvlan_mode"],
-        NetworkDriver::Bridge
-        | NetworkDriver::Overlay
-        | NetworkDriver::Host
-        | NetworkDriver::None => BRIDGE_OPTIONS,
-    };
-    for (key, value) in &spec.options {
-        let is_valid = match key.as_str() {
-            ISOLATION_OPTION => ["true", "false"].contains(&value.as_str()),
-            HOST_ADDRESS_OPTION => value.parse::<std::net::Ipv4Addr>().is_ok(),
-            key if MTU_OPTIONS.contains(&key) => value
-                .parse()
-                .is_ok_and(|mtu: u32| (576..=65_535).contains(&mtu)),
-            _ => true,
-        };
-        if !known.iter().chain(MTU_OPTIONS).any(|option| option == key) {
-            let known = [known, MTU_OPTIONS].concat().join(", ");
-            return invalid(format!(
-                "driver {} does not support option {key:?}: valid options are {known}",
-                spec.driver
-            ));
-        }
-        if !is_valid {
-            return invalid(format!("{value:?} is not a valid value of option {key}"));
-        }
-    }
-    let needs_parent = known.contains(&"parent");
-    match needs_parent && !spec.options.contains_key("parent") {
-        true => invalid(format!(
-            "driver {} requires a parent interface: use --opt parent=NAME",
-            spec.driver
-        )),
-        false => Ok(()),
-    }
 }
 
 fn pool(pool: &AddressPool) -> Result<()> {

@@ -89,8 +89,7 @@ impl Networks {
                     Some(interface) => interface.addresses.iter().map(|it| it.addr()).collect(),
                     None => endpoint.ips.clone(),
                 },
-                mac_address: String::new(),
-                link_local_ips: vec![],
+                ..NetworkEndpoint::default()
             }
         };
         ConnectedContainer {

@@ -1,5 +1,7 @@
 //! Validation of networks, and their selection by users.
 
+use network::{BRIDGE_NAME_OPTION, ISOLATION_OPTION, MASQUERADE_OPTION};
+
 use super::*;
 
 fn spec(change: impl FnOnce(&mut NetworkSpec)) -> NetworkSpec {
@@ -43,6 +45,8 @@ fn valid_networks_are_accepted() {
         with_pool("fd00:1::/64", |_| {}),
         with_option(Bridge, ISOLATION_OPTION, "false"),
         with_option(Bridge, "mtu", "1400"),
+        with_option(Bridge, MASQUERADE_OPTION, "true"),
+        with_option(Bridge, BRIDGE_NAME_OPTION, "br-own"),
         with_option(Macvlan, "parent", "eth0"),
     ];
     for spec in valid {
@@ -151,4 +155,36 @@ fn networks_are_found_by_name_and_id() {
         let found = found.map_or_else(|error| error.to_string(), |it| it.spec.name.clone());
         assert!(found.starts_with(expected), "{key}: {found}");
     }
+}
+
+#[test]
+fn bridge_cannot_have_the_name_of_other_links_of_the_daemon() {
+    for name in ["sw-out", "swarm-wg", "", "all", "a/b", "a-name-of-16-bytes"] {
+        let spec = with_option(NetworkDriver::Bridge, BRIDGE_NAME_OPTION, name);
+        let error = check(&spec).unwrap_err().to_string();
+        assert!(error.contains("use up to 15 letters"), "{name}: {error}");
+    }
+}
+
+#[test]
+fn network_copies_its_configuration() {
+    let mut source = with_option(NetworkDriver::Bridge, "parent", "eth0");
+    (source.name, source.config_only) = ("wire".to_owned(), true);
+    let source = configured(source, &NodeOnlyNetworks::new()).unwrap();
+    check(&source).unwrap();
+    let id = NetworkId::from_number(1);
+    let network = Network {
+        id,
+        meta: Meta::default(),
+        spec: source,
+        subnets: vec![],
+    };
+    let networks: NodeOnlyNetworks = [(id, Arc::new(network))].into();
+    let mut user = spec(|spec| spec.config_from = Some("wire".to_owned()));
+    user.driver = NetworkDriver::Macvlan;
+    let copy = configured(user.clone(), &networks).unwrap();
+    check(&copy).unwrap();
+    assert_eq!(copy.options["parent"], "eth0");
+    user.ipv6 = true;
+    configured(user, &networks).unwrap_err();
 }

@@ -1,0 +1,88 @@
+//! Validates the driver options of networks that belong to this node only.
+
+use std::net::Ipv4Addr;
+
+use network::{
+    BRIDGE_NAME_OPTION, INTERFACE_PREFIX_OPTION, ISOLATION_OPTION, MASQUERADE_OPTION,
+    is_bridge_name, is_interface_name,
+};
+use types::NetworkSpec;
+use types::network::NetworkDriver;
+
+/// Option of a bridge network: the address at which its containers publish ports by default.
+pub(crate) const HOST_ADDRESS_OPTION: &str = "com.docker.network.bridge.host_binding_ipv4";
+const MTU_OPTION: &str = "com.docker.network.driver.mtu";
+// Options of which only Docker's default is supported.
+const DEFAULT_OPTION: &str = "com.docker.network.bridge.default_bridge";
+const GATEWAY_V4_OPTION: &str = "com.docker.network.bridge.gateway_mode_ipv4";
+const GATEWAY_V6_OPTION: &str = "com.docker.network.bridge.gateway_mode_ipv6";
+
+const COMMON_OPTIONS: &[&str] = &[MTU_OPTION, "mtu", INTERFACE_PREFIX_OPTION];
+const BRIDGE_OPTIONS: &[&str] = &[
+    ISOLATION_OPTION,
+    HOST_ADDRESS_OPTION,
+    BRIDGE_NAME_OPTION,
+    MASQUERADE_OPTION,
+    DEFAULT_OPTION,
+    GATEWAY_V4_OPTION,
+    GATEWAY_V6_OPTION,
+];
+
+/// Rejects unknown options, because a mistyped restriction would have no effect, and invalid values.
+pub(super) fn check(spec: &NetworkSpec) -> Result<(), String> {
+    let driver = spec.driver;
+    let own = match driver {
+        NetworkDriver::Macvlan => &["parent", "macvlan_mode"][..],
+        NetworkDriver::Ipvlan => &["parent", "ipvlan_mode"],
+        NetworkDriver::Bridge
+        | NetworkDriver::Overlay
+        | NetworkDriver::Host
+        | NetworkDriver::None => BRIDGE_OPTIONS,
+    };
+    let known = [own, COMMON_OPTIONS].concat();
+    for (key, value) in &spec.options {
+        if !known.contains(&key.as_str()) {
+            let known = known.join(", ");
+            return Err(format!(
+                "driver {driver} does not support option {key:?}: valid options are {known}"
+            ));
+        }
+        if let Some(allowed) = violated_rule(key, value) {
+            return Err(format!(
+                "{value:?} is not a valid value of option {key}: use {allowed}"
+            ));
+        }
+    }
+    if known.contains(&"parent") && !spec.options.contains_key("parent") {
+        return Err(format!(
+            "driver {driver} requires a parent interface: use --opt parent=NAME"
+        ));
+    }
+    Ok(())
+}
+
+/// The values that an option allows, unless this is one of them.
+fn violated_rule(key: &str, value: &str) -> Option<&'static str> {
+    let (is_valid, allowed) = match key {
+        ISOLATION_OPTION | MASQUERADE_OPTION => {
+            (["true", "false"].contains(&value), "true or false")
+        }
+        HOST_ADDRESS_OPTION => (value.parse::<Ipv4Addr>().is_ok(), "an IPv4 address"),
+        MTU_OPTION | "mtu" => (
+            value.parse::<u16>().is_ok_and(|mtu| mtu >= 576),
+            "576 to 65535",
+        ),
+        BRIDGE_NAME_OPTION => (
+            is_bridge_name(value),
+            "up to 15 letters, digits, '_', '.' and '-' that do not start with sw-",
+        ),
+        INTERFACE_PREFIX_OPTION => (
+            !value.is_empty() && is_interface_name(&format!("{value}00")),
+            "up to 13 letters, digits, '_', '.' and '-'",
+        ),
+        DEFAULT_OPTION => (value == "false", "false"),
+        GATEWAY_V4_OPTION | GATEWAY_V6_OPTION => (value == "nat", "nat"),
+        _ => return None,
+    };
+    (!is_valid).then_some(allowed)
+}

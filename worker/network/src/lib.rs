@@ -49,6 +49,8 @@ mod plan;
 mod published;
 mod reconciler;
 mod records;
+mod relay;
+mod relayed_ports;
 mod remote_endpoints;
 mod request;
 mod reserved_ports;

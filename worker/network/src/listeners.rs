@@ -1,7 +1,9 @@
 //! Programs on the node that listen on a port, which publishing it would hijack.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use types::network::{GOSSIP_PORT, IMAGE_PORT, Protocol};
@@ -58,6 +60,26 @@ impl Listeners {
         let found = sockets.iter().find(|(own, _)| meets(own));
         found.map(|(_, inode)| *inode)
     }
+}
+
+/// The listening TCP sockets in the network namespace of a process; none if it has ended.
+pub(crate) fn tcp_listeners_of(pid: u32) -> Vec<SocketAddr> {
+    let listener = |line: std::io::Result<String>| {
+        let line = line.ok()?;
+        let words: Vec<&str> = line.split_ascii_whitespace().collect();
+        match words[..] {
+            [_, local, _, TCP_LISTEN, ..] => socket_address(local).map(SocketAddr::from),
+            _ => None,
+        }
+    };
+    let mut sockets = Vec::new();
+    for name in ["tcp", "tcp6"] {
+        if let Ok(file) = File::open(format!("/proc/{pid}/net/{name}")) {
+            // The kernel lists them before the connections, of which there can be many.
+            sockets.extend(BufReader::new(file).lines().skip(1).map_while(listener));
+        }
+    }
+    sockets
 }
 
 /// Whether two ports have an address in common. `None` stands for all addresses, and an unspecified

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use nft::{Frontend, Protocol};
 use rustix::io::Errno;
@@ -56,6 +56,11 @@ impl ReservedPorts {
         conflicts
     }
 
+    /// The socket that is bound to a port.
+    pub(crate) fn socket(&self, port: &Frontend) -> Option<BorrowedFd<'_>> {
+        self.sockets.get(port).map(AsFd::as_fd)
+    }
+
     /// Whether a port is reserved on any address, which excludes a new conflict.
     pub(crate) fn has(&self, protocol: types::network::Protocol, number: u16) -> bool {
         let mut held = self.sockets.keys().filter_map(|port| port.port);
@@ -90,7 +95,15 @@ fn bind(port: &Frontend) -> Result<Option<OwnedFd>, PortInUse> {
         if kind == SocketType::DGRAM {
             sockopt::set_socket_recv_buffer_size(&socket, BUFFER_BYTES)?;
         }
-        rustix::net::bind(&socket, &SocketAddr::new(port.address, number.number))?;
+        let address = SocketAddr::new(port.address, number.number);
+        match rustix::net::bind(&socket, &address) {
+            // Closed connections of a relay still have the port. A listening program remains a conflict.
+            Err(Errno::ADDRINUSE) if address.is_ipv6() && number.protocol == Protocol::Tcp => {
+                sockopt::set_socket_reuseaddr(&socket, true)?;
+                rustix::net::bind(&socket, &address)?;
+            }
+            result => result?,
+        }
         Ok(socket)
     };
     match bound() {

@@ -19,7 +19,7 @@
 //!   [`ReplyHook::Loopback`] a local default route with the MTU of the ingress interface; the main
 //!   table has a default route too, because it routes the reply to a handshake before the mark is
 //!   set; local routes for [`NODE_ADDRESSES`].
-//! - A socket that reserves a published port must be bound but not listen.
+//! - A socket that reserves a published port must be bound, and only listen to relay connections.
 //!
 //! Ports are not published at `::1`. The reply would arrive through a bridge, which
 //! `route_localnet` permits only for IPv4 (RFC 4291, 2.5.3), and with a second local route,

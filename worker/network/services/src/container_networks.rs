@@ -317,9 +317,11 @@ fn checked(port: &PublishedPort) -> Result<PublishedPort> {
     if port.target_port == 0 {
         return invalid("the container port of a published port is required: use 1 to 65535");
     }
-    if port.host_ip == Some(std::net::Ipv6Addr::LOCALHOST.into()) {
+    let is_relayed = port.protocol == Protocol::Tcp && port.interface.is_empty();
+    if port.host_ip == Some(std::net::Ipv6Addr::LOCALHOST.into()) && !is_relayed {
         return invalid(format!(
-            "port {} cannot be published at ::1, from which Linux forwards no packets: use 127.0.0.1",
+            "port {} cannot be published at ::1, which only supports TCP without an interface: use \
+             127.0.0.1",
             port.target_port
         ));
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nft::mesh::{NodeBridges, NodeNat, ReturnPath};
-use nft::{Balancer, Difference};
+use nft::{Balancer, Difference, Services};
 use types::{NetworkId, TaskId};
 
 use super::journal::Journal;
@@ -16,6 +16,7 @@ use crate::filter::{BalancerInputs, node_bridges};
 use crate::inputs::NetworkInputs;
 use crate::local::LocalSubnets;
 use crate::records::{Record, Records};
+use crate::relayed_ports::RelayedPorts;
 use crate::reserved_ports::ReservedPorts;
 use crate::return_path::{self, ReplyRoute};
 use crate::sandbox::{Interface, InterfaceKind, Sandbox};
@@ -58,6 +59,7 @@ pub(super) struct Filters {
     uses_egress_hook: bool,
     /// Published ports, reserved on the node.
     pub(super) held: ReservedPorts,
+    relayed: RelayedPorts,
 }
 
 /// Rules in a container. Holds its namespace until the container is released.
@@ -121,13 +123,18 @@ impl Filters {
         let mut sandboxes = self.sandboxes.values();
         let is_outdated = sandboxes.any(|inside| !Arc::ptr_eq(&inside.applied, balance));
         let next = is_outdated.then(|| self.paused_until.unwrap_or_else(Instant::now));
-        let times = [next, self.repeat_containers_at, self.repeat_node_at];
+        let times = [
+            next,
+            self.repeat_containers_at,
+            self.repeat_node_at,
+            self.relayed.update_at(),
+        ];
         times.into_iter().flatten().min()
     }
 
     /// Whether [`Self::update_node`] must be repeated.
     pub(super) fn is_node_unfinished(&self) -> bool {
-        self.repeat_node_at.is_some()
+        self.repeat_node_at.is_some() || self.relayed.update_at().is_some()
     }
 
     /// Updates the rules of the node. [`Self::update_containers`] updates those of containers.
@@ -151,7 +158,8 @@ impl Filters {
             journal.filter_failed(format!("IP forwarding: {error}"));
         }
         let bridges = node_bridges(view, &sandboxes, subnets);
-        let published = self.publish_ports((view, bridges), &balance, &sandboxes, journal);
+        let published =
+            self.publish_ports((view, bridges), balance.node(&sandboxes), running, journal);
         let is_finished = match published {
             Ok(()) => self.reset_connections(journal),
             // With the old rules, the next packet would continue a deleted connection.
@@ -233,8 +241,8 @@ impl Filters {
     fn publish_ports(
         &mut self,
         (view, bridges): (&NetworkInputs, NodeBridges),
-        balance: &BalancerInputs,
-        sandboxes: &[&Sandbox],
+        mut ports: Services,
+        running: &[Record],
         journal: &mut Journal,
     ) -> Result<(), nft::Error> {
         // A recreated bridge has lost the parameter.
@@ -244,12 +252,15 @@ impl Filters {
                 journal.filter_failed(what);
             }
         }
-        let ports = balance.node(sandboxes);
         for (port, program) in self.held.hold(ports.keys()) {
             journal.log_once(
                 format!("{program} uses {port}"),
                 "a published port hides a program of this node from clients",
             );
+        }
+        let report = |problem: String| journal.filter_failed(problem);
+        for port in self.relayed.update(running, &self.held, report) {
+            ports.remove(&port);
         }
         let seed = seed(view.node.as_str());
         if bridges == NodeBridges::default() && ports.is_empty() {

@@ -1,11 +1,14 @@
 //! Networks that are local to a node: bridges, macvlan and outbound access.
 
+use std::io::{Read as _, Write as _};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+
 use test_machine::has_namespaces;
-use types::network::{AddressPool, NetworkDriver};
+use types::network::{AddressPool, NetworkAttachment, NetworkDriver, PublishMode, PublishedPort};
 
 use crate::lab::{Lab, Namespace, eventually, request};
 
-fn ip(text: &str) -> std::net::IpAddr {
+fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
 }
 
@@ -208,4 +211,46 @@ async fn configuration_errors_are_reported() {
         let links = lab.nodes[0].namespace.ip("-o link show");
         (!links.contains("sw-")).then_some(())
     });
+}
+
+#[tokio::test]
+async fn ipv6_clients_reach_a_server_that_listens_on_ipv4() {
+    if !has_namespaces() {
+        return;
+    }
+    let mut lab = Lab::new(1, "46");
+    let attachment = NetworkAttachment {
+        network: lab.add_network(NetworkDriver::Bridge, vec![], |_| {}),
+        addresses: vec![],
+        aliases: vec![],
+    };
+    lab.update_nodes();
+    let port = PublishedPort {
+        target_port: 80,
+        published_port: 8080,
+        mode: PublishMode::Host,
+        ..PublishedPort::default()
+    };
+    let (task, container) = (types::TaskId::from_number(1), Namespace::new());
+    let request = request(vec![attachment], vec![port]);
+    lab.network(0).reserve(task, request).await.unwrap();
+    lab.network(0).attach(task, container.pid()).await.unwrap();
+    let server = container
+        .inside(|| TcpListener::bind("0.0.0.0:80"))
+        .unwrap();
+    let node = &lab.nodes[0];
+    let public = node
+        .data_path
+        .iter()
+        .copied()
+        .find(IpAddr::is_ipv6)
+        .unwrap();
+    for address in [public, ip("::1")] {
+        let connect = || TcpStream::connect(SocketAddr::new(address, 8080)).ok();
+        let mut client = eventually("the relay", || node.namespace.inside(connect));
+        server.accept().unwrap().0.write_all(b"hello").unwrap();
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).unwrap();
+        assert_eq!(answer, "hello");
+    }
 }

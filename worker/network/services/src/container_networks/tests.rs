@@ -101,7 +101,10 @@ fn published_and_exposed_ports() {
         ),
         (
             "",
-            vec![port(1, 80, "::1")],
+            vec![PublishedPort {
+                protocol: Protocol::Udp,
+                ..port(1, 80, "::1")
+            }],
             false,
             "port 80 cannot be published at ::1",
         ),

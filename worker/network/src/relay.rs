@@ -1,0 +1,107 @@
+//! Forwards TCP connections in user space, where the kernel cannot translate them.
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::net::{Shutdown, sockopt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Semaphore;
+use tokio::task::{JoinHandle, JoinSet};
+
+/// Maximum number of connections of all relays, so that clients cannot use up the daemon's descriptors.
+const CONNECTIONS_MAX: usize = 2048;
+const BACKLOG: i32 = 1024;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause after a connection could not be accepted, such as without free descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The thread of all relays.
+#[derive(Debug)]
+pub(crate) struct RelayThread {
+    runtime: Runtime,
+    permits: Arc<Semaphore>,
+}
+
+/// A listening socket and its connections, which end when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Relay {
+    pub(crate) server: SocketAddr,
+    socket: OwnedFd,
+    task: JoinHandle<()>,
+}
+
+impl RelayThread {
+    /// Starts the thread in the network namespace of the calling one.
+    pub(crate) fn start() -> io::Result<Self> {
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .thread_name("relay")
+            .enable_all()
+            .build()?;
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        Ok(Self { runtime, permits })
+    }
+
+    /// Listens on a bound socket, and forwards its connections to `server`.
+    pub(crate) fn relay(&self, bound: BorrowedFd<'_>, server: SocketAddr) -> io::Result<Relay> {
+        let socket = bound.try_clone_to_owned()?;
+        let listener = std::net::TcpListener::from(bound.try_clone_to_owned()?);
+        listener.set_nonblocking(true)?;
+        // Connections inherit both. Without the first, closed ones would block the port for a minute.
+        sockopt::set_socket_reuseaddr(&socket, true)?;
+        sockopt::set_socket_keepalive(&socket, true)?;
+        rustix::net::listen(&socket, BACKLOG)?;
+        let _context = self.runtime.enter();
+        let listener = TcpListener::from_std(listener)?;
+        let task = self
+            .runtime
+            .spawn(accept(listener, server, Arc::clone(&self.permits)));
+        Ok(Relay {
+            server,
+            socket,
+            task,
+        })
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        self.task.abort();
+        // Stops listening at once, although other descriptors keep the socket bound. It only fails if the
+        // socket does not listen.
+        let _ = rustix::net::shutdown(&self.socket, Shutdown::Both);
+    }
+}
+
+async fn accept(listener: TcpListener, server: SocketAddr, permits: Arc<Semaphore>) {
+    let mut connections = JoinSet::new();
+    loop {
+        let Ok((client, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        while connections.try_join_next().is_some() {}
+        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
+            continue;
+        };
+        connections.spawn(async move {
+            if let Err(error) = forward(client, server).await {
+                tracing::debug!(%server, %error, "relayed connection failed");
+            }
+            drop(permit);
+        });
+    }
+}
+
+async fn forward(mut client: TcpStream, server: SocketAddr) -> io::Result<()> {
+    let mut server = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(server)).await??;
+    // Both ends have already decided when to send.
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    tokio::io::copy_bidirectional(&mut client, &mut server).await?;
+    Ok(())
+}

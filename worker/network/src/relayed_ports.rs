@@ -1,0 +1,221 @@
+//! Host-mode TCP ports for the IPv6 clients that NAT cannot serve: those of servers that only listen on IPv4,
+//! and those at `::1`.
+//!
+//! A relay hides the client's address and ends with the daemon. Therefore it only replaces NAT while the
+//! container is known to listen on IPv4 alone. The kernel does not announce listeners, so they are polled.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use nft::{Frontend, Port};
+use types::TaskId;
+use types::network::{Protocol, PublishedPort};
+
+use crate::listeners::tcp_listeners_of;
+use crate::records::Record;
+use crate::relay::{Relay, RelayThread};
+use crate::reserved_ports::ReservedPorts;
+
+/// The pause between two polls is the age of the container divided by this, within the limits.
+const PAUSE_DIVISOR: u32 = 4;
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Age of a container after which only other updates poll it, such as periodic passes.
+const START_MAX: Duration = Duration::from_mins(2);
+
+/// The relays of a node.
+#[derive(Debug, Default)]
+pub(crate) struct RelayedPorts {
+    containers: BTreeMap<TaskId, Servers>,
+    relays: BTreeMap<Frontend, Relay>,
+    /// `None` while there are no relays.
+    thread: Option<RelayThread>,
+}
+
+/// The listening sockets of a container.
+#[derive(Debug)]
+struct Servers {
+    sockets: Vec<SocketAddr>,
+    known_since: Instant,
+    poll_at: Instant,
+    /// Whether a published port has no server yet.
+    is_incomplete: bool,
+}
+
+/// Where the relay of a port connects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Target {
+    server: SocketAddr,
+    /// Whether NAT reaches no server, so that all IPv6 clients need the relay.
+    is_ipv4_only: bool,
+}
+
+impl RelayedPorts {
+    /// Starts and stops relays on the reserved sockets. Returns the ports that NAT must leave to them, and
+    /// passes failures to `report`.
+    pub(crate) fn update(
+        &mut self,
+        running: &[Record],
+        reserved: &ReservedPorts,
+        mut report: impl FnMut(String),
+    ) -> BTreeSet<Frontend> {
+        let runs = |task: &TaskId| running.iter().any(|record| record.sandbox.task == *task);
+        self.containers.retain(|task, _| runs(task));
+        let mut wanted: BTreeMap<Frontend, Target> = BTreeMap::new();
+        for record in running {
+            wanted.extend(self.targets(record, Instant::now()));
+        }
+        self.relays.retain(|port, relay| {
+            wanted
+                .get(port)
+                .is_some_and(|target| target.server == relay.server)
+        });
+        for (port, target) in &wanted {
+            if let Err(error) = self.start(*port, target.server, reserved) {
+                report(format!("relay of {port}: {error}"));
+            }
+        }
+        if self.relays.is_empty() {
+            self.thread = None;
+        }
+        wanted.retain(|port, target| target.is_ipv4_only && self.relays.contains_key(port));
+        wanted.into_keys().collect()
+    }
+
+    /// Time at which [`Self::update`] must look for the servers of starting containers.
+    pub(crate) fn update_at(&self) -> Option<Instant> {
+        let starting = self.containers.values().filter(|servers| {
+            servers.is_incomplete && servers.poll_at < servers.known_since + START_MAX
+        });
+        starting.map(|servers| servers.poll_at).min()
+    }
+
+    fn targets(&mut self, record: &Record, now: Instant) -> Vec<(Frontend, Target)> {
+        let ports = record.sandbox.host_ports.iter();
+        let ports: Vec<_> = ports
+            .filter_map(|port| Some((frontend(port)?, port.target_port)))
+            .collect();
+        let Some(process) = record.process.filter(|_| !ports.is_empty()) else {
+            return Vec::new();
+        };
+        let servers = self
+            .containers
+            .entry(record.sandbox.task)
+            .or_insert_with(|| Servers {
+                sockets: Vec::new(),
+                known_since: now,
+                poll_at: now,
+                is_incomplete: true,
+            });
+        if servers.poll_at <= now {
+            // The connections of a server that stops listening must be able to finish.
+            let found = tcp_listeners_of(process.pid);
+            let is_replaced = |old: &SocketAddr| found.iter().any(|new| new.port() == old.port());
+            servers.sockets.retain(|old| !is_replaced(old));
+            let is_published =
+                |new: &&SocketAddr| ports.iter().any(|(_, number)| *number == new.port());
+            servers.sockets.extend(found.iter().filter(is_published));
+            let pause = (now - servers.known_since) / PAUSE_DIVISOR;
+            servers.poll_at = now + pause.clamp(PAUSE_MIN, PAUSE_MAX);
+        }
+        let addresses = record.sandbox.outer_addresses();
+        let targets = ports.iter().filter_map(|(port, number)| {
+            Some((*port, target(&servers.sockets, &addresses, *number)?))
+        });
+        let targets: Vec<_> = targets.collect();
+        servers.is_incomplete = targets.len() < ports.len();
+        targets
+    }
+
+    fn start(
+        &mut self,
+        port: Frontend,
+        server: SocketAddr,
+        reserved: &ReservedPorts,
+    ) -> io::Result<()> {
+        let Some(socket) = reserved.socket(&port) else {
+            return Ok(());
+        };
+        if self.relays.contains_key(&port) {
+            return Ok(());
+        }
+        let thread = match &mut self.thread {
+            Some(thread) => thread,
+            None => self.thread.insert(RelayThread::start()?),
+        };
+        self.relays.insert(port, thread.relay(socket, server)?);
+        Ok(())
+    }
+}
+
+/// The IPv6 side of a port, if it can have a relay. Only the packet filter limits ports to an interface.
+fn frontend(port: &PublishedPort) -> Option<Frontend> {
+    let address = port.host_ip.unwrap_or(Ipv6Addr::UNSPECIFIED.into());
+    let is_relayed =
+        port.protocol == Protocol::Tcp && address.is_ipv6() && port.interface.is_empty();
+    let port = Some(Port {
+        protocol: nft::Protocol::Tcp,
+        number: port.published_port,
+    });
+    is_relayed.then_some(Frontend { address, port })
+}
+
+/// Selects among the `addresses` of a container one at which a socket listens on the port, preferably IPv4.
+fn target(sockets: &[SocketAddr], addresses: &[IpAddr], port: u16) -> Option<Target> {
+    let listens = |address: &IpAddr| {
+        let all = types::network::unspecified(*address);
+        [*address, all]
+            .into_iter()
+            .any(|ip| sockets.contains(&SocketAddr::new(ip, port)))
+    };
+    let served: Vec<IpAddr> = addresses.iter().copied().filter(listens).collect();
+    let address = served.iter().copied().min_by_key(IpAddr::is_ipv6)?;
+    Some(Target {
+        server: SocketAddr::new(address, port),
+        is_ipv4_only: served.iter().all(IpAddr::is_ipv4),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn relay_replaces_nat_only_without_an_ipv6_server() {
+        let addresses: [IpAddr; 2] = ["172.17.0.2", "fd00::2"].map(|text| text.parse().unwrap());
+        for (sockets, expected) in [
+            ("0.0.0.0:80", Some(("172.17.0.2:80", true))),
+            ("172.17.0.2:80 [::1]:80", Some(("172.17.0.2:80", true))),
+            ("0.0.0.0:80 [::]:80", Some(("172.17.0.2:80", false))),
+            ("[::]:80", Some(("[fd00::2]:80", false))),
+            ("127.0.0.1:80 0.0.0.0:81", None),
+        ] {
+            let parsed: Vec<SocketAddr> = sockets
+                .split(' ')
+                .map(|text| text.parse().unwrap())
+                .collect();
+            let expected = expected.map(|(server, is_ipv4_only)| Target {
+                server: server.parse().unwrap(),
+                is_ipv4_only,
+            });
+            assert_eq!(target(&parsed, &addresses, 80), expected, "{sockets}");
+        }
+    }
+
+    #[test]
+    fn closed_paths_have_no_relay() {
+        let on = |address: &str, interface: &str| {
+            frontend(&PublishedPort {
+                host_ip: address.parse().ok(),
+                interface: interface.to_owned(),
+                ..PublishedPort::default()
+            })
+        };
+        assert!(on("", "").is_some() && on("::1", "").is_some());
+        for (address, interface) in [("0.0.0.0", ""), ("127.0.0.1", ""), ("", "eth0")] {
+            assert_eq!(on(address, interface), None, "{address} {interface}");
+        }
+    }
+}

@@ -49,7 +49,7 @@ pub use container_executor::ContainerExecutor;
 pub use docker_wire::health::HealthStatus;
 pub use error::Error;
 pub use local_files::ContainerFiles;
-pub use local_options::{LocalOptions, SharedNetwork};
+pub use local_options::{LinkSettings, LocalOptions, SharedNetwork};
 pub use node_resources::NodeResources;
 pub use options::Options;
 #[doc(hidden)]

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use image::ImageId;
 use runtime::RuntimeSpec;
 use runtime::spec::{
-    CapabilityChanges, MountSource, Namespace, Propagation, Relabel, RuntimeMount, Seccomp,
+    CapabilityChanges, HostEntry, MountSource, Namespace, Propagation, Relabel, RuntimeMount,
+    Seccomp,
 };
 use types::container_spec::{AppArmorMode, SeccompMode, plain_path};
 use types::{Labels, Task};
@@ -33,6 +34,7 @@ pub struct LocalOptions {
     pub is_privileged: bool,
     /// The container whose network it uses.
     pub network: Option<SharedNetwork>,
+    pub links: LinkSettings,
     pub pid: Namespace,
     pub ipc: Namespace,
     /// Whether it has the hostname of the node, also after a change.
@@ -51,6 +53,25 @@ pub struct SharedNetwork {
     pub etc: PathBuf,
 }
 
+/// What a container learns about those to which it is linked.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LinkSettings {
+    pub hosts: Vec<HostEntry>,
+    /// Variables that apply unless the container or its image has set them.
+    pub env: Vec<String>,
+}
+
+impl LinkSettings {
+    fn add_variables(&self, env: &mut Vec<String>) {
+        for variable in &self.env {
+            let name = variable.split('=').next();
+            if env.iter().all(|own| own.split('=').next() != name) {
+                env.push(variable.clone());
+            }
+        }
+    }
+}
+
 impl LocalOptions {
     /// Options without shared namespaces.
     #[must_use]
@@ -64,6 +85,7 @@ impl LocalOptions {
             without_user_namespace: false,
             is_privileged: false,
             network: None,
+            links: LinkSettings::default(),
             pid: Namespace::Own,
             ipc: Namespace::Own,
             shares_hostname: false,
@@ -109,6 +131,7 @@ impl LocalOptions {
         self.apply_to_files(spec);
         spec.resources = plan::local_resources(&task.spec.resources);
         spec.annotations.clone_from(&self.annotations);
+        self.links.add_variables(&mut spec.env);
         spec.pid = self.pid.clone();
         spec.ipc = self.ipc.clone();
         spec.shares_hostname = self.shares_hostname;

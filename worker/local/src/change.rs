@@ -186,6 +186,7 @@ impl LocalContainers {
             let old = format!("/{before}");
             this.report_with(&renamed, "rename", |event| event.with("oldName", old));
             register(&this.shared.executor, &renamed)?;
+            this.rename_links(&before, &name).await?;
             // Its name is also known on networks of the swarm.
             let adjusted = this.adjust(&renamed).await;
             // A container loses its networks a moment before its end is known.
@@ -219,7 +220,9 @@ impl LocalContainers {
                 }
             };
             entry.save(remove).await?;
-            register(&this.shared.executor, &entry.get())
+            let container = entry.get();
+            this.set_host(&container, &alias[1..], None).await;
+            register(&this.shared.executor, &container)
         };
         self.complete(unlinked).await
     }

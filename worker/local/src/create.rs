@@ -6,7 +6,6 @@ use std::sync::Arc;
 use background::blocking;
 use containers::container_id;
 use image::{Digest, ImageConfig};
-use network_services::ContainerNetworks;
 use types::container_spec::{Mount, MountKind, Signal, plain_path};
 use types::id::OsRandom;
 use types::image::ImageName;
@@ -143,25 +142,6 @@ impl LocalContainers {
         step();
         self.report(&entry.get(), "create");
         self.index().entries.insert(id, Arc::new(entry));
-        Ok(())
-    }
-
-    /// Checks that linked containers exist and can be reached, and replaces their IDs by their names.
-    fn resolve_links(&self, spec: &mut LocalSpec) -> Result<(), Error> {
-        let own = ContainerNetworks::new(vec![], spec, &[])?;
-        for link in &mut spec.links {
-            let (key, alias) = link.split_once(':').unwrap_or((link, link));
-            let missing =
-                |error| Error::Invalid(format!("could not get container for {key}: {error}"));
-            let other = self.entry(key).map_err(missing)?.get();
-            if !own.can_link_to(&other.networks()?) {
-                return Err(Error::Invalid(format!(
-                    "Cannot link to /{}, as it does not belong to the default network",
-                    other.name
-                )));
-            }
-            *link = format!("{}:{}", other.name, alias.trim_start_matches('/'));
-        }
         Ok(())
     }
 

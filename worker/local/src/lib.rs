@@ -21,6 +21,7 @@ mod entry;
 mod error;
 mod files;
 mod limits;
+mod links;
 mod names;
 mod network;
 mod query;

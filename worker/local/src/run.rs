@@ -148,6 +148,7 @@ impl LocalContainers {
             entry.set(running).await;
             self.report(&entry.get(), "start");
             self.supervise(entry, controller);
+            self.announce_address(&entry.get()).await;
             return Ok(());
         };
         if let Err(error) = controller.terminate().await {

@@ -54,6 +54,7 @@ impl LocalContainers {
         }
         Ok(LocalOptions {
             network,
+            links: self.link_settings(container).await,
             pid: match &spec.pid_mode {
                 PidMode::Own => Namespace::Own,
                 PidMode::Host => Namespace::Host,

@@ -40,6 +40,9 @@ impl Resource for Networks {
         let (task, sandbox, spec) = (&new.task, new.sandbox.as_ref(), &mut new.plan.spec);
         let own = sandbox.map(|sandbox| new.shared.networks.hostname_addresses(sandbox));
         spec.extra_hosts = names::hosts(task, &spec.hostname, own.unwrap_or_default(), sandbox);
+        if let Some(local) = &new.local {
+            spec.extra_hosts.extend_from_slice(&local.links.hosts);
+        }
         spec.dns = names::resolver(task, sandbox, &machine, &reachable);
         new.record.dns = task.spec.container.dns.clone();
         Ok(())

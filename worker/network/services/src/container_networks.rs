@@ -81,6 +81,12 @@ pub(crate) struct CheckedEndpoint {
     pub(crate) interface: InterfaceOptions,
 }
 
+impl CheckedEndpoint {
+    fn is_default_bridge(&self) -> bool {
+        DEFAULT_BRIDGE_NAMES.contains(&self.network.as_str())
+    }
+}
+
 /// Another name of a container, which only this container resolves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
@@ -176,11 +182,17 @@ impl ContainerNetworks {
         }
     }
 
-    /// Whether a link can reach this container. One on the default bridge reaches only others there.
-    pub fn can_link_to(&self, other: &Self) -> bool {
-        let is_default =
-            |one: &CheckedEndpoint| DEFAULT_BRIDGE_NAMES.contains(&one.network.as_str());
-        !self.endpoints.iter().all(is_default) || other.endpoints.iter().any(is_default)
+    pub fn is_on_default_bridge(&self) -> bool {
+        self.endpoints
+            .iter()
+            .any(CheckedEndpoint::is_default_bridge)
+    }
+
+    pub fn has_user_defined_network(&self) -> bool {
+        !self
+            .endpoints
+            .iter()
+            .all(CheckedEndpoint::is_default_bridge)
     }
 
     /// The networks of its task. Own networks are not among them.
@@ -202,6 +214,13 @@ impl ContainerNetworks {
             Namespace::Container(key) => Some(key),
             Namespace::Own | Namespace::Host => None,
         }
+    }
+
+    /// Whether this is its complete container ID, whose start is its second name.
+    pub(crate) fn has_id(&self, id: &str) -> bool {
+        self.names
+            .get(1)
+            .is_some_and(|start| id.starts_with(start.as_str()))
     }
 
     /// Its name, for messages.
@@ -301,14 +320,20 @@ fn mac(text: &str) -> Result<Mac> {
     }
 }
 
-/// Parses `CONTAINER[:ALIAS]`.
-fn link(text: &str) -> Result<Link> {
+/// The container and the alias in `CONTAINER[:ALIAS]`, or in `/CONTAINER:/OWNER/ALIAS` as `inspect` shows it.
+pub fn split_link(text: &str) -> (&str, &str) {
     let (container, alias) = text.split_once(':').unwrap_or((text, text));
+    let alias = alias.rsplit_once('/').map_or(alias, |(_, last)| last);
+    (container.trim_start_matches('/'), alias)
+}
+
+fn link(text: &str) -> Result<Link> {
+    let (container, alias) = split_link(text);
     check_name(container)?;
     check_name(alias)?;
     Ok(Link {
-        container: container.trim_start_matches('/').to_owned(),
-        alias: alias.trim_start_matches('/').to_owned(),
+        container: container.to_owned(),
+        alias: alias.to_owned(),
     })
 }
 

@@ -11,7 +11,7 @@ mod networks;
 mod swarm_attachments;
 mod wireguard_keys;
 
-pub use container_networks::{ContainerNetworks, InvalidNetworks, exposed_ports};
+pub use container_networks::{ContainerNetworks, InvalidNetworks, exposed_ports, split_link};
 pub use network::wireguard::Wireguard;
 pub use network::{Error, Interface, Sandbox, machine_subnets};
 pub use networks::containers::PortConflict;

@@ -130,8 +130,14 @@ fn linked(
     containers: &ContainerMap,
 ) -> Option<RecordSet> {
     let mut all = containers.iter();
-    let (id, _) = all.find(|(_, container)| container.names.contains(&link.container))?;
-    let to = sandboxes.get(id)?;
+    let (id, container) = all.find(|(_, container)| container.names.contains(&link.container))?;
+    let to = match container.shared_with() {
+        Some(key) => {
+            let mut all = containers.iter();
+            sandboxes.get(all.find(|(_, owner)| owner.has_id(key))?.0)?
+        }
+        None => sandboxes.get(id)?,
+    };
     let is_common = |one: &&Interface| {
         let mut own = from.interfaces.iter();
         own.any(|own| own.network.is_some() && own.network == one.network)

@@ -195,3 +195,11 @@ fn addresses_and_names_are_checked() {
         exposed_ports(text).unwrap_err();
     }
 }
+
+#[test]
+fn links_are_accepted_as_inspect_shows_them() {
+    for text in ["db:sql", "/db:/app/sql"] {
+        assert_eq!(split_link(text), ("db", "sql"));
+    }
+    assert_eq!(split_link("/db"), ("db", "db"));
+}

@@ -1,9 +1,10 @@
 //! Containers without a service: their definitions determine what the node reserves.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use executor::Error;
-use network::{ChosenAddresses, NetworkRequest, Sandbox};
+use network::{ChosenAddresses, DEFAULT_BRIDGE, NetworkRequest, Sandbox};
 use types::endpoint_table::EndpointTable;
 use types::local::{LocalSpec, NetworkEndpoint, NetworkMode};
 use types::network::{NetworkAttachment, Protocol, PublishMode, PublishedPort};
@@ -34,6 +35,15 @@ impl Networks {
     pub fn sandbox(&self, id: TaskId) -> Option<Sandbox> {
         let running = self.network.watch_sandboxes();
         running.borrow().get(&id).cloned()
+    }
+
+    /// The IPv4 address of a running container on the default bridge.
+    pub fn default_bridge_address(&self, id: TaskId) -> Option<IpAddr> {
+        let interfaces = self.sandbox(id)?.interfaces;
+        let on_it = interfaces
+            .iter()
+            .find(|one| one.network == Some(DEFAULT_BRIDGE));
+        on_it?.address(true)
     }
 
     /// The spec of a container that is also connected to this network. One that already has it and does

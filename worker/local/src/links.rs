@@ -1,0 +1,223 @@
+//! Links between containers.
+//!
+//! On all networks, DNS resolves the alias of a link. As in Docker, a link on the default bridge also belongs
+//! to one container whatever its name is, and appears in `/etc/hosts` and in variables.
+
+mod variables;
+
+use std::io::{self, Read as _};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use background::blocking;
+use containers::LinkSettings;
+use network_services::{ContainerNetworks, split_link};
+use runtime::spec::HostEntry;
+use types::local::{LocalSpec, NetworkMode};
+
+use crate::container::LocalContainer;
+use crate::containers::register;
+use crate::{Error, LocalContainers};
+
+/// Size above which `/etc/hosts` is not changed. The programs of the container can write to it.
+const HOSTS_BYTES_MAX: u64 = 1 << 20;
+
+impl LocalContainer {
+    fn has_links_on_default_bridge(&self) -> bool {
+        let is_on_it = |networks: ContainerNetworks| networks.is_on_default_bridge();
+        !self.spec.links.is_empty() && self.networks().is_ok_and(is_on_it)
+    }
+}
+
+impl LocalContainers {
+    /// Checks that linked containers can be reached, and replaces their IDs by their names. On user-defined
+    /// networks, they can be created later.
+    pub(crate) fn resolve_links(&self, spec: &mut LocalSpec) -> Result<(), Error> {
+        let own = ContainerNetworks::new(vec![], spec, &[])?;
+        for link in &mut spec.links {
+            let (key, alias) = split_link(link);
+            let other = match self.get(key) {
+                Ok(other) => other,
+                Err(Error::Unknown(_)) if own.has_user_defined_network() => {
+                    *link = format!("{key}:{alias}");
+                    continue;
+                }
+                Err(error) => {
+                    let problem = format!("could not get container for {key}: {error}");
+                    return Err(Error::Invalid(problem));
+                }
+            };
+            let reached = self.network_owner(&other).networks()?;
+            if !own.has_user_defined_network() && !reached.is_on_default_bridge() {
+                return Err(Error::Invalid(format!(
+                    "Cannot link to /{}, as it does not belong to the default network",
+                    other.name
+                )));
+            }
+            *link = format!("{}:{alias}", other.name);
+        }
+        Ok(())
+    }
+
+    /// The container whose interfaces this one uses.
+    fn network_owner(&self, container: &Arc<LocalContainer>) -> Arc<LocalContainer> {
+        if let NetworkMode::Container(key) = &container.spec.network_mode
+            && let Ok(owner) = self.get(key)
+        {
+            return owner;
+        }
+        Arc::clone(container)
+    }
+
+    /// The container with exactly this name: that of a removed one must not match the start of an ID.
+    fn linked(&self, name: &str) -> Option<Arc<LocalContainer>> {
+        self.get(name).ok().filter(|found| found.name == name)
+    }
+
+    /// The line of `/etc/hosts` for a link; `None` unless its container runs on the default bridge.
+    fn host_entry(&self, alias: &str, other: &Arc<LocalContainer>) -> Option<HostEntry> {
+        let networks = self.shared.executor.networks();
+        let address = networks.default_bridge_address(self.network_owner(other).id)?;
+        let mut names = vec![alias.to_owned(), self.hostname(other)];
+        names.extend((other.name != alias).then(|| other.name.clone()));
+        Some(HostEntry { address, names })
+    }
+
+    /// What the next run of a container learns about the linked containers that run.
+    pub(crate) async fn link_settings(&self, container: &LocalContainer) -> LinkSettings {
+        let mut settings = LinkSettings::default();
+        if !container.has_links_on_default_bridge() {
+            return settings;
+        }
+        for link in &container.spec.links {
+            let (name, alias) = split_link(link);
+            let Some(other) = self.linked(name) else {
+                continue;
+            };
+            let Some(entry) = self.host_entry(alias, &other) else {
+                continue;
+            };
+            let (images, image) = (self.shared.executor.images().clone(), other.image);
+            let config = blocking(move || images.config(&image)).await;
+            let link = variables::Link {
+                owner: &container.name,
+                alias,
+                address: entry.address,
+            };
+            settings
+                .env
+                .extend(link.variables(&other.spec, &config.unwrap_or_default().env));
+            settings.hosts.push(entry);
+        }
+        settings
+    }
+
+    /// Gives the new address of a container that has started to those that are linked to it.
+    pub(crate) async fn announce_address(&self, started: &LocalContainer) {
+        for entry in self.entries() {
+            let container = entry.get();
+            if !container.has_links_on_default_bridge() {
+                continue;
+            }
+            for link in &container.spec.links {
+                let (name, alias) = split_link(link);
+                let is_started = |other: &Arc<LocalContainer>| {
+                    other.id == started.id || self.network_owner(other).id == started.id
+                };
+                if let Some(other) = self.linked(name).filter(is_started) {
+                    let line = self.host_entry(alias, &other);
+                    self.set_host(&container, alias, line).await;
+                }
+            }
+        }
+    }
+
+    /// Replaces or removes the line of a link in `/etc/hosts`, if the container runs.
+    pub(crate) async fn set_host(
+        &self,
+        container: &LocalContainer,
+        alias: &str,
+        line: Option<HostEntry>,
+    ) {
+        let Ok(Some(running)) = self.running_container(container).await else {
+            return;
+        };
+        let (path, alias) = (running.etc_dir().join("hosts"), alias.to_owned());
+        if let Err(error) = blocking(move || rewrite_hosts(&path, &alias, line.as_ref())).await {
+            let name = &container.name;
+            tracing::warn!(container = name, %error, "failed to update /etc/hosts of a container");
+        }
+    }
+
+    /// Makes the links on the default bridge follow a container that was renamed.
+    pub(crate) async fn rename_links(&self, old: &str, new: &str) -> Result<(), Error> {
+        let is_old = |link: &String| split_link(link).0 == old;
+        for entry in self.entries() {
+            let container = entry.get();
+            if !container.has_links_on_default_bridge() || !container.spec.links.iter().any(is_old)
+            {
+                continue;
+            }
+            // Without its lock: two containers with links to each other can be renamed at the same time.
+            let rename = |container: &mut LocalContainer| {
+                for link in &mut container.spec.links {
+                    if is_old(link) {
+                        *link = format!("{new}:{}", split_link(link).1);
+                    }
+                }
+                Ok(())
+            };
+            if entry.insist(rename).await.is_ok() && !entry.get().is_removed() {
+                register(&self.shared.executor, &entry.get())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Blocks.
+fn rewrite_hosts(path: &Path, alias: &str, line: Option<&HostEntry>) -> io::Result<()> {
+    // Several linked containers can start at the same time.
+    static REWRITING: Mutex<()> = Mutex::new(());
+    let _rewriting = REWRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut text = String::new();
+    let mut file = std::fs::File::open(path)?.take(HOSTS_BYTES_MAX);
+    file.read_to_string(&mut text)?;
+    if file.limit() == 0 {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    // The container has mounted this file, so it cannot be another one.
+    std::fs::write(path, with_line(&text, alias, line))
+}
+
+/// Replaces the line of a link. Lines of `--add-host` have only one name, and stay.
+fn with_line(hosts: &str, alias: &str, line: Option<&HostEntry>) -> String {
+    let is_of_link = |line: &str| {
+        let mut names = line.split_ascii_whitespace().skip(1);
+        names.next() == Some(alias) && names.next().is_some()
+    };
+    let kept = hosts
+        .lines()
+        .filter(|line| !is_of_link(line))
+        .map(str::to_owned);
+    let added = line.map(|line| format!("{}\t{}", line.address, line.names.join(" ")));
+    kept.chain(added).map(|line| line + "\n").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_line_of_the_link_changes() {
+        let hosts = "10.0.0.1\tsql\n172.17.0.2\tsql 4fb8 db\n172.17.0.3\tapp\n";
+        let kept = "10.0.0.1\tsql\n172.17.0.3\tapp\n";
+        assert_eq!(with_line(hosts, "sql", None), kept);
+        let moved = HostEntry {
+            address: [172, 17, 0, 9].into(),
+            names: vec!["sql".to_owned(), "4fb8".to_owned()],
+        };
+        let expected = format!("{kept}172.17.0.9\tsql 4fb8\n");
+        assert_eq!(with_line(hosts, "sql", Some(&moved)), expected);
+    }
+}

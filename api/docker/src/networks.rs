@@ -12,7 +12,7 @@ use types::NetworkId;
 use types::filter::{self, Filters as Checked};
 use types::local::NetworkEndpoint;
 use types::network::predefined::canonical_key;
-use worker_api::containers::container_id;
+use worker_api::containers::{container_id, endpoint_id};
 use worker_api::networks::LocalNetwork;
 
 use crate::Error;
@@ -81,7 +81,7 @@ fn local(local: LocalNetwork) -> Found {
         let mac = endpoint.mac.map(|byte| format!("{byte:02x}"));
         let wire_endpoint = Endpoint {
             name: endpoint.name.clone(),
-            endpoint_id: endpoint.container.to_string(),
+            endpoint_id: endpoint_id(endpoint.container, local.network.id),
             mac_address: mac.join(":"),
             ipv4_address: address(true),
             ipv6_address: address(false),

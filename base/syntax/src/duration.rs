@@ -7,7 +7,7 @@ const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
 /// Grace period for `-1`, which means that the container is never killed.
-const GRACE_PERIOD_MAX: Duration = Duration::from_hours(24 * 365 * 10);
+pub const GRACE_PERIOD_MAX: Duration = Duration::from_hours(24 * 365 * 10);
 
 /// Parses seconds between the stop signal and the end.
 pub fn grace_period(text: &str) -> Result<Duration, String> {

@@ -12,6 +12,9 @@ mod mode;
 
 pub use mode::{HostMode, IpcMode, ModeError, NetworkMode, PidMode};
 
+/// Fields of Docker's API as a client has written them, by name.
+pub type Requested = serde_json::Map<String, serde_json::Value>;
+
 /// Settings of a local container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -53,6 +56,10 @@ pub struct LocalSpec {
     /// attached before the start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdin_once: Option<bool>,
+    /// Only for descriptions, which clients compare with their requests. It has no effect, and messages do
+    /// not contain it.
+    #[serde(skip_serializing_if = "Requested::is_empty")]
+    pub requested: Requested,
 }
 
 impl LocalSpec {

@@ -93,6 +93,7 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
         publish_all: false,
         auto_remove: false,
         stdin_once: None,
+        requested: types::local::Requested::new(),
     };
     Local {
         spec,

@@ -1,7 +1,7 @@
 //! Conversions of local containers.
 
 use types::local::{
-    ConnectedContainer, ContainerAttachments, LocalSpec, NetworkEndpoint, PortRange,
+    ConnectedContainer, ContainerAttachments, LocalSpec, NetworkEndpoint, PortRange, Requested,
     RestartCondition, RestartPolicy,
 };
 
@@ -17,7 +17,7 @@ messages! {
         task, network_mode, networks, ports, publish_all, exposed_ports, restart, auto_remove,
         privileged, pid_mode, ipc_mode, uts_mode, volumes_from, links, port_ranges, userns_mode,
         cgroup_parent, storage_bytes, annotations, cgroupns_mode, stdin_once,
-    }
+    } + requested: Requested {}
     required PortRange = local::PortRange { port, last }
     required NetworkEndpoint = local::NetworkEndpoint {
         network, aliases, ips, mac_address, link_local_ips, driver_options,

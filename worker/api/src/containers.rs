@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use agent::Files;
 use containers::ContainerExecutor;
-pub use containers::{ContainerFiles, container_id, listening};
+pub use containers::{ContainerFiles, container_id, endpoint_id, listening};
 use events::Journal;
 use local::LocalContainers;
 pub use local::{Created, LocalContainer, PreparedRun, StopOptions, WaitCondition};

@@ -1,7 +1,7 @@
 //! Events of containers, with the attributes of Docker.
 
 use image::{Digest, ImageConfig};
-use types::{Event, EventKind, Task, TaskId, Timestamp};
+use types::{Event, EventKind, NetworkId, Task, TaskId, Timestamp};
 
 use crate::plan;
 
@@ -9,6 +9,12 @@ use crate::plan;
 #[must_use]
 pub fn container_id(task: TaskId) -> String {
     Digest::of(task.as_str().as_bytes()).hex()
+}
+
+/// Docker's ID of the interface of a container on a network.
+#[must_use]
+pub fn endpoint_id(task: TaskId, network: NetworkId) -> String {
+    Digest::of(format!("{task} {network}").as_bytes()).hex()
 }
 
 /// Describes something that happens now to the container of a task.

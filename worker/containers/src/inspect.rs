@@ -14,6 +14,7 @@ use network::Sandbox;
 use runtime::spec::{MountSource, Propagation};
 use runtime::state::{ETC_DIR, UPPER_DIR};
 use runtime::{Container, ExitStatus};
+use types::container_spec::plain_path;
 use types::{Task, Timestamp};
 
 pub use docker_wire::inspect::*;
@@ -180,7 +181,10 @@ impl Facts {
             cmd: some(cmd),
             healthcheck: (spec.healthcheck.clone()).or_else(|| self.image.healthcheck.clone()),
             volumes: some(&self.image.volumes).map(|volumes| keys(&volumes)),
-            working_dir: self.plan.spec.cwd.clone(),
+            working_dir: match plain_path(&self.plan.spec.cwd) {
+                root if root.is_empty() => self.plan.spec.cwd.clone(),
+                path => path,
+            },
             entrypoint: some(entrypoint),
             labels,
             stop_signal,

@@ -44,7 +44,7 @@ mod statistics;
 mod turns;
 mod volume_tasks;
 
-pub use container_event::container_id;
+pub use container_event::{container_id, endpoint_id};
 pub use container_executor::ContainerExecutor;
 pub use docker_wire::health::HealthStatus;
 pub use error::Error;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use runtime::Unsupported;
-use types::local::{LocalSpec, RestartCondition, RestartPolicy};
+use types::local::{LocalSpec, Requested, RestartCondition, RestartPolicy};
 use types::resources::{BlockIoKind, MEMORY_LIMIT_MIN, ResourceRequirements};
 
 use crate::container::LocalContainer;
@@ -41,6 +41,18 @@ impl LocalContainers {
             Ok(())
         };
         self.complete(updated).await
+    }
+
+    /// Replaces fields that only descriptions show.
+    pub async fn note_requested(&self, key: &str, fields: Requested) -> Result<(), Error> {
+        let entry = self.entry(key)?;
+        let noted = async move {
+            let _busy = entry.busy.lock().await;
+            let add = |container: &mut LocalContainer| container.spec.requested.extend(fields);
+            entry.note(add).await;
+            Ok(())
+        };
+        self.complete(noted).await
     }
 
     /// Refuses new limits that would have no effect.

@@ -131,6 +131,8 @@ pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
         links: _,
         // The supervisor applies it.
         restart: _,
+        // Only descriptions show it.
+        requested: _,
     } = &container.spec;
     LocalOptions {
         keeps_files: !auto_remove,

@@ -131,16 +131,21 @@ pub(crate) async fn rename(mut request: Request) -> Answer {
 }
 
 pub(crate) async fn update(mut request: Request) -> Answer {
-    let new: HostConfig = refused::decode(request.object().await?, refused::CONTAINER_UPDATE)?;
+    let mut new: HostConfig = refused::decode(request.object().await?, refused::CONTAINER_UPDATE)?;
     let restart = new.restart()?;
     let target = Target::of(&mut request).await?;
     let (local, key) = (target.containers(), target.own_key()?);
-    let mut resources = local.get_local(key)?.spec.task.resources.clone();
+    let before = local.get_local(key)?;
+    let requested = new.continue_from(&before.spec.requested);
+    let mut resources = before.spec.task.resources.clone();
     new.apply_resources(&mut resources)?;
     control_api::validate::resources(&resources)?;
     local
         .update(key, restart, |stored| *stored = resources)
         .await?;
+    if !requested.is_empty() {
+        local.note_requested(key, requested).await?;
+    }
     ok(&json!({"Warnings": null}))
 }
 

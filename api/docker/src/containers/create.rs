@@ -21,10 +21,12 @@ pub(crate) async fn create(mut request: Request) -> Answer {
             "Config cannot be empty in order to create a container",
         ));
     }
-    let new: NewContainer = refused::decode(object, refused::CONTAINER)?;
+    let new: NewContainer = refused::decode(object.clone(), refused::CONTAINER)?;
+    let requested = new.requested(&object);
     let size = console_size(new.host_config.console_size).filter(|_| new.tty);
     let keeps_cmd = new.only_clears_entrypoint();
     let mut spec = new.into_spec()?;
+    spec.requested = requested;
     if let Some(check) = &spec.task.container.healthcheck {
         control_api::validate::healthcheck(check)?;
     }

@@ -51,6 +51,8 @@ struct Port {
 #[serde(rename_all = "PascalCase")]
 struct HostConfig {
     network_mode: String,
+    #[serde(skip_serializing_if = "is_default")]
+    annotations: Labels,
 }
 
 #[derive(Debug, Serialize)]
@@ -62,10 +64,18 @@ struct NetworkSettings {
 impl ContainerSummary {
     pub(crate) fn new(
         container: Container,
-        document: ContainerDocument,
+        mut document: ContainerDocument,
         with_size: bool,
         now: Timestamp,
     ) -> Self {
+        document
+            .mounts
+            .sort_by(|one, other| one.destination.cmp(&other.destination));
+        for endpoint in document.network_settings.networks.values_mut() {
+            // As in Docker, only the description of a single container has these.
+            (endpoint.links, endpoint.aliases, endpoint.dns_names) = (None, None, None);
+            endpoint.driver_opts = None;
+        }
         let words = container
             .command
             .iter()
@@ -84,6 +94,7 @@ impl ContainerSummary {
             status: container.status(now),
             host_config: HostConfig {
                 network_mode: document.host_config.network_mode,
+                annotations: document.host_config.annotations,
             },
             network_settings: NetworkSettings {
                 networks: document.network_settings.networks,

@@ -7,12 +7,14 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use types::container_spec::{DOMAIN_NAME, DnsConfig, Healthcheck, Mount, MountKind, plain_path};
-use types::local::{HostMode, LocalSpec, NetworkEndpoint, NetworkMode};
+use types::local::{HostMode, LocalSpec, NetworkEndpoint, NetworkMode, Requested};
 use types::{ContainerSpec, Labels, TaskSpec};
 
 use crate::Error;
 use crate::host_config::{HostConfig, each};
 use crate::network::EndpointSettings;
+
+mod requested;
 
 /// A command, which clients send as a list or as one text.
 #[derive(Clone, Debug, Deserialize)]
@@ -85,7 +87,7 @@ impl NewContainer {
         let links = endpoints
             .flat_map(|settings| &settings.links)
             .chain(&host.links);
-        let links: BTreeSet<String> = links.cloned().collect();
+        let links: BTreeSet<String> = links.map(|link| plain_link(link)).collect();
         let mut task = TaskSpec {
             log_driver: host.log_driver()?,
             ..TaskSpec::default()
@@ -116,6 +118,7 @@ impl NewContainer {
             cgroup_parent: host.cgroup_parent.clone(),
             storage_bytes: host.storage_bytes()?,
             annotations: host.annotations.clone(),
+            requested: Requested::new(),
         };
         host.publish(&mut spec)?;
         if !self.domainname.is_empty() {
@@ -234,7 +237,7 @@ impl NewContainer {
         } else {
             &self.host_config.network_mode
         };
-        let (is_chosen, mode) = (!matches!(given, "" | "default"), named(given));
+        let mode = named(given);
         let primary = NetworkEndpoint {
             network: mode.to_string(),
             ..NetworkEndpoint::default()
@@ -248,7 +251,10 @@ impl NewContainer {
             .position(|endpoint| endpoint.network == primary.network)
         {
             Some(at) => networks[..=at].rotate_right(1),
-            None if is_chosen || networks.is_empty() => networks.insert(0, primary.clone()),
+            None if mode.is_exclusive() || networks.is_empty() => {
+                networks.insert(0, primary.clone())
+            }
+            // As in Docker, the endpoints decide: a copied container can have left the network of its mode.
             None => {}
         }
         if networks[0].mac_address.is_empty() {
@@ -299,6 +305,17 @@ impl NewContainer {
         let texts = texts.into_iter().filter(|(_, value)| !value.is_empty());
         lines.extend(texts.map(|(name, value)| format!("{name} {value}")));
         lines
+    }
+}
+
+/// Converts a link from its form in descriptions, `/CONTAINER:/OWNER/ALIAS`, to `CONTAINER:ALIAS`.
+fn plain_link(link: &str) -> String {
+    match link.strip_prefix('/').and_then(|link| link.split_once(':')) {
+        Some((container, path)) => {
+            let alias = path.rsplit('/').next().unwrap_or(path);
+            format!("{container}:{alias}")
+        }
+        None => link.to_owned(),
     }
 }
 

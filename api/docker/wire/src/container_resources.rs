@@ -1,6 +1,6 @@
 //! The settings of a container that an update can change. Zero leaves a setting as it is.
 
-use types::local::RestartPolicy;
+use types::local::{Requested, RestartPolicy};
 use types::resources::{
     BlockIo, BlockIoKind, BlockIoLimit, CpuOptions, Limits, MEMORY_LIMIT_MIN, ResourceRequirements,
 };
@@ -75,6 +75,32 @@ impl HostConfig {
         Ok(())
     }
 
+    /// Completes an update with the period of the container. Returns the fields of the update that the
+    /// resources cannot express.
+    pub fn continue_from(&mut self, before: &Requested) -> Requested {
+        if self.cpu_quota != 0 && self.cpu_period == 0 {
+            let period = before.get("CpuPeriod").and_then(serde_json::Value::as_u64);
+            self.cpu_period = period.unwrap_or_default();
+        }
+        let mut requested = self.requested_quota();
+        if self.pids_limit.is_some_and(|limit| limit <= 0) {
+            requested.insert("PidsLimit".to_owned(), 0.into());
+        }
+        requested
+    }
+
+    /// The limit of the CPU time, if it has the form of a quota.
+    pub(crate) fn requested_quota(&self) -> Requested {
+        let mut requested = Requested::new();
+        if self.cpu_period != 0 {
+            requested.insert("CpuPeriod".to_owned(), self.cpu_period.into());
+        }
+        if self.cpu_quota != 0 {
+            requested.insert("CpuQuota".to_owned(), self.cpu_quota.into());
+        }
+        requested
+    }
+
     /// Shows the resources of a container.
     pub(crate) fn add_resources(&mut self, resources: &ResourceRequirements) {
         let ResourceRequirements {
@@ -129,7 +155,7 @@ impl HostConfig {
     }
 
     /// The new limit in billionths of a CPU.
-    fn cpu_time(&self) -> Result<Option<u64>, Error> {
+    pub(crate) fn cpu_time(&self) -> Result<Option<u64>, Error> {
         let period = match self.cpu_period {
             0 => CPU_PERIOD_DEFAULT,
             period @ 1000..=1_000_000 => period,

@@ -103,7 +103,7 @@ pub struct HostConfig {
     #[serde(skip_serializing_if = "is_default")]
     pub init: bool,
 
-    // Only requests have the following fields. Answers show their effect in those above.
+    // Only requests have the following fields. Descriptions take them from the request.
     #[serde(skip_serializing)]
     pub volume_driver: String,
     /// Rows and columns.
@@ -171,14 +171,17 @@ pub struct Ulimit {
     pub soft: i64,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DeviceRequest {
     driver: String,
     /// -1 for all.
     count: i64,
-    #[serde(rename = "DeviceIDs")]
+    #[serde(rename = "DeviceIDs", serialize_with = "null_if_empty")]
     ids: Vec<String>,
+    // Only descriptions show these.
+    capabilities: Option<Vec<Vec<String>>>,
+    options: Option<Labels>,
 }
 
 /// The key of a port in a [`PortMap`].

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use types::container_spec::Healthcheck;
+use types::local::Requested;
 use types::{Labels, Timestamp};
 
 use crate::health::Health;
@@ -13,7 +14,14 @@ use crate::host_config::{HostConfig, PortMap};
 use crate::network::EndpointIpam;
 use crate::{Empty, read_time, time};
 
+mod complete;
+mod networks;
 mod settings;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use complete::{BLOCK_LIMITS, STREAMS};
+pub use networks::keep_network_mode;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -53,6 +61,9 @@ pub struct ContainerDocument {
     pub mounts: Vec<MountPoint>,
     pub config: Config,
     pub network_settings: NetworkSettings,
+    /// [`Self::to_json`] shows these fields instead of those that follow from the spec.
+    #[serde(skip)]
+    pub requested: Requested,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -107,7 +118,10 @@ pub struct Config {
     pub open_stdin: bool,
     pub env: Vec<String>,
     pub cmd: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        serialize_with = "crate::omitted::flat"
+    )]
     pub healthcheck: Option<Healthcheck>,
     /// As requested.
     pub image: String,
@@ -117,9 +131,9 @@ pub struct Config {
     pub labels: Labels,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stop_signal: String,
-    /// In seconds.
+    /// In seconds; -1 waits forever.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub stop_timeout: Option<u64>,
+    pub stop_timeout: Option<i64>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -159,13 +173,18 @@ pub struct NetworkSettings {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EndpointSettings {
-    #[serde(rename = "IPAMConfig", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "IPAMConfig")]
     pub requested: Option<EndpointIpam>,
+    pub links: Option<Vec<String>>,
     pub aliases: Option<Vec<String>>,
+    pub driver_opts: Option<Labels>,
+    pub gw_priority: i64,
     #[serde(rename = "NetworkID")]
     pub network_id: String,
     #[serde(flatten)]
     pub addresses: Addresses,
+    #[serde(rename = "DNSNames")]
+    pub dns_names: Option<Vec<String>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,6 +16,7 @@ pub mod json;
 mod mount;
 pub mod network;
 pub mod node;
+mod omitted;
 pub mod service;
 pub mod swarm;
 pub mod system;

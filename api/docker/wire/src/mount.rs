@@ -20,9 +20,15 @@ pub(crate) struct Mount {
     target: String,
     #[serde(skip_serializing_if = "is_default")]
     read_only: bool,
+    /// It has no effect on Linux.
+    #[serde(skip_serializing_if = "is_default")]
+    consistency: String,
     #[serde(skip_serializing_if = "is_default")]
     bind_options: Option<BindOptions>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(
+        skip_serializing_if = "is_default",
+        serialize_with = "crate::omitted::volume_options"
+    )]
     volume_options: Option<VolumeOptions>,
     #[serde(skip_serializing_if = "is_default")]
     image_options: Option<ImageOptions>,
@@ -34,7 +40,7 @@ pub(crate) struct Mount {
 #[serde(rename_all = "PascalCase", default)]
 struct BindOptions {
     #[serde(skip_serializing_if = "is_default")]
-    propagation: Propagation,
+    propagation: Option<Propagation>,
     #[serde(skip_serializing_if = "is_default")]
     non_recursive: bool,
     #[serde(skip_serializing_if = "is_default")]
@@ -95,7 +101,7 @@ impl Mount {
             tmpfs_exec: is_executable,
             tmpfs_options,
             bind: Bind {
-                propagation: bind.propagation,
+                propagation: bind.propagation.unwrap_or_default(),
                 recursive: match () {
                     () if bind.non_recursive => BindRecursive::Disabled,
                     () if bind.read_only_non_recursive => BindRecursive::Writable,
@@ -113,7 +119,7 @@ impl From<&StoredMount> for Mount {
     fn from(mount: &StoredMount) -> Self {
         let recursive = mount.bind.recursive;
         let bind = BindOptions {
-            propagation: mount.bind.propagation,
+            propagation: some(mount.bind.propagation),
             non_recursive: recursive == BindRecursive::Disabled,
             create_mountpoint: mount.bind.create_mountpoint,
             read_only_non_recursive: recursive == BindRecursive::Writable,
@@ -138,6 +144,7 @@ impl From<&StoredMount> for Mount {
             source: mount.source.clone(),
             target: mount.target.to_string(),
             read_only: mount.read_only,
+            consistency: String::new(),
             bind_options: some(bind),
             volume_options: some(mount.volume.clone()),
             image_options: some(mount.image.clone()),

@@ -195,8 +195,7 @@ impl Rpc for ContainersService {
             .describe(&key(&request)?, with_size)
             .await
             .map_err(status::of)?;
-        let json = serde_json::to_string(&document);
-        let json = json.map_err(|error| Status::internal(error.to_string()))?;
+        let json = document.to_json().to_string();
         Ok(Response::new(wire::InspectResponse { json }))
     }
 

@@ -208,6 +208,7 @@ impl SpecFlags {
             storage_bytes: self.storage_opt.unwrap_or_default(),
             annotations: std::mem::take(&mut self.annotation).into_iter().collect(),
             volumes_from: std::mem::take(&mut self.volumes_from),
+            requested: types::local::Requested::new(),
             task: Arc::new(self.into_task(local)?),
         };
         for ports in network.publish {

@@ -42,7 +42,9 @@ impl TaskContainer {
             return Ok(None);
         };
         let signal = config.stop_signal.parse().ok();
-        let grace = config.stop_timeout.map(Duration::from_secs);
+        let grace = config
+            .stop_timeout
+            .and_then(|seconds| syntax::duration::grace_period(&seconds.to_string()).ok());
         Ok(Some(Self {
             // Its replacement has the same name.
             containers: connection.container(id)?,

@@ -2,10 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use containers::HealthStatus;
 use containers::inspect::{self, ContainerDocument, State};
 use failure::chain;
 use local::LocalContainer;
+use network_services::Networks;
 use types::Timestamp;
+use types::local::{LocalSpec, NetworkMode};
+use types::network::predefined;
 
 use super::Containers;
 use super::lookup::NodeContainer;
@@ -61,10 +65,13 @@ impl Containers {
             name,
             ..document
         };
-        Ok(match local {
-            Some(local) => describe_local(document, &local),
+        let mut document = match local {
+            Some(local) => describe_local(document, &local, self.executor()?.networks()),
             None => document,
-        })
+        };
+        document.add_dns_names();
+        end_health(&mut document.state);
+        Ok(document)
     }
 }
 
@@ -72,9 +79,25 @@ impl Containers {
 fn describe_local(
     mut document: ContainerDocument,
     container: &LocalContainer,
+    networks: &Networks,
 ) -> ContainerDocument {
-    document.add_local(&container.spec);
-    document.config.hostname = container.hostname();
+    document.add_local(&with_network_names(&container.spec, networks));
+    let spec = &container.spec;
+    let is_named_as_node =
+        spec.network_mode == NetworkMode::Host && spec.task.container.hostname.is_empty();
+    document.config.hostname = if is_named_as_node {
+        let names = rustix::system::uname();
+        names.nodename().to_string_lossy().into_owned()
+    } else {
+        container.hostname()
+    };
+    // As in Docker, a container knows the IDs of its networks from its first start on.
+    for (name, endpoint) in &mut document.network_settings.networks {
+        let id = predefined::id(name).or_else(|| networks.find_network(name).ok());
+        if endpoint.network_id.is_empty() && container.status.started_at > 0 {
+            endpoint.network_id = id.map_or_else(String::new, |id| id.to_string());
+        }
+    }
     if container.is_running() {
         for port in &container.spec.exposed_ports {
             document
@@ -89,6 +112,39 @@ fn describe_local(
         state: local_state(document.state, container),
         restart_count: container.status.restart_count,
         ..document
+    }
+}
+
+/// The spec with the names of its networks instead of their IDs, as far as the node knows them.
+fn with_network_names(spec: &LocalSpec, networks: &Networks) -> LocalSpec {
+    let mut spec = spec.clone();
+    let mut keys: Vec<&mut String> = vec![];
+    keys.extend(
+        spec.networks
+            .iter_mut()
+            .map(|endpoint| &mut endpoint.network),
+    );
+    if let NetworkMode::Named(key) = &mut spec.network_mode {
+        keys.push(key);
+    }
+    for key in keys {
+        let id = networks.find_network(key).ok();
+        if let Some(name) = id.and_then(|id| networks.name(id)) {
+            *key = name;
+        }
+    }
+    spec
+}
+
+/// As in Docker, a container has no health before its start, and is unhealthy after its end.
+fn end_health(state: &mut State) {
+    use inspect::Status::{Created, Paused, Running};
+    if state.status == Created {
+        state.health = None;
+    } else if let Some(health) = &mut state.health
+        && !matches!(state.status, Running | Paused)
+    {
+        health.status = HealthStatus::Unhealthy;
     }
 }
 

@@ -3,7 +3,7 @@
 use local::{Created, StopOptions};
 use types::container_spec::Signal;
 use types::filter::Filter;
-use types::local::{LocalSpec, RestartPolicy};
+use types::local::{LocalSpec, Requested, RestartPolicy};
 use types::resources::ResourceRequirements;
 use types::{Event, EventKind, Timestamp};
 
@@ -12,7 +12,8 @@ use crate::{Error, ErrorKind};
 
 impl Containers {
     /// An empty name selects a random one.
-    pub async fn create(&self, name: &str, spec: LocalSpec) -> Result<Created, Error> {
+    pub async fn create(&self, name: &str, mut spec: LocalSpec) -> Result<Created, Error> {
+        containers::inspect::keep_network_mode(&mut spec);
         let created = self.local()?.create(name, spec).await;
         created.map_err(|error| match error {
             // Here, these components refuse the spec.
@@ -60,6 +61,11 @@ impl Containers {
         change: impl FnOnce(&mut ResourceRequirements) + Send + 'static,
     ) -> Result<(), Error> {
         Ok(self.local()?.update(key, restart, change).await?)
+    }
+
+    /// Keeps the form in which an update has requested its limits.
+    pub async fn note_requested(&self, key: &str, fields: Requested) -> Result<(), Error> {
+        Ok(self.local()?.note_requested(key, fields).await?)
     }
 
     /// Removes a link between two containers.

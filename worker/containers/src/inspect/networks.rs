@@ -8,6 +8,7 @@ use network::{DEFAULT_BRIDGE, Interface};
 use network_services::attachments;
 
 use super::{Facts, some};
+use crate::endpoint_id;
 use crate::shared::Shared;
 
 impl Facts {
@@ -17,6 +18,8 @@ impl Facts {
             return settings;
         }
         settings.sandbox_key = format!("/proc/{}/ns/net", self.container.pid());
+        settings.sandbox_id =
+            image::Digest::of(format!("{} sandbox", self.task.id).as_bytes()).hex();
         settings.ports = self.ports();
         let attachments = attachments(&self.task);
         let interfaces = self.sandbox.iter().flat_map(|sandbox| &sandbox.interfaces);
@@ -25,17 +28,17 @@ impl Facts {
             let Some(id) = interface.network else {
                 continue;
             };
-            let addresses = addresses(interface);
+            let addresses = addresses(interface, endpoint_id(self.task.id, id));
             let name = shared.networks.name(id);
             if id == DEFAULT_BRIDGE {
                 settings.bridge = addresses.clone();
             }
             let attachment = attachments.iter().find(|one| one.network == id);
             let endpoint = EndpointSettings {
-                requested: None,
                 aliases: attachment.and_then(|one| some(&one.aliases)),
                 network_id: id.to_string(),
                 addresses,
+                ..EndpointSettings::default()
             };
             let name = name.unwrap_or_else(|| id.to_string());
             settings.networks.insert(name, endpoint);
@@ -61,7 +64,7 @@ impl Facts {
     }
 }
 
-fn addresses(interface: &Interface) -> Addresses {
+fn addresses(interface: &Interface, endpoint_id: String) -> Addresses {
     let text = |address: Option<IpAddr>| address.map_or_else(String::new, |it| it.to_string());
     let gateway = |is_ipv4| {
         let mut gateways = interface.gateways.iter().copied();
@@ -74,7 +77,7 @@ fn addresses(interface: &Interface) -> Addresses {
     };
     let mac = interface.mac.map(|byte| format!("{byte:02x}"));
     Addresses {
-        endpoint_id: String::new(),
+        endpoint_id,
         gateway: gateway(true),
         ipv6_address: text(interface.address(false)),
         ipv6_prefix_length: prefix_length(false),

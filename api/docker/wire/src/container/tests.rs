@@ -29,6 +29,7 @@ fn primary_network_is_the_first() {
         ("b", json!(null), "", "b"),
         ("c", json!({"a": {}, "b": null, "c": {}}), "", "c a b"),
         ("", json!({"a": {}}), "", "a"),
+        ("bridge", json!({"a": {}}), "", "a"),
     ] {
         let body = json!({"HostConfig": {"NetworkMode": mode}, "NetworkingConfig": {"EndpointsConfig": endpoints}});
         let spec = try_spec(body).unwrap();

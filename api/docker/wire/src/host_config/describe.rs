@@ -1,7 +1,10 @@
-//! The settings of an existing container, as requested, because clients copy them when they replace it.
+//! The settings of an existing container as they follow from its spec. Clients copy them when they replace it.
 
-use types::container_spec::{AppArmorMode, BindOptions, Mount, MountKind, Privileges, SeccompMode};
-use types::local::{IpcMode, LocalSpec, NetworkMode, PortRange, RestartCondition};
+use types::container_spec::{
+    AppArmorMode, BindRecursive, DOMAIN_NAME, Mount, MountKind, Privileges, Propagation, Relabel,
+    SeccompMode,
+};
+use types::local::{IpcMode, LocalSpec, PortRange, RestartCondition};
 use types::network::PublishedPort;
 use types::volume::{ANONYMOUS_LABEL, VolumeOptions};
 use types::{ContainerSpec, LogDriver, TaskSpec};
@@ -71,7 +74,9 @@ impl HostConfig {
             .map(|host| format!("{}:{}", host.name, host.address));
         let sysctls = sysctls
             .iter()
-            .map(|(name, value)| (name.to_string(), value.clone()));
+            .map(|(name, value)| (name.to_string(), value.clone()))
+            // `Config` has it.
+            .filter(|(name, _)| name != DOMAIN_NAME);
         Self {
             binds: mounts.iter().filter_map(as_bind).collect(),
             mounts: mounts
@@ -102,8 +107,6 @@ impl HostConfig {
     /// Adds what only exists without a service.
     pub(crate) fn add_local(&mut self, spec: &LocalSpec) {
         let LocalSpec {
-            network_mode,
-            networks,
             port_ranges,
             publish_all,
             restart,
@@ -114,7 +117,6 @@ impl HostConfig {
             uts_mode,
             volumes_from,
             userns_mode,
-            links,
             cgroup_parent,
             storage_bytes,
             annotations,
@@ -125,12 +127,12 @@ impl HostConfig {
             // `Config` has them.
             exposed_ports: _,
             stdin_once: _,
+            // The document adds these.
+            network_mode: _,
+            networks: _,
+            links: _,
+            requested: _,
         } = spec;
-        self.network_mode = match (network_mode, networks.first()) {
-            (NetworkMode::Listed, Some(first)) => first.network.clone(),
-            (NetworkMode::Listed, None) => NetworkMode::Bridge.to_string(),
-            (mode, _) => mode.to_string(),
-        };
         for PortRange { port, last } in port_ranges {
             self.add_binding(port, format!("{}-{last}", port.published_port));
         }
@@ -138,6 +140,9 @@ impl HostConfig {
         self.restart_policy = (*restart).into();
         self.auto_remove = *auto_remove;
         self.privileged = *privileged;
+        if *privileged {
+            (self.masked_paths, self.readonly_paths) = (None, None);
+        }
         self.pid_mode = pid_mode.to_string();
         if *ipc_mode != IpcMode::Unset {
             self.ipc_mode = ipc_mode.to_string();
@@ -148,7 +153,6 @@ impl HostConfig {
         self.uts_mode = uts_mode.to_string();
         self.userns_mode = userns_mode.to_string();
         self.volumes_from.clone_from(volumes_from);
-        self.links.clone_from(links);
         self.cgroup_parent.clone_from(cgroup_parent);
         self.annotations.clone_from(annotations);
         if *storage_bytes > 0 {
@@ -205,19 +209,33 @@ fn is_listed(mount: &Mount) -> bool {
     as_bind(mount).is_none() && !mount.volume.labels.contains_key(ANONYMOUS_LABEL)
 }
 
-/// A mount as `SOURCE:TARGET[:ro]`, if it has no other options.
+/// A mount as `SOURCE:TARGET[:OPTIONS]`, if this form has all its options.
 fn as_bind(mount: &Mount) -> Option<String> {
-    let created = BindOptions {
-        create_mountpoint: true,
-        ..BindOptions::default()
+    let (bind, volume) = (&mount.bind, &mount.volume);
+    let plain = VolumeOptions {
+        no_copy: volume.no_copy,
+        ..VolumeOptions::default()
     };
-    let is_plain = match mount.kind {
-        MountKind::Bind => mount.bind == created,
-        MountKind::Volume => !mount.source.is_empty() && mount.volume == VolumeOptions::default(),
+    let fits = match mount.kind {
+        MountKind::Bind => bind.create_mountpoint && bind.recursive == BindRecursive::Enabled,
+        MountKind::Volume => !mount.source.is_empty() && *volume == plain,
         MountKind::Tmpfs | MountKind::Image => false,
     };
-    let mode = if mount.read_only { ":ro" } else { "" };
-    is_plain.then(|| format!("{}:{}{mode}", mount.source, mount.target))
+    let options = [
+        (mount.read_only, "ro"),
+        (volume.no_copy, "nocopy"),
+        (bind.relabel == Relabel::Shared, "z"),
+        (bind.relabel == Relabel::Private, "Z"),
+        (bind.propagation == Propagation::Private, "private"),
+        (bind.propagation == Propagation::Rshared, "rshared"),
+        (bind.propagation == Propagation::Shared, "shared"),
+        (bind.propagation == Propagation::Rslave, "rslave"),
+        (bind.propagation == Propagation::Slave, "slave"),
+    ];
+    let set = options.into_iter().filter(|(is_set, _)| *is_set);
+    let options = set.map(|(_, name)| name).collect::<Vec<_>>().join(",");
+    let separator = if options.is_empty() { "" } else { ":" };
+    fits.then(|| format!("{}:{}{separator}{options}", mount.source, mount.target))
 }
 
 fn security_options(privileges: &Privileges) -> Vec<String> {

@@ -1,11 +1,16 @@
 //! The parts of a description that follow from the spec alone.
 
-use types::container_spec::DOMAIN_NAME;
-use types::local::{LocalSpec, NetworkMode};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use syntax::duration::GRACE_PERIOD_MAX;
+use types::container_spec::{DOMAIN_NAME, plain_path};
+use types::local::LocalSpec;
 use types::volume::ANONYMOUS_LABEL;
 use types::{ContainerSpec, Text};
 
-use super::{Config, ContainerDocument, EndpointSettings, NetworkSettings};
+use super::{Config, ContainerDocument};
 use crate::{Empty, some};
 
 impl From<&ContainerSpec> for Config {
@@ -27,62 +32,80 @@ impl From<&ContainerSpec> for Config {
             entrypoint: some(spec.command.clone()),
             labels: spec.labels.clone(),
             stop_signal: spec.stop_signal.to_string(),
-            stop_timeout: spec.stop_grace_period.map(|period| period.as_secs()),
+            stop_timeout: spec.stop_grace_period.map(seconds),
             ..Self::default()
         }
     }
 }
 
 impl ContainerDocument {
-    /// Adds the settings that only exist without a service.
+    /// Adds the settings that only exist without a service. The document must have its name.
     pub fn add_local(&mut self, spec: &LocalSpec) {
+        self.requested.clone_from(&spec.requested);
         self.host_config.add_local(spec);
-        let ports = spec
-            .exposed_ports
-            .iter()
-            .map(|port| (port.clone(), Empty {}));
+        let ports = spec.exposed_ports.iter();
+        let ports = ports.map(|port| (port.clone(), Empty {}));
         self.config.exposed_ports.extend(ports);
-        for mount in &spec.task.container.mounts {
-            if mount.volume.labels.contains_key(ANONYMOUS_LABEL) {
-                let volumes = self.config.volumes.get_or_insert_default();
-                volumes.insert(mount.target.to_string(), Empty {});
-            }
+        self.config.put_first(&spec.task.container.env);
+        self.add_volumes(&spec.task.container);
+        self.add_modes();
+        self.add_networks(spec);
+    }
+
+    /// Adds the volumes without a name, except for those that were requested in `Mounts`.
+    fn add_volumes(&mut self, spec: &ContainerSpec) {
+        let paths: Vec<String> = match self.requested.get("Volumes") {
+            Some(Value::Object(volumes)) => volumes.keys().cloned().collect(),
+            _ => (spec.mounts.iter())
+                .filter(|mount| mount.volume.labels.contains_key(ANONYMOUS_LABEL))
+                .map(|mount| mount.target.to_string())
+                .collect(),
+        };
+        for path in paths {
+            let volumes = self.config.volumes.get_or_insert_default();
+            volumes.insert(path, Empty {});
         }
-        self.network_settings.add_requested(spec);
+    }
+
+    /// Gives each mount the options of its entry in `Binds`, and removes those of `Tmpfs`, as in Docker.
+    fn add_modes(&mut self) {
+        let derived = json!(self.host_config);
+        let field = |name: &str| self.requested.get(name).unwrap_or(&derived[name]);
+        let tmpfs = field("Tmpfs").as_object().into_iter().flatten();
+        let tmpfs: Vec<String> = tmpfs.map(|(path, _)| plain_path(path)).collect();
+        let mut modes = BTreeMap::new();
+        for mount in field("Mounts").as_array().into_iter().flatten() {
+            modes.insert(plain_path(mount["Target"].as_str().unwrap_or_default()), "");
+        }
+        for bind in field("Binds").as_array().into_iter().flatten() {
+            let mut parts = bind.as_str().unwrap_or_default().split(':').skip(1);
+            let target = plain_path(parts.next().unwrap_or_default());
+            modes.insert(target, parts.next().unwrap_or_default());
+        }
+        self.mounts
+            .retain(|mount| !tmpfs.contains(&plain_path(&mount.destination)));
+        for mount in &mut self.mounts {
+            mount.mode = match modes.get(&plain_path(&mount.destination)) {
+                // All containers can access a volume.
+                Some(&"") if mount.kind == "volume" => "z".to_owned(),
+                Some(mode) => (*mode).to_owned(),
+                None => String::new(),
+            };
+        }
     }
 }
 
-impl NetworkSettings {
-    /// Adds the requested addresses, and the networks if the container has no addresses at the moment.
-    fn add_requested(&mut self, spec: &LocalSpec) {
-        if matches!(spec.network_mode, NetworkMode::Container(_)) {
-            return;
-        }
-        if self.networks.is_empty() {
-            if spec.network_mode != NetworkMode::Listed {
-                self.networks
-                    .entry(spec.network_mode.to_string())
-                    .or_default();
-            }
-            for endpoint in &spec.networks {
-                let mut settings = EndpointSettings {
-                    aliases: some(endpoint.aliases.clone()),
-                    ..EndpointSettings::default()
-                };
-                settings
-                    .addresses
-                    .mac_address
-                    .clone_from(&endpoint.mac_address);
-                self.networks.insert(endpoint.network.clone(), settings);
-            }
-        }
-        for (name, settings) in &mut self.networks {
-            let keys = [name, &settings.network_id];
-            let endpoint = spec
-                .networks
-                .iter()
-                .find(|endpoint| keys.contains(&&endpoint.network));
-            settings.requested = endpoint.and_then(|endpoint| some(endpoint.into()));
-        }
+impl Config {
+    /// Moves the requested variables before those of the image.
+    fn put_first(&mut self, requested: &[String]) {
+        let name = |entry: &str| entry.split('=').next().unwrap_or_default().to_owned();
+        let names: BTreeSet<String> = requested.iter().map(|entry| name(entry)).collect();
+        self.env.retain(|entry| !names.contains(&name(entry)));
+        self.env = [requested, self.env.as_slice()].concat();
     }
+}
+
+fn seconds(grace: Duration) -> i64 {
+    let seconds = i64::try_from(grace.as_secs()).ok();
+    seconds.filter(|_| grace < GRACE_PERIOD_MAX).unwrap_or(-1)
 }

@@ -1,6 +1,6 @@
 //! The settings that a container requests on a network.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 use types::Labels;
@@ -17,6 +17,9 @@ pub struct EndpointSettings {
     pub links: Vec<String>,
     aliases: Vec<String>,
     mac_address: String,
+    /// Only set by clients that copy the description of a running container.
+    #[serde(rename = "IPAddress")]
+    assigned_address: String,
     driver_opts: Labels,
     gw_priority: i64,
 }
@@ -44,7 +47,22 @@ impl From<&NetworkEndpoint> for EndpointIpam {
 }
 
 impl EndpointSettings {
+    /// The MAC address, unless the node has derived it from the IP address of a copied container. The next
+    /// container with that IP address gets it too.
+    fn requested_mac(&self) -> String {
+        let mac = self.mac_address.to_ascii_lowercase();
+        let derived = self.assigned_address.parse::<Ipv4Addr>().map(|address| {
+            let octets = address.octets().map(|octet| format!("{octet:02x}"));
+            format!("02:42:{}", octets.join(":"))
+        });
+        if derived.is_ok_and(|derived| derived == mac) {
+            return String::new();
+        }
+        mac
+    }
+
     pub fn into_endpoint(self, network: String) -> Result<NetworkEndpoint, Error> {
+        let mac_address = self.requested_mac();
         let ipam = self.ipam.unwrap_or_default();
         if self.gw_priority != 0 {
             let problem = "not supported: the default gateway is that of the first network";
@@ -58,7 +76,7 @@ impl EndpointSettings {
                 .into_iter()
                 .chain(ipam.ipv6_address)
                 .collect(),
-            mac_address: self.mac_address.to_ascii_lowercase(),
+            mac_address,
             link_local_ips: ipam.link_local_ips,
             driver_options: self.driver_opts,
         })

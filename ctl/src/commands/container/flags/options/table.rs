@@ -15,6 +15,8 @@ pub(super) const OF_SERVICES: &[&str] = &[
     "task.networks:",
     "task.force_update:",
     "stdin_once:",
+    // It is no option.
+    "requested:",
 ];
 
 /// Flags of `run`, keys of a service in a compose file, and the body of `POST /containers/create`.

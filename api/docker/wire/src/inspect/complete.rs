@@ -1,0 +1,100 @@
+//! The JSON of a description: with the fields as they were requested, and with those that have only one value
+//! here. Templates fail on a missing field.
+
+use serde_json::{Value, json};
+
+use super::ContainerDocument;
+use crate::host_config::HostConfig;
+use crate::omitted::is_blank;
+
+/// The fields of `Config` that tell how the client has attached.
+pub(crate) const STREAMS: [&str; 4] = ["AttachStdin", "AttachStdout", "AttachStderr", "StdinOnce"];
+
+/// The limits of block devices, of which a request only decides how their absence looks.
+pub(crate) const BLOCK_LIMITS: [&str; 5] = [
+    "BlkioWeightDevice",
+    "BlkioDeviceReadBps",
+    "BlkioDeviceWriteBps",
+    "BlkioDeviceReadIOps",
+    "BlkioDeviceWriteIOps",
+];
+
+impl ContainerDocument {
+    /// The answer of `GET /containers/{id}/json`.
+    pub fn to_json(&self) -> Value {
+        let mut document = json!(self);
+        for (name, value) in &self.requested {
+            let (part, is_shown) = match name.as_str() {
+                // Those of the image are added to the volumes, and the quota can be outdated.
+                "Volumes" | "CpuPeriod" | "CpuQuota" => continue,
+                name if name == "Domainname" || STREAMS.contains(&name) => ("Config", true),
+                "NetworkDisabled" | "MacAddress" => ("Config", !is_blank(value)),
+                // An update can have set a limit since.
+                name if name == "PidsLimit" || BLOCK_LIMITS.contains(&name) => {
+                    ("HostConfig", is_blank(&document["HostConfig"][name]))
+                }
+                _ => ("HostConfig", true),
+            };
+            if is_shown {
+                document[part][name] = value.clone();
+            }
+        }
+        let host = &mut document["HostConfig"];
+        self.show_quota(host);
+        if let Value::Object(host) = host {
+            host.retain(|name, value| match name.as_str() {
+                "Init" => !value.is_null(),
+                "Mounts" | "StorageOpt" | "Sysctls" | "Tmpfs" => !is_blank(value),
+                _ => true,
+            });
+        }
+        add_missing(&mut document, &constant_fields(&self.driver));
+        document
+    }
+
+    /// Shows the limit of the CPU time as a quota, if it was requested as one and has not changed.
+    fn show_quota(&self, host: &mut Value) {
+        let field = |name: &str| self.requested.get(name);
+        let quota = HostConfig {
+            cpu_period: field("CpuPeriod").and_then(Value::as_u64).unwrap_or(0),
+            cpu_quota: field("CpuQuota").and_then(Value::as_i64).unwrap_or(0),
+            ..HostConfig::default()
+        };
+        let limit = quota.cpu_time().ok().flatten().unwrap_or(0);
+        if limit == self.host_config.nano_cpus {
+            host["NanoCpus"] = json!(0);
+            host["CpuPeriod"] = json!(quota.cpu_period);
+            host["CpuQuota"] = json!(quota.cpu_quota);
+        }
+    }
+}
+
+fn constant_fields(driver: &str) -> Value {
+    json!({
+        "HostConfig": {
+            "ContainerIDFile": "", "VolumeDriver": "", "ConsoleSize": [0, 0], "Cgroup": "",
+            "Runtime": "runc", "Isolation": "", "CpuPeriod": 0, "CpuQuota": 0,
+            "CpuRealtimePeriod": 0, "CpuRealtimeRuntime": 0, "DeviceRequests": null,
+            "OomKillDisable": false, "CpuCount": 0, "CpuPercent": 0, "IOMaximumIOps": 0,
+            "IOMaximumBandwidth": 0,
+        },
+        "GraphDriver": {"Data": null, "Name": driver},
+        "Config": {"StdinOnce": false, "OnBuild": null},
+        "NetworkSettings": {
+            "Bridge": "", "HairpinMode": false, "LinkLocalIPv6Address": "",
+            "LinkLocalIPv6PrefixLen": 0, "SecondaryIPAddresses": null,
+            "SecondaryIPv6Addresses": null,
+        },
+    })
+}
+
+/// Sets the fields that are missing or `null`.
+fn add_missing(value: &mut Value, defaults: &Value) {
+    if value.is_null() {
+        value.clone_from(defaults);
+    } else if let (Value::Object(fields), Value::Object(defaults)) = (value, defaults) {
+        for (name, default) in defaults {
+            add_missing(fields.entry(name).or_insert(Value::Null), default);
+        }
+    }
+}

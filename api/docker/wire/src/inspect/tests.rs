@@ -1,0 +1,160 @@
+//! Tests that descriptions repeat requests.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use types::local::{LocalSpec, NetworkEndpoint, NetworkMode};
+
+use super::{Config, ContainerDocument, MountPoint, keep_network_mode};
+use crate::container::NewContainer;
+use crate::host_config::HostConfig;
+use crate::json::convert;
+
+fn create(mut body: Value) -> LocalSpec {
+    body["Image"] = json!("web");
+    let new: NewContainer = convert(body.clone()).unwrap();
+    let requested = new.requested(body.as_object().unwrap());
+    LocalSpec {
+        requested,
+        ..new.into_spec().unwrap()
+    }
+}
+
+fn inspect(spec: &LocalSpec) -> Value {
+    let mounts = spec.task.container.mounts.iter().map(|mount| MountPoint {
+        kind: mount.kind.to_string(),
+        destination: mount.target.to_string(),
+        ..MountPoint::default()
+    });
+    let mut document = ContainerDocument {
+        name: "/app".to_owned(),
+        config: Config::from(&spec.task.container),
+        host_config: HostConfig::of_task(&spec.task, &spec.ports),
+        mounts: mounts.collect(),
+        ..ContainerDocument::default()
+    };
+    document.add_local(spec);
+    let shown = document.to_json();
+    // `swarmctl` reads it.
+    convert::<ContainerDocument>(shown.clone()).unwrap();
+    shown
+}
+
+fn copy(described: &Value) -> Value {
+    let mut body = described["Config"].clone();
+    body["HostConfig"] = described["HostConfig"].clone();
+    body["NetworkingConfig"] = json!({"EndpointsConfig": described["NetworkSettings"]["Networks"]});
+    body
+}
+
+fn request() -> Value {
+    let mut body = json!({
+        "Domainname": "example.test", "AttachStdout": true, "StopTimeout": -1,
+        "Healthcheck": {"Test": ["CMD", "true"]}, "Volumes": {"/own": {}},
+    });
+    body["HostConfig"] = json!({
+        "Binds": ["/srv:/srv:rw,z", "data:/data"], "Tmpfs": {"/run": "size=1m,exec"},
+        "CapAdd": ["net_admin"], "SecurityOpt": ["no-new-privileges:true"], "Init": false,
+        "CpuQuota": 50_000, "NanoCpus": 0, "Dns": [], "DnsSearch": null,
+        "Links": ["/db:/app/sql"], "PortBindings": {"80/tcp": [{"HostIp": "", "HostPort": "0"}]},
+    });
+    body["HostConfig"]["Mounts"] = json!([
+        {"Type": "volume", "Target": "/new", "VolumeOptions": {"NoCopy": true}},
+        {"Type": "bind", "Source": "/a", "Target": "/b", "BindOptions": {"Propagation": "rprivate"}},
+    ]);
+    body
+}
+
+#[test]
+fn description_has_the_requested_fields() {
+    let (body, described) = (request(), inspect(&create(request())));
+    for (name, value) in body.as_object().unwrap() {
+        if name != "HostConfig" {
+            assert_eq!(&described["Config"][name], value, "{name}");
+        }
+    }
+    for (name, value) in body["HostConfig"].as_object().unwrap() {
+        assert_eq!(described["HostConfig"].get(name), Some(value), "{name}");
+    }
+    assert_eq!(described["HostConfig"].get("Sysctls"), None);
+}
+
+#[test]
+fn mounts_have_the_options_of_their_binds() {
+    let described = inspect(&create(request()));
+    let mounts = described["Mounts"].as_array().unwrap().iter();
+    let modes: Vec<_> = mounts
+        .map(|mount| json!([mount["Destination"], mount["Mode"]]))
+        .collect();
+    let expected = [
+        ["/srv", "rw,z"],
+        ["/data", "z"],
+        ["/new", "z"],
+        ["/b", ""],
+        ["/own", ""],
+    ];
+    assert_eq!(json!(modes), json!(expected));
+}
+
+#[test]
+fn copy_has_an_equal_description() {
+    let of_swarmctl = LocalSpec {
+        requested: types::local::Requested::new(),
+        ..create(json!({"HostConfig": {"Binds": ["/a:/b:ro,z"], "Tmpfs": {"/run": "size=1m"}}}))
+    };
+    for spec in [create(request()), of_swarmctl] {
+        let described = inspect(&spec);
+        assert_eq!(inspect(&create(copy(&described))), described);
+    }
+}
+
+#[test]
+fn updates_replace_the_requested_limits() {
+    let mut spec = create(json!({"HostConfig": {"CpuQuota": 5000, "CpuPeriod": 10_000}}));
+    for (update, expected) in [
+        (json!({"CpuQuota": 2000}), json!([2000, 10_000, 0, null])),
+        (json!({"PidsLimit": -1}), json!([2000, 10_000, 0, 0])),
+        (json!({"NanoCpus": 7, "PidsLimit": 9}), json!([0, 0, 7, 9])),
+    ] {
+        let mut new: HostConfig = convert(update).unwrap();
+        let requested = new.continue_from(&spec.requested);
+        spec.requested.extend(requested);
+        let resources = &mut Arc::make_mut(&mut spec.task).resources;
+        new.apply_resources(resources).unwrap();
+        let described = inspect(&spec);
+        let names = ["CpuQuota", "CpuPeriod", "NanoCpus", "PidsLimit"];
+        let found = names.map(|name| described["HostConfig"][name].clone());
+        assert_eq!(json!(found), expected);
+    }
+}
+
+#[test]
+fn network_mode_stays_when_the_networks_change() {
+    let mut spec = LocalSpec::default();
+    keep_network_mode(&mut spec);
+    spec.networks = vec![NetworkEndpoint {
+        network: "front".to_owned(),
+        aliases: vec!["www".to_owned()],
+        ..NetworkEndpoint::default()
+    }];
+    let described = inspect(&spec);
+    assert_eq!(
+        described["HostConfig"]["NetworkMode"],
+        NetworkMode::Bridge.to_string()
+    );
+    let networks = &described["NetworkSettings"]["Networks"];
+    assert_eq!(networks["front"]["Aliases"], json!(["www"]));
+    assert_eq!(networks.get("bridge"), None);
+}
+
+#[test]
+fn copy_does_not_request_a_mac_address_that_the_node_has_chosen() {
+    for (mac, expected) in [
+        ("02:42:0a:00:00:05", ""),
+        ("02:00:00:00:00:01", "02:00:00:00:00:01"),
+    ] {
+        let endpoints = json!({"front": {"IPAddress": "10.0.0.5", "MacAddress": mac}});
+        let spec = create(json!({"NetworkingConfig": {"EndpointsConfig": endpoints}}));
+        assert_eq!(spec.networks[0].mac_address, expected);
+    }
+}

@@ -1,0 +1,49 @@
+//! Leaves out the fields without a value that Docker leaves out, where the types of specs have all fields.
+//!
+//! Clients compare such objects with their requests, and take each additional field for a change.
+
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
+use types::volume::VolumeOptions;
+
+/// Whether it is the value that Go gives a field that is not set, or an empty object.
+pub(crate) fn is_blank(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(is_set) => !is_set,
+        Value::Number(number) => number.as_f64() == Some(0.0),
+        Value::String(text) => text.is_empty(),
+        Value::Array(values) => values.is_empty(),
+        Value::Object(fields) => fields.is_empty(),
+    }
+}
+
+/// Removes the blank fields of the object at a JSON pointer. Those in `kept` only count as blank if they are
+/// `null`.
+pub(crate) fn omit_blank(value: &mut Value, pointer: &str, kept: &[&str]) {
+    if let Some(Value::Object(fields)) = value.pointer_mut(pointer) {
+        fields.retain(|name, field| {
+            !is_blank(field) || (kept.contains(&name.as_str()) && !field.is_null())
+        });
+    }
+}
+
+/// An object without its blank fields.
+pub(crate) fn flat<T: Serialize, S: Serializer>(
+    object: &T,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let mut shown = json!(object);
+    omit_blank(&mut shown, "", &[]);
+    shown.serialize(serializer)
+}
+
+pub(crate) fn volume_options<S: Serializer>(
+    options: &Option<VolumeOptions>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let mut shown = json!(options);
+    omit_blank(&mut shown, "/DriverConfig", &[]);
+    omit_blank(&mut shown, "", &[]);
+    shown.serialize(serializer)
+}

@@ -29,7 +29,7 @@ const PARAMETERS: &[Parameters] = &[
     ("POST /nodes/{id}/update", "version", Yes),
     ("DELETE /nodes/{id}", "force", Yes),
     ("GET /services", "filters status", Yes),
-    ("GET /services/{id}", "insertDefaults", Different("no effect: services are stored with their defaults")),
+    ("GET /services/{id}", "insertDefaults", Yes),
     ("POST /services/{id}/update", "version rollback", Yes),
     ("POST /services/{id}/update", "registryAuthFrom", Different("no effect: a service keeps its newest credentials")),
     ("GET /services/{id}/logs", "follow stdout stderr since until timestamps details", Yes),

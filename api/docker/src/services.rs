@@ -12,7 +12,7 @@ use crate::request::Request;
 use crate::response::{Answer, empty, json as json_response, ok, ok_list};
 use crate::version::Version;
 use crate::wire::cluster;
-use crate::wire::service::ServiceSpec;
+use crate::wire::service::{Service, ServiceSpec};
 use crate::{Error, refused};
 
 /// The first version whose clients pin images themselves, unless their users refuse it.
@@ -36,14 +36,15 @@ pub(crate) async fn list(request: Request) -> Answer {
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let view = request.cluster().await?.get_service(request.key())?;
+    if request.query.flag("insertDefaults") {
+        return ok(&Service::with_defaults(&view.service));
+    }
     ok(&cluster::service(&view, false))
 }
 
 pub(crate) async fn create(mut request: Request) -> Answer {
     let api = request.cluster().await?;
-    let wire: ServiceSpec = refused::decode(request.object().await?, refused::SERVICE)?;
-    let mut spec = types::ServiceSpec::default();
-    wire.apply(&mut spec)?;
+    let spec = written(&mut request, types::ServiceSpec::default()).await?;
     let image = image_options(&api, &request)?;
     let created = Box::pin(api.create_service_with(spec, image)).await?;
     let warnings = (!created.warnings.is_empty()).then_some(created.warnings);
@@ -57,9 +58,7 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     let stored = api.get_service(request.key())?.service;
     let mut update = match request.query.get("rollback") {
         "" | "none" => {
-            let wire: ServiceSpec = refused::decode(request.object().await?, refused::SERVICE)?;
-            let mut spec = stored.spec.clone();
-            wire.apply(&mut spec)?;
+            let spec = written(&mut request, stored.spec.clone()).await?;
             UpdateService::to(stored.id, version, spec)
         }
         "previous" => UpdateService::rollback(stored.id, version),
@@ -88,6 +87,17 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     };
     let warnings = (!changed.warnings.is_empty()).then_some(changed.warnings);
     ok(&json!({"Warnings": warnings}))
+}
+
+/// Applies the body of a request to a spec.
+async fn written(
+    request: &mut Request,
+    mut spec: types::ServiceSpec,
+) -> Result<types::ServiceSpec, Error> {
+    let object = request.object().await?;
+    let wire: ServiceSpec = refused::decode(object.clone(), refused::SERVICE)?;
+    wire.apply_as_written(&object, &mut spec)?;
+    Ok(spec)
 }
 
 fn loses_digest(stored: &types::ServiceSpec, to: &UpdateTo) -> bool {

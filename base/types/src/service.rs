@@ -140,6 +140,21 @@ pub struct ServiceSpec {
     /// When a job runs; `None` runs it after each update.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Schedule>,
+    #[serde(skip)]
+    pub spelling: Spelling,
+}
+
+/// The form in which a client of Docker's API has written a spec, as JSON. Only answers to these clients use it.
+///
+/// All spellings are equal, so that none of them counts as a change. Managers of earlier versions drop it, and
+/// must still come to the same decisions.
+#[derive(Clone, Debug, Default)]
+pub struct Spelling(pub String);
+
+impl PartialEq for Spelling {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

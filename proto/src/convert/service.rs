@@ -2,7 +2,7 @@
 
 use types::dependency::{Dependency, DependencyCondition};
 use types::schedule::Overlap;
-use types::service::{JobIteration, JobStatus, ServiceMode};
+use types::service::{JobIteration, JobStatus, ServiceMode, Spelling};
 use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
 use types::{Schedule, Service, ServiceSpec};
 
@@ -31,6 +31,7 @@ messages! {
     default JobIteration = objects::JobIteration { index }
     required ServiceSpec = objects::ServiceSpec {
         name, labels, task, mode, update_config, rollback_config, endpoint, depends_on, schedule,
+        spelling,
     }
     required Dependency = objects::Dependency { service, condition, restart, required }
     default Schedule = objects::Schedule { expression, timezone, overlap, window }
@@ -38,6 +39,16 @@ messages! {
         parallelism, delay, failure_action, monitor, max_failure_ratio, order,
     }
     default UpdateStatus = objects::UpdateStatus { state, started_at, completed_at, message }
+}
+
+impl Field<String> for Spelling {
+    fn encode(&self) -> String {
+        self.0.clone()
+    }
+
+    fn decode(wire: String) -> Result<Self, ConvertError> {
+        Ok(Self(wire))
+    }
 }
 
 impl Field<Option<Mode>> for ServiceMode {

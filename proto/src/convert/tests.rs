@@ -230,6 +230,7 @@ fn service_spec() -> ServiceSpec {
             overlap: types::schedule::Overlap::Allow,
             window: Duration::from_secs(7),
         }),
+        spelling: types::service::Spelling("{}".to_owned()),
     }
 }
 

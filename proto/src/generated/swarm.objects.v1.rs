@@ -76,6 +76,9 @@ pub struct ServiceSpec {
     /// Only for jobs.
     #[prost(message, optional, tag = "202")]
     pub schedule: ::core::option::Option<Schedule>,
+    /// The form in which a client of Docker's API has written the spec, as JSON. It has no effect.
+    #[prost(string, tag = "220")]
+    pub spelling: ::prost::alloc::string::String,
     #[prost(oneof = "service_spec::Mode", tags = "4, 5, 200, 201")]
     pub mode: ::core::option::Option<service_spec::Mode>,
 }

@@ -54,12 +54,19 @@ pub(crate) struct ContainerSpec {
     stop_grace_period: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
     mounts: Vec<Mount>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(
+        skip_serializing_if = "is_default",
+        serialize_with = "crate::omitted::flat"
+    )]
     healthcheck: Option<Healthcheck>,
     /// An address and names.
     #[serde(skip_serializing_if = "is_default")]
     hosts: Vec<String>,
-    #[serde(rename = "DNSConfig", skip_serializing_if = "is_default")]
+    #[serde(
+        rename = "DNSConfig",
+        skip_serializing_if = "is_default",
+        serialize_with = "crate::omitted::flat"
+    )]
     dns_config: Option<DnsConfig>,
     #[serde(skip_serializing_if = "is_default")]
     secrets: Vec<Secret>,
@@ -81,6 +88,9 @@ pub(crate) struct ContainerSpec {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct Privileges {
+    /// Only Windows has one.
+    #[serde(skip_deserializing)]
+    credential_spec: (),
     #[serde(rename = "SELinuxContext")]
     selinux: Option<SelinuxContext>,
     #[serde(skip_serializing_if = "is_default")]
@@ -218,6 +228,7 @@ impl Privileges {
 impl From<&StoredPrivileges> for Privileges {
     fn from(privileges: &StoredPrivileges) -> Self {
         Self {
+            credential_spec: (),
             selinux: some(privileges.selinux.clone()),
             seccomp: some(Seccomp {
                 mode: privileges.seccomp.mode,

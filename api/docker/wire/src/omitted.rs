@@ -4,6 +4,8 @@
 
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
+use types::resources::ResourceRequirements;
+use types::update::UpdateConfig;
 use types::volume::VolumeOptions;
 
 /// Whether it is the value that Go gives a field that is not set, or an empty object.
@@ -45,5 +47,55 @@ pub(crate) fn volume_options<S: Serializer>(
     let mut shown = json!(options);
     omit_blank(&mut shown, "/DriverConfig", &[]);
     omit_blank(&mut shown, "", &[]);
+    shown.serialize(serializer)
+}
+
+pub(crate) fn resources<S: Serializer>(
+    resources: &Option<ResourceRequirements>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let mut shown = json!(resources);
+    for part in ["/Limits", "/Reservations", "/CPU", "/BlockIO"] {
+        omit_blank(&mut shown, part, &[]);
+    }
+    omit_blank(&mut shown, "", &["SwapBytes", "MemorySwappiness"]);
+    shown.serialize(serializer)
+}
+
+pub(crate) fn update_config<S: Serializer>(
+    config: &Option<UpdateConfig>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let mut shown = json!(config);
+    if let Some(config) = config {
+        // Widening the number would turn 0.1 into 0.10000000149.
+        let ratio = config.max_failure_ratio.to_string().parse::<f64>();
+        shown["MaxFailureRatio"] = json!(ratio.unwrap_or_default());
+    }
+    // Without them, an update would get the defaults.
+    omit_blank(
+        &mut shown,
+        "",
+        &["Parallelism", "Monitor", "MaxFailureRatio"],
+    );
+    shown.serialize(serializer)
+}
+
+/// The endpoint of a service, or its spec.
+pub(crate) fn endpoint<T: Serialize, S: Serializer>(
+    endpoint: &T,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let mut shown = json!(endpoint);
+    for pointer in ["/Spec", ""] {
+        if let Some(Value::Object(fields)) = shown.pointer_mut(pointer) {
+            fields.retain(|name, value| name != "Affinity" || *value != "none");
+            let ports = fields.get_mut("Ports").and_then(Value::as_array_mut);
+            for port in ports.into_iter().flatten() {
+                omit_blank(port, "", &[]);
+            }
+        }
+        omit_blank(&mut shown, pointer, &[]);
+    }
     shown.serialize(serializer)
 }

@@ -1,6 +1,7 @@
 //! Services.
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use types::network::{Endpoint, EndpointSpec, PublishedPort};
 use types::service::{JobStatus, ServiceMode};
 use types::update::{UpdateConfig, UpdateState, UpdateStatus as StoredUpdate};
@@ -10,6 +11,8 @@ use crate::Error;
 use crate::task_spec::{Network, TaskSpec};
 use crate::{Empty, is_default, keep};
 
+mod spelling;
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ServiceSpec {
@@ -17,11 +20,20 @@ pub struct ServiceSpec {
     labels: Labels,
     task_template: TaskSpec,
     mode: Mode,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(
+        skip_serializing_if = "is_default",
+        serialize_with = "crate::omitted::update_config"
+    )]
     update_config: Option<UpdateConfig>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(
+        skip_serializing_if = "is_default",
+        serialize_with = "crate::omitted::update_config"
+    )]
     rollback_config: Option<UpdateConfig>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(
+        skip_serializing_if = "is_default",
+        serialize_with = "crate::omitted::endpoint"
+    )]
     endpoint_spec: Option<EndpointSpec>,
     /// The place of `TaskTemplate.Networks` in old clients.
     #[serde(skip_serializing)]
@@ -62,9 +74,10 @@ pub struct Service {
     id: ServiceId,
     #[serde(flatten)]
     meta: Meta,
-    spec: ServiceSpec,
+    spec: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
-    previous_spec: Option<ServiceSpec>,
+    previous_spec: Option<Value>,
+    #[serde(serialize_with = "crate::omitted::endpoint")]
     endpoint: Endpoint,
     #[serde(skip_serializing_if = "Option::is_none")]
     update_status: Option<UpdateStatus>,
@@ -97,15 +110,24 @@ pub struct ServiceStatus {
 impl Service {
     /// The service as in Docker's answers.
     pub fn new(service: &types::Service, service_status: Option<ServiceStatus>) -> Self {
+        let previous = service.previous_spec.as_ref();
         Self {
             id: service.id,
             meta: service.meta,
-            spec: (&service.spec).into(),
-            previous_spec: service.previous_spec.as_ref().map(Into::into),
+            spec: spelling::shown(&service.spec, false),
+            previous_spec: previous.map(|spec| spelling::shown(spec, false)),
             endpoint: service.endpoint.clone(),
             update_status: service.update_status.as_ref().map(Into::into),
             service_status,
             job_status: service.job_status,
+        }
+    }
+
+    /// The service with the settings that its client has left out.
+    pub fn with_defaults(service: &types::Service) -> Self {
+        Self {
+            spec: spelling::shown(&service.spec, true),
+            ..Self::new(service, None)
         }
     }
 }
@@ -224,7 +246,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use serde_json::{Value, json};
+    use serde_json::json;
     use types::network::Affinity;
 
     use super::*;

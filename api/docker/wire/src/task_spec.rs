@@ -20,7 +20,10 @@ const RUNTIME: &str = "container";
 pub struct TaskSpec {
     #[serde(skip_serializing_if = "is_default")]
     container_spec: Option<ContainerSpec>,
-    #[serde(skip_serializing_if = "is_default")]
+    #[serde(
+        skip_serializing_if = "is_default",
+        serialize_with = "crate::omitted::resources"
+    )]
     resources: Option<ResourceRequirements>,
     #[serde(skip_serializing_if = "is_default")]
     restart_policy: Option<RestartPolicy>,

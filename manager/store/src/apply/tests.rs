@@ -45,6 +45,21 @@ fn service(id: u128, name: &str) -> Service {
     )
 }
 
+#[test]
+fn new_spelling_is_stored_without_a_new_spec_version() {
+    let (mut fixture, id) = (Fixture::new(), ServiceId::from_number(1));
+    fixture
+        .apply(vec![Action::Create(service(1, "web").into())])
+        .unwrap();
+    let before = Service::clone(fixture.state.service(id).unwrap());
+    let mut changed = before.clone();
+    changed.spec.spelling.0 = "{}".to_owned();
+    fixture.apply(vec![Action::Update(changed.into())]).unwrap();
+    let after = fixture.state.service(id).unwrap();
+    assert_eq!(after.spec.spelling.0, "{}");
+    assert_eq!(after.spec_version, before.spec_version);
+}
+
 fn task(id: u128, service: u128, state: TaskState) -> Task {
     Task {
         service_id: ServiceId::from_number(service),

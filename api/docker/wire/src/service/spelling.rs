@@ -1,0 +1,195 @@
+//! The form in which a client has written the spec of a service. Docker returns it, and clients update a
+//! service whose spec differs from their request.
+//!
+//! A spelling is only shown while it means the same as the spec, which other clients can change.
+
+use std::sync::LazyLock;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use types::ServiceSpec as StoredSpec;
+use types::container_spec::STOP_GRACE_DEFAULT;
+
+use super::ServiceSpec;
+use crate::container_spec::ContainerSpec;
+use crate::json::{convert, get};
+use crate::{Error, is_default};
+
+const CONTAINER: &str = "/TaskTemplate/ContainerSpec";
+/// The only optional field that Docker has no default for.
+const WINDOW: &str = "/TaskTemplate/RestartPolicy/Window";
+
+/// Fields that are missing in answers if the request lacks them, outer ones first.
+const OPTIONAL: [&str; 10] = [
+    "/TaskTemplate/Resources",
+    "/TaskTemplate/Placement",
+    "/TaskTemplate/RestartPolicy",
+    "/TaskTemplate/RestartPolicy/Delay",
+    WINDOW,
+    "/UpdateConfig",
+    "/UpdateConfig/Monitor",
+    "/RollbackConfig",
+    "/RollbackConfig/Monitor",
+    "/EndpointSpec",
+];
+
+/// Fields of the container whose values have several forms.
+const AMBIGUOUS: [&str; 7] = [
+    "CapabilityAdd",
+    "CapabilityDrop",
+    "DNSConfig",
+    "Hosts",
+    "Init",
+    "Mounts",
+    "Privileges",
+];
+
+static DEFAULTS: LazyLock<Value> =
+    LazyLock::new(|| json!(ServiceSpec::from(&StoredSpec::default())));
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Spelling {
+    /// Those of [`OPTIONAL`] that the request lacks.
+    omitted: Vec<String>,
+    /// Those of [`AMBIGUOUS`] that have another form than in the spec.
+    container: Map<String, Value>,
+}
+
+impl ServiceSpec {
+    /// Like [`Self::apply`], but the spec also keeps the spelling of `request`, from which this was decoded.
+    pub fn apply_as_written(
+        self,
+        request: &Map<String, Value>,
+        spec: &mut StoredSpec,
+    ) -> Result<(), Error> {
+        let written = json!(self);
+        self.apply(spec)?;
+        let stored = json!(ContainerSpec::from(&spec.task.container));
+        let mut spelling = Spelling::default();
+        for name in AMBIGUOUS {
+            let value = written.pointer(&format!("{CONTAINER}/{name}"));
+            if let Some(value) = value.filter(|value| **value != stored[name]) {
+                spelling.container.insert(name.to_owned(), value.clone());
+            }
+        }
+        let omitted = OPTIONAL
+            .into_iter()
+            .filter(|pointer| !has(request, pointer));
+        spelling.omitted = omitted.map(str::to_owned).collect();
+        spec.spelling.0 = if is_default(&spelling) {
+            String::new()
+        } else {
+            json!(spelling).to_string()
+        };
+        Ok(())
+    }
+}
+
+/// Whether a request has a value at a JSON pointer, with keys in any case.
+fn has(request: &Map<String, Value>, pointer: &str) -> bool {
+    let mut names = pointer.split('/').skip(1);
+    let first = names.next().and_then(|name| get(request, name));
+    let found = names.fold(first, |value, name| get(value?.as_object()?, name));
+    found.is_some_and(|value| !value.is_null())
+}
+
+/// A spec as its client has written it.
+pub(super) fn shown(spec: &StoredSpec, with_defaults: bool) -> Value {
+    let mut shown = json!(ServiceSpec::from(spec));
+    let spelling: Spelling = serde_json::from_str(&spec.spelling.0).unwrap_or_default();
+    for pointer in OPTIONAL {
+        let is_omitted = spelling.omitted.iter().any(|omitted| omitted == pointer)
+            && (!with_defaults || pointer == WINDOW)
+            && shown.pointer(pointer) == DEFAULTS.pointer(pointer);
+        if is_omitted
+            && let Some((parent, name)) = pointer.rsplit_once('/')
+            && let Some(Value::Object(fields)) = shown.pointer_mut(parent)
+        {
+            fields.shift_remove(name);
+        }
+    }
+    let container = &mut shown["TaskTemplate"]["ContainerSpec"];
+    for (name, value) in spelling.container {
+        let mut written = container.clone();
+        written[name.as_str()] = value;
+        if AMBIGUOUS.contains(&name.as_str()) && is_same(&written, &spec.task.container) {
+            *container = written;
+        }
+    }
+    if with_defaults && let Value::Object(fields) = container {
+        let grace = json!(STOP_GRACE_DEFAULT.as_secs() * 1_000_000_000);
+        fields.entry("StopGracePeriod").or_insert(grace);
+        fields.entry("DNSConfig").or_insert(json!({}));
+    }
+    shown
+}
+
+/// Whether an update with these settings would change nothing.
+fn is_same(written: &Value, stored: &types::ContainerSpec) -> bool {
+    let mut updated = stored.clone();
+    let written = convert::<ContainerSpec>(written.clone());
+    written.is_ok_and(|written| written.apply(&mut updated).is_ok()) && updated == *stored
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    fn request() -> Value {
+        let container = json!({
+            "Image": "web:1", "Init": false, "Hosts": ["10.0.0.1 a b"], "Isolation": "default",
+            "CapabilityAdd": ["NET_ADMIN", "chown"],
+            "Healthcheck": {"Test": ["CMD", "true"], "Interval": 1_000_000_000},
+        });
+        json!({
+            "Name": "web", "Labels": {}, "Mode": {"Replicated": {"Replicas": 1}},
+            "TaskTemplate": {"ContainerSpec": container, "ForceUpdate": 0, "Runtime": "container"},
+        })
+    }
+
+    fn created(request: &Value) -> StoredSpec {
+        let (wire, mut spec) = (
+            convert::<ServiceSpec>(request.clone()).unwrap(),
+            StoredSpec::default(),
+        );
+        wire.apply_as_written(request.as_object().unwrap(), &mut spec)
+            .unwrap();
+        spec
+    }
+
+    #[test]
+    fn answer_is_the_request() {
+        assert_eq!(shown(&created(&request()), false), request());
+    }
+
+    #[test]
+    fn failure_ratio_keeps_its_digits() {
+        let mut request = request();
+        request["UpdateConfig"] = json!({"MaxFailureRatio": 0.1});
+        let shown = shown(&created(&request), false);
+        assert_eq!(shown["UpdateConfig"]["MaxFailureRatio"], 0.1);
+    }
+
+    #[test]
+    fn defaults_are_inserted_on_request() {
+        let shown = shown(&created(&request()), true);
+        assert_eq!(shown["UpdateConfig"]["Parallelism"], 1);
+        let container = &shown["TaskTemplate"]["ContainerSpec"];
+        assert_eq!(container["StopGracePeriod"], 10_000_000_000_u64);
+    }
+
+    #[test]
+    fn spelling_never_hides_a_change() {
+        let mut spec = created(&request());
+        spec.update_config.parallelism = 5;
+        Arc::make_mut(&mut spec.task).container.capability_add = ["ALL".into()].into();
+        let shown = shown(&spec, false);
+        assert_eq!(shown["UpdateConfig"]["Parallelism"], 5);
+        let container = &shown["TaskTemplate"]["ContainerSpec"];
+        assert_eq!(container["CapabilityAdd"], json!(["ALL"]));
+        assert_eq!(container["Hosts"], json!(["10.0.0.1 a b"]));
+    }
+}

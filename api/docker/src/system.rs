@@ -1,9 +1,13 @@
 //! Calls about the daemon and its machine.
 
+use std::path::Path;
+
 use http::{HeaderValue, StatusCode, header};
 use rustix::system::{sysinfo, uname};
+use selection::container::State;
 use serde_json::json;
 use types::{NodeRole, Timestamp};
+use worker_api::containers::ListOptions;
 
 use crate::daemon::LocalState;
 use crate::request::Request;
@@ -13,6 +17,9 @@ use crate::wire::cluster::swarm;
 use crate::wire::system::{Info, Plugins, RemoteManager, SwarmInfo};
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
+/// The release of Docker with our version of the API, because clients demand a minimum. Ours is the build
+/// metadata, which comparisons ignore.
+const ENGINE_VERSION: &str = concat!("28.3.0+swarm-", env!("CARGO_PKG_VERSION"));
 
 /// The address of Docker Hub for logins.
 const INDEX_SERVER: &str = "https://index.docker.io/v1/";
@@ -49,7 +56,7 @@ pub(crate) async fn version(_: Request) -> Answer {
         "Platform": {"Name": "Swarm"},
         "Components": [{
             "Name": "Engine",
-            "Version": RELEASE,
+            "Version": ENGINE_VERSION,
             "Details": {
                 "ApiVersion": Version::MAX_TEXT,
                 "MinAPIVersion": Version::MIN.to_string(),
@@ -58,8 +65,11 @@ pub(crate) async fn version(_: Request) -> Answer {
                 "KernelVersion": kernel,
                 "Experimental": "false",
             },
+        }, {
+            "Name": "swarmd",
+            "Version": RELEASE,
         }],
-        "Version": RELEASE,
+        "Version": ENGINE_VERSION,
         "ApiVersion": Version::MAX_TEXT,
         "MinAPIVersion": Version::MIN.to_string(),
         "GitCommit": "",
@@ -78,10 +88,7 @@ pub(crate) async fn info(request: Request) -> Answer {
     let swarm = swarm_info(&request).await;
     let is_unified = std::fs::exists("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
     let info = Info {
-        id: match swarm.node_id.as_str() {
-            "" => text(names.nodename()),
-            id => id.to_owned(),
-        },
+        id: engine_id(&text(names.nodename()), &request.api.state_dir),
         driver: "overlayfs",
         plugins: Plugins {
             volume: vec!["local"],
@@ -102,7 +109,8 @@ pub(crate) async fn info(request: Request) -> Answer {
         cgroup_driver: "cgroupfs",
         cgroup_version: if is_unified { "2" } else { "1" },
         kernel_version: text(names.release()),
-        operating_system: operating_system(),
+        operating_system: os_release("PRETTY_NAME").unwrap_or_else(|| "Linux".to_owned()),
+        os_version: os_release("VERSION_ID").unwrap_or_default(),
         os_type: "linux",
         architecture: text(names.machine()),
         index_server_address: INDEX_SERVER,
@@ -111,25 +119,64 @@ pub(crate) async fn info(request: Request) -> Answer {
         mem_total: machine.totalram * u64::from(machine.mem_unit),
         docker_root_dir: request.api.state_dir.display().to_string(),
         name: text(names.nodename()),
-        server_version: RELEASE,
+        server_version: ENGINE_VERSION,
         runtimes: json!({"runc": {"path": "swarm-shim"}}),
         default_runtime: "runc",
         swarm,
         live_restore_enabled: true,
         init_binary: "swarm-shim",
         security_options: vec!["name=seccomp,profile=builtin"],
-        ..Info::default()
+        ..counts(&request).await
     };
     ok(&info)
 }
 
-/// The name of the installed system.
-fn operating_system() -> String {
-    let release = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
+/// The numbers of containers and images. A machine that runs no containers has none.
+async fn counts(request: &Request) -> Info {
+    let options = ListOptions {
+        all: true,
+        with_size: false,
+        with_details: false,
+    };
+    let machine = &request.api.machine;
+    let containers = machine.containers.list(options).await.unwrap_or_default();
+    let images = machine.images.list().await;
+    let count = |states: &[State]| {
+        let all = containers.iter();
+        all.filter(|container| states.contains(&container.state))
+            .count()
+    };
+    let (running, paused) = (
+        count(&[State::Running, State::Restarting]),
+        count(&[State::Paused]),
+    );
+    Info {
+        containers: containers.len(),
+        containers_running: running,
+        containers_paused: paused,
+        containers_stopped: containers.len() - running - paused,
+        images: images.map_or(0, |list| list.images.len()),
+        ..Info::default()
+    }
+}
+
+/// Identifies this daemon in every state of the swarm, in the form of a UUID. Cloned machines can have the same
+/// machine ID, and a machine can have several daemons.
+fn engine_id(hostname: &str, state_dir: &Path) -> String {
+    let machine = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
+    let seed = format!("{machine} {hostname} {}", state_dir.display());
+    let hex = oci::Digest::of(seed.as_bytes()).hex();
+    [0..8, 8..12, 12..16, 16..20, 20..32]
+        .map(|part| &hex[part])
+        .join("-")
+}
+
+/// A property of the installed system.
+fn os_release(key: &str) -> Option<String> {
+    let release = std::fs::read_to_string("/etc/os-release").ok()?;
     let mut lines = release.lines();
-    let name = lines.find_map(|line| line.strip_prefix("PRETTY_NAME="));
-    name.map_or("Linux", |name| name.trim_matches('"'))
-        .to_owned()
+    let value = lines.find_map(|line| line.strip_prefix(key)?.strip_prefix('='))?;
+    Some(value.trim_matches('"').to_owned())
 }
 
 async fn swarm_info(request: &Request) -> SwarmInfo {

@@ -131,6 +131,18 @@ impl Tree {
         self.walk_from_start(names, true).map(drop)
     }
 
+    /// Whether a name in the directory `parents` is a symbolic link to a directory below the root. Changes the
+    /// current directory.
+    pub fn is_link_to_directory(&mut self, parents: &[&[u8]], name: &[u8]) -> Result<bool, Error> {
+        self.enter(parents)?;
+        if !matches!(self.obstacle(name), Ok(Obstacle::Link(_))) {
+            return Ok(false);
+        }
+        let mut names = parents.to_vec();
+        names.push(name);
+        self.walk_from_start(&names, false)
+    }
+
     /// Whether the current directory is the one that receives the entries.
     pub fn is_at_root(&self) -> bool {
         self.open.len() == self.start.len()

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::rule::Rule;
-use crate::{Command, Dockerfile, Instruction, Lines, Located};
+use crate::{Dockerfile, Instruction, Lines, Located};
 
 /// A warning about an instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,13 +37,8 @@ pub fn check(file: &Dockerfile) -> Vec<Warning> {
     }
     for stage in &file.stages {
         found.repeated(&stage.instructions);
-        let has_shell = |it: &Located<Instruction>| matches!(it.value, Instruction::Shell(_));
-        let has_shell = stage.instructions.iter().any(has_shell);
         for instruction in &stage.instructions {
             found.instruction(instruction);
-            if !has_shell {
-                found.shell_form(instruction);
-            }
         }
     }
     found.warnings
@@ -204,19 +199,6 @@ impl Findings<'_> {
             }
         }
     }
-
-    fn shell_form(&mut self, at: &Located<Instruction>) {
-        if let Instruction::Cmd(Command::Shell(_)) | Instruction::Entrypoint(Command::Shell(_)) =
-            &at.value
-        {
-            let keyword = at.keyword.to_uppercase();
-            let message = format!(
-                "JSON arguments recommended for {keyword} to prevent unintended behavior related to OS \
-                 signals"
-            );
-            self.add(Rule::JSONArgsRecommended, at, message);
-        }
-    }
 }
 
 /// Whether a variable probably contains a secret.
@@ -261,8 +243,6 @@ mod tests {
             ("FROM a\nRUN a\nrun b", &["ConsistentInstructionCasing:3"]),
             ("from a\nrun a\nRUN b", &["ConsistentInstructionCasing:3"]),
             ("FROM a\nRUN a \\\n\n b", &["NoEmptyContinuation:4"]),
-            ("FROM a\nCMD a", &["JSONArgsRecommended:2"]),
-            ("FROM a\nSHELL [\"a\"]\nCMD a", &[]),
             (
                 "FROM a\nCMD [\"a\"]\nCMD [\"b\"]",
                 &["MultipleInstructionsDisallowed:2"],

@@ -71,7 +71,9 @@ pub fn parse(bytes: &[u8]) -> Result<Dockerfile, Error> {
         stages: Vec::new(),
         text: String::new(),
     };
-    for raw in scanner::instructions(&text, escape)? {
+    let instructions = scanner::instructions(&text, escape)?;
+    scanner::check_encoding(bytes, &instructions)?;
+    for raw in instructions {
         let fail = |problem| located_error(&raw, problem);
         if raw.name.eq_ignore_ascii_case("FROM") {
             let from = From::parse(&raw.arguments).map_err(|problem| fail(problem.into()))?;
@@ -223,6 +225,23 @@ mod tests {
                 (error.lines, error.message.as_str()),
                 (Some(Lines::at(line)), message)
             );
+        }
+    }
+
+    #[test]
+    fn other_encodings_are_only_accepted_in_comments() {
+        let saved =
+            parse(b"\xef\xbb\xbf# J\xfcrgen\r\nFROM a\r\nRUN b \\\r\n# \xe9\r\n c\r\n").unwrap();
+        assert_eq!(saved.stages[0].instructions[0].title(), "RUN b  c");
+        assert!(parse("FROM a\nRUN \u{fffd}".as_bytes()).is_ok());
+        for (bytes, line) in [
+            (&b"FROM a\nRUN echo \xfc"[..], 2),
+            (&b"FROM a\nCOPY <<E /f\n# \xfc\nE"[..], 3),
+            (&b"FROM a\n\nRUN \0"[..], 3),
+        ] {
+            let error = parse(bytes).unwrap_err();
+            assert_eq!(error.lines, Some(Lines::at(line)));
+            assert!(error.message.contains("UTF-8"), "{error}");
         }
     }
 

@@ -23,10 +23,28 @@ impl Ignore {
     /// # Errors
     /// If a pattern is malformed.
     pub fn parse(text: &str) -> Result<Self, String> {
+        Self::of_lines(lines(text), |line| format!("line {}", line.number))
+    }
+
+    /// Parses the values of `COPY --exclude`, which have no comments.
+    ///
+    /// # Errors
+    /// If a pattern is malformed.
+    pub fn of_patterns(patterns: &[String]) -> Result<Self, String> {
+        let texts = patterns.iter().filter(|text| !text.is_empty()).zip(1..);
+        let lines = texts.map(|(text, number)| Line::new(text, number));
+        Self::of_lines(lines, |_| "--exclude".to_owned())
+    }
+
+    /// `place` names a line in errors.
+    fn of_lines<'a>(
+        lines: impl Iterator<Item = Line<'a>>,
+        place: impl Fn(&Line<'a>) -> String,
+    ) -> Result<Self, String> {
         let mut rules = Vec::new();
-        for line in lines(text) {
+        for line in lines {
             let parsed = PathPattern::new(line.pattern).filter(|_| !line.pattern.is_empty());
-            let invalid = || format!("line {}: invalid pattern {:?}", line.number, line.text);
+            let invalid = || format!("{}: invalid pattern {:?}", place(&line), line.text);
             rules.push(IgnoreRule {
                 line: line.number,
                 pattern: parsed.ok_or_else(invalid)?,
@@ -83,21 +101,25 @@ struct Line<'a> {
     is_exception: bool,
 }
 
+impl<'a> Line<'a> {
+    fn new(text: &'a str, number: usize) -> Self {
+        let exception = text.strip_prefix('!').map(str::trim);
+        Self {
+            number,
+            text,
+            pattern: exception.unwrap_or(text),
+            is_exception: exception.is_some(),
+        }
+    }
+}
+
 fn lines(text: &str) -> impl Iterator<Item = Line<'_>> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     text.lines()
         .map(str::trim)
         .zip(1..)
         .filter(|(text, _)| !text.is_empty() && !text.starts_with('#'))
-        .map(|(text, number)| {
-            let exception = text.strip_prefix('!').map(str::trim);
-            Line {
-                number,
-                text,
-                pattern: exception.unwrap_or(text),
-                is_exception: exception.is_some(),
-            }
-        })
+        .map(|(text, number)| Line::new(text, number))
 }
 
 #[cfg(test)]

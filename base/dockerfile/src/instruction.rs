@@ -9,7 +9,7 @@ use crate::scanner::RawInstruction;
 use crate::similar::proposal;
 use crate::words::pairs;
 pub use copy::Copy;
-pub use run::{Mount, MountKind, Network, Run, Sharing};
+pub use run::{Mount, MountKind, MountOptions, Network, Run, Sharing};
 use types::container_spec::Healthcheck;
 
 /// Names of all instructions.

@@ -27,7 +27,9 @@ pub use excerpt::excerpt;
 pub use expand::{Expander, Unset, VALUE_BYTES_MAX};
 pub use heredoc::Heredoc;
 pub use ignore::Ignore;
-pub use instruction::{Command, Copy, Instruction, Mount, MountKind, Network, Run, Sharing};
+pub use instruction::{
+    Command, Copy, Instruction, Mount, MountKind, MountOptions, Network, Run, Sharing,
+};
 pub use pattern::{PathPattern, is_pattern};
 pub use rule::{CheckOptions, Rule};
 pub use scanner::decode;

@@ -1,5 +1,7 @@
 //! Splits a file into instructions: directives, comments, continued lines and documents.
 
+use std::collections::BTreeSet;
+
 use crate::heredoc::{Heredoc, requested};
 use crate::rule::CheckOptions;
 use crate::{Error, Lines};
@@ -33,7 +35,8 @@ pub(crate) struct RawInstruction {
     pub(crate) has_empty_line: bool,
 }
 
-/// Converts a file to text with the line breaks of Linux. It can have a byte order mark.
+/// Converts a file to text with the line breaks of Linux. It can have a byte order mark. Bytes that are
+/// not UTF-8 become replacement characters, which are only accepted in comments.
 ///
 /// # Errors
 /// If the file is too large, or no text.
@@ -51,12 +54,41 @@ pub fn decode(bytes: &[u8]) -> Result<String, Error> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] => std::str::from_utf8(rest).ok().map(str::to_owned),
-        bytes => std::str::from_utf8(bytes).ok().map(str::to_owned),
+        [0xef, 0xbb, 0xbf, rest @ ..] => Some(String::from_utf8_lossy(rest).into_owned()),
+        bytes => Some(String::from_utf8_lossy(bytes).into_owned()),
     };
-    let text = text.filter(|text| !text.contains('\0'));
-    let text = text.ok_or_else(|| refuse("the Dockerfile is not a UTF-8 text".to_owned()))?;
-    Ok(text.replace("\r\n", "\n"))
+    let text = text.ok_or_else(|| not_utf8(1))?;
+    match text.lines().position(|line| line.contains('\0')) {
+        Some(at) => Err(not_utf8(at + 1)),
+        None => Ok(text.replace("\r\n", "\n")),
+    }
+}
+
+/// Rejects instructions in which [`decode`] has replaced bytes of the file.
+pub(crate) fn check_encoding(bytes: &[u8], instructions: &[RawInstruction]) -> Result<(), Error> {
+    if matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        return Ok(());
+    }
+    let lines = bytes.split(|byte| *byte == b'\n').zip(1_usize..);
+    let invalid = lines.filter(|(line, _)| std::str::from_utf8(line).is_err());
+    let invalid: BTreeSet<usize> = invalid.map(|(_, number)| number).collect();
+    for raw in instructions {
+        let documents = raw.heredocs.iter().map(|heredoc| &heredoc.text);
+        let mut texts = documents.chain([&raw.name, &raw.arguments]);
+        if let Some(line) = invalid.range(raw.lines.first..=raw.lines.last).next()
+            && texts.any(|text| text.contains(char::REPLACEMENT_CHARACTER))
+        {
+            return Err(not_utf8(*line));
+        }
+    }
+    Ok(())
+}
+
+fn not_utf8(line: usize) -> Error {
+    Error::instruction(
+        Lines::at(line),
+        "it is not a UTF-8 text: save the file as UTF-8",
+    )
 }
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
@@ -267,7 +299,7 @@ mod tests {
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok(text));
         }
-        for bytes in [&b"\xff\xfea"[..], b"\xe9", b"a\0", &[b'a'; (4 << 20) + 1]] {
+        for bytes in [&b"\xff\xfea"[..], b"a\0", &[b'a'; (4 << 20) + 1]] {
             assert!(decode(bytes).is_err());
         }
     }

@@ -245,6 +245,9 @@ pub struct Listing {
     pub files: ::prost::alloc::vec::Vec<ContextFile>,
     #[prost(bool, tag = "4")]
     pub is_last: bool,
+    /// Paths of further files whose names are not UTF-8. A build that needs one of them fails.
+    #[prost(string, repeated, tag = "5")]
+    pub unlisted: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ContextFile {

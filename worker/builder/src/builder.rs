@@ -176,8 +176,8 @@ async fn empty_caches(resources: &Arc<BuildResources>, plan: &Plan) -> Result<()
         };
         for mount in &run.mounts {
             if mount.kind == MountKind::Cache {
-                let (resources, id) = (Arc::clone(resources), mount.id.clone());
-                blocking(move || resources.caches.remove(&id)).await?;
+                let (resources, mount) = (Arc::clone(resources), mount.clone());
+                blocking(move || resources.caches.remove(&mount)).await?;
             }
         }
     }

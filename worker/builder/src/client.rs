@@ -74,6 +74,8 @@ pub struct Listing {
     pub listed_at_ns: u64,
     /// Directories precede their files.
     pub files: Vec<ContextFile>,
+    /// Paths of further files whose names are not UTF-8, with replacement characters. No step can use them.
+    pub unlisted: Vec<String>,
 }
 
 /// A file of a context.
@@ -88,6 +90,7 @@ pub struct ContextFile {
     /// Time of the last change of content or metadata. Users cannot set it, unlike `modified_ns`. Zero if it
     /// is unknown: the file is always transferred then.
     pub changed_ns: u64,
+    /// The same for all names of a file. Zero if it is unknown.
     pub inode: u64,
 }
 

@@ -97,6 +97,7 @@ pub(crate) async fn receive(
         .await
         .map_err(Error::Client)?;
     sync::check(&listing).map_err(Error::Refused)?;
+    sync::check_unlisted(&listing, paths).map_err(Error::Refused)?;
     let (directory, listing) = (directory.to_owned(), Arc::new(listing));
     let listed = Arc::clone(&listing);
     let (slot, changes) = blocking(move || begin(&directory, &listed)).await?;
@@ -208,7 +209,11 @@ impl Slot {
             (&file.path, &file.kind, file.mode, copied.digest)
         });
         let content: Vec<_> = content.collect();
-        let identity = serde_json::to_vec(&content).expect("texts and numbers become JSON");
+        let mut identity = serde_json::to_vec(&content).expect("texts and numbers become JSON");
+        // Without hard links, it stays that of stored keys.
+        for (name, first) in sync::links(&self.copy) {
+            identity.extend(format!("\0{name}\0{first}").bytes());
+        }
         Ok(Context {
             identity: Digest::of(&identity),
             files,
@@ -247,6 +252,12 @@ impl Slot {
             };
             let copied = sync::copied(file, digest, listing.listed_at_ns);
             self.copy.insert(file.path.clone(), copied);
+        }
+        for (name, first) in sync::links(&self.copy) {
+            let path = files.join(name);
+            let linked = std::fs::remove_file(&path)
+                .and_then(|()| std::fs::hard_link(files.join(first), &path));
+            linked.map_err(|error| Error::file("link", &path, error))?;
         }
         // Adding files has changed the times of directories.
         for copied in self.copy.values().rev() {

@@ -8,9 +8,10 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use archive::{Descriptors, Entry, Ids, Kind, ModifiedAt, Node, Replaced, Tree};
-use dockerfile::{PathPattern, is_pattern};
+use dockerfile::{Ignore, is_pattern};
 use runtime::LayerMount;
 use rustix::fs::{FileType, OFlags, major, minor, readlinkat};
+use types::Timestamp;
 
 use crate::error::Error;
 use crate::mode::FileMode;
@@ -32,22 +33,47 @@ pub(crate) struct Copier<'a> {
     /// Owner of everything; `None` keeps those of the source.
     owner: Option<(u32, u32)>,
     mode: Option<FileMode>,
-    excluded: Vec<PathPattern>,
+    excluded: Ignore,
     descriptors: Descriptors,
     /// Copied files with several names.
     links: BTreeMap<(u64, u64), Vec<u8>>,
+    /// The same by path, to forget those that later files replace.
+    linked: BTreeMap<Vec<u8>, (u64, u64)>,
+    /// Time of the files and directories that no source has.
+    now: ModifiedAt,
 }
 
-/// Creates a directory, with those above it, for a user of the image.
-pub(crate) fn make_directory(target: &LayerMount, path: &str, user: &str) -> Result<(), Error> {
-    let mut copier = Copier::new(target, user, "", &[])?;
+/// Creates a directory, with those above it, for a user of the image. Returns whether the user exists: it can
+/// be created later, and root is the owner then.
+///
+/// The directories are from 1970, so that the layer is the same on every node. Otherwise, a node that has its
+/// own layer would not find the following steps in the caches of others.
+pub(crate) fn make_directory(target: &LayerMount, path: &str, user: &str) -> Result<bool, Error> {
+    let owner = owner(target, user);
+    let has_user = owner.is_ok();
+    let mut copier = Copier::new(target, owner.unwrap_or_default(), "", &[])?;
     copier.directory(path)?;
-    Ok(copier.tree.finish()?)
+    copier.tree.finish()?;
+    Ok(has_user)
+}
+
+/// The IDs for `user[:group]`; `None` for an empty text. An image needs no entry for `root`.
+fn owner(target: &LayerMount, text: &str) -> Result<Option<(u32, u32)>, Error> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let names = text
+        .split(':')
+        .map(|name| if name == "root" { "0" } else { name });
+    Ok(Some(target.owner(&names.collect::<Vec<_>>().join(":"))?))
 }
 
 /// Runs a `COPY` or `ADD` instruction.
 pub(crate) fn copy(step: &CopyStep, source: &LayerMount, target: &LayerMount) -> Result<(), Error> {
-    let mut copier = Copier::new(target, &step.owner, &step.mode, &step.excluded)?;
+    let owner = owner(target, &step.owner)?;
+    let mut copier = Copier::new(target, owner, &step.mode, &step.excluded)?;
+    let now = Timestamp::now().since(Timestamp::default());
+    copier.now.secs = now.as_secs().cast_signed();
     let mut selected = Vec::new();
     for text in &step.sources {
         selected.extend(select(source, text, step.keeps_parents)?);
@@ -92,13 +118,10 @@ pub(crate) fn flattens(step: &CopyStep, source: &LayerMount) -> bool {
 impl<'a> Copier<'a> {
     fn new(
         target: &'a LayerMount,
-        owner: &str,
+        owner: Option<(u32, u32)>,
         mode: &str,
         excluded: &[String],
     ) -> Result<Self, Error> {
-        let owner = (!owner.is_empty())
-            .then(|| target.owner(owner))
-            .transpose()?;
         let mode = (!mode.is_empty())
             .then(|| FileMode::parse(mode))
             .transpose();
@@ -120,6 +143,8 @@ impl<'a> Copier<'a> {
             excluded: exclusions(excluded)?,
             descriptors: Descriptors::open().map_err(failed)?,
             links: BTreeMap::new(),
+            linked: BTreeMap::new(),
+            now: ModifiedAt::default(),
         })
     }
 
@@ -136,18 +161,8 @@ impl<'a> Copier<'a> {
             .map_err(io::Error::from);
         let node = node.and_then(Node::new).map_err(failed)?;
         let name = one.path.rsplit('/').next().unwrap_or_default();
-        let mut destination = step.destination.trim_end_matches('/').to_owned();
-        if step.keeps_parents {
-            let kept: Vec<&str> = one.path.split('/').skip(one.hidden_parents).collect();
-            let parents = if node.is_directory() {
-                &kept[..]
-            } else {
-                &kept[..kept.len().saturating_sub(1)]
-            };
-            for parent in parents {
-                destination = format!("{destination}/{parent}");
-            }
-        }
+        let destination = step.destination.trim_end_matches('/');
+        let destination = self.parents(source, one, node.is_directory(), destination)?;
         if node.is_directory() {
             return self.content(&node, &destination);
         }
@@ -166,6 +181,32 @@ impl<'a> Copier<'a> {
         self.file(&node, &path)
     }
 
+    /// Creates the missing directories of `--parents` like those of the source. Returns the path of the last.
+    fn parents(
+        &mut self,
+        source: &LayerMount,
+        one: &Selected,
+        is_directory: bool,
+        destination: &str,
+    ) -> Result<String, Error> {
+        let own = one.path.split('/').skip(one.hidden_parents).last();
+        let own = own.filter(|name| is_directory && !name.is_empty());
+        let own = own.map(|name| (one.path.as_str(), name));
+        let mut path = destination.to_owned();
+        for (parent, name) in one.kept_parents().chain(own) {
+            self.directory(&path)?;
+            path = format!("{path}/{name}");
+            if self.target.open(&path, OFlags::PATH).is_err() {
+                let node = source.open(parent, OFlags::PATH).map_err(io::Error::from);
+                let node = node.and_then(Node::new);
+                let node = node.map_err(|error| Error::file("read", parent.as_ref(), error))?;
+                let place = self.place(&path)?;
+                self.entry(&node, place.as_bytes())?;
+            }
+        }
+        Ok(path)
+    }
+
     /// Copies everything in a directory.
     fn content(&mut self, directory: &Node, destination: &str) -> Result<(), Error> {
         let existing = self.target.open(destination, OFlags::PATH);
@@ -180,7 +221,7 @@ impl<'a> Copier<'a> {
         let excluded = std::mem::take(&mut self.excluded);
         let mut result = Ok(());
         let walked = walk(directory, &mut |path, node| {
-            if is_excluded(&excluded, path) {
+            if is_excluded(&excluded, path, node)? {
                 return Ok(false);
             }
             let path = [destination.as_bytes(), b"/", path].concat();
@@ -250,11 +291,12 @@ impl<'a> Copier<'a> {
             }
             let entry = Entry {
                 kind: Kind::Directory,
-                path: exists.clone().into_bytes(),
+                // A link in its place leads to the missing directory.
+                path: self.place(&exists)?.into_bytes(),
                 mode: DIRECTORY_MODE,
                 uid: 0,
                 gid: 0,
-                modified_at: ModifiedAt::default(),
+                modified_at: self.now,
                 xattrs: BTreeMap::new(),
             };
             self.create(entry, None)?;
@@ -282,7 +324,7 @@ impl<'a> Copier<'a> {
             mode: DOCUMENT_MODE,
             uid: 0,
             gid: 0,
-            modified_at: ModifiedAt::default(),
+            modified_at: self.now,
             xattrs: BTreeMap::new(),
         };
         let write = |file: &mut File| file.write_all(text.as_bytes());
@@ -317,11 +359,16 @@ impl<'a> Copier<'a> {
             FileType::Fifo => Kind::Fifo,
             FileType::Socket | FileType::Unknown => return Ok(()),
         };
+        if let Some(replaced) = self.linked.remove(path) {
+            self.links.remove(&replaced);
+        }
         if is_file && stat.st_nlink > 1 {
-            let target = self.links.entry((stat.st_dev, stat.st_ino));
-            let target = target.or_insert_with(|| path.to_vec()).clone();
-            if target != path {
+            let inode = (stat.st_dev, stat.st_ino);
+            if let Some(target) = self.links.get(&inode).cloned() {
                 kind = Kind::Hardlink { target };
+            } else {
+                self.links.insert(inode, path.to_vec());
+                self.linked.insert(path.to_vec(), inode);
             }
         }
         let mut file = match kind {

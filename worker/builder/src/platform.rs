@@ -2,6 +2,11 @@
 
 use types::Platform;
 
+/// Operating systems of images. Only those for Linux run programs; the others receive cross-compiled files.
+const SYSTEMS: [&str; 8] = [
+    "linux", "darwin", "freebsd", "netbsd", "openbsd", "wasi", "wasip1", "windows",
+];
+
 /// Docker omits the only variant of 64-bit ARM.
 pub(crate) fn shown_variant(platform: &Platform) -> &str {
     match (platform.architecture.as_str(), platform.variant.as_str()) {
@@ -25,7 +30,7 @@ pub fn parse_platform(text: &str) -> Result<Platform, String> {
         [os, architecture, variant] => (os, architecture, variant),
         _ => ("", "", ""),
     };
-    if os != "linux" || architecture.is_empty() {
+    if !SYSTEMS.contains(&os) || architecture.is_empty() {
         return Err(format!(
             "platform {text:?} is not supported: use one like linux/amd64"
         ));

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 
 use archive::{Descriptors, Node};
-use dockerfile::{PathPattern, is_pattern};
+use dockerfile::{Ignore, PathPattern, is_pattern};
 use oci::{Digest, Hasher};
 use runtime::LayerMount;
 use rustix::fs::{FileType, OFlags, fgetxattr, readlinkat};
@@ -24,15 +24,24 @@ const CAPABILITY: &str = "security.capability";
 pub(crate) struct Selected {
     /// Path below the source, without `.` and `..`.
     pub(crate) path: String,
-    /// Part of the path that `--parents` does not create.
+    /// Number of names at the start of the path that are not created: all, except with `--parents`.
     pub(crate) hidden_parents: usize,
+}
+
+impl Selected {
+    /// The directories above it that `--parents` creates, from the top, with their names.
+    pub(crate) fn kept_parents(&self) -> impl Iterator<Item = (&str, &str)> {
+        let paths = self.path.match_indices('/').map(|(at, _)| &self.path[..at]);
+        let kept = paths.skip(self.hidden_parents);
+        kept.map(|path| (path, path.rsplit('/').next().unwrap_or_default()))
+    }
 }
 
 /// Finds the files for a path or pattern. Only a pattern can have none.
 pub(crate) fn select(
     source: &LayerMount,
     text: &str,
-    is_deep: bool,
+    keeps_parents: bool,
 ) -> Result<Vec<Selected>, Error> {
     let names = |text: &str| -> Vec<String> {
         let mut names: Vec<&str> = Vec::new();
@@ -45,12 +54,16 @@ pub(crate) fn select(
         }
         names.into_iter().map(str::to_owned).collect()
     };
-    let hidden_parents = text.find("/./").map_or(0, |at| names(&text[..at]).len());
+    let hidden_parents = if keeps_parents {
+        text.find("/./").map_or(0, |at| names(&text[..at]).len())
+    } else {
+        usize::MAX
+    };
     let names = names(text);
     let failed = |error| Error::Refused(format!("{text}: {error}"));
     let mut paths = vec![String::new()];
     for (at, name) in names.iter().enumerate() {
-        if is_deep && name.contains("**") {
+        if keeps_parents && name.contains("**") {
             let rest = PathPattern::new(&names[at..].join("/")).ok_or_else(|| invalid(text))?;
             let starts = std::mem::take(&mut paths);
             for start in starts {
@@ -194,18 +207,24 @@ pub(crate) fn walk(directory: &Node, visit: &mut Visit<'_>) -> io::Result<()> {
     }
 }
 
-/// Whether patterns leave a file out. They are relative to the copied directory.
-pub(crate) fn is_excluded(excluded: &[PathPattern], path: &[u8]) -> bool {
+/// Whether patterns leave out a file, or a directory with everything in it. They are relative to the copied
+/// directory.
+pub(crate) fn is_excluded(excluded: &Ignore, path: &[u8], node: &Node) -> io::Result<bool> {
     let path = String::from_utf8_lossy(path);
-    excluded.iter().any(|pattern| pattern.covers(&path))
+    let mut is_needed = excluded.line(&path).is_none();
+    if !is_needed && !excluded.skips_below(&path) {
+        walk(node, &mut |below, _| {
+            let below = joined(&path, &String::from_utf8_lossy(below));
+            is_needed |= excluded.line(&below).is_none();
+            Ok(!is_needed)
+        })?;
+    }
+    Ok(!is_needed)
 }
 
 /// Parses the patterns of `--exclude`.
-pub(crate) fn exclusions(patterns: &[String]) -> Result<Vec<PathPattern>, Error> {
-    let parsed = patterns
-        .iter()
-        .map(|text| PathPattern::new(text).ok_or_else(|| invalid(text)));
-    parsed.collect()
+pub(crate) fn exclusions(patterns: &[String]) -> Result<Ignore, Error> {
+    Ignore::of_patterns(patterns).map_err(Error::Refused)
 }
 
 /// The extended attributes that a copy of a regular file receives.
@@ -222,7 +241,7 @@ pub(crate) fn copied_xattrs(file: &File) -> BTreeMap<Vec<u8>, Vec<u8>> {
 pub(crate) fn digest(
     source: &LayerMount,
     selected: &[Selected],
-    excluded: &[PathPattern],
+    excluded: &Ignore,
     known: &dyn Fn(&str) -> Option<Digest>,
 ) -> Result<Digest, Error> {
     let descriptors = Descriptors::open();
@@ -236,11 +255,14 @@ pub(crate) fn digest(
     for one in selected {
         let mut add = || -> io::Result<()> {
             let start = Node::new(source.open(&one.path, OFlags::PATH)?)?;
-            // `--parents` copies the directories in the path, too.
+            for (parent, _) in one.kept_parents() {
+                let node = Node::new(source.open(parent, OFlags::PATH)?)?;
+                files.add(parent.as_bytes(), &node, None)?;
+            }
             files.add(one.path.as_bytes(), &start, known(&one.path))?;
             walk(&start, &mut |path, node| {
-                if is_excluded(excluded, path) {
-                    return Ok(node.is_directory());
+                if is_excluded(excluded, path, node)? {
+                    return Ok(false);
                 }
                 let text = std::str::from_utf8(path).ok();
                 let content = text.and_then(|path| known(&joined(&one.path, path)));
@@ -336,7 +358,7 @@ mod tests {
             let with = |content: Option<&str>| {
                 let content = content.map(|text| Digest::of(text.as_bytes()));
                 let known = |path: &str| content.filter(|_| path == "src/main.c");
-                digest(&source, &selected, &[], &known).unwrap()
+                digest(&source, &selected, &Ignore::default(), &known).unwrap()
             };
             assert_eq!(with(Some("one")), with(None), "{text}");
             assert_ne!(with(Some("two")), with(None), "{text}");
@@ -350,7 +372,7 @@ mod tests {
         let source = LayerMount::directory(dir.path()).unwrap();
         let current = || {
             let selected = select(&source, ".", false).unwrap();
-            digest(&source, &selected, &[], &|_| None).unwrap()
+            digest(&source, &selected, &Ignore::default(), &|_| None).unwrap()
         };
         std::fs::write(&first, "program").unwrap();
         std::fs::write(&second, "program").unwrap();

@@ -28,6 +28,10 @@ use crate::{copy, exchange, fetch, plan::Plan};
 
 /// Maximum number of steps that run at the same time.
 const PARALLEL_MAX: usize = 8;
+const FLATTENED: &str = "note: of a directory that matches a pattern, only the content is copied: \
+                         COPY --parents keeps the directory";
+const UNKNOWN_USER: &str =
+    "warning: the user or group of USER does not exist yet, so new directories belong to root";
 
 /// The inputs of a build besides its plan.
 #[derive(Default)]
@@ -247,10 +251,8 @@ impl<'a> Solver<'a> {
                 blocking(move || fetched.into_layer(&resources)).await
             }
             operation @ (Operation::Copy(_) | Operation::WorkDir { .. }) => {
-                let (layer, flattens) = self.change_files(operation.clone(), base, inputs).await?;
-                if flattens {
-                    let note = "note: of a directory that matches a pattern, only the content is copied: \
-                                COPY --parents keeps the directory";
+                let (layer, note) = self.change_files(operation.clone(), base, inputs).await?;
+                if let Some(note) = note {
                     self.job.note(number, note).await;
                 }
                 Ok(layer)
@@ -258,13 +260,13 @@ impl<'a> Solver<'a> {
         }
     }
 
-    /// Creates a layer without a program. Also returns whether a pattern has selected a directory.
+    /// Creates a layer without a program. Also returns advice for the user.
     async fn change_files(
         &self,
         operation: Operation,
         base: Vec<LayerPin>,
         inputs: Vec<Files>,
-    ) -> Result<(LayerPin, bool), Error> {
+    ) -> Result<(LayerPin, Option<&'static str>), Error> {
         let (resources, base) = (Arc::clone(self.job.resources), Files::Layers(base));
         let completion = Completion {
             keeps_times: true,
@@ -274,22 +276,25 @@ impl<'a> Solver<'a> {
             let work = resources.work()?;
             make_work_directories(work.path())?;
             let merged = LayerMount::writable(&base.directories(&resources)?, work.path())?;
-            let mut flattens = false;
+            let mut note = None;
             match &operation {
                 Operation::Copy(copies) => {
                     for (step, source) in copies.iter().zip(&inputs) {
                         let source = source.open(&resources)?;
                         copy::copy(step, &source, &merged)?;
-                        flattens |= copy::flattens(step, &source);
+                        note = note.or(copy::flattens(step, &source).then_some(FLATTENED));
                     }
                 }
-                Operation::WorkDir { path, user } => copy::make_directory(&merged, path, user)?,
+                Operation::WorkDir { path, user } => {
+                    let has_user = copy::make_directory(&merged, path, user)?;
+                    note = (!has_user).then_some(UNKNOWN_USER);
+                }
                 Operation::Run(_) | Operation::Fetch(_) => {}
             }
             drop(merged);
             let upper = work.path().join("upper");
             completion.run(&upper, &base.open(&resources)?)?;
-            Ok((resources.images().add_layer(&upper)?, flattens))
+            Ok((resources.images().add_layer(&upper)?, note))
         });
         created.await
     }

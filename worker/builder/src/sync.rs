@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dockerfile::PathPattern;
 use oci::Digest;
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +78,39 @@ pub(crate) fn copied(file: &ContextFile, digest: Option<Digest>, listed_at_ns: u
     }
 }
 
+/// The further names of files with hard links, each with the first name. Files of different file systems can
+/// have the same inode number, so everything else must be equal too.
+pub(crate) fn links(copy: &Copy) -> Vec<(&str, &str)> {
+    let (mut first_names, mut links) = (BTreeMap::new(), Vec::new());
+    for (path, CopiedFile { file, digest, .. }) in copy {
+        if digest.is_none() || file.inode == 0 {
+            continue;
+        }
+        let key = (file.inode, *digest, file.mode, file.modified_ns);
+        let first = *first_names.entry(key).or_insert(path.as_str());
+        if first != path.as_str() {
+            links.push((path.as_str(), first));
+        }
+    }
+    links
+}
+
+/// Rejects a context without a file that the build needs. `paths` are its patterns; without any, it needs all.
+pub(crate) fn check_unlisted(listing: &Listing, paths: &[String]) -> Result<(), String> {
+    let patterns: Vec<_> = paths
+        .iter()
+        .filter_map(|path| PathPattern::new(path))
+        .collect();
+    for path in &listing.unlisted {
+        if paths.is_empty() || patterns.iter().any(|pattern| pattern.covers(path)) {
+            return Err(format!(
+                "the name of {path} is not valid UTF-8: rename the file, or add it to .dockerignore"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Rejects listings that lead out of the context.
 pub(crate) fn check(listing: &Listing) -> Result<(), String> {
     if listing.files.len() > FILES_MAX {
@@ -127,6 +161,7 @@ mod tests {
             origin: "here".to_owned(),
             listed_at_ns: 10_000_000_000,
             files,
+            unlisted: Vec::new(),
         }
     }
 
@@ -152,6 +187,47 @@ mod tests {
         assert_eq!(changes.changed, [1, 3, 4]);
         assert_eq!(changes.removed, ["unknown", "link", "a/recent", "a/gone"]);
         assert_eq!(copy.keys().collect::<Vec<_>>(), ["a", "a/same"]);
+    }
+
+    #[test]
+    fn only_equal_files_with_the_same_inode_are_links() {
+        let files = [
+            ("a", "1", 7),
+            ("b", "1", 7),
+            ("c", "2", 7),
+            ("d", "1", 8),
+            ("e", "1", 0),
+            ("f", "1", 0),
+        ];
+        let copy = Copy::from(files.map(|(path, text, inode)| {
+            let file = ContextFile {
+                inode,
+                ..file(path, FileKind::File { size: 1 }, 5)
+            };
+            (
+                path.to_owned(),
+                copied(&file, Some(Digest::of(text.as_bytes())), 0),
+            )
+        }));
+        assert_eq!(links(&copy), [("b", "a")]);
+    }
+
+    #[test]
+    fn unlisted_files_only_stop_builds_that_need_them() {
+        let listing = Listing {
+            unlisted: vec!["docs/caf\u{fffd}.txt".to_owned()],
+            ..Listing::default()
+        };
+        assert!(check_unlisted(&listing, &[]).is_err());
+        for (path, is_needed) in [
+            ("src", false),
+            ("docs/*.md", false),
+            ("docs/*.txt", true),
+            ("docs", true),
+        ] {
+            let checked = check_unlisted(&listing, &[path.to_owned()]);
+            assert_eq!(checked.is_err(), is_needed, "{path}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Receives the files of a directory of the client.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use futures::channel::mpsc as requests;
@@ -184,6 +185,13 @@ pub(super) fn reason(status: &Status) -> String {
 
 /// `None` for devices, pipes and sockets, which no context has.
 fn context_file(stat: Stat) -> Option<ContextFile> {
+    // Further names of a file have its first one as their link.
+    let first_name = if stat.link.is_empty() {
+        &stat.path
+    } else {
+        &stat.link
+    };
+    let inode = BuildHasherDefault::<DefaultHasher>::default().hash_one(first_name);
     let kind = match stat.mode & Stat::TYPE {
         0 => FileKind::File {
             size: stat.size_bytes,
@@ -198,8 +206,8 @@ fn context_file(stat: Stat) -> Option<ContextFile> {
         kind,
         mode: special.fold(stat.mode & 0o777, |mode, (_, linux)| mode | linux),
         modified_ns: u64::try_from(stat.modified_ns).unwrap_or_default(),
-        // The protocol does not have them, so each build transfers all files.
+        // The protocol does not have it, so each build transfers all files.
         changed_ns: 0,
-        inode: 0,
+        inode,
     })
 }

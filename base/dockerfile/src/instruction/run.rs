@@ -16,17 +16,26 @@ const DOCUMENTS: &str = "/dev/pipes";
 pub struct Run {
     pub command: Command,
     pub documents: Vec<Heredoc>,
-    pub mounts: Vec<Mount>,
+    pub mounts: Vec<MountOptions>,
     /// The default is that of the build.
     pub network: Network,
     /// Whether it requests all privileges.
     pub is_insecure: bool,
 }
 
+/// The options of a mount as written, whose values can have variables.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MountOptions {
+    text: String,
+    /// Keys in lower case, with their values.
+    fields: Vec<(String, Option<String>)>,
+}
+
 /// Something that only the program sees.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mount {
     pub kind: MountKind,
+    /// Empty for the working directory, or for the usual place of a secret or agent.
     pub target: String,
     pub source: String,
     /// Stage, image or named context. Empty for the context of the build.
@@ -105,7 +114,7 @@ impl Run {
             command,
             documents: raw.heredocs.clone(),
             mounts: mounts
-                .map(|text| Mount::parse(&text).map_err(Problem::Syntax))
+                .map(|text| MountOptions::parse(&text).map_err(Problem::Syntax))
                 .collect::<Result<_, _>>()?,
             network,
             is_insecure: security == "insecure",
@@ -140,21 +149,73 @@ impl Run {
     }
 }
 
-impl Mount {
-    /// Parses `type=cache,target=/root/.cache`.
+impl MountOptions {
+    /// Parses `type=cache,target=/root/.cache`, and checks the values without variables.
     fn parse(text: &str) -> Result<Self, String> {
-        let mut mount = Self::default();
-        for field in text.split(',') {
-            let (key, value) = match field.split_once('=') {
-                Some((key, value)) => (key.trim().to_lowercase(), Some(value)),
+        let mut is_quoted = false;
+        let fields = text.split(|char: char| {
+            is_quoted ^= char == '"';
+            char == ',' && !is_quoted
+        });
+        let fields = fields.map(|field| {
+            let unquoted = field
+                .strip_prefix('"')
+                .and_then(|rest| rest.strip_suffix('"'));
+            let field = unquoted.unwrap_or(field);
+            match field.split_once('=') {
+                Some((key, value)) => (key.trim().to_lowercase(), Some(value.to_owned())),
                 None => (field.trim().to_lowercase(), None),
-            };
-            mount.set(&key, value, text)?;
+            }
+        });
+        let options = Self {
+            text: text.to_owned(),
+            fields: fields.collect(),
+        };
+        if options.source_name().contains('$') {
+            let problem = "'from' doesn't support variable expansion, define alias stage instead";
+            return Err(problem.to_owned());
         }
-        mount.check()?;
-        Ok(mount)
+        for (key, value) in &options.fields {
+            if !value.as_ref().is_some_and(|value| value.contains('$')) {
+                Mount::default().set(key, value.as_deref(), text)?;
+            }
+        }
+        Ok(options)
     }
 
+    /// The value of `from`, which has no variables.
+    #[must_use]
+    pub fn source_name(&self) -> &str {
+        let last = self.fields.iter().rfind(|(key, _)| key == "from");
+        last.and_then(|(_, value)| value.as_deref())
+            .unwrap_or_default()
+    }
+
+    /// The values, for replacing their variables.
+    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        self.fields
+            .iter_mut()
+            .filter_map(|(_, value)| value.as_mut())
+    }
+
+    /// Converts the values, whose variables must have been replaced.
+    ///
+    /// # Errors
+    /// If a value is invalid, or a secret has no name.
+    pub fn mount(&self) -> Result<Mount, String> {
+        let mut mount = Mount::default();
+        for (key, value) in &self.fields {
+            mount.set(key, value.as_deref(), &self.text)?;
+        }
+        let names = [&mount.id, &mount.source, &mount.target];
+        if mount.kind == MountKind::Secret && names.iter().all(|name| name.is_empty()) {
+            return Err("the secret mount needs an id or a target".to_owned());
+        }
+        Ok(mount)
+    }
+}
+
+impl Mount {
     fn set(&mut self, key: &str, value: Option<&str>, text: &str) -> Result<(), String> {
         const KEYS: [&str; 15] = [
             "type",
@@ -188,7 +249,7 @@ impl Mount {
                 };
                 let invalid = || format!("invalid value {value:?} for {key} in the mount {text:?}");
                 match key {
-                    "type" => self.kind = MountKind::parse(value)?,
+                    "type" => self.kind = MountKind::parse(&value.to_lowercase())?,
                     "target" | "dst" | "destination" => self.target = value.to_owned(),
                     "source" | "src" => self.source = value.to_owned(),
                     "from" => self.from = value.to_owned(),
@@ -212,22 +273,6 @@ impl Mount {
                     }
                 }
             }
-        }
-        Ok(())
-    }
-
-    fn check(&self) -> Result<(), String> {
-        if self.from.contains('$') {
-            let problem = "'from' doesn't support variable expansion, define alias stage instead";
-            return Err(problem.to_owned());
-        }
-        let needs_target = match self.kind {
-            MountKind::Bind | MountKind::Cache | MountKind::Tmpfs => true,
-            MountKind::Secret => self.id.is_empty() && self.source.is_empty(),
-            MountKind::Ssh => false,
-        };
-        if needs_target && self.target.is_empty() {
-            return Err(format!("the {} mount needs a target", self.kind.name()));
         }
         Ok(())
     }
@@ -267,7 +312,7 @@ impl Sharing {
     fn parse(name: &str) -> Option<Self> {
         [Self::Shared, Self::Private, Self::Locked]
             .into_iter()
-            .find(|sharing| sharing.name() == name)
+            .find(|sharing| sharing.name().eq_ignore_ascii_case(name))
     }
 
     /// Its name in a Dockerfile.

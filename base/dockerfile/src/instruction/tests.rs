@@ -66,11 +66,11 @@ fn copies_have_sources_and_a_destination() {
 #[test]
 fn mounts_have_options() {
     let mount = |text: &str| match parse(&format!("RUN --mount={text} true")) {
-        Ok(Instruction::Run(run)) => Ok(run.mounts[0].clone()),
+        Ok(Instruction::Run(run)) => run.mounts[0].mount(),
         Ok(other) => panic!("{other:?}"),
         Err(problem) => Err(problem),
     };
-    let found = mount("type=cache,target=/c,mode=0700,uid=5,sharing=locked").unwrap();
+    let found = mount("type=Cache,target=/c,mode=0700,uid=5,sharing=LOCKED").unwrap();
     assert_eq!(
         (found.kind, found.mode, found.uid),
         (MountKind::Cache, Some(0o700), 5)
@@ -83,12 +83,13 @@ fn mounts_have_options() {
         mount("from=a,target=/t,rw").unwrap().is_read_only,
         Some(false)
     );
+    assert_eq!(mount(r#"type=cache,\"id=a,b\",ro"#).unwrap().id, "a,b");
     for (text, problem) in [
         (
             "type=cash,target=/x",
             "unsupported mount type \"cash\" (did you mean cache?)",
         ),
-        ("type=cache", "the cache mount needs a target"),
+        ("type=secret", "the secret mount needs an id"),
         ("from=$x,target=/t", "'from' doesn't support"),
         ("target=/t,tip=1", "unexpected key 'tip'"),
         ("target=/t,mode=9", "invalid value \"9\" for mode"),

@@ -152,15 +152,23 @@ impl Answers {
             None => Listed::default(),
         };
         let mut parts = listed.files.chunks(LISTED_FILES_MAX).peekable();
-        let mut is_last = parts.peek().is_none();
+        let mut unlisted = listed.unlisted.chunks(LISTED_FILES_MAX).peekable();
+        // A node of an earlier release does not notice if a step needs such a file.
+        if let Some(path) = listed.unlisted.first() {
+            output::note(format_args!(
+                "warning: files whose names are not UTF-8 are not sent, such as {path}"
+            ));
+        }
         loop {
             let files = parts.next().unwrap_or_default().to_vec();
-            is_last |= parts.peek().is_none();
+            let paths = unlisted.next().unwrap_or_default().to_vec();
+            let is_last = parts.peek().is_none() && unlisted.peek().is_none();
             let part = wire::Listing {
                 origin: listed.origin.clone(),
                 listed_at: listed.listed_at_ns,
                 files,
                 is_last,
+                unlisted: paths,
             };
             self.send(Request::Listing(part)).await;
             if is_last {

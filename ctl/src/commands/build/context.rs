@@ -42,6 +42,8 @@ pub(super) struct Listed {
     pub(super) origin: String,
     pub(super) listed_at_ns: u64,
     pub(super) files: Vec<ContextFile>,
+    /// Paths of the files whose names are not UTF-8.
+    pub(super) unlisted: Vec<String>,
 }
 
 /// Where the files of a context are.
@@ -208,25 +210,20 @@ pub(super) fn list(directory: &Path, ignore: &Ignore) -> Result<Listed, Error> {
         .canonicalize()
         .map_err(|source| failed(directory, source))?;
     let machine = rustix::system::uname();
-    let mut files = Vec::new();
-    add(&full, "", ignore, &mut files)?;
-    Ok(Listed {
+    let mut listed = Listed {
         origin: format!(
             "{}:{}",
             machine.nodename().to_string_lossy(),
             full.display()
         ),
         listed_at_ns,
-        files,
-    })
+        ..Listed::default()
+    };
+    add(&full, "", ignore, &mut listed)?;
+    Ok(listed)
 }
 
-fn add(
-    directory: &Path,
-    parent: &str,
-    ignore: &Ignore,
-    files: &mut Vec<ContextFile>,
-) -> Result<(), Error> {
+fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> Result<(), Error> {
     let entries = std::fs::read_dir(directory).map_err(|source| failed(directory, source))?;
     let names = entries.map(|entry| entry.map(|entry| entry.file_name()));
     let names: Result<Vec<_>, _> = names.collect();
@@ -234,19 +231,18 @@ fn add(
     names.sort_unstable();
     for name in names {
         let full = directory.join(&name);
-        let name = name.to_str().ok_or_else(|| {
-            Error::Usage(format!(
-                "{}: the name is not valid UTF-8: rename the file",
-                full.display()
-            ))
-        })?;
+        let (is_text, name) = (name.to_str().is_some(), name.to_string_lossy());
         let path = if parent.is_empty() {
-            name.to_owned()
+            name.into_owned()
         } else {
             format!("{parent}/{name}")
         };
         let is_ignored = ignore.line(&path).is_some();
         if is_ignored && ignore.skips_below(&path) {
+            continue;
+        }
+        if !is_text {
+            listed.unlisted.extend((!is_ignored).then_some(path));
             continue;
         }
         let metadata = full
@@ -261,8 +257,8 @@ fn add(
         } else {
             PathBuf::new()
         };
-        let before = files.len();
-        files.push(ContextFile {
+        let before = listed.files.len();
+        listed.files.push(ContextFile {
             path: path.clone(),
             mode: metadata.mode(),
             size: metadata.len(),
@@ -272,10 +268,10 @@ fn add(
             inode: metadata.ino(),
         });
         if kind.is_dir() {
-            add(&full, &path, ignore, files)?;
-            if is_ignored && files.len() == before + 1 {
+            add(&full, &path, ignore, listed)?;
+            if is_ignored && listed.files.len() == before + 1 {
                 // It has no exception.
-                files.pop();
+                listed.files.pop();
             }
         }
     }
@@ -316,6 +312,18 @@ mod tests {
             ["dir", "dir/kept", "dir/kept/k", "link", "sub", "sub/x"]
         );
         assert_eq!(listed.files[3].link_target, "a.log");
+    }
+
+    #[test]
+    fn names_in_other_encodings_are_reported_unless_ignored() {
+        use std::os::unix::ffi::OsStrExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        for name in [b"\xe9.txt", b"\xe9.log"] {
+            std::fs::write(dir.path().join(std::ffi::OsStr::from_bytes(name)), "").unwrap();
+        }
+        let listed = list(dir.path(), &Ignore::parse("*.log").unwrap()).unwrap();
+        assert!(listed.files.is_empty());
+        assert_eq!(listed.unlisted, ["\u{fffd}.txt"]);
     }
 
     #[test]

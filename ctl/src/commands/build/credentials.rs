@@ -64,7 +64,11 @@ fn of_file(file: &Dockerfile, given: &BTreeMap<String, String>) -> Vec<String> {
             if let Instruction::Copy(copy) = &at.value {
                 names.push(copy.from.clone());
             } else if let Instruction::Run(run) = &at.value {
-                names.extend(run.mounts.iter().map(|mount| mount.from.clone()));
+                names.extend(
+                    run.mounts
+                        .iter()
+                        .map(|mount| mount.source_name().to_owned()),
+                );
             }
         }
     }

@@ -25,7 +25,9 @@ const CHECK_BYTES: u64 = 8 << 20;
 pub(crate) fn is_archive(mut file: &File) -> bool {
     let mut header = [0; 512];
     let read = decompress(file).and_then(|mut content| content.read_exact(&mut header));
-    let is_archive = read.is_ok() && header[MAGIC] == *b"ustar";
+    // The oldest format has no mark, only the checksum of its header.
+    let first = TarReader::new(&header[..], "the file").next_entry();
+    let is_archive = read.is_ok() && (header[MAGIC] == *b"ustar" || matches!(first, Ok(Some(_))));
     file.rewind().is_ok() && is_archive
 }
 
@@ -42,7 +44,7 @@ pub(crate) fn unpack(
     let root = root.map_err(|errno| failed(errno.into()))?;
     let (ids, place) = (Some(Ids::default()), Path::new(destination));
     let what = format!("the archive {name}");
-    let mut tree = Tree::at(root, place, &what, ids, Replaced::Kept);
+    let mut tree = Tree::at(root, place, &what, ids, Replaced::Removed);
     let mut tar = TarReader::new(decompress(file).map_err(failed)?, &what);
     let (mut buffer, mut bytes, mut files) = (vec![0; 128 << 10], 0, 0);
     let mut next_check = CHECK_BYTES;
@@ -64,6 +66,10 @@ pub(crate) fn unpack(
         let Some((&last, parents)) = names.split_last() else {
             continue;
         };
+        // Replacing a link such as `/lib` would hide all files behind it.
+        if entry.kind == Kind::Directory && tree.is_link_to_directory(parents, last)? {
+            continue;
+        }
         tree.enter(parents)?;
         if entry.kind != Kind::File {
             tree.create_other(parents, last, &entry)?;

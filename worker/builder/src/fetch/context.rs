@@ -101,7 +101,7 @@ fn open(
     removed.map_err(|error| Error::file("remove ignored files in", &fetched.files, error))?;
     fetched.complete(resources)?;
     let all = selection::select(&root, ".", false)?;
-    let identity = selection::digest(&root, &all, &[], &|_| None)?;
+    let identity = selection::digest(&root, &all, &Ignore::default(), &|_| None)?;
     Ok((
         Context::temporary(fetched.files, identity, fetched.work),
         dockerfile,

@@ -131,6 +131,46 @@ fn keys_spell_networks_and_mounts_as_the_last_release() {
 }
 
 #[test]
+fn options_of_mounts_have_variables_and_a_default_target() {
+    let text = b"FROM a\nWORKDIR /src\nARG T=Cache U=5 S=locked\nRUN --mount=type=$T,uid=${U},sharing=$S b";
+    let plan = planned(text, &options()).unwrap();
+    let key = serde_json::to_value(&plan.steps[1].operation).unwrap();
+    let mount = &key["Run"]["mounts"][0];
+    assert_eq!(
+        json!([
+            mount["kind"],
+            mount["target"],
+            mount["uid"],
+            mount["sharing"]
+        ]),
+        json!(["cache", "/src", 5, "locked"])
+    );
+}
+
+#[test]
+fn commands_need_no_json_after_an_own_or_inherited_shell() {
+    for (stages, is_warned) in [
+        ("FROM a", true),
+        ("FROM a\nSHELL [\"s\"]", false),
+        ("FROM a AS b\nSHELL [\"s\"]\nFROM b", false),
+        ("FROM a AS b\nSHELL [\"s\"]\nFROM a", true),
+    ] {
+        let text = format!("# check=error=true\n{stages}\nCMD serve");
+        assert_eq!(
+            planned(text.as_bytes(), &options()).is_err(),
+            is_warned,
+            "{stages}"
+        );
+    }
+}
+
+#[test]
+fn stages_can_be_for_other_systems() {
+    let plan = planned(b"FROM --platform=darwin/arm64 a", &options()).unwrap();
+    assert!(matches!(plan.result, Source::Image(image) if image.platform == "darwin/arm64"));
+}
+
+#[test]
 fn invalid_plans_name_their_lines() {
     for (text, line, message) in [
         (
@@ -161,10 +201,12 @@ fn invalid_plans_name_their_lines() {
             "security.insecure is not allowed",
         ),
         (
-            "FROM --platform=windows/amd64 a",
+            "FROM --platform=linus/amd64 a",
             1,
-            "platform \"windows/amd64\" is not supported",
+            "platform \"linus/amd64\" is not supported",
         ),
+        ("FROM a\nRUN --mount=type=bind a", 2, "invalid mount target"),
+        ("FROM a\nRUN --mount=target=/a,uid=$U a", 2, "invalid value"),
         (
             "FROM a\nADD ftp://example.com/a /b",
             2,

@@ -23,7 +23,7 @@ const CACHE_MODE: u32 = 0o755;
 /// Keeps a cache from being removed, and other steps out of one that is not shared.
 pub(crate) type CacheLock = Box<dyn Any + Send + Sync>;
 
-/// The caches, by the hash of their ID.
+/// The caches, by the hash of their ID, owner and mode.
 pub(crate) struct Caches {
     directory: PathBuf,
     locks: Mutex<BTreeMap<PathBuf, Arc<RwLock<()>>>>,
@@ -37,9 +37,14 @@ impl Caches {
         }
     }
 
-    /// IDs are no paths: they can contain `..`.
-    fn path(&self, id: &str) -> PathBuf {
-        self.directory.join(Digest::of(id.as_bytes()).hex())
+    /// IDs are no paths: they can contain `..`. Each owner and mode has its own cache, because a step could not
+    /// write to that of another user.
+    fn path(&self, mount: &StepMount) -> PathBuf {
+        let name = match (mount.uid, mount.gid, mount.mode.unwrap_or(CACHE_MODE)) {
+            (0, 0, CACHE_MODE) => mount.id.clone(),
+            (uid, gid, mode) => format!("{}\0{uid}:{gid} {mode:o}", mount.id),
+        };
+        self.directory.join(Digest::of(name.as_bytes()).hex())
     }
 
     fn lock_of(&self, path: PathBuf) -> Arc<RwLock<()>> {
@@ -53,7 +58,7 @@ impl Caches {
         let mut wanted: BTreeMap<PathBuf, bool> = BTreeMap::new();
         for mount in mounts.iter().filter(|mount| mount.kind == MountKind::Cache) {
             let is_exclusive = matches!(mount.sharing, Some(Sharing::Locked | Sharing::Private));
-            *wanted.entry(self.path(&mount.id)).or_default() |= is_exclusive;
+            *wanted.entry(self.path(mount)).or_default() |= is_exclusive;
         }
         let mut locks = Vec::new();
         for (path, is_exclusive) in wanted {
@@ -76,7 +81,7 @@ impl Caches {
         work: &Path,
         fill: &dyn Fn(&Path) -> Result<(), Error>,
     ) -> Result<PathBuf, Error> {
-        let (path, new) = (self.path(&mount.id), work.join("cache"));
+        let (path, new) = (self.path(mount), work.join("cache"));
         let failed = |error| Error::file("create the cache", &path, error);
         if let Ok(existing) = File::open(&path) {
             // The time selects the caches that are removed first.
@@ -105,8 +110,8 @@ impl Caches {
     }
 
     /// Empties a cache, unless a step uses it. Blocks.
-    pub(crate) fn remove(&self, id: &str) -> Result<(), Error> {
-        self.remove_unused(&self.path(id))
+    pub(crate) fn remove(&self, mount: &StepMount) -> Result<(), Error> {
+        self.remove_unused(&self.path(mount))
     }
 
     /// Removes unused caches until there is enough space. Blocks.

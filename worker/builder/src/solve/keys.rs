@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use background::blocking;
-use dockerfile::{Ignore, MountKind};
+use dockerfile::{Ignore, MountKind, is_pattern};
 use image::LayerPin;
 use oci::{Digest, Hasher};
 
 use super::Solver;
 use crate::error::Error;
 use crate::selection::{self, exclusions};
-use crate::step::{CopyStep, Operation, RunStep, Source, Step};
+use crate::step::{CopyStep, Operation, RunStep, Source, Step, StepMount};
 use crate::view::{Files, digest, digests};
 
 impl Solver<'_> {
@@ -29,7 +29,11 @@ impl Solver<'_> {
                 }
             }
             Operation::Run(run) => {
-                contents.extend(inputs.iter().map(Files::identity));
+                let mounts = run.mounts.iter().filter(|mount| mount.from.is_some());
+                let mounts: Vec<&StepMount> = mounts.collect();
+                for (mount, files) in mounts.into_iter().zip(inputs) {
+                    contents.push(self.mounted(mount, files).await?);
+                }
                 contents.extend(self.keyed_secrets(run).await?);
             }
             Operation::Fetch(_) | Operation::WorkDir { .. } => {}
@@ -40,6 +44,23 @@ impl Solver<'_> {
             contents,
             self.inputs.epoch,
         )))
+    }
+
+    /// Digest of the files that a program sees in a mount.
+    async fn mounted(&self, mount: &StepMount, files: &Files) -> Result<Digest, Error> {
+        let path = mount.path.as_str();
+        let is_root = path.split('/').all(|name| matches!(name, "" | "."));
+        // A copy would select other files with such a path.
+        let is_special = is_pattern(path) || path.split('/').any(|name| name == "..");
+        if mount.kind != MountKind::Bind || is_root || is_special {
+            return Ok(files.identity());
+        }
+        let copy = CopyStep {
+            from: mount.from.clone().unwrap_or_default(),
+            ..CopyStep::content_of(path)
+        };
+        let selected = self.selection(&copy, files).await;
+        selected.map_err(|error| self.explain(&copy, error))
     }
 
     /// Digest of the files that a copy selects. Others in the same place do not matter.

@@ -93,6 +93,7 @@ impl Client for CaseClient {
             origin: format!("{:?}", self.contexts.get(context)),
             listed_at_ns: types::Timestamp::now().0,
             files: self.files(context),
+            unlisted: Vec::new(),
         })
     }
 

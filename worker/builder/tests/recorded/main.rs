@@ -5,6 +5,7 @@
 
 mod case;
 mod client;
+mod copies;
 mod differences;
 mod files;
 mod limits;

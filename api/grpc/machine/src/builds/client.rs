@@ -137,7 +137,11 @@ impl Waiting {
                     bytes += file.path.len() + file.link_target.len();
                     listing.files.push(convert::file(file)?);
                 }
-                if listing.files.len() > FILES_MAX || bytes > PATHS_BYTES_MAX {
+                bytes += part.unlisted.iter().map(String::len).sum::<usize>();
+                listing.unlisted.extend(part.unlisted);
+                if listing.files.len() + listing.unlisted.len() > FILES_MAX
+                    || bytes > PATHS_BYTES_MAX
+                {
                     return Err(format!(
                         "the context has more than {FILES_MAX} files or {PATHS_BYTES_MAX} bytes of \
                          paths: add a .dockerignore file"

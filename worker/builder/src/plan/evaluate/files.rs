@@ -1,6 +1,8 @@
 //! Instructions that change the files of the image.
 
-use dockerfile::{Copy, Error, Instruction, Lines, Located, Mount, MountKind, Network, Rule, Run};
+use dockerfile::{
+    Copy, Error, Instruction, Lines, Located, MountKind, MountOptions, Network, Rule, Run,
+};
 
 use super::{Planner, StageState};
 use crate::mode::FileMode;
@@ -225,22 +227,26 @@ impl Planner<'_> {
         &mut self,
         state: &StageState,
         at: &Located<Instruction>,
-        mount: &Mount,
+        options: &MountOptions,
     ) -> Result<StepMount, Error> {
-        let target = self.word(state, at, &mount.target)?;
-        let mut path = self.word(state, at, &mount.source)?;
-        let mut id = self.word(state, at, &mount.id)?;
+        let mut options = options.clone();
+        for value in options.values_mut() {
+            *value = self.word(state, at, value.as_str())?;
+        }
+        let fail = |problem: String| Error::new(at.lines, problem);
+        let mount = options.mount().map_err(fail)?;
+        let (mut path, mut id) = (mount.source.clone(), mount.id.clone());
         let base_name = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();
-        let mut target = match target.as_str() {
-            "" => target,
-            _ => joined(&state.config.working_dir, &target),
+        let mut target = match mount.kind {
+            MountKind::Secret | MountKind::Ssh if mount.target.is_empty() => String::new(),
+            _ => joined(&state.config.working_dir, &mount.target),
         };
-        let is_read_only = match mount.kind {
-            MountKind::Bind => mount.is_read_only.unwrap_or(true),
-            MountKind::Cache | MountKind::Tmpfs | MountKind::Secret | MountKind::Ssh => {
-                mount.is_read_only.unwrap_or(false)
-            }
-        };
+        if target == "/" {
+            return Err(fail(
+                "invalid mount target \"/\": use another target or WORKDIR".to_owned(),
+            ));
+        }
+        let is_read_only = mount.is_read_only.unwrap_or(mount.kind == MountKind::Bind);
         match mount.kind {
             MountKind::Cache if id.is_empty() => id.clone_from(&target),
             MountKind::Secret => {

@@ -1,6 +1,6 @@
 //! Instructions that change the configuration of the image.
 
-use dockerfile::{Error, Expander, Instruction, Located, Rule};
+use dockerfile::{Command, Error, Expander, Instruction, Located, Rule};
 use types::container_spec::Signal;
 
 use super::{Planner, StageState, limits};
@@ -75,12 +75,12 @@ impl Planner<'_> {
                 state.config.labels.extend(pairs);
             }
             Instruction::Cmd(command) => {
-                state.config.cmd = command.with_shell(&state.shell());
+                state.config.cmd = self.command(state, at, command);
                 state.has_cmd = true;
                 state.note(history::quoted("CMD", &state.config.cmd));
             }
             Instruction::Entrypoint(command) => {
-                state.config.entrypoint = command.with_shell(&state.shell());
+                state.config.entrypoint = self.command(state, at, command);
                 if !state.has_cmd {
                     // Those of the base are arguments for its own entrypoint.
                     state.config.cmd.clear();
@@ -120,6 +120,24 @@ impl Planner<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The arguments of `CMD` or `ENTRYPOINT`. Warns if the default shell would receive the program's signals.
+    fn command(
+        &mut self,
+        state: &StageState,
+        at: &Located<Instruction>,
+        command: &Command,
+    ) -> Vec<String> {
+        if matches!(command, Command::Shell(_)) && state.config.shell.is_empty() {
+            let keyword = at.keyword.to_uppercase();
+            let message = format!(
+                "JSON arguments recommended for {keyword} to prevent unintended behavior related to OS \
+                 signals"
+            );
+            self.warn(Rule::JSONArgsRecommended, at, message);
+        }
+        command.with_shell(&state.shell())
     }
 
     fn pairs(

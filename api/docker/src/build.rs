@@ -68,7 +68,10 @@ pub(crate) async fn build(request: Request) -> Answer {
                 printer.event(event, &progress).await;
             }
         };
-        let building = async { tokio::join!(job.run(&api, sender), printing).0.result };
+        let building = async {
+            let (outcome, ()) = tokio::join!(job.run(&api, sender), printing);
+            outcome.result.map(|delivered| delivered.image)
+        };
         let result = tokio::select! {
             result = building => result,
             () = canceled(&api, &id) => Err("build canceled".to_owned().into()),

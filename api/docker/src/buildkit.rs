@@ -8,6 +8,7 @@ pub(crate) mod builds;
 mod check;
 mod client;
 mod control;
+mod delivery;
 mod directory;
 mod export;
 pub(crate) mod job;
@@ -15,6 +16,7 @@ pub(crate) mod messages;
 pub(crate) mod options;
 mod session;
 pub(crate) mod status;
+mod targets;
 
 use std::sync::Arc;
 use std::time::Duration;

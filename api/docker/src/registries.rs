@@ -114,6 +114,7 @@ pub(crate) async fn push(request: Request) -> Answer {
         let details = images.inspect(name.canonical()).await?;
         name::require_platform(&request.query, &details)?;
     }
+    let api = std::sync::Arc::clone(&request.api);
     let pushing = progress::answer(|progress| async move {
         let status = format!(
             "The push refers to repository [{}/{}]",
@@ -126,6 +127,14 @@ pub(crate) async fn push(request: Request) -> Answer {
             return Err(Error::not_found(problem));
         }
         for name in &names {
+            if let Some(all) = api.builds.platforms(&images, name) {
+                let digest = images.push_index(name, &all, credentials.as_ref()).await?;
+                let tag = name.tag().unwrap_or_default();
+                progress
+                    .send(json!({"status": format!("{tag}: digest: {digest}")}))
+                    .await;
+                continue;
+            }
             push_one(&images, name, credentials.as_ref(), &progress).await?;
         }
         Ok(())

@@ -56,16 +56,12 @@ pub(crate) fn assemble(
         exchange::describe(&mut image, &solved.results);
     }
     let id = images.assemble(image, request.names)?;
-    let cache = match request.cache_to {
-        Some(CacheTarget::Image(name)) => Some(exchange::export(images, &solved.results, name)?),
-        Some(CacheTarget::Inline) | None => None,
-    };
     let listed = images.list().into_iter().find(|listed| listed.id == id);
     let digest = listed.and_then(|listed| listed.digests.first().map(ToString::to_string));
     Ok(Built {
         image: Some(id),
         digest: digest.unwrap_or_default(),
-        cache,
+        ..Built::default()
     })
 }
 

@@ -23,13 +23,30 @@ pub(crate) async fn find(
     let name = image.name.parse::<Reference>();
     let name = name.map_err(|error| Error::Refused(format!("{}: {error}", image.name)))?;
     let platform = parse_platform(&image.platform).map_err(Error::Refused)?;
+    if let Some(built) = job.request.images.get(&image.name) {
+        let best = built
+            .iter()
+            .max_by_key(|built| platform.fit(&built.parts.platform));
+        // As in BuildKit, the only image of a build serves every platform.
+        let best = best.filter(|best| built.len() == 1 || platform.can_run(&best.parts.platform));
+        let missing = || {
+            Error::Refused(format!(
+                "the target for this context is not built for {platform}"
+            ))
+        };
+        return best
+            .map(|best| (best.parts.clone(), best.layers.clone()))
+            .ok_or_else(missing);
+    }
     let images = job.resources.images();
+    // A registry has nothing newer for a digest.
+    let pulls = job.request.pulls && name.digest().is_none();
     let read = |id| {
         let images = images.clone();
         blocking(move || images.parts(id))
     };
     let mut parts = None;
-    if let Some(id) = images.find(&name).filter(|_| !job.request.pulls) {
+    if let Some(id) = images.find(&name).filter(|_| !pulls) {
         parts = read(id)
             .await
             .ok()

@@ -15,12 +15,13 @@ use oci::Digest;
 use rustix::fs::OFlags;
 use types::{Platform, Timestamp};
 
+use crate::cache::StepResult;
 use crate::client::{Client, Event};
 use crate::error::Error;
 use crate::job::Job;
 use crate::plan::{EPOCH, Plan, Planned, plan};
 use crate::program::{self, ProgramOptions};
-use crate::request::{BuildRequest, Built};
+use crate::request::{BuildRequest, Built, CacheTarget, ContextSource, PinnedImage};
 use crate::resources::{BuildResources, CacheUsage, KeptCache};
 use crate::solve::{Inputs, Solver};
 use crate::step::{ImageRequest, Operation, PlanOptions};
@@ -48,16 +49,15 @@ impl Builder {
         Ok(Self { resources })
     }
 
-    /// Builds an image. Dropping the future cancels the build.
+    /// Builds an image for each platform. Dropping the future cancels the build.
     ///
     /// # Errors
     /// If the Dockerfile is invalid, a step fails, or the disk is nearly full. No image is created then.
     pub async fn build(&self, request: BuildRequest, client: &dyn Client) -> Result<Built, Error> {
-        let job = Job::new(&self.resources, client, request);
         let built = tokio::select! {
             biased;
             error = self.resources.full_disk() => Err(error),
-            built = Box::pin(build(job)) => built,
+            built = Box::pin(build_platforms(&self.resources, client, request)) => built,
         };
         // The steps before a failure are kept too.
         let resources = Arc::clone(&self.resources);
@@ -93,15 +93,22 @@ impl Builder {
         exchange::write_step(&self.resources, key, out)
     }
 
-    /// Writes the files of an image as a tar archive. Blocks.
-    pub fn write_files(&self, image: ImageId, out: &mut dyn Write) -> Result<(), Error> {
+    /// Keeps an image for other builds: [`BuildRequest::images`]. Blocks.
+    pub fn pin(&self, image: ImageId) -> Result<PinnedImage, Error> {
         let images = self.resources.images();
-        let pins = images.parts(image)?.layers.into_iter().map(|layer| {
+        let parts = images.parts(image)?;
+        let pins = parts.layers.iter().map(|&layer| {
             images
                 .pin_layer(layer)
                 .ok_or(image::Error::LostLayer { layer })
         });
-        let files = Files::Layers(pins.collect::<Result<_, _>>()?);
+        let layers = pins.collect::<Result<Vec<_>, _>>()?;
+        Ok(PinnedImage { parts, layers })
+    }
+
+    /// Writes the files of an image as a tar archive. Blocks.
+    pub fn write_files(&self, image: ImageId, out: &mut dyn Write) -> Result<(), Error> {
+        let files = Files::Layers(self.pin(image)?.layers);
         let root = files.open(&self.resources)?;
         let write = || -> std::io::Result<()> {
             let mut packer = Packer::new(out, Descriptors::open()?, Ids::default());
@@ -112,7 +119,43 @@ impl Builder {
     }
 }
 
-async fn build(mut job: Job<'_>) -> Result<Built, Error> {
+/// Builds one platform after the other, and then the image with the cache of all.
+async fn build_platforms(
+    resources: &Arc<BuildResources>,
+    client: &dyn Client,
+    request: BuildRequest,
+) -> Result<Built, Error> {
+    let (mut others, mut results, mut position) = (Vec::new(), Vec::new(), 0);
+    if !request.other_platforms.is_empty() && !request.only_checks {
+        if request.context == ContextSource::Archive {
+            let problem = "an archive as the context needs a single platform: unpack it";
+            return Err(Error::Refused(problem.to_owned()));
+        }
+        // These come first, so that the names only change if all platforms succeed.
+        for platform in &request.other_platforms {
+            let request = BuildRequest {
+                platform: Some(platform.clone()),
+                names: Vec::new(),
+                ..request.clone()
+            };
+            let job = Job::new(resources, client, request, position);
+            others.extend(Box::pin(build(job, &mut results)).await?.image);
+            position += 1;
+        }
+    }
+    let cache_to = request.cache_to.clone();
+    let job = Job::new(resources, client, request, position);
+    let mut built = Box::pin(build(job, &mut results)).await?;
+    built.others = others;
+    if let (Some(CacheTarget::Image(name)), Some(_)) = (cache_to, built.image) {
+        let images = resources.images().clone();
+        built.cache = Some(blocking(move || exchange::export(&images, &results, name)).await?);
+    }
+    Ok(built)
+}
+
+/// Builds the image for one platform, and adds the steps for an exported cache to `results`.
+async fn build(mut job: Job<'_>, results: &mut Vec<(Digest, StepResult)>) -> Result<Built, Error> {
     program::check(&job.request)?;
     let mut inputs = Inputs {
         context: fetch::context(&mut job).await?,
@@ -133,6 +176,11 @@ async fn build(mut job: Job<'_>) -> Result<Built, Error> {
     let solved = Solver::new(&job, &plan, inputs).run().await?;
     let image = assemble::parts(&plan, &images, &solved, epoch, job.request.platform.clone());
     let (resources, request) = (Arc::clone(job.resources), job.request);
+    for (key, result) in &solved.results {
+        if !request.omits_other_stages || image.layers.contains(&result.layer.digest()) {
+            results.push((*key, result.clone()));
+        }
+    }
     blocking(move || assemble::assemble(&resources, request, &plan, image, &solved)).await
 }
 

@@ -172,7 +172,7 @@ pub struct Title {
 /// The place of an instruction among the steps of its stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// `None` if the Dockerfile has a single stage.
+    /// Starts with the platform if there are several. `None` for a single stage and platform.
     pub stage: Option<String>,
     /// `FROM` has the number 1.
     pub number: usize,

@@ -12,6 +12,8 @@ use crate::resources::BuildResources;
 
 /// Number of the first step that is not in the plan.
 const FIRST_INTERNAL: u32 = 100_000;
+/// Distance between the numbers of steps for different platforms. Front ends use the gaps for their own.
+const PLATFORM_STEPS: u32 = 2_000_000;
 /// Maximum size of a secret in bytes, as in BuildKit.
 const SECRET_BYTES_MAX: usize = 500 << 10;
 
@@ -19,20 +21,26 @@ pub(crate) struct Job<'a> {
     pub(crate) resources: &'a Arc<BuildResources>,
     pub(crate) client: &'a dyn Client,
     pub(crate) request: BuildRequest,
+    /// Number of the first step of the plan.
+    pub(crate) first_step: u32,
     next_internal: AtomicU32,
 }
 
 impl<'a> Job<'a> {
+    /// `position` counts the platforms that were built before.
     pub(crate) fn new(
         resources: &'a Arc<BuildResources>,
         client: &'a dyn Client,
         request: BuildRequest,
+        position: u32,
     ) -> Self {
+        let first_step = position * PLATFORM_STEPS;
         Self {
             resources,
             client,
             request,
-            next_internal: AtomicU32::new(FIRST_INTERNAL),
+            first_step,
+            next_internal: AtomicU32::new(first_step + FIRST_INTERNAL),
         }
     }
 
@@ -42,7 +50,13 @@ impl<'a> Job<'a> {
     }
 
     pub(crate) async fn report(&self, number: u32, title: &Title, state: StepState) {
-        let title = title.clone();
+        let mut title = title.clone();
+        if !self.request.other_platforms.is_empty()
+            && let (Some(platform), Some(position)) = (&self.request.platform, &mut title.position)
+        {
+            let words = [Some(crate::platform::text(platform)), position.stage.take()];
+            position.stage = Some(words.into_iter().flatten().collect::<Vec<_>>().join(" "));
+        }
         self.client
             .report(Event::Step {
                 number,

@@ -61,7 +61,9 @@ pub use dockerfile::Network;
 pub use error::{Error, ProgramFailure};
 pub use platform::parse_platform;
 pub use program::ProgramOptions;
-pub use request::{BuildRequest, Built, CacheSource, CacheTarget, ContextSource, ShellOptions};
+pub use request::{
+    BuildRequest, Built, CacheSource, CacheTarget, ContextSource, PinnedImage, ShellOptions,
+};
 pub use resources::{CacheUsage, KeptCache};
 pub use runtime::spec::CpuQuota;
 pub use step::NamedContext;

@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 
 use dockerfile::Network;
-use image::ImageId;
+use image::{ImageId, ImageParts, LayerPin};
 use registry::Credentials;
 use runtime::spec::Resources;
 use types::Platform;
 use types::container_spec::Ulimit;
 use types::image::Reference;
 
+use crate::platform::parse_platform;
 use crate::step::NamedContext;
+
+/// Maximum number of platforms of a build.
+const PLATFORMS_MAX: usize = 64;
 
 /// An image to build.
 #[derive(Clone, Debug, Default)]
@@ -29,7 +33,11 @@ pub struct BuildRequest {
     pub labels: BTreeMap<String, String>,
     /// `None` for that of this node.
     pub platform: Option<Platform>,
+    /// Further platforms, whose images get no name.
+    pub other_platforms: Vec<Platform>,
     pub contexts: BTreeMap<String, NamedContext>,
+    /// Results of other builds, one for each platform, which replace the images with these names.
+    pub images: BTreeMap<String, Vec<PinnedImage>>,
     /// Network of programs that select none.
     pub network: Network,
     /// `NAME:IP`
@@ -59,8 +67,41 @@ pub struct BuildRequest {
     pub keyed_secrets: Vec<String>,
     pub cache_from: Vec<CacheSource>,
     pub cache_to: Option<CacheTarget>,
+    /// Whether [`CacheTarget::Image`] leaves out the stages whose layers the image does not have.
+    pub omits_other_stages: bool,
     /// Whether the client gets a shell if a program fails.
     pub shell: Option<ShellOptions>,
+}
+
+impl BuildRequest {
+    /// Selects platforms such as `linux/amd64,linux/arm64`. The one that fits this node best gets the names.
+    ///
+    /// # Errors
+    /// If one is invalid, or there are too many.
+    pub fn set_platforms(&mut self, list: &str) -> Result<(), String> {
+        let mut platforms = Vec::new();
+        for text in list.split(',').filter(|text| !text.is_empty()) {
+            let platform = parse_platform(text)?;
+            if !platforms.contains(&platform) {
+                platforms.push(platform);
+            }
+            if platforms.len() > PLATFORMS_MAX {
+                return Err(format!("at most {PLATFORMS_MAX} platforms are supported"));
+            }
+        }
+        platforms.sort_by_key(|platform| std::cmp::Reverse(Platform::current().fit(platform)));
+        let mut platforms = platforms.into_iter();
+        self.platform = platforms.next();
+        self.other_platforms = platforms.collect();
+        Ok(())
+    }
+}
+
+/// An image whose layers stay while this exists, also if the store loses the image.
+#[derive(Clone, Debug)]
+pub struct PinnedImage {
+    pub(crate) parts: ImageParts,
+    pub(crate) layers: Vec<LayerPin>,
 }
 
 /// The origin of the context.
@@ -103,8 +144,18 @@ pub struct ShellOptions {
 pub struct Built {
     /// `None` if the Dockerfile was only checked.
     pub image: Option<ImageId>,
+    /// The images for [`BuildRequest::other_platforms`].
+    pub others: Vec<ImageId>,
     /// Digest of the manifest.
     pub digest: String,
     /// The image of [`CacheTarget::Image`], which the caller exports and removes.
     pub cache: Option<ImageId>,
+}
+
+impl Built {
+    /// The images for all platforms, starting with the one that has the names.
+    #[must_use]
+    pub fn images(&self) -> Vec<ImageId> {
+        self.image.iter().chain(&self.others).copied().collect()
+    }
 }

@@ -125,7 +125,7 @@ impl<'a> Solver<'a> {
     /// Runs a step, or uses an earlier result.
     async fn step(&self, number: usize) -> Result<(Digest, StepResult), Error> {
         let (step, cache) = (&self.plan.steps[number], &self.job.resources.cache);
-        let number = u32::try_from(number).unwrap_or(u32::MAX);
+        let number = u32::try_from(number).map_or(u32::MAX, |number| self.job.first_step + number);
         let base = self.layers(&step.base).await?;
         let mut inputs = Vec::new();
         for source in step.operation.sources() {

@@ -1,6 +1,11 @@
 //! The state that the requests of builds share.
 
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
 use tokio::sync::broadcast;
+use types::image::Reference;
+use worker_api::images::{ImageId, Images};
 
 use super::session::Sessions;
 
@@ -12,6 +17,9 @@ pub struct Builds {
     pub(crate) sessions: Sessions,
     /// IDs of builds to end.
     pub(crate) canceled: broadcast::Sender<String>,
+    /// The images for several platforms by their name, which only the first has in the store. A push of the
+    /// name must upload all: older versions of buildx repeat the push of a build in this way.
+    platforms: Mutex<BTreeMap<Reference, Vec<ImageId>>>,
 }
 
 impl Default for Builds {
@@ -19,6 +27,31 @@ impl Default for Builds {
         Self {
             sessions: Sessions::default(),
             canceled: broadcast::Sender::new(CANCELED_MAX),
+            platforms: Mutex::default(),
         }
+    }
+}
+
+impl Builds {
+    /// Records the images of a build, and forgets those that have lost their name.
+    pub(super) fn record(&self, store: &Images, names: &[Reference], images: &[ImageId]) {
+        let mut all = self
+            .platforms
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        all.extend(names.iter().map(|name| (name.clone(), images.to_vec())));
+        all.retain(|name, images| images.len() > 1 && store.find(name) == Some(images[0]));
+    }
+
+    /// The images for all platforms, if the image with this name was built for several.
+    pub(crate) fn platforms(&self, store: &Images, name: &Reference) -> Option<Vec<ImageId>> {
+        let all = self
+            .platforms
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let images = all
+            .get(name)
+            .filter(|images| store.find(name) == images.first().copied());
+        images.cloned()
     }
 }

@@ -9,8 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use background::blocking;
-use futures::StreamExt as _;
+use futures::channel::oneshot;
+use futures::future::Shared;
 use futures::stream::{self, BoxStream};
+use futures::{FutureExt as _, StreamExt as _};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::upgrade::Upgraded;
@@ -21,13 +23,14 @@ use tonic::body::Body;
 use tonic::{Response, Status};
 use tonic_prost::ProstCodec;
 use types::{Platform, Timestamp};
-use worker_api::builds::{CacheTarget, Event, KeptCache};
+use worker_api::builds::{Event, KeptCache, PinnedImage};
 
+use super::delivery::Delivered;
 use super::job::{EVENTS_MAX, Job};
 use super::messages::{self as wire, Attributes, Name, Typed};
 use super::options::Options;
 use super::status::Steps;
-use super::{SILENCE_TIMEOUT, check};
+use super::{SILENCE_TIMEOUT, check, targets};
 use crate::api::Parts;
 use crate::disk;
 
@@ -35,8 +38,12 @@ use crate::disk;
 const CALLS_MAX: u32 = 1000;
 const BUILDS_MAX: usize = 400;
 const FRONTEND: &str = "dockerfile.v0";
+/// With this label of a worker, clients allow several platforms, archives of images, and caches in registries.
+const SNAPSHOTTER: &str = "org.mobyproject.buildkit.worker.snapshotter";
 
 type Answers<T> = BoxStream<'static, Result<T, Status>>;
+/// The images of a build for those that use it as a context.
+type Images = Result<Vec<PinnedImage>, Status>;
 
 /// Answers the calls on a connection.
 pub(super) async fn serve(api: Arc<Parts>, connection: Upgraded) -> hyper::Result<()> {
@@ -77,6 +84,10 @@ struct Build {
     returned: Option<Result<(), Status>>,
     sender: Option<mpsc::Sender<Event>>,
     events: Option<mpsc::Receiver<Event>>,
+    result_sender: Option<oneshot::Sender<Images>>,
+    result: Option<Shared<oneshot::Receiver<Images>>>,
+    /// The results of other builds, by the names of the inputs.
+    inputs: BTreeMap<String, Shared<oneshot::Receiver<Images>>>,
 }
 
 impl Control {
@@ -107,6 +118,8 @@ impl Control {
                 })
                 .await
             }
+            // The build starts after its return, and those that need it wait for its result.
+            "frontend.LLBBridge/Evaluate" => unary(request, |()| async { Ok(()) }).await,
             "frontend.LLBBridge/Return" => {
                 unary(request, |message| async move { self.start(&id, message) }).await
             }
@@ -126,7 +139,10 @@ impl Control {
         }
         let build = builds.entry(id.to_owned()).or_insert_with(|| {
             let (sender, events) = mpsc::channel(EVENTS_MAX);
+            let (result_sender, result) = oneshot::channel();
             watch::Sender::new(Build {
+                result_sender: Some(result_sender),
+                result: Some(result.shared()),
                 sender: Some(sender),
                 events: Some(events),
                 ..Build::default()
@@ -136,43 +152,53 @@ impl Control {
     }
 
     async fn solve(&self, request: wire::SolveRequest) -> Result<wire::SolveResponse, Status> {
-        let (build, mut events) = (self.build(&request.id)?, None);
+        let (build, mut senders) = (self.build(&request.id)?, None);
         build.send_modify(|build| {
-            events = build.sender.take();
+            senders = build.sender.take().zip(build.result_sender.take());
             build.session.get_or_insert_with(|| request.session.clone());
         });
-        let events = events.ok_or_else(|| Status::already_exists("another build has this ID"))?;
+        let (events, result) =
+            senders.ok_or_else(|| Status::already_exists("another build has this ID"))?;
+        let delivered = Box::pin(self.run(&build, request, events)).await;
+        // Most builds are not the context of another.
+        drop(result.send(delivered.clone().map(|delivered| delivered.pinned)));
+        let exported = delivered?.attributes();
+        Ok(wire::SolveResponse { exported })
+    }
+
+    /// Waits for the description of a build and for the builds that it needs, and runs it.
+    async fn run(
+        &self,
+        build: &watch::Sender<Build>,
+        request: wire::SolveRequest,
+        events: mpsc::Sender<Event>,
+    ) -> Result<Delivered, Status> {
         let attributes = if request.frontend.is_empty() {
-            let build = when(&build, |state| {
+            let returned = when(build, |state| {
                 Some(state.returned.clone()?.map(|()| state.options.clone()))
             });
-            build.await?
+            returned.await?
         } else {
             check_frontend(&request.frontend, &request.options)?;
             Some(request.options.clone())
         };
         // A check, or a client that only looks at the capabilities.
         let Some(attributes) = attributes else {
-            return Ok(wire::SolveResponse::default());
+            return Ok(Delivered::default());
         };
-        let job = job(request, &attributes).map_err(Status::unknown)?;
-        let names = job
-            .outputs
-            .iter()
-            .find_map(|output| output.attributes.get("name").cloned());
-        let outcome = job.run(&self.api, events).await;
-        let mut exported = Attributes::new();
-        if let Some(image) = outcome
-            .result
-            .as_ref()
-            .map_err(|failure| check::status(&outcome, failure))?
-        {
-            for key in ["containerimage.digest", "containerimage.config.digest"] {
-                exported.insert(key.to_owned(), image.to_string());
-            }
-            exported.extend(names.map(|names| ("image.name".to_owned(), names)));
+        let mut job = job(request, &attributes).map_err(Status::unknown)?;
+        for (name, input) in std::mem::take(&mut job.options.inputs) {
+            let missing =
+                || Status::unknown(format!("the target for the context {name} was not built"));
+            let result = build.borrow().inputs.get(&input).cloned();
+            let images = result.ok_or_else(missing)?.await.map_err(|_| missing())??;
+            job.options.use_target(name, images);
         }
-        Ok(wire::SolveResponse { exported })
+        let outcome = job.run(&self.api, events).await;
+        match &outcome.result {
+            Ok(delivered) => Ok(delivered.clone()),
+            Err(failure) => Err(check::status(&outcome, failure)),
+        }
     }
 
     fn status(&self, Name { name: id }: &Name) -> Result<Answers<wire::StatusResponse>, Status> {
@@ -199,9 +225,14 @@ impl Control {
         let (build, mut result) = (self.build(id)?, wire::FrontendResult::default());
         match request.options.get("requestid").map(String::as_str) {
             None => {
-                build.send_modify(|build| build.options = Some(request.options));
-                result.reference = Some(Name {
-                    name: id.to_owned(),
+                let inputs = self.inputs(id, &request.inputs)?;
+                build.send_modify(|build| {
+                    build.options = Some(request.options);
+                    build.inputs = inputs;
+                });
+                result.reference = Some(wire::ResultReference {
+                    id: id.to_owned(),
+                    definition: Some(targets::definition(id)),
                 });
             }
             Some("frontend.lint") => {
@@ -217,6 +248,26 @@ impl Control {
         Ok(wire::FrontendResponse {
             result: Some(result),
         })
+    }
+
+    /// Finds the other builds that the inputs of a build stand for.
+    fn inputs(
+        &self,
+        id: &str,
+        inputs: &BTreeMap<String, wire::Definition>,
+    ) -> Result<BTreeMap<String, Shared<oneshot::Receiver<Images>>>, Status> {
+        let builds = self.builds.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut results = BTreeMap::new();
+        for (name, definition) in inputs {
+            let other = targets::build_of(definition).filter(|other| other != id);
+            let result = other.and_then(|other| builds.get(&other)?.borrow().result.clone());
+            let problem = || format!("input {name:?} is not supported: only targets of bake are");
+            results.insert(
+                name.clone(),
+                result.ok_or_else(|| Status::unknown(problem()))?,
+            );
+        }
+        Ok(results)
     }
 
     async fn check(&self, session: String, attributes: &Attributes) -> Result<Attributes, Status> {
@@ -317,13 +368,8 @@ fn job(request: wire::SolveRequest, attributes: &Attributes) -> Result<Job, Stri
         }
     }
     for cache in request.cache.unwrap_or_default().exports {
-        if cache.kind != "inline" {
-            return Err(format!(
-                "cache export {:?} is not supported: use inline",
-                cache.kind
-            ));
-        }
-        options.request.cache_to = Some(CacheTarget::Inline);
+        let exported = options.export_cache(&cache);
+        exported.map_err(|problem| format!("cache export {:?}: {problem}", cache.kind))?;
     }
     let mut outputs = request.exporters;
     if outputs.is_empty() && !request.exporter.is_empty() {
@@ -346,6 +392,7 @@ fn workers() -> wire::ListWorkersResponse {
     } = Platform::current();
     let worker = wire::Worker {
         id: "swarm".to_owned(),
+        labels: [(SNAPSHOTTER.to_owned(), "overlayfs".to_owned())].into(),
         platforms: vec![wire::Platform { architecture, os }],
     };
     wire::ListWorkersResponse {
@@ -354,7 +401,15 @@ fn workers() -> wire::ListWorkersResponse {
 }
 
 fn capabilities() -> wire::PongResponse {
-    let capabilities = ["return", "importcaches", "frontend.caps"].map(|id| wire::Capability {
+    let ids = [
+        "return",
+        "importcaches",
+        "frontend.caps",
+        "frontend.inputs",
+        "reference.output",
+        "gateway.evaluate",
+    ];
+    let capabilities = ids.map(|id| wire::Capability {
         id: id.to_owned(),
         is_enabled: true,
     });

@@ -1,4 +1,4 @@
-//! Sends the files of a new image to the client: `docker build --output`.
+//! Sends a new image or its files to the client: `docker build --output`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,6 +11,7 @@ use futures::channel::mpsc;
 use futures::{SinkExt as _, StreamExt as _, stream};
 use tar::EntryType;
 use tonic::Status;
+use types::image::Reference;
 use worker_api::images::ImageId;
 
 use super::directory::reason;
@@ -23,24 +24,35 @@ const OUTPUT: &str = "buildkit-attachable-exporter-id";
 /// Size of a chunk in bytes.
 const CHUNK_BYTES: u64 = 256 << 10;
 
-/// Sends the files to the output with this number, which is a directory or an archive.
+/// Sends the output with this number and kind: the files as a directory or an archive, or the image with `names`.
 pub(super) async fn send(
     api: &Parts,
     session: &Session,
     image: ImageId,
     number: usize,
-    is_directory: bool,
+    kind: &str,
+    names: &[Reference],
 ) -> Result<(), String> {
     // A client requests the files of a directory in any order.
     let (builder, state_dir) = (api.builder()?.clone(), api.state_dir.clone());
+    let (images, is_image) = (api.machine.images.clone(), matches!(kind, "oci" | "docker"));
+    let mut keys: Vec<String> = names.iter().map(Reference::canonical).collect();
+    if keys.is_empty() {
+        keys.push(image.to_string());
+    }
     let archive = blocking(move || {
         let file = tempfile::tempfile_in(state_dir).map_err(|error| error.to_string())?;
-        let written = builder.write_files(image, &mut BufWriter::new(&file));
-        written.map_err(|error| failure::chain(&error))?;
+        if is_image {
+            let written = images.write_archive(&keys, &file);
+            written.map_err(|error| error.message)?;
+        } else {
+            let written = builder.write_files(image, &mut BufWriter::new(&file));
+            written.map_err(|error| failure::chain(&error))?;
+        }
         Ok::<_, String>(Arc::new(file))
     });
     let (archive, number) = (archive.await?, number.to_string());
-    let sent = if is_directory {
+    let sent = if kind == "local" {
         send_directory(session, &number, archive).await
     } else {
         send_archive(session, &number, archive).await

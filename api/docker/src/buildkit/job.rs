@@ -1,4 +1,4 @@
-//! Runs a build for a client, and delivers its result.
+//! Runs a build for a client.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -10,10 +10,10 @@ use worker_api::builds::{self as builder, Builder, Event, StepState};
 use worker_api::images::ImageId;
 
 use super::client::{Archive, Caller, IGNORE, lossy};
+use super::delivery::{self, Delivered, Delivery};
 use super::directory::{Directory, reason};
-use super::export;
 use super::messages::Typed;
-use super::options::{self, Options};
+use super::options::Options;
 use super::session::Session;
 use crate::api::Parts;
 
@@ -21,7 +21,8 @@ use crate::api::Parts;
 pub(crate) const EVENTS_MAX: usize = 64;
 /// Numbers of the steps before and after those of the builder.
 pub(super) const LOAD_STEP: u32 = u32::MAX - 1;
-const EXPORT_STEP: u32 = u32::MAX;
+pub(super) const EXPORT_STEP: u32 = u32::MAX;
+pub(super) const CACHE_STEP: u32 = u32::MAX - 2;
 
 /// A build that a client has requested.
 pub(crate) struct Job {
@@ -37,8 +38,7 @@ pub(crate) struct Job {
 pub(crate) struct Outcome {
     pub(crate) dockerfile_name: String,
     pub(crate) dockerfile: Vec<u8>,
-    /// The image, if the node keeps it.
-    pub(crate) result: Result<Option<ImageId>, Failure>,
+    pub(crate) result: Result<Delivered, Failure>,
 }
 
 pub(crate) struct Failure {
@@ -94,8 +94,12 @@ impl Job {
         }
     }
 
-    async fn build(mut self, api: &Parts, caller: &mut Caller) -> Result<Option<ImageId>, Failure> {
-        let is_kept = self.check_outputs()?;
+    async fn build(mut self, api: &Parts, caller: &mut Caller) -> Result<Delivered, Failure> {
+        delivery::check(
+            &self.outputs,
+            &mut self.options.request,
+            !self.session.is_empty(),
+        )?;
         caller.state().archive = self.archive.take();
         if !self.session.is_empty() {
             let session = api.builds.sessions.find(&self.session).await;
@@ -109,87 +113,16 @@ impl Job {
             caller.session = Some(session);
         }
         let known: BTreeSet<ImageId> = api.machine.images.ids().into_iter().collect();
-        let names = self.options.request.names.clone();
-        let Some(image) = api
-            .builder()?
-            .build(self.options.request, caller)
-            .await?
-            .image
-        else {
-            return Ok(None);
+        let request = self.options.request.clone();
+        let built = api.builder()?.build(request, &*caller).await?;
+        let delivery = Delivery {
+            api,
+            caller: &*caller,
+            options: &self.options,
+            outputs: &self.outputs,
+            built,
         };
-        let title = if is_kept {
-            "exporting to image"
-        } else {
-            "exporting to client"
-        };
-        let exporting = async {
-            for (number, output) in self.outputs.iter().enumerate() {
-                if let Some(session) = caller.session.as_ref().filter(|_| !is_image(output)) {
-                    export::send(api, session, image, number, output.kind == "local").await?;
-                }
-            }
-            let names = names
-                .iter()
-                .map(|name| format!("naming to {}\n", name.canonical()));
-            let lines = [format!("writing image {image}\n")]
-                .into_iter()
-                .chain(names);
-            let bytes = lines.collect::<String>().into_bytes();
-            if is_kept {
-                drop(
-                    caller
-                        .events
-                        .send(Event::Output {
-                            step: EXPORT_STEP,
-                            is_error: false,
-                            bytes,
-                        })
-                        .await,
-                );
-            }
-            Ok(())
-        };
-        let exported = match self.outputs.is_empty() {
-            true => Ok(()),
-            false => step(&caller.events, EXPORT_STEP, title.to_owned(), exporting).await,
-        };
-        if !is_kept && !known.contains(&image) {
-            let images = &api.machine.images;
-            let pruned = images.prune(false, move |id| *id == image).await;
-            pruned.map_err(|error| error.message)?;
-        }
-        exported?;
-        Ok(is_kept.then_some(image))
-    }
-
-    /// Takes the names of the image from the outputs. Returns whether one of them is the image store.
-    fn check_outputs(&mut self) -> Result<bool, String> {
-        for output in &self.outputs {
-            let attribute = |key| output.attributes.get(key).map_or("", String::as_str);
-            let refused = |what: &str| Err(format!("output {}: {what}", output.kind));
-            match output.kind.as_str() {
-                // For the type `moby`, the client pushes.
-                "image" if attribute("push") == "true" => {
-                    return refused("push is not supported: use docker push");
-                }
-                _ if output
-                    .attributes
-                    .keys()
-                    .any(|key| key.starts_with("annotation")) =>
-                {
-                    return refused("annotations are not supported: use labels");
-                }
-                _ if is_image(output) => {
-                    let names = options::names(attribute("name").split(','))?;
-                    self.options.request.names.extend(names);
-                }
-                "local" | "tar" if self.session.is_empty() => return refused("it needs a session"),
-                "local" | "tar" => {}
-                _ => return refused("not supported: use image, local or tar"),
-            }
-        }
-        Ok(self.outputs.iter().any(is_image))
+        Ok(Box::pin(delivery.run(known)).await?)
     }
 
     /// Gets the Dockerfile and its `.dockerignore` file, or the archive that has them.
@@ -227,12 +160,8 @@ impl Job {
     }
 }
 
-fn is_image(output: &Typed) -> bool {
-    matches!(output.kind.as_str(), "moby" | "image")
-}
-
 /// Reports the start and the end of work.
-async fn step(
+pub(super) async fn step(
     events: &mpsc::Sender<Event>,
     number: u32,
     title: String,

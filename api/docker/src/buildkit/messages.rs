@@ -42,6 +42,8 @@ pub(crate) struct ListWorkersResponse {
 pub(crate) struct Worker {
     #[prost(string, tag = "1")]
     pub(crate) id: String,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub(crate) labels: Attributes,
     #[prost(message, repeated, tag = "3")]
     pub(crate) platforms: Vec<Platform>,
 }
@@ -123,6 +125,8 @@ pub(crate) struct FrontendRequest {
     pub(crate) frontend: String,
     #[prost(btree_map = "string, string", tag = "3")]
     pub(crate) options: Attributes,
+    #[prost(btree_map = "string, message", tag = "13")]
+    pub(crate) inputs: BTreeMap<String, Definition>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -134,9 +138,44 @@ pub(crate) struct FrontendResponse {
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct FrontendResult {
     #[prost(message, optional, tag = "3")]
-    pub(crate) reference: Option<Name>,
+    pub(crate) reference: Option<ResultReference>,
     #[prost(btree_map = "string, string", tag = "10")]
     pub(crate) metadata: Attributes,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ResultReference {
+    #[prost(string, tag = "1")]
+    pub(crate) id: String,
+    #[prost(message, optional, tag = "2")]
+    pub(crate) definition: Option<Definition>,
+}
+
+/// A graph of steps.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Definition {
+    /// Encoded [`Operation`]s. The last one only names the result.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub(crate) operations: Vec<Vec<u8>>,
+    /// By the digest of the operation.
+    #[prost(btree_map = "string, message", tag = "2")]
+    pub(crate) metadata: BTreeMap<String, OperationMetadata>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Operation {
+    /// Digests of other operations.
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) inputs: Vec<Name>,
+    /// The URL of its files.
+    #[prost(message, optional, tag = "3")]
+    pub(crate) source: Option<Name>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct OperationMetadata {
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub(crate) description: Attributes,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::Deserialize;
 use types::image::Reference;
 use worker_api::builds::{
-    BuildRequest, CacheSource, ContextSource, CpuQuota, NamedContext, parse_platform,
+    BuildRequest, CacheSource, CacheTarget, ContextSource, CpuQuota, NamedContext, PinnedImage,
 };
 
 use super::messages::{Attributes, Typed};
@@ -35,6 +35,10 @@ pub(crate) struct Options {
     pub(super) directories: BTreeMap<String, String>,
     /// Path of the archive that the session provides.
     pub(super) upload: Option<String>,
+    /// Contexts that are results of other builds, with the names of these inputs.
+    pub(super) inputs: BTreeMap<String, String>,
+    /// Whether the build succeeds although its cache cannot be exported.
+    pub(super) ignores_cache_errors: bool,
 }
 
 impl Options {
@@ -71,6 +75,41 @@ impl Options {
         self
     }
 
+    /// Makes the images of another build the context with this name.
+    pub(super) fn use_target(&mut self, name: String, images: Vec<PinnedImage>) {
+        let image = format!("bake.invalid/target-{}", self.request.images.len());
+        self.request.images.insert(image.clone(), images);
+        self.request
+            .contexts
+            .insert(name, NamedContext::Image(image));
+    }
+
+    /// Applies a value of `--cache-to`.
+    pub(super) fn export_cache(&mut self, cache: &Typed) -> Result<(), String> {
+        let request = &mut self.request;
+        let attribute = |key: &str| cache.attributes.get(key).map_or("", String::as_str);
+        match cache.kind.as_str() {
+            // Unlike the target, the argument can be combined with a registry.
+            "inline" => drop(
+                request
+                    .args
+                    .insert("BUILDKIT_INLINE_CACHE".to_owned(), "1".to_owned()),
+            ),
+            "registry" if request.cache_to.is_some() => {
+                return Err("only one registry is supported".to_owned());
+            }
+            "registry" => {
+                let name = names(std::iter::once(attribute("ref")))?.pop();
+                let name = name.ok_or("it needs ref=IMAGE")?;
+                request.cache_to = Some(CacheTarget::Image(Some(name)));
+                request.omits_other_stages = attribute("mode") != "max";
+                self.ignores_cache_errors = is_true(attribute("ignore-error"));
+            }
+            _ => return Err("not supported: use registry or inline".to_owned()),
+        }
+        Ok(())
+    }
+
     fn apply(&mut self, key: &str, value: &str) -> Result<(), String> {
         let request = &mut self.request;
         let list = || value.split(',').filter(|item| !item.is_empty());
@@ -84,10 +123,7 @@ impl Options {
             _ if value.is_empty() => {}
             ("filename", "") => value.clone_into(&mut request.dockerfile_path),
             ("target", "") => value.clone_into(&mut request.target),
-            ("platform", "") if value.contains(',') => {
-                return Err("not supported: build several platforms with swarmctl build".to_owned());
-            }
-            ("platform", "") => request.platform = Some(parse_platform(value)?),
+            ("platform", "") => request.set_platforms(value)?,
             ("dockerfilekey", "") => self.dockerfile_directory = Some(value.to_owned()),
             ("contextkey", "") => drop(self.directories.insert(String::new(), value.to_owned())),
             ("context", "") => {
@@ -131,7 +167,12 @@ impl Options {
             Some(("docker-image", image)) => {
                 NamedContext::Image(image.trim_start_matches('/').to_owned())
             }
-            Some(("oci-layout" | "input", _)) => {
+            // A check needs no files, and a build replaces the context with an image.
+            Some(("input" | "target", input)) => {
+                self.inputs.insert(name.to_owned(), input.to_owned());
+                NamedContext::Files
+            }
+            Some(("oci-layout", _)) => {
                 let problem =
                     "not supported: load or build that image first, and use docker-image://NAME";
                 return Err(problem.to_owned());
@@ -164,6 +205,11 @@ fn limit(request: &mut BuildRequest, key: &str, value: &str) -> Result<(), Strin
         _ => {}
     }
     Ok(())
+}
+
+/// Reads a boolean as Go does.
+pub(super) fn is_true(text: &str) -> bool {
+    matches!(text, "1" | "t" | "T" | "true" | "True" | "TRUE")
 }
 
 pub(crate) fn number<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
@@ -264,6 +310,27 @@ mod tests {
     }
 
     #[test]
+    fn only_the_mode_max_exports_other_stages() {
+        let export = |text: &str| {
+            let mut options = Options::default();
+            for cache in typed_list(text).unwrap() {
+                options.export_cache(&cache)?;
+            }
+            Ok::<_, String>(options.request.omits_other_stages)
+        };
+        assert_eq!(
+            export(r#"[{"Type":"inline"},{"Type":"registry","Attrs":{"ref":"a"}}]"#),
+            Ok(true)
+        );
+        assert_eq!(
+            export(r#"[{"Type":"registry","Attrs":{"ref":"a","mode":"max"}}]"#),
+            Ok(false)
+        );
+        assert!(export(r#"[{"Type":"registry"}]"#).is_err());
+        assert!(export(r#"[{"Type":"local"}]"#).is_err());
+    }
+
+    #[test]
     fn errors_name_the_option() {
         for (key, value) in [
             ("attest:provenance", "mode=max"),
@@ -273,7 +340,7 @@ mod tests {
             ("context:base", "oci-layout://a"),
             ("force-network-mode", "bridge"),
             ("memory", "-5"),
-            ("platform", "linux/amd64,linux/arm64"),
+            ("platform", "linux/amd64,arm64"),
             ("shm-size", "1g"),
             ("ulimit", "nofile"),
         ] {

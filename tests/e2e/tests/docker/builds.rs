@@ -59,6 +59,8 @@ fn docker_cli_builds_images() {
     contexts_and_outputs(&docker, node);
     without_buildx(&docker, node);
     private_registry(&docker, &lab);
+    platforms_and_registry_cache(&docker, &lab);
+    targets_of_bake(&docker, node);
     invalid_requests(node);
     cache(&docker);
 }
@@ -140,6 +142,69 @@ fn private_registry(docker: &Docker, lab: &Lab) {
     }
     docker.sh(&format!("docker logout {host}")).unwrap();
     refuses(docker, "docker build --pull app", "denied");
+}
+
+fn platforms_and_registry_cache(docker: &Docker, lab: &Lab) {
+    let registry = LabRegistry::start(lab, Settings::default()).unwrap();
+    let host = registry.host();
+    let text = "FROM --platform=$BUILDPLATFORM busybox AS compile
+        ARG TARGETARCH
+        RUN echo compiled-$TARGETARCH | tee /program
+        FROM scratch
+        COPY --from=compile /program /";
+    dockerfile(docker, text);
+    let build = |flags: &str| {
+        let line =
+            format!("docker build --platform linux/amd64,linux/arm64 -t {host}/shop {flags} app");
+        docker.sh(&format!("{line} --progress plain 2>&1")).unwrap()
+    };
+    let platforms = || {
+        let (_, index) = registry.inner().manifest("shop", "latest").unwrap();
+        let index: serde_json::Value = serde_json::from_slice(&index).unwrap();
+        index["manifests"].as_array().map(Vec::len)
+    };
+    let output = build(&format!(
+        "--push --cache-to type=registry,ref={host}/cache,mode=max"
+    ));
+    assert!(
+        output.contains("compiled-amd64") && output.contains("compiled-arm64"),
+        "{output}"
+    );
+    assert_eq!(platforms(), Some(2));
+    docker.sh(&format!("docker push {host}/shop")).unwrap();
+    assert_eq!(platforms(), Some(2));
+
+    docker.sh("docker builder prune -af").unwrap();
+    let output = build(&format!("--cache-from type=registry,ref={host}/cache"));
+    assert!(!output.contains("compiled-a"), "{output}");
+}
+
+fn targets_of_bake(docker: &Docker, node: &Node) {
+    dockerfile(
+        docker,
+        "FROM busybox\nARG CODE\nENV FROM=base\nRUN echo made >/made; exit $CODE",
+    );
+    let file = r#"
+        target "base" { context = "app" }
+        target "web" {
+            context = "app"
+            dockerfile-inline = "FROM base\nRUN echo $FROM >>/made"
+            contexts = { base = "target:base" }
+            tags = ["web"]
+        }
+    "#;
+    std::fs::write(docker.dir().join("docker-bake.hcl"), file).unwrap();
+    docker.sh("docker buildx bake web").unwrap();
+    assert_eq!(run(node, "web", "cat /made"), "made\nbase\n");
+    refuses(
+        docker,
+        "docker buildx bake --set base.args.CODE=7 web",
+        "exit code: 7",
+    );
+    let archive = "docker build -o type=docker,dest=saved.tar -t saved app
+        docker rmi saved; docker load -i saved.tar";
+    docker.sh(archive).unwrap();
+    assert_eq!(run(node, "saved", "cat /made"), "made\n");
 }
 
 fn invalid_requests(node: &Node) {

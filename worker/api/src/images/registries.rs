@@ -133,6 +133,22 @@ impl Images {
         Ok(())
     }
 
+    /// Uploads the result of a build: the image with this name, or a list of those for several platforms.
+    /// Returns the digest in the registry.
+    #[boxed::future]
+    pub async fn push_built(
+        &self,
+        name: &Reference,
+        images: &[ImageId],
+        credentials: Option<&Credentials>,
+    ) -> Result<Digest, Error> {
+        if images.len() > 1 {
+            return self.push_index(name, images, credentials).await;
+        }
+        let (layers, _) = mpsc::channel(1);
+        Ok(self.push(name, credentials, layers).await?.digest)
+    }
+
     /// Uploads images by their digests, and their list under the name. Returns the digest of the list.
     #[boxed::future]
     pub async fn push_index(

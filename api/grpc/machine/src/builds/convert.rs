@@ -1,5 +1,7 @@
 //! Converts the messages of builds.
 
+use std::collections::BTreeMap;
+
 use proto::builds as wire;
 use proto::builds::build_response::Response;
 use proto::builds::start::{CacheTo, Source};
@@ -47,6 +49,8 @@ pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
         args: start.args,
         labels: start.labels,
         platform: None,
+        other_platforms: Vec::new(),
+        images: BTreeMap::new(),
         contexts: contexts.chain(urls).collect(),
         network: start.network.parse()?,
         hosts: start.hosts,
@@ -73,6 +77,7 @@ pub(super) fn request(start: wire::Start) -> Result<BuildRequest, String> {
         keyed_secrets: start.keyed_secrets,
         cache_from,
         cache_to,
+        omits_other_stages: false,
         shell: start.shell.map(|it| ShellOptions {
             has_terminal: it.has_terminal,
         }),

@@ -1,13 +1,11 @@
-//! Builds an image for each platform, and delivers the results to registries and the client.
+//! Runs a build, and delivers the results to registries and the client.
 
 use proto::builds as wire;
 use proto::builds::build_response::Response;
 use proto::builds::export::Kind;
-use tokio::sync::mpsc;
-use types::Platform;
 use types::image::Reference;
 use worker_api::builds::{
-    BuildRequest, Builder, Built, CacheTarget, Client as _, Error, Event, StepState, parse_platform,
+    BuildRequest, Builder, Built, CacheTarget, Client as _, Error, Event, StepState,
 };
 use worker_api::images::{ImageId, Images};
 
@@ -22,8 +20,6 @@ pub(super) struct Delivery {
     builder: Builder,
     images: Images,
     request: BuildRequest,
-    /// Platforms besides that of the request. Their images have no name on this node.
-    other_platforms: Vec<Platform>,
     pushes: bool,
     exports: Vec<Kind>,
 }
@@ -34,20 +30,10 @@ impl Delivery {
         images: Images,
         start: &wire::Start,
     ) -> Result<Self, String> {
-        let texts = start.platform.split(',').filter(|text| !text.is_empty());
-        let mut platforms = texts.map(parse_platform).collect::<Result<Vec<_>, _>>()?;
-        platforms.sort_by_key(|it| std::cmp::Reverse(Platform::current().fit(it)));
-        let mut platforms = platforms.into_iter();
-        let request = BuildRequest {
-            platform: platforms.next(),
-            ..convert::request(start.clone())?
-        };
-        let has_cache_image = matches!(request.cache_to, Some(CacheTarget::Image(_)));
-        let is_single_only = !start.exports.is_empty()
-            || has_cache_image
-            || start.source == Some(wire::start::Source::IsArchive(true));
-        if platforms.len() > 0 && is_single_only {
-            return Err("archives, --output and --cache-to need a single platform: only --push and the inline cache have several".to_owned());
+        let mut request = convert::request(start.clone())?;
+        request.set_platforms(&start.platform)?;
+        if !request.other_platforms.is_empty() && start.exports().any(|kind| kind != Kind::Cache) {
+            return Err("--output needs a single platform: only --push has several".to_owned());
         }
         if start.pushes && request.names.is_empty() {
             return Err("--push needs the name of the image: add --tag".to_owned());
@@ -56,7 +42,6 @@ impl Delivery {
             builder,
             images,
             request,
-            other_platforms: platforms.collect(),
             pushes: start.pushes,
             exports: start
                 .exports()
@@ -66,20 +51,6 @@ impl Delivery {
     }
 
     pub(super) async fn run(&self, client: &RemoteClient) -> Result<Built, Error> {
-        let mut others = Vec::new();
-        // The names only change if all platforms succeed.
-        for platform in self
-            .other_platforms
-            .iter()
-            .filter(|_| !self.request.only_checks)
-        {
-            let request = BuildRequest {
-                platform: Some(platform.clone()),
-                names: Vec::new(),
-                ..self.request.clone()
-            };
-            others.extend(self.builder.build(request, client).await?.image);
-        }
         let mut built = self.builder.build(self.request.clone(), client).await?;
         let Some(image) = built.image else {
             return Ok(built);
@@ -94,16 +65,8 @@ impl Delivery {
         }
         for name in self.request.names.iter().filter(|_| self.pushes) {
             let name = name.clone().with_default_tag();
-            let pushing = async {
-                match others.is_empty() {
-                    true => self.push(&name).await,
-                    false => {
-                        self.push_index(&name, &[&[image], &others[..]].concat())
-                            .await
-                    }
-                }
-            };
-            built.digest = step(client, &format!("push {name}"), Box::pin(pushing)).await?;
+            let images = built.images();
+            built.digest = step(client, &format!("push {name}"), self.push(&name, &images)).await?;
         }
         for &kind in &self.exports {
             step(client, "export the image", self.export(client, kind, image)).await?;
@@ -115,7 +78,7 @@ impl Delivery {
         let delivered = match &self.request.cache_to {
             Some(CacheTarget::Image(Some(name))) => {
                 let name = name.clone().with_default_tag();
-                Box::pin(self.push(&name)).await.map(drop)
+                self.push(&name, &[cache]).await.map(drop)
             }
             Some(_) | None => self.export(client, Kind::Cache, cache).await,
         };
@@ -125,18 +88,9 @@ impl Delivery {
     }
 
     /// Returns the digest in the registry.
-    async fn push(&self, name: &Reference) -> Result<String, Error> {
-        let (layers, _) = mpsc::channel(1);
+    async fn push(&self, name: &Reference, images: &[ImageId]) -> Result<String, Error> {
         let credentials = self.request.credentials.get(name.domain());
-        let pushed = self.images.push(name, credentials, layers).await;
-        let digest = pushed.map(|pushed| pushed.digest.to_string());
-        digest.map_err(refused)
-    }
-
-    /// Uploads images by their digests, and their list under the name.
-    async fn push_index(&self, name: &Reference, images: &[ImageId]) -> Result<String, Error> {
-        let credentials = self.request.credentials.get(name.domain());
-        let digest = self.images.push_index(name, images, credentials).await;
+        let digest = self.images.push_built(name, images, credentials).await;
         digest.map(|digest| digest.to_string()).map_err(refused)
     }
 

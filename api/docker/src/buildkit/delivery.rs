@@ -1,0 +1,231 @@
+//! Delivers the images of a build to the node's store, to registries and to the client.
+
+use std::collections::BTreeSet;
+
+use background::blocking;
+use types::image::Reference;
+use worker_api::builds::{BuildRequest, Built, CacheTarget, Client as _, Event, PinnedImage};
+use worker_api::images::{Digest, ImageId};
+
+use super::client::Caller;
+use super::export;
+use super::job::{CACHE_STEP, EXPORT_STEP, step};
+use super::messages::{Attributes, Typed};
+use super::options::{self, Options};
+use crate::api::Parts;
+
+/// The result of a successful build.
+#[derive(Clone, Default)]
+pub(crate) struct Delivered {
+    /// The image, if the node keeps it.
+    pub(crate) image: Option<ImageId>,
+    names: Vec<Reference>,
+    /// The digest in a registry, after a push.
+    pushed: Option<Digest>,
+    /// The images for all platforms, whether the node keeps them or not.
+    pub(super) pinned: Vec<PinnedImage>,
+}
+
+impl Delivered {
+    /// The metadata for the client.
+    pub(super) fn attributes(&self) -> Attributes {
+        let Some(image) = self.image else {
+            return Attributes::new();
+        };
+        let names: Vec<String> = self.names.iter().map(Reference::canonical).collect();
+        let all = [
+            ("containerimage.config.digest", image.to_string()),
+            (
+                "containerimage.digest",
+                self.pushed.unwrap_or(image.0).to_string(),
+            ),
+            ("image.name", names.join(",")),
+        ];
+        let known = all.into_iter().filter(|(_, value)| !value.is_empty());
+        known.map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+}
+
+/// Rejects outputs that cannot be delivered, and adds the names in the others to the request.
+pub(super) fn check(
+    outputs: &[Typed],
+    request: &mut BuildRequest,
+    has_session: bool,
+) -> Result<(), String> {
+    for output in outputs {
+        let refused = |what: &str| Err(format!("output {}: {what}", output.kind));
+        let is_annotated = output
+            .attributes
+            .keys()
+            .any(|key| key.starts_with("annotation"));
+        match output.kind.as_str() {
+            _ if is_annotated => return refused("annotations are not supported: use labels"),
+            "moby" | "image" if options::is_true(attribute(output, "push-by-digest")) => {
+                return refused("push-by-digest is not supported: use a tag");
+            }
+            "moby" | "image" if pushes(output) && attribute(output, "name").is_empty() => {
+                return refused("a push needs the name of the image");
+            }
+            "moby" | "image" => {}
+            "local" | "tar" | "oci" | "docker" if !has_session => {
+                return refused("it needs a session");
+            }
+            "local" | "tar" | "oci" | "docker" if !request.other_platforms.is_empty() => {
+                return refused("it needs a single platform: only --push has several");
+            }
+            "oci" | "docker" if attribute(output, "tar") == "false" => {
+                return refused("tar=false is not supported: unpack the archive");
+            }
+            "local" | "tar" | "oci" | "docker" => {}
+            _ => return refused("not supported: use image, local, tar, oci or docker"),
+        }
+        request.names.extend(names(output)?);
+    }
+    Ok(())
+}
+
+fn attribute<'a>(output: &'a Typed, key: &str) -> &'a str {
+    output.attributes.get(key).map_or("", String::as_str)
+}
+
+fn is_image(output: &Typed) -> bool {
+    matches!(output.kind.as_str(), "moby" | "image")
+}
+
+fn pushes(output: &Typed) -> bool {
+    is_image(output) && options::is_true(attribute(output, "push"))
+}
+
+/// The names that an output gives to the image. An archive gets them from the store.
+fn names(output: &Typed) -> Result<Vec<Reference>, String> {
+    match output.kind.as_str() {
+        "local" | "tar" => Ok(Vec::new()),
+        _ => options::names(attribute(output, "name").split(',')),
+    }
+}
+
+/// A complete build with its destinations.
+pub(super) struct Delivery<'a> {
+    pub(super) api: &'a Parts,
+    pub(super) caller: &'a Caller,
+    pub(super) options: &'a Options,
+    pub(super) outputs: &'a [Typed],
+    pub(super) built: Built,
+}
+
+impl Delivery<'_> {
+    /// `known` are the images from before the build, which stay in any case.
+    pub(super) async fn run(self, known: BTreeSet<ImageId>) -> Result<Delivered, String> {
+        let Some(image) = self.built.image else {
+            return Ok(Delivered::default());
+        };
+        let (store, names) = (&self.api.machine.images, &self.options.request.names);
+        let is_kept = !names.is_empty() || self.outputs.iter().any(is_image);
+        let (builder, mut all) = (self.api.builder()?.clone(), self.built.images());
+        self.api.builds.record(store, names, &all);
+        let ids = all.clone();
+        let pinned = blocking(move || {
+            ids.iter()
+                .map(|id| builder.pin(*id))
+                .collect::<Result<Vec<_>, _>>()
+        });
+        let pinned = pinned.await.map_err(|error| failure::chain(&error));
+        let (mut exported, mut pushed) = (Ok(()), None);
+        if !self.outputs.is_empty() {
+            let title = if is_kept {
+                "exporting to image"
+            } else {
+                "exporting to client"
+            };
+            let exporting = Box::pin(self.export(image, &mut pushed));
+            exported = step(
+                &self.caller.events,
+                EXPORT_STEP,
+                title.to_owned(),
+                exporting,
+            )
+            .await;
+        }
+        let cached = Box::pin(self.export_cache(exported.is_ok())).await;
+        if !is_kept {
+            all.retain(|id| !known.contains(id));
+            let pruned = store.prune(false, move |id| all.contains(id)).await;
+            pruned.map_err(|error| error.message)?;
+        }
+        exported.and(cached)?;
+        Ok(Delivered {
+            image: is_kept.then_some(image),
+            names: names.clone(),
+            pushed,
+            pinned: pinned?,
+        })
+    }
+
+    async fn export(&self, image: ImageId, pushed: &mut Option<Digest>) -> Result<(), String> {
+        let all = self.built.images();
+        for (number, output) in self.outputs.iter().enumerate() {
+            let names = names(output)?;
+            if let (Some(session), false) = (&self.caller.session, is_image(output)) {
+                export::send(self.api, session, image, number, &output.kind, &names).await?;
+                continue;
+            }
+            self.print(format!("writing image {image}\n")).await;
+            for name in &names {
+                self.print(format!("naming to {}\n", name.canonical()))
+                    .await;
+                if pushes(output) {
+                    self.print(format!("pushing {}\n", name.canonical())).await;
+                    *pushed = Some(self.push(name, &all).await?);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the image with the cache from this node, after uploading it if the build is `successful`.
+    async fn export_cache(&self, successful: bool) -> Result<(), String> {
+        let (Some(cache), Some(CacheTarget::Image(Some(name)))) =
+            (self.built.cache, &self.options.request.cache_to)
+        else {
+            return Ok(());
+        };
+        let mut result = Ok(());
+        if successful {
+            let pushing = async { self.push(name, &[cache]).await.map(drop) };
+            let title = "exporting cache to registry".to_owned();
+            result = step(&self.caller.events, CACHE_STEP, title, pushing).await;
+        }
+        // Another build may have removed the same image.
+        drop(
+            self.api
+                .machine
+                .images
+                .remove(cache.to_string(), true)
+                .await,
+        );
+        if self.options.ignores_cache_errors {
+            Ok(())
+        } else {
+            result
+        }
+    }
+
+    async fn push(&self, name: &Reference, images: &[ImageId]) -> Result<Digest, String> {
+        let credentials = match self.options.request.credentials.get(name.domain()) {
+            Some(given) => Some(given.clone()),
+            None => self.caller.credentials(name.domain()).await?,
+        };
+        let store = &self.api.machine.images;
+        let pushed = store.push_built(name, images, credentials.as_ref()).await;
+        pushed.map_err(|error| format!("failed to push {name}: {}", error.message))
+    }
+
+    async fn print(&self, line: String) {
+        let event = Event::Output {
+            step: EXPORT_STEP,
+            is_error: false,
+            bytes: line.into_bytes(),
+        };
+        self.caller.report(event).await;
+    }
+}

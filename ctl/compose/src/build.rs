@@ -4,6 +4,8 @@ use std::path::Path;
 
 use crate::attachments::{self, ContentUse};
 use crate::fields::{Fields, Item};
+use crate::project::Project;
+use crate::service::Service;
 
 /// Lists whose items are values of a flag of `swarmctl build`.
 const LISTS: [(&str, &str); 6] = [
@@ -36,7 +38,46 @@ pub struct Build {
     pub flags: Vec<String>,
     /// The text of the Dockerfile, instead of a file.
     pub dockerfile: Option<String>,
+    /// Names of contexts, each with the service whose image it is.
+    pub services: Vec<(String, String)>,
     pub(crate) secrets: Vec<ContentUse>,
+}
+
+impl Project {
+    /// The services whose images the build of a service needs, each after those that it needs itself.
+    ///
+    /// # Errors
+    /// If one of them cannot be built, or they need each other.
+    pub fn build_bases<'a>(&'a self, service: &'a Service) -> Result<Vec<&'a Service>, String> {
+        let mut order: Vec<&Service> = Vec::new();
+        // Each of these waits for the next one.
+        let mut trail = vec![service];
+        while let Some(&current) = trail.last() {
+            let needed = current.build.iter().flat_map(|build| &build.services);
+            let mut needed = needed.map(|(_, name)| name);
+            let Some(name) = needed.find(|name| order.iter().all(|done| done.name != **name))
+            else {
+                order.extend(trail.pop());
+                continue;
+            };
+            let failed = |problem: &str| {
+                let own = &current.name;
+                format!("services.{own}.build.additional_contexts: service {name:?} {problem}")
+            };
+            match self.services.iter().find(|other| other.name == *name) {
+                None => return Err(failed("does not exist, or needs --profile")),
+                Some(other) if other.build.is_none() => {
+                    return Err(failed("has no section build: use docker-image://IMAGE"));
+                }
+                Some(_) if trail.iter().any(|waiting| waiting.name == *name) => {
+                    return Err(failed("needs this image itself"));
+                }
+                Some(other) => trail.push(other),
+            }
+        }
+        order.pop();
+        Ok(order)
+    }
 }
 
 /// Reads the section, which can be only the context.
@@ -52,7 +93,8 @@ pub(crate) fn build(item: &Item) -> Option<Build> {
         Some(context) => place(&context, context.text()?),
         None => place(item, "."),
     };
-    let mut flags = flags(&mut fields);
+    let mut services = Vec::new();
+    let mut flags = flags(&mut fields, &mut services);
     let dockerfile = fields.get("dockerfile_inline").and_then(|it| it.text());
     if let Some(file) = fields.get("dockerfile") {
         if dockerfile.is_some() {
@@ -73,11 +115,13 @@ pub(crate) fn build(item: &Item) -> Option<Build> {
         context,
         flags,
         dockerfile: dockerfile.map(str::to_owned),
+        services,
         secrets,
     })
 }
 
-fn flags(fields: &mut Fields) -> Vec<String> {
+/// `services` receives the contexts that are images of other services.
+fn flags(fields: &mut Fields, services: &mut Vec<(String, String)>) -> Vec<String> {
     let mut flags = Vec::new();
     let mut add = |flag: &str, value: String| flags.push(format!("--{flag}={value}"));
     for (key, flag) in LISTS {
@@ -110,11 +154,12 @@ fn flags(fields: &mut Fields) -> Vec<String> {
                 ("extra_hosts", None) => add("add-host", name),
                 ("ssh", None) => add("ssh", name),
                 ("ssh", Some(path)) => add("ssh", format!("{name}={}", place(&item, &path))),
-                (_, Some(path)) if !path.starts_with("service:") => {
-                    add("build-context", format!("{name}={}", place(&item, &path)));
-                }
+                (_, Some(path)) => match path.strip_prefix("service:") {
+                    Some(service) => services.push((name, service.to_owned())),
+                    None => add("build-context", format!("{name}={}", place(&item, &path))),
+                },
                 _ => item.error(format_args!(
-                    "{name} needs a directory, a URL or docker-image://IMAGE"
+                    "{name} needs a directory, a URL, docker-image://IMAGE or service:SERVICE"
                 )),
             }
         }

@@ -1,5 +1,6 @@
 //! Files that users write, and the specs or errors that they must produce.
 
+mod builds;
 mod errors;
 mod generated;
 mod hostile;

@@ -1,5 +1,6 @@
 //! Builds the images of the services in a compose file.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use clap::Parser;
@@ -20,13 +21,37 @@ struct Flags {
     build: Build,
 }
 
-/// Builds the image of a service if it has a section `build`, and returns its digest. `flags` are added to those
-/// of the file.
+/// Builds the image of a service if it has a section `build`, after those that it needs, and returns its
+/// digest. `flags` are added to those of the file.
 pub(crate) async fn build(
     connection: &Connection,
     project: &Project,
     service: &Service,
     flags: &[&str],
+) -> Result<Option<String>, Error> {
+    let mut images = BTreeMap::new();
+    // Only the requested image is pushed.
+    let mut base_flags = flags.to_vec();
+    base_flags.retain(|flag| *flag != "--push");
+    for base in project.build_bases(service).map_err(Error::Failed)? {
+        let digest = build_one(connection, project, base, &base_flags, &images).await?;
+        // With its digest, `--pull` does not look for the image in a registry.
+        let image = match digest.filter(|digest| !digest.is_empty()) {
+            Some(digest) => format!("{}@{digest}", base.image()),
+            None => base.image().to_owned(),
+        };
+        images.insert(base.name.clone(), image);
+    }
+    build_one(connection, project, service, flags, &images).await
+}
+
+/// `images` has those of the services that are contexts of this one.
+async fn build_one(
+    connection: &Connection,
+    project: &Project,
+    service: &Service,
+    flags: &[&str],
+    images: &BTreeMap<String, String>,
 ) -> Result<Option<String>, Error> {
     let Some(section) = &service.build else {
         return Ok(None);
@@ -34,6 +59,11 @@ pub(crate) async fn build(
     let failed =
         |problem: &str| Error::Failed(format!("services.{}.build: {problem}", service.name));
     let tag = format!("--tag={}", service.image());
+    let contexts = section.services.iter().filter_map(|(name, service)| {
+        let image = images.get(service)?;
+        Some(format!("--build-context={name}=docker-image://{image}"))
+    });
+    let contexts: Vec<String> = contexts.collect();
     let own = section
         .flags
         .iter()
@@ -41,6 +71,7 @@ pub(crate) async fn build(
         .filter(|flag| !flags.contains(flag));
     let arguments = own
         .chain(flags.iter().copied())
+        .chain(contexts.iter().map(String::as_str))
         .chain([&*tag, "--", &section.context]);
     let parsed = Flags::try_parse_from(arguments).map_err(|error| {
         let text = error.to_string();

@@ -1,0 +1,42 @@
+//! Builds that need the images of other services.
+
+use super::Machine;
+use crate::Dialect;
+
+/// The services that are built before `a`. Each of `needs` is a service with its contexts.
+fn bases(needs: &[(&str, &str)]) -> Result<String, String> {
+    let mut text = "services:\n  plain: {image: a}\n".to_owned();
+    for (name, contexts) in needs {
+        text += &format!("  {name}: {{build: {{additional_contexts: [{contexts}]}}}}\n");
+    }
+    let project = Machine::new(&text).load(Dialect::Stack);
+    let project = project.unwrap_or_else(|errors| panic!("{errors}"));
+    let first = project.services.iter().find(|service| service.name == "a");
+    let bases = project.build_bases(first.unwrap())?;
+    Ok(bases.iter().map(|base| base.name.as_str()).collect())
+}
+
+#[test]
+fn each_base_is_built_once_and_before_its_users() {
+    let needs = [
+        ("a", "'x=service:b', 'y=service:c'"),
+        ("b", "'x=service:c'"),
+        ("c", "'x=files'"),
+    ];
+    assert_eq!(bases(&needs).as_deref(), Ok("cb"));
+}
+
+#[test]
+fn bases_that_cannot_be_built_are_named() {
+    for (contexts, problem) in [
+        ("'x=service:none'", "\"none\" does not exist"),
+        ("'x=service:plain'", "\"plain\" has no section build"),
+        ("'x=service:a'", "\"a\" needs this image itself"),
+    ] {
+        let found = bases(&[("a", "'x=service:b'"), ("b", contexts)]).unwrap_err();
+        assert!(
+            found.starts_with("services.b.build") && found.contains(problem),
+            "{found}"
+        );
+    }
+}

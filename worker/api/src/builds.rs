@@ -5,7 +5,6 @@ pub use builder::{
     BuildRequest, Builder, Built, CacheSource, CacheTarget, CacheUsage, Client, ContextFile,
     ContextSource, CpuQuota, Error, Event, FILES_MAX, FileChunk, FileKind, KeptCache, Listing,
     NamedContext, Network, PinnedImage, Position, ProgramFailure, ShellOptions, StepState, Title,
-    parse_platform,
 };
 pub use runtime::spec::Resources;
 

@@ -56,11 +56,11 @@ fn docker_cli_builds_images() {
     for case in ["check-only", "dockerignore", "run-fails", "run-secret"] {
         assert_eq!(recorded::differences(&docker, node, case), [""; 0]);
     }
+    platforms_and_registry_cache(&docker, &lab);
+    targets_of_bake(&docker, node);
     contexts_and_outputs(&docker, node);
     without_buildx(&docker, node);
     private_registry(&docker, &lab);
-    platforms_and_registry_cache(&docker, &lab);
-    targets_of_bake(&docker, node);
     invalid_requests(node);
     cache(&docker);
 }

@@ -149,7 +149,7 @@ fn platforms_and_registry_cache(docker: &Docker, lab: &Lab) {
     let host = registry.host();
     let text = "FROM --platform=$BUILDPLATFORM busybox AS compile
         ARG TARGETARCH
-        RUN echo compiled-$TARGETARCH | tee /program
+        RUN echo compiled-$TARGETARCH >/program; cat /program
         FROM scratch
         COPY --from=compile /program /";
     dockerfile(docker, text);

@@ -268,6 +268,34 @@ pub struct ContainerStatistics {
     pub written_bytes: u64,
     #[prost(uint64, tag = "12")]
     pub processes: u64,
+    /// The parts of `cpu_nanos` in programs and in the kernel.
+    #[prost(uint64, tag = "13")]
+    pub cpu_user_nanos: u64,
+    #[prost(uint64, tag = "14")]
+    pub cpu_kernel_nanos: u64,
+    /// Periods of its CPU limit, those in which it has reached the limit, and the time that it has lost.
+    #[prost(uint64, tag = "15")]
+    pub periods: u64,
+    #[prost(uint64, tag = "16")]
+    pub throttled_periods: u64,
+    #[prost(uint64, tag = "17")]
+    pub throttled_nanos: u64,
+    /// Number of CPUs of its machine.
+    #[prost(uint64, tag = "18")]
+    pub machine_cpus: u64,
+    /// Numbers of packets.
+    #[prost(uint64, tag = "19")]
+    pub received_packets: u64,
+    #[prost(uint64, tag = "20")]
+    pub received_errors: u64,
+    #[prost(uint64, tag = "21")]
+    pub received_dropped: u64,
+    #[prost(uint64, tag = "22")]
+    pub sent_packets: u64,
+    #[prost(uint64, tag = "23")]
+    pub sent_errors: u64,
+    #[prost(uint64, tag = "24")]
+    pub sent_dropped: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListProcessesRequest {

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use types::Timestamp;
 
-use super::{Empty, time};
+use super::{Empty, is_default, time};
 
 const NANOS: u64 = 1_000_000_000;
 
@@ -40,32 +40,56 @@ pub(crate) struct Statistics {
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 struct Pids {
+    #[serde(skip_serializing_if = "is_default")]
     current: u64,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
 struct BlockIo {
     io_service_bytes_recursive: Value,
+    // Docker leaves these empty with cgroup version 2.
+    io_serviced_recursive: (),
+    io_queue_recursive: (),
+    io_service_time_recursive: (),
+    io_wait_time_recursive: (),
+    io_merged_recursive: (),
+    io_time_recursive: (),
+    sectors_recursive: (),
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 struct Cpu {
     cpu_usage: CpuUsage,
-    /// Time that its processors have offered since the start of this machine.
+    /// Time that all processors of its machine have offered since the start of this one.
+    #[serde(skip_serializing_if = "is_default")]
     system_cpu_usage: u64,
+    #[serde(skip_serializing_if = "is_default")]
     online_cpus: u64,
+    throttling_data: Throttling,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 struct CpuUsage {
     total_usage: u64,
+    usage_in_kernelmode: u64,
+    usage_in_usermode: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+struct Throttling {
+    periods: u64,
+    throttled_periods: u64,
+    throttled_time: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 struct Memory {
     /// Without the cached files that clients would subtract.
+    #[serde(skip_serializing_if = "is_default")]
     usage: u64,
-    stats: Cache,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stats: Option<Cache>,
+    #[serde(skip_serializing_if = "is_default")]
     limit: u64,
 }
 
@@ -86,7 +110,8 @@ impl Statistics {
 
     /// The statistics that follow these.
     pub(crate) fn next(&self, new: &ContainerStatistics) -> Self {
-        let online_cpus = new.nano_cpus.div_ceil(NANOS);
+        // Nodes of earlier versions only report the limit.
+        let online_cpus = new.machine_cpus.max(new.nano_cpus.div_ceil(NANOS));
         let offered = new.time.saturating_sub(*BOOTED).saturating_mul(online_cpus);
         Self {
             read: Timestamp(new.time),
@@ -99,21 +124,38 @@ impl Statistics {
                     {"major": 0, "minor": 0, "op": "read", "value": new.read_bytes},
                     {"major": 0, "minor": 0, "op": "write", "value": new.written_bytes},
                 ]),
+                ..BlockIo::default()
             },
             cpu_stats: Cpu {
                 cpu_usage: CpuUsage {
                     total_usage: new.cpu_nanos,
+                    usage_in_kernelmode: new.cpu_kernel_nanos,
+                    usage_in_usermode: new.cpu_user_nanos,
                 },
                 system_cpu_usage: offered,
                 online_cpus,
+                throttling_data: Throttling {
+                    periods: new.periods,
+                    throttled_periods: new.throttled_periods,
+                    throttled_time: new.throttled_nanos,
+                },
             },
             precpu_stats: self.cpu_stats,
             memory_stats: Memory {
                 usage: new.memory_bytes,
-                stats: Cache::default(),
+                stats: Some(Cache::default()),
                 limit: new.memory_limit_bytes,
             },
-            networks: json!({"eth0": {"rx_bytes": new.received_bytes, "tx_bytes": new.sent_bytes}}),
+            networks: json!({"eth0": {
+                "rx_bytes": new.received_bytes,
+                "rx_packets": new.received_packets,
+                "rx_errors": new.received_errors,
+                "rx_dropped": new.received_dropped,
+                "tx_bytes": new.sent_bytes,
+                "tx_packets": new.sent_packets,
+                "tx_errors": new.sent_errors,
+                "tx_dropped": new.sent_dropped,
+            }}),
             ..self.clone()
         }
     }
@@ -122,6 +164,18 @@ impl Statistics {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn processors_are_those_of_the_machine() {
+        let limited = ContainerStatistics {
+            time: *BOOTED + NANOS,
+            nano_cpus: NANOS / 2,
+            machine_cpus: 4,
+            ..ContainerStatistics::default()
+        };
+        let cpu = Statistics::default().next(&limited).cpu_stats;
+        assert_eq!((cpu.online_cpus, cpu.system_cpu_usage), (4, 4 * NANOS));
+    }
 
     #[test]
     fn clients_compute_the_share_of_one_processor() {

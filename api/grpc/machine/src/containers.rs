@@ -287,6 +287,18 @@ fn statistics(containers: Vec<Usage>) -> wire::WatchStatisticsResponse {
             read_bytes: usage.read_bytes,
             written_bytes: usage.written_bytes,
             processes: usage.processes,
+            cpu_user_nanos: usage.cpu_user_nanos,
+            cpu_kernel_nanos: usage.cpu_kernel_nanos,
+            periods: usage.periods,
+            throttled_periods: usage.throttled_periods,
+            throttled_nanos: usage.throttled_nanos,
+            machine_cpus: usage.machine_cpus,
+            received_packets: usage.received_packets,
+            received_errors: usage.received_errors,
+            received_dropped: usage.received_dropped,
+            sent_packets: usage.sent_packets,
+            sent_errors: usage.sent_errors,
+            sent_dropped: usage.sent_dropped,
         });
     wire::WatchStatisticsResponse {
         containers: containers.collect(),

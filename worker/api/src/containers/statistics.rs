@@ -80,6 +80,22 @@ pub struct Usage {
     pub read_bytes: u64,
     pub written_bytes: u64,
     pub processes: u64,
+    /// The parts of `cpu_nanos` in programs and in the kernel.
+    pub cpu_user_nanos: u64,
+    pub cpu_kernel_nanos: u64,
+    /// Periods of its CPU limit, those in which it has reached the limit, and the time that it has lost.
+    pub periods: u64,
+    pub throttled_periods: u64,
+    pub throttled_nanos: u64,
+    /// Number of CPUs of its machine.
+    pub machine_cpus: u64,
+    /// Numbers of packets.
+    pub received_packets: u64,
+    pub received_errors: u64,
+    pub received_dropped: u64,
+    pub sent_packets: u64,
+    pub sent_errors: u64,
+    pub sent_dropped: u64,
 }
 
 impl Containers {
@@ -206,11 +222,12 @@ impl Measurement {
         let limit = |own: Option<u64>, machine: Option<u64>| {
             own.into_iter().chain(machine).min().unwrap_or_default()
         };
+        let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         Some(Usage {
             id: container.docker_id.clone(),
             name: container.docker_name.clone(),
             time: self.time,
-            cpu_nanos: u64::try_from(usage.cpu.as_nanos()).unwrap_or(u64::MAX),
+            cpu_nanos: nanos(usage.cpu),
             nano_cpus: limit(limits.nano_cpus, self.machine.nano_cpus),
             memory_bytes: usage.memory_bytes,
             memory_limit_bytes: limit(limits.memory_bytes, self.machine.memory_bytes),
@@ -219,6 +236,18 @@ impl Measurement {
             read_bytes: usage.read_bytes,
             written_bytes: usage.written_bytes,
             processes: usage.processes,
+            cpu_user_nanos: nanos(usage.cpu_user),
+            cpu_kernel_nanos: nanos(usage.cpu_kernel),
+            periods: usage.periods,
+            throttled_periods: usage.throttled_periods,
+            throttled_nanos: nanos(usage.throttled),
+            machine_cpus: self.machine.nano_cpus.unwrap_or_default() / 1_000_000_000,
+            received_packets: traffic.received_packets,
+            received_errors: traffic.received_errors,
+            received_dropped: traffic.received_dropped,
+            sent_packets: traffic.sent_packets,
+            sent_errors: traffic.sent_errors,
+            sent_dropped: traffic.sent_dropped,
         })
     }
 }

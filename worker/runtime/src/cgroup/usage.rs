@@ -23,6 +23,14 @@ const V1_UNLIMITED: u64 = 1 << 62;
 pub struct Usage {
     /// CPU time of all its processes, including those that have exited.
     pub cpu: Duration,
+    /// The parts of it in programs and in the kernel.
+    pub cpu_user: Duration,
+    pub cpu_kernel: Duration,
+    /// Number of periods of its CPU limit, and of those in which it has reached the limit.
+    pub periods: u64,
+    pub throttled_periods: u64,
+    /// Time in which the limit has stopped it.
+    pub throttled: Duration,
     /// Memory in bytes, without cached files that the kernel can drop.
     pub memory_bytes: u64,
     /// Number of processes and threads.
@@ -62,9 +70,28 @@ const fn source<T>(
     }
 }
 
-static V1: [Source<Usage>; 5] = [
+/// Unit of `cpuacct.stat` in milliseconds, which Linux has on all supported architectures.
+const TICK_MS: u64 = 10;
+
+fn add_periods(text: &str, usage: &mut Usage) {
+    usage.periods = number_after(text, "nr_periods").unwrap_or(0);
+    usage.throttled_periods = number_after(text, "nr_throttled").unwrap_or(0);
+}
+
+static V1: [Source<Usage>; 7] = [
     source("cpuacct", "cpuacct.usage", |text, usage| {
         usage.cpu = Duration::from_nanos(number(text));
+    }),
+    source("cpuacct", "cpuacct.stat", |text, usage| {
+        let time = |name| {
+            let ticks = number_after(text, name).unwrap_or(0);
+            Duration::from_millis(ticks.saturating_mul(TICK_MS))
+        };
+        (usage.cpu_user, usage.cpu_kernel) = (time("user"), time("system"));
+    }),
+    source("cpu", "cpu.stat", |text, usage| {
+        add_periods(text, usage);
+        usage.throttled = Duration::from_nanos(number_after(text, "throttled_time").unwrap_or(0));
     }),
     source("memory", "memory.usage_in_bytes", |text, usage| {
         usage.memory_bytes = number(text);
@@ -85,7 +112,11 @@ static V1: [Source<Usage>; 5] = [
 
 static V2: [Source<Usage>; 5] = [
     source("cpu", "cpu.stat", |text, usage| {
-        usage.cpu = Duration::from_micros(number_after(text, "usage_usec").unwrap_or(0));
+        let time = |name| Duration::from_micros(number_after(text, name).unwrap_or(0));
+        usage.cpu = time("usage_usec");
+        (usage.cpu_user, usage.cpu_kernel) = (time("user_usec"), time("system_usec"));
+        usage.throttled = time("throttled_usec");
+        add_periods(text, usage);
     }),
     source("memory", "memory.current", |text, usage| {
         usage.memory_bytes = number(text);
@@ -300,6 +331,11 @@ mod tests {
     fn usage_is_equal_in_both_cgroup_versions() {
         let expected = Usage {
             cpu: Duration::from_micros(1_500),
+            cpu_user: Duration::from_millis(20),
+            cpu_kernel: Duration::from_millis(10),
+            periods: 9,
+            throttled_periods: 2,
+            throttled: Duration::from_micros(7),
             memory_bytes: 6_000,
             processes: 3,
             read_bytes: 30,
@@ -307,6 +343,11 @@ mod tests {
         };
         let v1 = [
             ("cpuacct.usage", "1500000\n"),
+            ("cpuacct.stat", "user 2\nsystem 1\n"),
+            (
+                "cpu.stat",
+                "nr_periods 9\nnr_throttled 2\nthrottled_time 7000\n",
+            ),
             ("memory.usage_in_bytes", "10000\n"),
             ("memory.stat", "inactive_file 1\ntotal_inactive_file 4000\n"),
             ("pids.current", "3\n"),
@@ -317,7 +358,11 @@ mod tests {
         ];
         assert_eq!(parse(&V1, &v1), expected);
         let v2 = [
-            ("cpu.stat", "usage_usec 1500\nuser_usec 1000\n"),
+            (
+                "cpu.stat",
+                "usage_usec 1500\nuser_usec 20000\nsystem_usec 10000\n\
+                 nr_periods 9\nnr_throttled 2\nthrottled_usec 7\n",
+            ),
             ("memory.current", "10000\n"),
             ("memory.stat", "anon 1\ninactive_file 4000\n"),
             ("pids.current", "3\n"),

@@ -17,11 +17,17 @@ pub struct ContainerStatistics {
     pub traffic: Traffic,
 }
 
-/// Bytes on the network interfaces of a container. Zero in the network of the host.
+/// Counters of the network interfaces of a container. Zero in the network of the host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub received_bytes: u64,
+    pub received_packets: u64,
+    pub received_errors: u64,
+    pub received_dropped: u64,
     pub sent_bytes: u64,
+    pub sent_packets: u64,
+    pub sent_errors: u64,
+    pub sent_dropped: u64,
 }
 
 /// Reads the statistics of all running containers, by ID.
@@ -70,11 +76,22 @@ fn traffic(interfaces: &str) -> Traffic {
         if name.trim() == "lo" {
             continue;
         }
-        let mut counters = counters.split_ascii_whitespace();
-        let mut counter = |index| counters.nth(index).and_then(|text| text.parse().ok());
-        let (received, sent): (Option<u64>, Option<u64>) = (counter(0), counter(7));
-        sum.received_bytes += received.unwrap_or(0);
-        sum.sent_bytes += sent.unwrap_or(0);
+        let counters: Vec<&str> = counters.split_ascii_whitespace().collect();
+        for (column, total) in [
+            (0, &mut sum.received_bytes),
+            (1, &mut sum.received_packets),
+            (2, &mut sum.received_errors),
+            (3, &mut sum.received_dropped),
+            (8, &mut sum.sent_bytes),
+            (9, &mut sum.sent_packets),
+            (10, &mut sum.sent_errors),
+            (11, &mut sum.sent_dropped),
+        ] {
+            let counter = counters
+                .get(column)
+                .and_then(|text| text.parse::<u64>().ok());
+            *total += counter.unwrap_or(0);
+        }
     }
     sum
 }
@@ -95,7 +112,10 @@ broken: x
 ";
         let expected = Traffic {
             received_bytes: 1001,
+            received_packets: 11,
             sent_bytes: 202,
+            sent_packets: 4,
+            ..Traffic::default()
         };
         assert_eq!(traffic(interfaces), expected);
         assert_eq!(traffic(""), Traffic::default());

@@ -13,7 +13,7 @@ use types::filter::{self, Filters as Checked};
 use types::local::NetworkEndpoint;
 use types::network::predefined::canonical_key;
 use worker_api::containers::{container_id, endpoint_id};
-use worker_api::networks::LocalNetwork;
+use worker_api::networks::{LocalEndpoint, LocalNetwork};
 
 use crate::Error;
 use crate::api::Parts;
@@ -72,7 +72,18 @@ fn all(api: &Parts, cluster: Option<&ControlApi>) -> Result<Vec<Found>, Error> {
 fn local(local: LocalNetwork) -> Found {
     let mut wire = Network::new(&local.network, true);
     let is_used = !local.endpoints.is_empty();
-    for endpoint in local.endpoints {
+    add_containers(&mut wire, local.network.id, local.endpoints);
+    Found {
+        wire,
+        network: local.network,
+        is_predefined: local.is_predefined,
+        is_used,
+        place: NetworkScope::Machine,
+    }
+}
+
+fn add_containers(wire: &mut Network, network: NetworkId, endpoints: Vec<LocalEndpoint>) {
+    for endpoint in endpoints {
         let address = |is_ipv4| {
             let mut addresses = endpoint.addresses.iter();
             let address = addresses.find(|it| it.addr().is_ipv4() == is_ipv4);
@@ -81,20 +92,13 @@ fn local(local: LocalNetwork) -> Found {
         let mac = endpoint.mac.map(|byte| format!("{byte:02x}"));
         let wire_endpoint = Endpoint {
             name: endpoint.name.clone(),
-            endpoint_id: endpoint_id(endpoint.container, local.network.id),
+            endpoint_id: endpoint_id(endpoint.container, network),
             mac_address: mac.join(":"),
             ipv4_address: address(true),
             ipv6_address: address(false),
         };
         let id = container_id(endpoint.container);
         wire.containers.insert(id, wire_endpoint);
-    }
-    Found {
-        wire,
-        network: local.network,
-        is_predefined: local.is_predefined,
-        is_used,
-        place: NetworkScope::Machine,
     }
 }
 
@@ -207,6 +211,10 @@ pub(crate) async fn list(request: Request) -> Answer {
 
 pub(crate) async fn inspect(request: Request) -> Answer {
     let (mut found, cluster) = lookup(&request, request.query.get("scope")).await?;
+    if let NetworkScope::Cluster(id) = found.place {
+        let endpoints = request.api.machine.networks.endpoints_on(&found.network);
+        add_containers(&mut found.wire, id, endpoints);
+    }
     if request.origin.peer.caller() == Caller::Reader {
         hide_local_containers(&request.api, &mut found.wire).await;
     }

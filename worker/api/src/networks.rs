@@ -33,6 +33,14 @@ impl Networks {
         Ok(networks)
     }
 
+    /// The running containers of this machine on a network of the cluster.
+    pub fn endpoints_on(&self, network: &types::Network) -> Vec<LocalEndpoint> {
+        let parts = self.parts();
+        parts
+            .map(|parts| parts.networks.endpoints_on(network))
+            .unwrap_or_default()
+    }
+
     pub async fn remove(&self, key: &str) -> Result<(), Error> {
         self.parts()?
             .networks

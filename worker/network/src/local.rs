@@ -178,6 +178,17 @@ pub(crate) fn free_ipv4(taken: &[IpNet]) -> Result<IpNet, Error> {
     free.ok_or(Error::NoSubnet)
 }
 
+/// The subnet that the next network without a requested one gets.
+pub fn next_pool(taken: &[IpNet]) -> Option<AddressPool> {
+    let subnet = free_ipv4(taken).ok()?;
+    Some(AddressPool {
+        subnet,
+        range: None,
+        gateway: Some(first_host(subnet)),
+        aux: BTreeMap::new(),
+    })
+}
+
 /// The first free IPv6 subnet of a node.
 pub(crate) fn free_ipv6(node: NodeId, taken: &[IpNet]) -> Result<IpNet, Error> {
     let free = ipv6_pools(node).find(|pool| !taken.iter().any(|one| overlap(one, pool)));

@@ -109,7 +109,9 @@ impl Networks {
             NetworkDriver::Host,
             NetworkDriver::None,
         ];
-        let known = drivers.map(|driver| (predefined_network(driver, &running), true));
+        let next = self.next_pool(&running);
+        let known =
+            drivers.map(|driver| (predefined_network(driver, &running, next.as_ref()), true));
         let own = networks.into_iter().map(|network| (network, false));
         let all = known.into_iter().chain(own);
         all.map(|(network, is_predefined)| LocalNetwork {
@@ -118,6 +120,26 @@ impl Networks {
             is_predefined,
         })
         .collect()
+    }
+
+    /// The subnet that the default bridge gets with its first container, unless another network takes it before.
+    fn next_pool(&self, running: &RunningSandboxes) -> Option<AddressPool> {
+        let (own, cluster) = (self.network.networks(), self.endpoints());
+        let mut taken = self.network.machine_subnets();
+        for network in own.values().chain(cluster.networks.values()) {
+            taken.extend(network.spec.pools.iter().map(|pool| pool.subnet));
+            taken.extend(network.subnets.iter().map(|subnet| subnet.subnet));
+        }
+        for interface in running.values().flat_map(|sandbox| &sandbox.interfaces) {
+            taken.extend(interface.addresses.iter().map(IpNet::trunc));
+        }
+        network::next_pool(&taken)
+    }
+
+    /// The running containers of this node on a network of the swarm.
+    pub fn endpoints_on(&self, network: &Network) -> Vec<LocalEndpoint> {
+        let running = self.network.watch_sandboxes().borrow().clone();
+        self.running_on(network, &running)
     }
 
     fn running_on(&self, network: &Network, running: &RunningSandboxes) -> Vec<LocalEndpoint> {
@@ -234,8 +256,12 @@ fn predefined(name: &str) -> Option<NetworkDriver> {
     drivers.into_iter().find(|it| it.to_string() == name)
 }
 
-/// A predefined network. The default bridge has a subnet while containers use it.
-fn predefined_network(driver: NetworkDriver, running: &RunningSandboxes) -> Arc<Network> {
+/// A predefined network. The default bridge has the subnet of its containers, or else the `next` one.
+fn predefined_network(
+    driver: NetworkDriver,
+    running: &RunningSandboxes,
+    next: Option<&AddressPool>,
+) -> Arc<Network> {
     let mut pools: Vec<AddressPool> = Vec::new();
     let interfaces = running.values().flat_map(|sandbox| &sandbox.interfaces);
     let on_bridge = interfaces.filter(|one| one.network == Some(DEFAULT_BRIDGE));
@@ -252,6 +278,9 @@ fn predefined_network(driver: NetworkDriver, running: &RunningSandboxes) -> Arc<
                 });
             }
         }
+    }
+    if driver == NetworkDriver::Bridge && pools.is_empty() {
+        pools.extend(next.cloned());
     }
     Arc::new(Network {
         id: DEFAULT_BRIDGE,

@@ -27,6 +27,17 @@ impl Digest {
         Self(Sha256::digest(bytes).into())
     }
 
+    /// The digest whose digits are Docker's ID of the container of a task.
+    #[must_use]
+    pub fn of_task(task: types::TaskId) -> Self {
+        Self::of(task.as_str().as_bytes())
+    }
+
+    /// The first 12 hexadecimal digits.
+    pub fn short(&self) -> String {
+        self.hex()[..12].to_owned()
+    }
+
     /// The 64 hexadecimal digits without prefix.
     pub fn hex(&self) -> String {
         use fmt::Write as _;
@@ -102,7 +113,7 @@ pub struct ImageId(pub Digest);
 impl ImageId {
     /// The first 12 hexadecimal digits, as in listings.
     pub fn short(&self) -> String {
-        self.0.hex()[..12].to_owned()
+        self.0.short()
     }
 }
 

@@ -55,7 +55,7 @@ pub struct ContainerSpec {
     pub command: Vec<String>,
     /// Replaces the image's command if not empty.
     pub args: Vec<String>,
-    /// Hostname of the container; empty means the shortened task ID.
+    /// Hostname of the container; empty means its shortened ID.
     pub hostname: String,
     /// [`Variable`]s, which take precedence over the image's environment.
     pub env: Vec<String>,

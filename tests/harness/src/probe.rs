@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use hickory_proto::op::{Edns, Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
+use sha2::{Digest as _, Sha256};
 use test_machine::{Namespace, uninterrupted, wait_for};
 
 use crate::{Lab, Node, http};
@@ -45,7 +46,19 @@ pub struct Answer {
     pub data: Vec<String>,
 }
 
+/// The default hostname of a task: the start of the ID of its container.
+pub fn hostname(task: &str) -> String {
+    let digest = Sha256::digest(task.as_bytes());
+    let digits = digest.iter().take(6).map(|byte| format!("{byte:02x}"));
+    digits.collect::<Vec<_>>().concat()
+}
+
 impl Probe {
+    /// Its default hostname.
+    pub fn hostname(&self) -> String {
+        hostname(&self.task)
+    }
+
     /// Waits until exactly `count` tasks of a service run, and returns their probes. `manager` is
     /// the index of the node that runs `swarmctl`.
     pub fn of_service(lab: &Lab, manager: usize, service: &str, count: usize) -> Result<Vec<Self>> {

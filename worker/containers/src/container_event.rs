@@ -8,7 +8,7 @@ use crate::plan;
 /// Docker's ID of the container of a task: 64 hexadecimal digits.
 #[must_use]
 pub fn container_id(task: TaskId) -> String {
-    Digest::of(task.as_str().as_bytes()).hex()
+    Digest::of_task(task).hex()
 }
 
 /// Docker's ID of the interface of a container on a network.

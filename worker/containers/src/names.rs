@@ -12,9 +12,6 @@ use types::container_spec::{DOMAIN_NAME, HostAddress};
 use types::network::NetworkTarget;
 use types::{Task, Text};
 
-/// Length of the default hostname, the start of the task ID as in Docker.
-const HOSTNAME_ID_BYTES: usize = 12;
-
 /// Lines of `/etc/hosts`: those of the spec, then the container's hostname with its `own` addresses.
 pub(crate) fn hosts(
     task: &Task,
@@ -51,7 +48,7 @@ fn with_variants(hostname: String, task: &Task) -> Vec<String> {
 /// The hostname of the container; `hostname` is that of its plan.
 pub(crate) fn own_name(task: &Task, hostname: &str) -> String {
     match hostname {
-        "" => task.id.as_str().chars().take(HOSTNAME_ID_BYTES).collect(),
+        "" => image::Digest::of_task(task.id).short(),
         hostname => hostname.to_owned(),
     }
 }

@@ -142,8 +142,9 @@ fn runtime_spec(task: &Task, node: TaskNode<'_>, of: &ImageConfig) -> Result<Run
         cwd: cwd(either(dir, &of.working_dir))?,
         user: either(user, &of.user).to_owned(),
         additional_groups: groups.clone(),
-        // The runtime's default is the start of the task ID, or the node's name on its network.
+        // The runtime's default is the start of the container's ID, or the node's name on its network.
         hostname: task::hostname(task, node)?,
+        docker_id: crate::container_id(task.id),
         readonly_rootfs: *read_only,
         mounts: mounts::plan(mounts, task, node)?,
         capabilities: capability_changes(capability_add, capability_drop)?,

@@ -41,6 +41,8 @@ pub struct RuntimeSpec {
     pub additional_groups: Vec<String>,
     /// Hostname; with the network of the host, empty means the host's.
     pub hostname: String,
+    /// ID of the container in Docker's API, which its programs find where Docker has it. Empty for none.
+    pub docker_id: String,
     /// Whether the root file system is read-only (mounts in it are not).
     pub readonly_rootfs: bool,
     /// Whether the writable layer survives a crash of the machine, so that the container can start
@@ -127,6 +129,7 @@ impl Default for RuntimeSpec {
             user: String::new(),
             additional_groups: Vec::new(),
             hostname: String::new(),
+            docker_id: String::new(),
             readonly_rootfs: false,
             keeps_files: false,
             storage_bytes: None,

@@ -88,7 +88,7 @@ fn responses(from: &Probe, vip: SocketAddr) -> Result<BTreeSet<String>, String> 
 
 /// Waits until exactly these tasks respond. Returns the waiting time.
 fn wait_answers(from: &Probe, vip: SocketAddr, by: &[&Probe]) -> Duration {
-    let wanted: BTreeSet<String> = by.iter().map(|one| one.task[..12].to_owned()).collect();
+    let wanted: BTreeSet<String> = by.iter().map(|one| one.hostname()).collect();
     let start = Instant::now();
     wait_for("responses of the expected tasks", || {
         Ok(match responses(from, vip) {

@@ -59,7 +59,9 @@ fn files(dir: &Path, found: &mut Vec<std::path::PathBuf>) {
             .contains(&name.as_str())
             && !path.ends_with("raft/log");
         let kind = entry.file_type().unwrap();
-        if kind.is_dir() && !is_operators {
+        // The target of the link `etc` of a container.
+        let is_etc = dir.ends_with("containers") && name.len() == 64;
+        if kind.is_dir() && !is_operators && !is_etc {
             files(&path, found);
         } else if kind.is_file() {
             found.push(path);

@@ -101,7 +101,7 @@ fn all_are_connected(tasks: &[Probe], placed: &BTreeMap<String, IpAddr>) {
         for (other, address) in placed {
             let at = SocketAddr::new(*address, WEB_PORT);
             eventually("all tasks to reach each other", || {
-                Ok(task.whoami(at)?["host"] == other[..12])
+                Ok(task.whoami(at)?["host"] == harness::probe::hostname(other))
             })
             .unwrap();
         }

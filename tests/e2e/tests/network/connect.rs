@@ -47,7 +47,7 @@ fn reaches(task: &Probe, address: IpAddr, other: &Probe) {
     let whoami = wait_for("a response over the network", || {
         Ok(task.whoami(at).map_err(|error| format!("{error:#}")))
     });
-    assert_eq!(whoami.unwrap()["host"], other.task[..12]);
+    assert_eq!(whoami.unwrap()["host"], other.hostname());
 }
 
 /// Waits until a name resolves to these addresses.

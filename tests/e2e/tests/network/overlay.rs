@@ -54,7 +54,7 @@ fn leads_to(task: &Probe, name: &str, wanted: &[IpAddr]) {
 
 /// Sends HTTP and UDP requests to an address until all `wanted` tasks have responded.
 fn all_answer(task: &Probe, address: IpAddr, wanted: &[Probe]) {
-    let wanted: BTreeSet<&str> = wanted.iter().map(|task| &task.task[..12]).collect();
+    let wanted: BTreeSet<String> = wanted.iter().map(Probe::hostname).collect();
     for by_datagram in [false, true] {
         let mut answered = BTreeSet::new();
         wait_for("all tasks to respond", || {
@@ -64,7 +64,7 @@ fn all_answer(task: &Probe, address: IpAddr, wanted: &[Probe]) {
                 task.whoami(at(address))?
             };
             answered.insert(whoami["host"].clone());
-            let all: BTreeSet<&str> = answered.iter().map(String::as_str).collect();
+            let all = answered.clone();
             ensure!(
                 all.is_subset(&wanted),
                 "{all:?} respond instead of {wanted:?}"
@@ -137,7 +137,7 @@ fn tasks_on_different_nodes_reach_each_other_by_name() {
         for one in rr.iter().chain(&b) {
             let address = one.address_in(FRONT).unwrap();
             let whoami = task.whoami(at(address)).unwrap();
-            assert_eq!(whoami["host"], one.task[..12]);
+            assert_eq!(whoami["host"], one.hostname());
             let own = task.address_in(FRONT).unwrap().to_string();
             assert_eq!(whoami["client"], own, "tasks see the client's own address");
         }
@@ -226,7 +226,7 @@ fn services_use_ipv4_and_ipv6() {
             assert_eq!(task.names_of(vip).unwrap(), ["b.both."]);
             for one in &b {
                 let whoami = task.whoami(at(one.address_in(subnet).unwrap())).unwrap();
-                assert_eq!(whoami["host"], one.task[..12]);
+                assert_eq!(whoami["host"], one.hostname());
                 assert_eq!(
                     whoami["client"],
                     task.address_in(subnet).unwrap().to_string()

@@ -314,7 +314,7 @@ fn check_connections(
         let mut met = BTreeMap::new();
         for task in tasks {
             if let Ok(address) = task.address_in(subnet) {
-                met.insert(address, task.task[..12].to_owned());
+                met.insert(address, task.hostname());
             }
         }
         if vip.is_some() || !met.is_empty() {

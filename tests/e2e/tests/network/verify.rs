@@ -93,7 +93,7 @@ fn network_verify_reports_and_repairs_differences() {
         let whoami = task
             .whoami(std::net::SocketAddr::new(address, 8080))
             .unwrap();
-        assert_eq!(whoami["host"], on_second.task[..12]);
+        assert_eq!(whoami["host"], on_second.hostname());
     }
 
     // Only nodes with tasks on the network take part.

@@ -74,7 +74,7 @@ fn changed_addresses_are_used_by_all_nodes() {
             eventually("all tasks to reach each other", || {
                 Ok(from
                     .whoami(at)
-                    .is_ok_and(|answer| answer["host"] == to.task[..12]))
+                    .is_ok_and(|answer| answer["host"] == to.hostname()))
             })
             .unwrap();
         }

@@ -34,8 +34,9 @@ fn embedded_dns_is_used_on_user_defined_networks_only() {
     let task = crate::plan::tests::task();
     let web = NetworkId::from_number(7);
     let addresses = ["10.0.1.5/24", "fd00:1::5/64"];
+    let id = crate::container_id(task.id);
     for (network, hostname, own, is_answered) in [
-        (Some(web), "", &task.id.as_str()[..12], true),
+        (Some(web), "", &id[..12], true),
         (Some(web), "me", "me", true),
         (Some(DEFAULT_BRIDGE), "me", "me", false),
         (None, "me", "me", false),

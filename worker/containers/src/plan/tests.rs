@@ -180,6 +180,7 @@ fn defaults_apply_without_settings() {
     let default = RuntimeSpec {
         layers: vec!["/layer".into()],
         args: texts(&["serve"]),
+        docker_id: crate::container_id(task().id),
         sysctls: [
             ("net.ipv4.ip_unprivileged_port_start", "0"),
             ("net.ipv4.ping_group_range", "0 2147483647"),

@@ -38,13 +38,28 @@ async fn environment_user_and_directory_match_the_spec() {
 }
 
 #[tokio::test]
-async fn hostname_defaults_to_task_id() {
+async fn hostname_defaults_to_container_id() {
     let Some(machine) = Machine::new() else {
         return;
     };
     let task = sh(u128::MAX, "hostname; echo $HOSTNAME");
-    let short = task.id.to_string()[..12].to_owned();
+    let short = containers::container_id(task.id)[..12].to_owned();
     assert_eq!(output(&machine, task).await, format!("{short}\n{short}"));
+}
+
+#[tokio::test]
+async fn program_finds_its_container() {
+    let Some(machine) = Machine::new() else {
+        return;
+    };
+    let script = "grep /etc/hostname /proc/self/mountinfo; [ -f /.dockerenv -a -L /etc/mtab ] && echo marked";
+    let task = sh(1, script);
+    let path = format!("/containers/{}/hostname", containers::container_id(task.id));
+    let found = output(&machine, task).await;
+    assert!(
+        found.contains(&path) && found.ends_with("marked"),
+        "{found}"
+    );
 }
 
 #[tokio::test]

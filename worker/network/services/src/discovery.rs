@@ -317,7 +317,10 @@ fn task_record(network: NetworkId, task: &TaskEndpoint) -> Option<TaskRecord> {
     let attachment = task.attachments.iter().find(|one| one.network == network)?;
     let full = format!("{}.{}", task.name, task.task);
     let mut names = vec![full, task.name.clone(), task.task.as_str()[..12].to_owned()];
-    names.extend((!task.hostname.is_empty()).then(|| task.hostname.clone()));
+    names.push(match task.hostname.as_str() {
+        "" => oci::Digest::of_task(task.task).short(),
+        hostname => hostname.to_owned(),
+    });
     Some(TaskRecord {
         names,
         addresses: attachment.addresses.iter().map(|one| one.addr()).collect(),

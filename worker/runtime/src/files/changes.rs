@@ -13,8 +13,9 @@ use std::rc::Rc;
 const DEPTH_MAX: usize = 256;
 
 /// Files and directories on which the runtime mounts something in every container. It creates them, if
-/// they are missing.
-const MOUNT_POINTS: [&[u8]; 7] = [
+/// they are missing, like the marker `/.dockerenv`.
+const MOUNT_POINTS: [&[u8]; 8] = [
+    b"/.dockerenv",
     b"/dev",
     b"/etc",
     b"/etc/hostname",
@@ -177,6 +178,10 @@ fn child(directory: &Node, name: &[u8]) -> io::Result<Option<Node>> {
 
 /// Whether the runtime has created a file only to mount something on it.
 fn is_mount_point(path: &[u8], node: &Node) -> bool {
+    if path == b"/etc/mtab" {
+        // The runtime adds this link too.
+        return FileType::from_raw_mode(node.stat().st_mode) == FileType::Symlink;
+    }
     MOUNT_POINTS.contains(&path) && (node.is_directory() || node.stat().st_size == 0)
 }
 

@@ -24,7 +24,11 @@ pub(crate) fn hostname(config: &ShimConfig) -> String {
             .to_string_lossy()
             .into_owned();
     }
-    config.id.chars().take(HOSTNAME_ID_BYTES).collect()
+    let id = match config.spec.docker_id.as_str() {
+        "" => config.id.as_str(),
+        id => id,
+    };
+    id.chars().take(HOSTNAME_ID_BYTES).collect()
 }
 
 /// Adds missing `PATH`, `HOSTNAME` and `HOME` variables, and `TERM` with a terminal. Later duplicates take precedence.

@@ -1,5 +1,6 @@
 //! Generated files in `/etc`: hostname, hosts and resolv.conf.
 
+use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, Step};
 use crate::selinux;
 use crate::spec::{Namespace, RuntimeSpec};
@@ -24,6 +25,15 @@ ff00::\tip6-mcastprefix
 ff02::1\tip6-allnodes
 ff02::2\tip6-allrouters
 ";
+
+/// Adds the files by which programs recognize a container of Docker. An image can have something else at these
+/// paths, and the container also runs without them.
+pub(super) fn add_markers(root: &ContainerRoot) {
+    drop(root.ensure(Step::Mount, "/.dockerenv", Leaf::File));
+    if let Ok(etc) = root.ensure(Step::Mount, "/etc", Leaf::Directory) {
+        let _ = rustix::fs::symlinkat("/proc/mounts", &etc, "mtab");
+    }
+}
 
 /// Writes the files to `etc/` in the working directory.
 pub(crate) fn write(config: &ShimConfig, hostname: &str) -> Result<()> {

@@ -305,6 +305,13 @@ fn publish(pid: i32) -> Result<UnixListener> {
 
 /// Creates the directories that do not exist from an earlier run.
 fn make_dirs(config: &ShimConfig) -> Result<()> {
+    if !config.spec.docker_id.is_empty() && !Path::new(ETC_DIR).exists() {
+        // Programs read the ID of their container from the sources of its mounts.
+        let named = Path::new("containers").join(&config.spec.docker_id);
+        std::fs::create_dir_all(&named)
+            .and_then(|()| std::os::unix::fs::symlink(&named, ETC_DIR))
+            .during(Step::Shim, ETC_DIR)?;
+    }
     for (name, mode) in [
         (WORK_DIR, 0o700),
         (ROOTFS_DIR, 0o700),

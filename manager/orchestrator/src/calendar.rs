@@ -152,6 +152,21 @@ mod tests {
     }
 
     #[test]
+    fn fields_for_days_are_alternatives_unless_joined() {
+        // 2026-01-01 is a Thursday.
+        for (expression, days) in [
+            ("0 0 */2 * 1", ["01-09", "01-11", "01-12"]),
+            ("0 0 */2 * +1", ["01-19", "02-09", "02-23"]),
+        ] {
+            let calendar = Calendar::new(&schedule(expression, "")).unwrap();
+            let first = calendar.after(time("2026-01-08T00:00:00Z"));
+            let times = std::iter::successors(first, |last| calendar.after(*last));
+            let expected = days.map(|day| time(&format!("2026-{day}T00:00:00Z")));
+            assert_eq!(times.take(3).collect::<Vec<_>>(), expected, "{expression}");
+        }
+    }
+
+    #[test]
     fn invalid_schedules_name_the_field() {
         for (expression, timezone, field, words) in [
             ("", "", "Expression", "0 3 * * *"),

@@ -9,7 +9,7 @@ use crate::daemon::Daemon;
 use crate::{err, fails, ok, out};
 
 /// Runs a command line with this home directory.
-fn run_with_home(home: &Path, line: &str) -> Output {
+pub(crate) fn run_with_home(home: &Path, line: &str) -> Output {
     Command::new("timeout")
         .args(["30", env!("CARGO_BIN_EXE_swarmctl")])
         .env_remove("SWARM_HOST")
@@ -22,7 +22,7 @@ fn run_with_home(home: &Path, line: &str) -> Output {
         .expect("swarmctl runs")
 }
 
-fn home_ok(home: &Path, line: &str) -> String {
+pub(crate) fn home_ok(home: &Path, line: &str) -> String {
     let output = run_with_home(home, line);
     assert!(output.status.success(), "{line}: {}", err(&output));
     out(&output)
@@ -118,6 +118,11 @@ fn context_flag_overrides_environment_and_current_context() {
         .output()
         .unwrap();
     assert!(by_name.status.success(), "{}", err(&by_name));
+    home_ok(
+        home,
+        &format!("context update nowhere --docker host={host}"),
+    );
+    assert!(home_ok(home, "node ls -q").contains('\n'));
     let both = run_with_home(home, "-c here -H unix:///x node ls");
     assert_eq!(both.status.code(), Some(2));
     let missing = err(&run_with_home(home, "-c gone node ls"));

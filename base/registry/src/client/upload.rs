@@ -73,6 +73,37 @@ impl Client {
         }
     }
 
+    /// Makes a blob of another repository in the same registry available. Returns false if the registry
+    /// wants an upload instead.
+    pub async fn mount(
+        &self,
+        image: &Reference,
+        digest: Digest,
+        from: &Reference,
+        credentials: Option<&Credentials>,
+    ) -> Result<bool, Error> {
+        let mut access = Access::push(image, credentials);
+        access.mount_from = Some(from.path().to_owned());
+        let mut sources = self.sources(&access, Purpose::Registry)?;
+        loop {
+            let host = sources.host();
+            let mounted = async {
+                if self.has_blob_at(host, &access, digest).await? {
+                    return Ok(true);
+                }
+                let response = self
+                    .request_mount(host, &access, digest, from.path())
+                    .await?;
+                let response = access.check(host, response).await?;
+                Ok::<bool, Error>(response.status == StatusCode::CREATED)
+            };
+            match mounted.await {
+                Ok(is_mounted) => return Ok(is_mounted),
+                Err(error) => sources.after(error).await?,
+            }
+        }
+    }
+
     /// Uploads a small blob, unless it is present.
     pub async fn upload_document(
         &self,
@@ -161,13 +192,11 @@ impl Client {
         if self.has_blob_at(host, access, content.digest).await? {
             return Ok(Uploaded::Present);
         }
-        let uploads = host.object(&access.repository, "blobs/uploads/");
         let session = match &access.mount_from {
             Some(from) => {
-                let digest = content.digest.to_string();
-                let query = encode_query(&[("mount", &digest), ("from", from)]);
-                let request = Request::new(Method::POST, uploads.with_query(&query));
-                let response = self.send(host, access, &request).await?;
+                let response = self
+                    .request_mount(host, access, content.digest, from)
+                    .await?;
                 if response.status == StatusCode::CREATED {
                     return Ok(Uploaded::Mounted);
                 }
@@ -184,6 +213,20 @@ impl Client {
         let send = self.send_blob(host, access, &session, content.digest, file);
         with_progress(send, content, progress).await?;
         Ok(Uploaded::Sent)
+    }
+
+    async fn request_mount(
+        &self,
+        host: &Host,
+        access: &Access,
+        digest: Digest,
+        from: &str,
+    ) -> Result<Response, Error> {
+        let uploads = host.object(&access.repository, "blobs/uploads/");
+        let digest = digest.to_string();
+        let query = encode_query(&[("mount", &digest), ("from", from)]);
+        let request = Request::new(Method::POST, uploads.with_query(&query));
+        self.send(host, access, &request).await
     }
 
     async fn start_upload(&self, host: &Host, access: &Access) -> Result<Response, Error> {

@@ -1,0 +1,166 @@
+//! `swarmctl manifest create`, `annotate` and `rm`: changes of local manifest lists.
+
+use clap::Args;
+use types::image::Reference;
+
+use super::list::{Entry, List};
+use super::reference;
+use super::remote::{Found, Remote};
+use crate::error::Error;
+use crate::output;
+
+/// Create a local manifest list for annotating and pushing to a registry
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl manifest create team/web:1 team/web:1-amd64 team/web:1-arm64")]
+pub(crate) struct Create {
+    /// Name for the images of all platforms
+    #[arg(value_name = "MANIFEST_LIST")]
+    list: String,
+    /// Image in the same registry
+    #[arg(value_name = "MANIFEST", required = true)]
+    images: Vec<String>,
+    /// Amend an existing manifest list
+    #[arg(short, long)]
+    amend: bool,
+    /// Allow plain HTTP and invalid certificates
+    #[arg(long)]
+    insecure: bool,
+}
+
+impl Create {
+    pub(super) async fn run(self) -> Result<(), Error> {
+        let name = reference(&self.list)?;
+        if name.digest().is_some() {
+            let text = format!("the name {name} has a digest: give a tag instead");
+            return Err(Error::Usage(text));
+        }
+        let existing = List::find(&name)?;
+        if existing.is_some() && !self.amend {
+            let text = format!("manifest list {name} already exists: use --amend, or remove it");
+            return Err(Error::Failed(text));
+        }
+        let mut list = existing.unwrap_or_default();
+        for text in &self.images {
+            let image = reference(text)?;
+            if image.domain() != name.domain() {
+                return Err(Error::Usage(format!(
+                    "image {image} is not in the registry of the list: push it to {}",
+                    name.domain()
+                )));
+            }
+            list.entries
+                .retain(|entry| entry.image != image.canonical());
+            list.entries.extend(platforms(image, self.insecure).await?);
+        }
+        // As in Docker, the digest of the list does not depend on the order of the arguments.
+        list.entries
+            .sort_by(|one, other| one.image.cmp(&other.image));
+        list.write(&name)?;
+        Ok(output::line(format!(
+            "Created manifest list {}",
+            name.canonical()
+        ))?)
+    }
+}
+
+/// The manifests of an image. Docker refuses an index, although buildx pushes one for a single platform.
+async fn platforms(image: Reference, is_insecure: bool) -> Result<Vec<Entry>, Error> {
+    let remote = Remote::new(image.clone(), is_insecure);
+    let index = match Box::pin(remote.find()).await? {
+        Found::Image(entry) => return Ok(vec![*entry]),
+        Found::Index(index) => index,
+    };
+    let mut entries = vec![];
+    for descriptor in index.images() {
+        entries.push(remote.listed(descriptor).await?);
+    }
+    if entries.is_empty() {
+        return Err(Error::Failed(format!("{image} lists no image")));
+    }
+    Ok(entries)
+}
+
+/// Add additional information to a local image manifest
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl manifest annotate --arch arm --variant v7 team/web:1 team/web:1-arm")]
+pub(crate) struct Annotate {
+    /// Local manifest list
+    #[arg(value_name = "MANIFEST_LIST")]
+    list: String,
+    /// Image in the list
+    #[arg(value_name = "MANIFEST")]
+    image: String,
+    /// Set architecture
+    #[arg(long, value_parser = platform_part)]
+    arch: Option<String>,
+    /// Set operating system
+    #[arg(long, value_parser = platform_part)]
+    os: Option<String>,
+    /// Set operating system feature
+    #[arg(long, value_name = "FEATURE", value_delimiter = ',')]
+    os_features: Vec<String>,
+    /// Set operating system version
+    #[arg(long, value_name = "VERSION")]
+    os_version: Option<String>,
+    /// Set architecture variant
+    #[arg(long)]
+    variant: Option<String>,
+}
+
+impl Annotate {
+    pub(super) fn run(self) -> Result<(), Error> {
+        let name = reference(&self.list)?;
+        let mut list = List::read(&name)?;
+        let platform = &mut list.entry(&reference(&self.image)?)?.platform;
+        for (field, value) in [
+            (&mut platform.architecture, self.arch),
+            (&mut platform.os, self.os),
+            (&mut platform.os_version, self.os_version),
+            (&mut platform.variant, self.variant),
+        ] {
+            // Scripts pass an empty value for platforms that need none.
+            if let Some(value) = value.filter(|value| !value.is_empty()) {
+                *field = value;
+            }
+        }
+        for feature in self.os_features {
+            if !platform.os_features.contains(&feature) {
+                platform.os_features.push(feature);
+            }
+        }
+        list.write(&name)
+    }
+}
+
+fn platform_part(text: &str) -> Result<String, String> {
+    let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    if text.bytes().all(fits) {
+        return Ok(text.to_owned());
+    }
+    Err("it must have only lowercase letters and digits, such as linux or arm64".to_owned())
+}
+
+/// Delete one or more manifest lists from local storage
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl manifest rm team/web:1")]
+pub(crate) struct Rm {
+    /// Local manifest list; the registry keeps its copy
+    #[arg(value_name = "MANIFEST_LIST", required = true)]
+    lists: Vec<String>,
+}
+
+impl Rm {
+    pub(super) fn run(&self) -> Result<(), Error> {
+        let remove = |text: &String| -> Result<(), Error> { List::remove(&reference(text)?) };
+        Error::join(
+            self.lists
+                .iter()
+                .map(remove)
+                .filter_map(Result::err)
+                .collect(),
+        )
+    }
+}

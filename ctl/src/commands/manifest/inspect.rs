@@ -1,0 +1,102 @@
+//! `swarmctl manifest inspect`
+
+use clap::Args;
+use oci::manifest::DOCKER_MANIFEST;
+use serde::Serialize as _;
+use serde_json::{Value, json};
+
+use super::list::{Entry, List};
+use super::reference;
+use super::remote::{Found, Remote};
+use crate::error::Error;
+use crate::output;
+
+/// Display the manifest or the platforms of an image in a registry, or a local manifest list
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl manifest inspect golang:1.25
+  swarmctl manifest inspect --verbose --insecure 10.0.0.1:5000/web:1")]
+pub(crate) struct Inspect {
+    /// Local manifest list, or else an image in a registry
+    #[arg(value_name = "IMAGE")]
+    image: String,
+    /// Only show this image of the local manifest list
+    #[arg(value_name = "MANIFEST")]
+    member: Option<String>,
+    /// Allow plain HTTP and invalid certificates
+    #[arg(long)]
+    insecure: bool,
+    /// Also show digests, and the manifests of all platforms
+    #[arg(short, long)]
+    verbose: bool,
+}
+
+impl Inspect {
+    pub(super) async fn run(self) -> Result<(), Error> {
+        let name = reference(&self.image)?;
+        let shown = if let Some(member) = &self.member {
+            let mut list = List::read(&name)?;
+            let entry: &Entry = list.entry(&reference(member)?)?;
+            if self.verbose {
+                describe(&entry.image, entry)?
+            } else {
+                parse(&entry.manifest)?
+            }
+        } else if let Some(list) = List::find(&name)? {
+            if self.verbose {
+                let entries = list
+                    .entries
+                    .iter()
+                    .map(|entry| describe(&entry.image, entry));
+                Value::Array(entries.collect::<Result<_, _>>()?)
+            } else {
+                list.index()
+            }
+        } else {
+            self.of_registry(&Remote::new(name, self.insecure)).await?
+        };
+        Ok(output::text(indented(&shown))?)
+    }
+
+    async fn of_registry(&self, remote: &Remote) -> Result<Value, Error> {
+        if !self.verbose {
+            let descriptor = remote.resolve().await?;
+            return parse(&remote.manifest(&descriptor).await?);
+        }
+        let index = match Box::pin(remote.find()).await? {
+            Found::Image(entry) => return describe(&entry.image, &entry),
+            Found::Index(index) => index,
+        };
+        let mut entries = vec![];
+        for descriptor in &index.manifests {
+            let entry = remote.listed(descriptor).await?;
+            let name = format!("{}@{}", entry.image, descriptor.digest);
+            entries.push(describe(&name, &entry)?);
+        }
+        Ok(Value::Array(entries))
+    }
+}
+
+/// A manifest in the format of `docker manifest inspect --verbose`.
+fn describe(name: &str, entry: &Entry) -> Result<Value, Error> {
+    let field = match entry.descriptor.media_type.as_str() {
+        DOCKER_MANIFEST => "SchemaV2Manifest",
+        _ => "OCIManifest",
+    };
+    Ok(json!({ "Ref": name, "Descriptor": entry.described(), field: parse(&entry.manifest)? }))
+}
+
+fn parse(manifest: &str) -> Result<Value, Error> {
+    let parsed = serde_json::from_str(manifest);
+    parsed.map_err(|error| Error::Failed(format!("the manifest is not valid JSON: {error}")))
+}
+
+/// JSON that is indented with tabs, as in Docker.
+fn indented(value: &Value) -> String {
+    let mut text = vec![];
+    let indent = serde_json::ser::PrettyFormatter::with_indent(b"\t");
+    let mut serializer = serde_json::Serializer::with_formatter(&mut text, indent);
+    let written = value.serialize(&mut serializer);
+    written.expect("JSON values can be serialized");
+    String::from_utf8_lossy(&text).into_owned()
+}

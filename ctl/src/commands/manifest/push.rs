@@ -1,0 +1,97 @@
+//! `swarmctl manifest push`
+
+use clap::Args;
+use oci::Digest;
+use oci::manifest::Manifest;
+use registry::{Client, Credentials};
+use types::image::Reference;
+
+use super::list::{Entry, List};
+use super::{failed, reference};
+use crate::commands::registry::{credentials, direct_client};
+use crate::error::Error;
+use crate::output;
+
+/// Push a manifest list to a repository
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl manifest push --purge team/web:1")]
+pub(crate) struct Push {
+    /// Local manifest list
+    #[arg(value_name = "MANIFEST_LIST")]
+    list: String,
+    /// Allow plain HTTP and invalid certificates
+    #[arg(long)]
+    insecure: bool,
+    /// Remove the local manifest list after push
+    #[arg(short, long)]
+    purge: bool,
+}
+
+impl Push {
+    pub(super) async fn run(self) -> Result<(), Error> {
+        let name = reference(&self.list)?;
+        let list = List::read(&name)?;
+        let lacks_platform =
+            |entry: &&Entry| entry.platform.os.is_empty() || entry.platform.architecture.is_empty();
+        if let Some(entry) = list.entries.iter().find(lacks_platform) {
+            return Err(Error::Failed(format!(
+                "image {} has no platform: run `swarmctl manifest annotate` with --os and --arch",
+                entry.image
+            )));
+        }
+        let client = direct_client(name.domain(), self.insecure);
+        let credentials = credentials(name.domain());
+        for entry in &list.entries {
+            Box::pin(copy(&client, entry, &name, credentials.as_ref())).await?;
+        }
+        let index = list.index().to_string().into_bytes();
+        let pushed = client.put_manifest(&name, list.media_type(), &index, credentials.as_ref());
+        pushed.await.map_err(failed)?;
+        output::line(Digest::of(&index))?;
+        if self.purge {
+            List::remove(&name)?;
+        }
+        Ok(())
+    }
+}
+
+/// Copies an image to the repository of the list, because a list cannot refer to other repositories.
+async fn copy(
+    client: &Client,
+    entry: &Entry,
+    list: &Reference,
+    credentials: Option<&Credentials>,
+) -> Result<(), Error> {
+    let source = reference(&entry.image)?;
+    if source.is_same_repository(list) {
+        return Ok(());
+    }
+    let manifest: Manifest = serde_json::from_str(&entry.manifest)
+        .map_err(|error| Error::Failed(format!("the manifest of {source} is invalid: {error}")))?;
+    for blob in manifest.layers.iter().chain([&manifest.config]) {
+        // Registries do not store the base layers of Windows.
+        if blob.media_type.contains(".foreign.") || blob.media_type.contains(".nondistributable.") {
+            continue;
+        }
+        let mounting = client.mount(list, blob.digest, &source, credentials);
+        if !mounting.await.map_err(failed)? {
+            return Err(Error::Failed(format!(
+                "the registry does not copy {} from {source}: push this image to {} first",
+                blob.digest,
+                list.familiar_name()
+            )));
+        }
+    }
+    let (media_type, digest) = (&entry.descriptor.media_type, entry.descriptor.digest);
+    let target = list
+        .clone()
+        .with_digest(&digest.to_string())
+        .map_err(failed)?;
+    let pushed = client.put_manifest(&target, media_type, entry.manifest.as_bytes(), credentials);
+    pushed.await.map_err(failed)?;
+    Ok(output::line(format!(
+        "Pushed ref {} with digest: {digest}",
+        target.canonical()
+    ))?)
+}

@@ -2,6 +2,7 @@
 
 mod digest;
 pub mod manifest;
+pub mod referrers;
 mod text;
 
 pub use digest::{Digest, Hasher, ImageId, InvalidDigest};

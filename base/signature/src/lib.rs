@@ -6,7 +6,9 @@ mod private_key;
 mod public_key;
 mod verify;
 
-pub use message::{BUNDLE, SIGNATURE_ANNOTATION, SIMPLE_SIGNING, from_bundle};
+pub use message::{
+    BUNDLE, BUNDLE_V3, SIGN_PREDICATE, SIGNATURE_ANNOTATION, SIMPLE_SIGNING, from_bundle, to_bundle,
+};
 pub use private_key::{KeyFile, PrivateKey};
 pub use public_key::PublicKey;
 pub use verify::{Unverified, Verified, verify};

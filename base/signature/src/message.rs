@@ -7,16 +7,20 @@ use serde_json::{Value, json};
 use types::image::Reference;
 use types::trust::Signature;
 
+use crate::PublicKey;
+
 /// Media type of a layer with a message of cosign 2.
 pub const SIMPLE_SIGNING: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
 /// The annotation of such a layer that contains the signature.
 pub const SIGNATURE_ANNOTATION: &str = "dev.cosignproject.cosign/signature";
 /// Start of the media types of layers with a bundle of cosign 3.
 pub const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
+/// Media type of the bundles that are written.
+pub const BUNDLE_V3: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
 
 const SIMPLE_SIGNING_TYPE: &str = "cosign container image signature";
 /// Statements with other predicates, such as the result of a scan, do not approve an image.
-const SIGN_PREDICATE: &str = "https://sigstore.dev/cosign/sign/v1";
+pub const SIGN_PREDICATE: &str = "https://sigstore.dev/cosign/sign/v1";
 /// Start of a message with an in-toto statement, in the encoding of DSSE. The length of the statement follows.
 const STATEMENT_PREFIX: &str = "DSSEv1 28 application/vnd.in-toto+json ";
 
@@ -43,6 +47,34 @@ pub fn from_bundle(bundle: &[u8]) -> Option<Signature> {
         // A bundle has exactly one.
         value: envelope["signatures"][0]["sig"].as_str()?.to_owned(),
     })
+}
+
+/// The bundle with a signature. `None` if it has the format of cosign 2.
+#[must_use]
+pub fn to_bundle(signature: &Signature, key: &PublicKey) -> Option<Vec<u8>> {
+    let rest = signature.message.strip_prefix(STATEMENT_PREFIX)?;
+    let (_, statement) = rest.split_once(' ')?;
+    let bundle = json!({
+        "mediaType": BUNDLE_V3,
+        "verificationMaterial": {"publicKey": {"hint": key.hint()}},
+        "dsseEnvelope": {
+            "payload": BASE64_STANDARD.encode(statement),
+            "payloadType": "application/vnd.in-toto+json",
+            "signatures": [{"sig": signature.value}],
+        },
+    });
+    Some(bundle.to_string().into_bytes())
+}
+
+/// The message with which cosign 3 approves a manifest or index.
+pub(crate) fn approval(digest: Digest) -> String {
+    let statement = json!({
+        "_type": "https://in-toto.io/Statement/v1",
+        "subject": [{"digest": {"sha256": digest.hex()}, "annotations": {}}],
+        "predicateType": SIGN_PREDICATE,
+        "predicate": {},
+    });
+    of_statement(&statement.to_string())
 }
 
 pub(crate) fn of_statement(statement: &str) -> String {

@@ -90,6 +90,12 @@ impl PrivateKey {
         self.sign_message(message::simple_signing(repository, digest))
     }
 
+    /// Signs the manifest or index with this digest for a bundle of cosign 3.
+    #[must_use]
+    pub fn sign_statement(&self, digest: Digest) -> Signature {
+        self.sign_message(message::approval(digest))
+    }
+
     pub(crate) fn sign_message(&self, message: String) -> Signature {
         let value = self.0.sign(&SystemRandom::new(), message.as_bytes());
         let value = BASE64_STANDARD.encode(value.expect("the kernel provides random numbers"));

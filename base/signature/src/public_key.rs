@@ -46,6 +46,11 @@ impl PublicKey {
         value.is_ok_and(|value| key.verify(signature.message.as_bytes(), &value).is_ok())
     }
 
+    /// The name of the key in a bundle.
+    pub(crate) fn hint(&self) -> String {
+        BASE64_STANDARD.encode(ring::digest::digest(&ring::digest::SHA256, &self.der()))
+    }
+
     fn der(&self) -> Vec<u8> {
         [DER_PREFIX, &self.point].concat()
     }

@@ -48,6 +48,15 @@ fn signatures_are_valid_only_for_their_image_and_key() {
 }
 
 #[test]
+fn bundles_are_written_as_by_cosign() {
+    let of_cosign = include_bytes!("tests/bundle.json");
+    let key: PublicKey = COSIGN_PUBLIC.parse().unwrap();
+    let written = to_bundle(&from_bundle(of_cosign).unwrap(), &key).unwrap();
+    let parse = |bytes: &[u8]| serde_json::from_slice::<serde_json::Value>(bytes).unwrap();
+    assert_eq!(parse(&written), parse(of_cosign));
+}
+
+#[test]
 fn other_statements_of_a_trusted_key_approve_nothing() {
     let (key, digest) = (
         open(OPENSSL_PRIVATE, "secret").unwrap(),

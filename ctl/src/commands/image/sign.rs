@@ -69,6 +69,20 @@ pub(super) async fn sign(
         push: credentials.is_some(),
         credentials: credentials.unwrap_or_default(),
     };
-    images.add_signature(request).await?;
+    images.add_signature(request.clone()).await?;
+    if request.push {
+        // Cosign 3 ignores the first format as soon as anybody adds a bundle to the image.
+        let bundle = AddSignatureRequest {
+            signature: Some((&key.sign_statement(digest)).into()),
+            ..request
+        };
+        // Not every registry accepts manifests that refer to an image.
+        if let Err(status) = images.add_signature(bundle).await {
+            let error = Error::from(status);
+            output::note(format!(
+                "warning: the signature has only the format of cosign 2: {error}"
+            ));
+        }
+    }
     Ok(format!("Signed {name} with key {}", key.public_key().id()))
 }

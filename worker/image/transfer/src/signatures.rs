@@ -2,18 +2,23 @@
 //! `sha256-HEX.sig`. Cosign 3 writes a bundle for each, in a manifest that refers to the image.
 
 use oci::Digest;
-use oci::manifest::{Descriptor, Document, Manifest, OCI_CONFIG, OCI_MANIFEST};
+use oci::manifest::{Descriptor, Document, Manifest, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST};
+use oci::referrers::{Referrer, Referrers};
 use registry::{Client, Credentials, Error};
-use serde_json::json;
+use serde_json::{Value, json};
 use signature::{
-    BUNDLE, BYTES_MAX, PublicKey, SIGNATURE_ANNOTATION, SIMPLE_SIGNING, Unverified, Verified,
-    verify,
+    BUNDLE, BUNDLE_V3, BYTES_MAX, PublicKey, SIGN_PREDICATE, SIGNATURE_ANNOTATION, SIMPLE_SIGNING,
+    Unverified, Verified, verify,
 };
 use types::image::Reference;
 use types::trust::Signature;
 
 /// Maximum number of signatures of an image that are read in each format.
 const READ_MAX: usize = 64;
+/// The annotation that distinguishes a bundle with a signature from one with a report.
+const PREDICATE_ANNOTATION: &str = "dev.sigstore.bundle.predicateType";
+/// Media type and content of the configuration of an artifact that needs none.
+const EMPTY: (&str, &[u8]) = ("application/vnd.oci.empty.v1+json", b"{}");
 
 /// The signatures in a repository.
 pub struct RegistrySignatures<'a> {
@@ -44,8 +49,66 @@ impl RegistrySignatures<'_> {
         Ok(verify(digests, &signatures, keys))
     }
 
-    /// Adds a signature in the format of cosign 2, which cosign 3 reads too. Those of other keys stay.
+    /// Adds a signature in the format of its message. Those of other keys stay.
     pub async fn add(&self, new: &Verified) -> Result<(), Error> {
+        match signature::to_bundle(&new.signature, &new.key) {
+            Some(bundle) => Box::pin(self.add_bundle(new, &bundle)).await,
+            None => Box::pin(self.add_tagged(new)).await,
+        }
+    }
+
+    async fn add_bundle(&self, new: &Verified, bundle: &[u8]) -> Result<(), Error> {
+        let (client, credentials) = (self.client, self.credentials);
+        let layers = self.referring_layers(new.digest).await?;
+        let keys = std::slice::from_ref(&new.key);
+        if verify(&[new.digest], &self.read(&layers).await?, keys).is_ok() {
+            return Ok(());
+        }
+        let image = self.by_digest(new.digest);
+        let subject = client.resolve(&image, credentials).await?;
+        let annotations = json!({"dev.sigstore.bundle.content": "dsse-envelope", PREDICATE_ANNOTATION: SIGN_PREDICATE});
+        let manifest = json!({
+            "schemaVersion": 2,
+            "mediaType": OCI_MANIFEST,
+            "artifactType": BUNDLE_V3,
+            "config": describe(EMPTY.0, EMPTY.1),
+            "layers": [describe(BUNDLE_V3, bundle)],
+            "subject": subject,
+            "annotations": annotations,
+        });
+        let manifest = manifest.to_string().into_bytes();
+        client.upload_document(&image, EMPTY.1, credentials).await?;
+        client.upload_document(&image, bundle, credentials).await?;
+        let name = self.by_digest(Digest::of(&manifest));
+        client
+            .put_manifest(&name, OCI_MANIFEST, &manifest, credentials)
+            .await?;
+        if client
+            .referrers(&image, new.digest, credentials, drop)
+            .await?
+        {
+            return Ok(());
+        }
+        let mut entry = json!(describe(OCI_MANIFEST, &manifest));
+        entry["artifactType"] = BUNDLE_V3.into();
+        entry["annotations"] = annotations;
+        self.add_to_index(new.digest, entry).await
+    }
+
+    /// Lists a referrer for a registry that does not. The entries of other programs keep all their fields.
+    async fn add_to_index(&self, image: Digest, entry: Value) -> Result<(), Error> {
+        let old = self.tagged(image, "").await?.unwrap_or_default();
+        let old: Value = serde_json::from_slice(&old).unwrap_or_default();
+        let mut manifests = old["manifests"].as_array().cloned().unwrap_or_default();
+        manifests.push(entry);
+        let index = json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests});
+        let (name, index) = (self.tag(image, ""), index.to_string());
+        self.client
+            .put_manifest(&name, OCI_INDEX, index.as_bytes(), self.credentials)
+            .await
+    }
+
+    async fn add_tagged(&self, new: &Verified) -> Result<(), Error> {
         let (client, credentials) = (self.client, self.credentials);
         let mut layers = self.tagged_layers(new.digest).await?;
         let keys = std::slice::from_ref(&new.key);
@@ -82,30 +145,31 @@ impl RegistrySignatures<'_> {
 
     /// The layers with signatures of cosign 2.
     async fn tagged_layers(&self, image: Digest) -> Result<Vec<Descriptor>, Error> {
-        Ok(match self.tagged(image, ".sig").await? {
-            Some(Document::Manifest(manifest)) => manifest.layers,
-            Some(Document::Index(_)) | None => vec![],
-        })
+        Ok(layers_of(self.tagged(image, ".sig").await?))
     }
 
-    /// The layers of the manifests that refer to an image. Lists of referrers do not reliably say which of
-    /// them have bundles.
+    /// The first layers of those manifests that refer to an image and most likely are signatures.
     async fn referring_layers(&self, image: Digest) -> Result<Vec<Descriptor>, Error> {
-        let listed = self
-            .client
-            .referrers(self.repository, image, READ_MAX, self.credentials);
-        let referrers = match listed.await? {
-            Some(referrers) => referrers,
-            None => match self.tagged(image, "").await? {
-                Some(Document::Index(index)) => index.manifests,
-                Some(Document::Manifest(_)) | None => vec![],
-            },
+        let mut best: Vec<Referrer> = Vec::new();
+        let mut add = |page: Referrers| {
+            best.extend(page.entries());
+            // Among equal ones the last stay, which are the newest in most registries.
+            best.sort_by_key(likelihood);
+            best.drain(..best.len().saturating_sub(READ_MAX));
         };
+        let listing = self
+            .client
+            .referrers(self.repository, image, self.credentials, &mut add);
+        if !listing.await?
+            && let Some(index) = self.tagged(image, "").await?
+            && let Ok(page) = serde_json::from_slice::<Referrers>(&index)
+        {
+            add(page);
+        }
         let mut layers = Vec::new();
-        for referrer in referrers.iter().rev().take(READ_MAX) {
-            if let Some(Document::Manifest(manifest)) = self.document(referrer).await? {
-                layers.extend(manifest.layers.into_iter().next());
-            }
+        for referrer in &best {
+            let manifest = self.manifest(&referrer.descriptor).await?;
+            layers.extend(layers_of(manifest).into_iter().next());
         }
         Ok(layers)
     }
@@ -132,27 +196,50 @@ impl RegistrySignatures<'_> {
         Ok(signatures)
     }
 
-    async fn tagged(&self, image: Digest, suffix: &str) -> Result<Option<Document>, Error> {
+    async fn tagged(&self, image: Digest, suffix: &str) -> Result<Option<Vec<u8>>, Error> {
         let name = self.tag(image, suffix);
         match unless_missing(self.client.resolve(&name, self.credentials).await)? {
-            Some(descriptor) => self.document(&descriptor).await,
+            Some(descriptor) => self.manifest(&descriptor).await,
             None => Ok(None),
         }
     }
 
-    /// Downloads a manifest or index. `None` if it has been deleted, or is something else.
-    async fn document(&self, descriptor: &Descriptor) -> Result<Option<Document>, Error> {
+    /// Downloads a manifest or index. `None` if it has been deleted.
+    async fn manifest(&self, descriptor: &Descriptor) -> Result<Option<Vec<u8>>, Error> {
         let bytes = self
             .client
             .manifest(self.repository, descriptor, self.credentials);
-        let bytes = unless_missing(bytes.await)?;
-        Ok(bytes.and_then(|bytes| Document::parse(&bytes, "", "the manifest").ok()))
+        unless_missing(bytes.await)
+    }
+
+    fn by_digest(&self, digest: Digest) -> Reference {
+        let name = self.repository.clone().with_digest(&digest.to_string());
+        name.expect("a SHA-256 digest is valid in a name")
     }
 
     fn tag(&self, image: Digest, suffix: &str) -> Reference {
         let tag = format!("sha256-{}{suffix}", image.hex());
         let name = self.repository.clone().with_tag(&tag);
         name.expect("a digest fits in a tag")
+    }
+}
+
+/// How likely a referrer is a signature. None is excluded, because lists do not reliably have the types.
+fn likelihood(referrer: &Referrer) -> u8 {
+    let kind = referrer.artifact_type.as_str();
+    match referrer.descriptor.annotations.get(PREDICATE_ANNOTATION) {
+        Some(predicate) if predicate == SIGN_PREDICATE => 3,
+        None if kind.starts_with(BUNDLE) || kind.contains(".cosign.artifact.sig") => 2,
+        None if ["", EMPTY.0, OCI_CONFIG].contains(&kind) => 1,
+        Some(_) | None => 0,
+    }
+}
+
+/// The layers of a manifest. Other documents have none.
+fn layers_of(document: Option<Vec<u8>>) -> Vec<Descriptor> {
+    match document.map(|bytes| Document::parse(&bytes, "", "the manifest")) {
+        Some(Ok(Document::Manifest(manifest))) => manifest.layers,
+        Some(Ok(Document::Index(_)) | Err(_)) | None => vec![],
     }
 }
 
@@ -173,3 +260,6 @@ fn unless_missing<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
         result => result.map(Some),
     }
 }
+
+#[cfg(test)]
+mod tests;

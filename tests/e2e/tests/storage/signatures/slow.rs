@@ -68,13 +68,19 @@ fn cosign_and_swarm_verify_each_other() {
     };
 
     let image = push("own", &format!("--sign-by {keys}/cosign.key"));
+    let verify = "verify --key cosign.pub --insecure-ignore-tlog --allow-http-registry";
     for program in [&cosign_2, &cosign_3] {
-        let verify = "verify --key cosign.pub --insecure-ignore-tlog --allow-http-registry";
         cosign(&lab, program, &format!("{verify} {image}")).unwrap();
     }
 
     let options = "--yes --key cosign.key --tlog-upload=false --allow-http-registry";
     let offline = format!("{options} --use-signing-config=false");
+    let other = "generate-key-pair --output-key-prefix other";
+    cosign(&lab, &cosign_3, other).unwrap();
+    let sign = format!("sign {offline} {image}").replace("cosign.key", "other.key");
+    cosign(&lab, &cosign_3, &sign).unwrap();
+    cosign(&lab, &cosign_3, &format!("{verify} {image}")).unwrap();
+
     let image = push("attested", "");
     std::fs::write(lab.dir().join("scan.json"), "{}").unwrap();
     let attest =

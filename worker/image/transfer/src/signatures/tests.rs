@@ -1,0 +1,64 @@
+//! Signatures in a registry that also has other artifacts.
+
+use signature::{KeyFile, PrivateKey};
+use test_registry::{Registry, Settings, TestImage};
+
+use super::*;
+
+fn key() -> PrivateKey {
+    let file = include_str!("../../../../../base/signature/src/tests/openssl.key");
+    file.parse::<KeyFile>().unwrap().open("secret").unwrap()
+}
+
+/// Signs the image with a bundle only, and expects to find that after `meanwhile`.
+async fn bundle_is_found(registry: &Registry, meanwhile: impl FnOnce(Digest)) {
+    let digest = registry.push("web", "1", &TestImage::new());
+    let repository: Reference = format!("{}/web", registry.host()).parse().unwrap();
+    let signatures = RegistrySignatures {
+        client: &Client::new(registry::Options::default()),
+        repository: &repository,
+        credentials: None,
+    };
+    let key = key();
+    let new = || Verified {
+        signature: key.sign_statement(digest),
+        key: key.public_key(),
+        digest,
+    };
+    let first = new();
+    Box::pin(signatures.add(&first)).await.unwrap();
+    Box::pin(signatures.add(&new())).await.unwrap();
+    let layers = Box::pin(signatures.referring_layers(digest)).await.unwrap();
+    assert_eq!(layers.len(), 1, "a key signs once");
+    meanwhile(digest);
+    let found = Box::pin(signatures.find(&[digest], &[key.public_key()])).await;
+    assert_eq!(found.unwrap(), Ok(first));
+}
+
+#[tokio::test]
+async fn bundle_is_found_among_many_reports() {
+    let registry = Registry::start(Settings::default()).await.unwrap();
+    let attach_reports = |image: Digest| {
+        for number in 0..20 * READ_MAX {
+            let report = json!({
+                "artifactType": "application/sarif+json",
+                "subject": {"digest": image},
+                "annotations": {"number": number.to_string()},
+            });
+            let tag = format!("report-{number}");
+            registry.push_manifest("web", &tag, OCI_MANIFEST, report.to_string());
+        }
+    };
+    Box::pin(bundle_is_found(&registry, attach_reports)).await;
+}
+
+#[tokio::test]
+async fn bundle_is_listed_under_a_tag_if_the_registry_has_no_referrers() {
+    let registry = Registry::start(Settings::default()).await.unwrap();
+    registry.add_fault("missing on=referrers");
+    let has_tag = |image: Digest| {
+        let tag = format!("sha256-{}", image.hex());
+        assert_eq!(registry.manifest("web", &tag).unwrap().0, OCI_INDEX);
+    };
+    Box::pin(bundle_is_found(&registry, has_tag)).await;
+}

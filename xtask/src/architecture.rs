@@ -69,6 +69,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
         "swarm-image",
         &[
             "swarm-types",
+            "swarm-dockerfile",
             "swarm-events",
             "swarm-archive",
             "swarm-files",

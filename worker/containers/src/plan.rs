@@ -206,10 +206,11 @@ pub fn whole_command(spec: &ContainerSpec, image: &ImageConfig) -> Vec<String> {
 fn args(command: &[String], args: &[String], image: &ImageConfig) -> Result<Vec<String>, Error> {
     let (program, arguments) = self::command(command, args, image);
     let whole = [program, arguments].concat();
-    match whole.first() {
-        Some(program) if !program.is_empty() => Ok(whole),
-        Some(_) | None => Err(Error::NoCommand),
+    // An empty program only fails at the start: `docker create IMAGE ""` is common for copying files.
+    if whole.is_empty() {
+        return Err(Error::NoCommand);
     }
+    Ok(whole)
 }
 
 /// Returns the entrypoint and its arguments. A command replaces the image's entrypoint and command,

@@ -1,5 +1,6 @@
 //! Dockerfile instructions (`CMD ["sh"]`, `ENV A=b`) for the configuration of an image.
 
+use dockerfile::Expander;
 use types::container_spec::Healthcheck;
 
 use crate::Error;
@@ -24,7 +25,8 @@ impl ImageConfig {
     /// `LABEL`, `ONBUILD`, `STOPSIGNAL`, `USER`, `VOLUME` or `WORKDIR`.
     ///
     /// Commands are JSON lists or text for `/bin/sh -c`. Pairs are `NAME=value`, separated by
-    /// spaces, a value with spaces in double quotes.
+    /// spaces, a value with spaces in double quotes. Variables of the image are replaced where a
+    /// Dockerfile has them replaced.
     pub fn apply(&mut self, change: &str) -> Result<(), Error> {
         self.try_apply(change)
             .map_err(|reason| Error::InvalidChange {
@@ -33,7 +35,7 @@ impl ImageConfig {
             })
     }
 
-    fn try_apply(&mut self, change: &str) -> Result<(), &'static str> {
+    fn try_apply(&mut self, change: &str) -> Result<(), String> {
         let (instruction, value) = change
             .trim()
             .split_once(char::is_whitespace)
@@ -43,14 +45,14 @@ impl ImageConfig {
             "CMD" => self.cmd = command(value)?,
             "ENTRYPOINT" => self.entrypoint = command(value)?,
             "ENV" => {
-                for (name, value) in pairs(value)? {
+                for (name, value) in self.expand_pairs(value)? {
                     let prefix = format!("{name}=");
                     self.env.retain(|entry| !entry.starts_with(&prefix));
                     self.env.push(prefix + &value);
                 }
             }
             "EXPOSE" => {
-                for port in value.split_whitespace() {
+                for port in self.expand(value)?.split_whitespace() {
                     insert(&mut self.exposed_ports, exposed_port(port)?);
                 }
             }
@@ -62,30 +64,64 @@ impl ImageConfig {
                     .iter()
                     .any(|it| it.eq_ignore_ascii_case(instruction))
                 {
-                    return Err("ONBUILD, FROM and MAINTAINER are not possible after ONBUILD");
+                    return Err(
+                        "ONBUILD, FROM and MAINTAINER are not possible after ONBUILD".to_owned(),
+                    );
                 }
                 self.on_build.push(value.to_owned());
             }
-            "LABEL" => self.labels.extend(pairs(value)?),
-            "STOPSIGNAL" => value.clone_into(&mut self.stop_signal),
-            "USER" => value.clone_into(&mut self.user),
+            "LABEL" => {
+                let labels = self.expand_pairs(value)?;
+                self.labels.extend(labels);
+            }
+            "STOPSIGNAL" => self.stop_signal = self.expand(value)?,
+            "USER" => self.user = self.expand(value)?,
             "VOLUME" => {
                 let paths = list(value)?
                     .unwrap_or_else(|| value.split_whitespace().map(str::to_owned).collect());
                 for path in paths {
+                    let path = self.expand(&path)?;
                     insert(&mut self.volumes, path);
                 }
             }
-            "WORKDIR" if value.starts_with('/') => value.clone_into(&mut self.working_dir),
-            "WORKDIR" => return Err("a working directory must be an absolute path"),
+            "WORKDIR" => {
+                let dir = self.expand(value)?;
+                if !dir.starts_with('/') {
+                    return Err("a working directory must be an absolute path".to_owned());
+                }
+                self.working_dir = dir;
+            }
             _unknown => {
-                return Err(
-                    "the instructions are CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, \
-                            LABEL, ONBUILD, STOPSIGNAL, USER, VOLUME and WORKDIR",
-                );
+                let known = "CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, ONBUILD, STOPSIGNAL, \
+                             USER, VOLUME and WORKDIR";
+                return Err(format!("the instructions are {known}"));
             }
         }
         Ok(())
+    }
+
+    /// Replaces the variables in a word, and removes its quotes.
+    fn expand(&self, word: &str) -> Result<String, String> {
+        let lookup = |name: &str| {
+            let mut variables = self.env.iter().filter_map(|entry| entry.split_once('='));
+            let (_, value) = variables.rfind(|(known, _)| *known == name)?;
+            Some(value.to_owned())
+        };
+        let expanded = Expander::new('\\', &lookup).word(word);
+        expanded.map_err(|problem| oci::printable(problem.as_bytes()))
+    }
+
+    /// All pairs of an instruction see the variables from before it.
+    fn expand_pairs(&self, text: &str) -> Result<Vec<(String, String)>, String> {
+        let mut expanded = Vec::new();
+        for (name, value) in pairs(text)? {
+            let name = self.expand(name)?;
+            if name.is_empty() {
+                return Err("a pair is `NAME=value`".to_owned());
+            }
+            expanded.push((name, self.expand(value)?));
+        }
+        Ok(expanded)
     }
 }
 
@@ -161,49 +197,44 @@ fn insert(set: &mut Vec<String>, value: String) {
 }
 
 /// Parses `A=b C="d e"`, or the legacy format `A value with spaces`.
-fn pairs(value: &str) -> Result<Vec<(String, String)>, &'static str> {
+fn pairs(value: &str) -> Result<Vec<(&str, &str)>, &'static str> {
+    const FORM: &str = "a pair is `NAME=value`";
     let words = words(value)?;
     let first = words.first().ok_or("it has no value")?;
     if !first.contains('=') {
-        let (name, rest) = value
-            .split_once(char::is_whitespace)
-            .ok_or("a pair is `NAME=value`")?;
-        return Ok(vec![(name.to_owned(), rest.trim().to_owned())]);
+        let (name, rest) = value.split_once(char::is_whitespace).ok_or(FORM)?;
+        return Ok(vec![(name, rest.trim())]);
     }
-    words
-        .iter()
-        .map(|word| match word.split_once('=') {
-            Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-            Some(_) | None => Err("a pair is `NAME=value`"),
-        })
-        .collect()
+    let pairs = words
+        .into_iter()
+        .map(|word| word.split_once('=').ok_or(FORM));
+    pairs.collect()
 }
 
-/// Splits at spaces outside quotes. A backslash escapes the next character.
-fn words(text: &str) -> Result<Vec<String>, &'static str> {
+/// Splits at spaces outside quotes. A backslash escapes the next character. The words keep both.
+fn words(text: &str) -> Result<Vec<&str>, &'static str> {
     let mut words = Vec::new();
-    let mut word: Option<String> = None;
-    let mut quote = None;
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
+    let (mut start, mut quote) = (0, None);
+    let mut chars = text.char_indices();
+    while let Some((at, c)) = chars.next() {
         match c {
             '\\' if quote != Some('\'') => {
-                let next = chars.next().ok_or("it ends in a backslash")?;
-                word.get_or_insert_default().push(next);
+                chars.next().ok_or("it ends in a backslash")?;
             }
             '"' | '\'' if quote == Some(c) => quote = None,
-            '"' | '\'' if quote.is_none() => {
-                quote = Some(c);
-                word.get_or_insert_default();
+            '"' | '\'' if quote.is_none() => quote = Some(c),
+            c if c.is_whitespace() && quote.is_none() => {
+                words.push(&text[start..at]);
+                start = at + c.len_utf8();
             }
-            c if c.is_whitespace() && quote.is_none() => words.extend(word.take()),
-            c => word.get_or_insert_default().push(c),
+            _ => {}
         }
     }
     if quote.is_some() {
         return Err("a quote is not closed");
     }
-    words.extend(word);
+    words.push(&text[start..]);
+    words.retain(|word| !word.is_empty());
     Ok(words)
 }
 
@@ -248,6 +279,24 @@ mod tests {
     }
 
     #[test]
+    fn variables_are_replaced_except_in_commands() {
+        let mut config = ImageConfig::default();
+        for change in [
+            "ENV A=1",
+            "ENV A=2:$A B=$A C=${UNSET:-d} D='$A'",
+            "LABEL l=$A",
+            "WORKDIR /$B",
+            "CMD echo $A",
+        ] {
+            config.apply(change).expect("valid");
+        }
+        assert_eq!(config.env, ["A=2:1", "B=1", "C=d", "D=$A"]);
+        assert_eq!(config.labels["l"], "2:1");
+        assert_eq!(config.working_dir, "/1");
+        assert_eq!(config.cmd, ["/bin/sh", "-c", "echo $A"]);
+    }
+
+    #[test]
     fn a_new_entrypoint_has_no_old_arguments() {
         for (changes, cmd) in [
             (&["ENTRYPOINT [\"/a\"]"][..], &[][..]),
@@ -273,6 +322,7 @@ mod tests {
             "CMD [1]",
             "ENV A",
             "ENV =b",
+            "ENV A=${",
             "ENV A=b C",
             "ENV A=\"b",
             "ENV A=b\\",

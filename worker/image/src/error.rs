@@ -19,6 +19,12 @@ pub enum Error {
         #[source]
         source: ReferenceError,
     },
+    /// A new name could be taken for an ID.
+    #[error("the name `{name}` looks like an image ID: use another repository than `sha256`")]
+    AmbiguousName {
+        /// The name as given.
+        name: Reference,
+    },
     /// A new name contains a digest.
     #[error("the name `{name}` has a digest: give a tag instead")]
     DigestInName {
@@ -33,7 +39,7 @@ pub enum Error {
     InvalidChange {
         /// The change as given.
         change: String,
-        reason: &'static str,
+        reason: String,
     },
     /// The stream being read failed.
     #[error("could not read {what}")]

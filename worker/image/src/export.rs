@@ -110,8 +110,27 @@ impl ImageStore {
         })
     }
 
-    /// Writes images to a `docker save` archive, which is also an OCI layout.
+    /// Writes images to a `docker save` archive, which is also an OCI layout. As in Docker, an image
+    /// that is given by ID has no name there, so that loading it moves no tag.
     pub fn save(&self, names_or_ids: &[String], writer: impl Write) -> Result<(), Error> {
+        self.write_archive(names_or_ids, false, writer)
+    }
+
+    /// Like [`ImageStore::save`], but an image that is given by ID has all its names.
+    pub fn save_with_names(
+        &self,
+        names_or_ids: &[String],
+        writer: impl Write,
+    ) -> Result<(), Error> {
+        self.write_archive(names_or_ids, true, writer)
+    }
+
+    fn write_archive(
+        &self,
+        names_or_ids: &[String],
+        has_all_names: bool,
+        writer: impl Write,
+    ) -> Result<(), Error> {
         let mut archive = Archive {
             tar: tar::Builder::new(writer),
             written: BTreeSet::new(),
@@ -119,7 +138,7 @@ impl ImageStore {
         let (mut index, mut saved) = (Vec::new(), Vec::new());
         for key in names_or_ids {
             let upload = self.upload(key)?;
-            let names = self.names_to_save(key)?;
+            let names = self.names_to_save(key, has_all_names)?;
             let mut layers = Vec::new();
             for (descriptor, path) in &upload.blobs {
                 archive.file(descriptor.digest, path)?;
@@ -156,12 +175,12 @@ impl ImageStore {
         Ok(())
     }
 
-    /// The given name, or all names if an image is given by ID.
-    fn names_to_save(&self, key: &str) -> Result<Vec<Reference>, Error> {
+    fn names_to_save(&self, key: &str, has_all_names: bool) -> Result<Vec<Reference>, Error> {
         let state = self.dir.state();
         Ok(match state.database.find(key)? {
             Found::Name(name, _) => vec![name],
-            Found::Id(id) => state.database.names_of(id),
+            Found::Id(id) if has_all_names => state.database.names_of(id),
+            Found::Id(_) => vec![],
         })
     }
 

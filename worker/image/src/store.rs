@@ -473,6 +473,9 @@ pub(crate) fn taggable(name: Reference) -> Result<Reference, Error> {
     if name.digest().is_some() {
         return Err(Error::DigestInName { name });
     }
+    if name.familiar_name() == "sha256" {
+        return Err(Error::AmbiguousName { name });
+    }
     Ok(name.with_default_tag())
 }
 

@@ -143,9 +143,10 @@ impl Ls {
             true => container.id.clone(),
             false => truncate(&container.id, ID_LEN),
         };
-        let image = match self.no_trunc {
-            true => &container.image,
-            false => without_digest(&container.image),
+        let image = match container.image.strip_prefix("sha256:") {
+            _ if self.no_trunc => container.image.as_str(),
+            Some(digits) => digits.get(..ID_LEN).unwrap_or(digits),
+            None => without_digest(&container.image),
         };
         let marked = match container.is_task {
             true => format!("{} (task)", container.name),

@@ -127,6 +127,16 @@ impl Images {
         })
     }
 
+    /// The name with which a container was created, as long as it refers to its image. Otherwise the ID
+    /// reveals that the container is outdated.
+    fn name(&self, name: &str, id: ImageId) -> String {
+        if self.executor.images().resolve(name).ok() == Some(id) {
+            name.to_owned()
+        } else {
+            id.to_string()
+        }
+    }
+
     /// The latest result of a running container's health check; empty without one.
     fn health(&mut self, task: TaskId, spec: &ContainerSpec, image: ImageId) -> String {
         let config = &self.get(image).0.clone();
@@ -143,6 +153,7 @@ fn container(
 ) -> Container {
     let (spec, status) = (&container.spec, &container.status);
     let health = images.health(container.id, &spec.task.container, container.image);
+    let image = images.name(&spec.task.container.image, container.image);
     let (config, image_bytes) = images.get(container.image);
     let size_bytes = if with_size {
         local.size(container.id)
@@ -158,7 +169,7 @@ fn container(
     Container {
         id: container.container_id(),
         name: container.name.clone(),
-        image: spec.task.container.image.to_string(),
+        image,
         image_id: container.image.to_string(),
         command: containers::whole_command(&spec.task.container, config),
         created: Timestamp(container.created_at),

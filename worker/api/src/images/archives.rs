@@ -9,9 +9,9 @@ use super::Images;
 use crate::Error;
 
 impl Images {
-    /// Writes an archive of images. Blocks.
+    /// Writes an archive with the results of a build, and all their names. Blocks.
     pub fn write_archive(&self, keys: &[String], archive: impl Write) -> Result<(), Error> {
-        Ok(self.store.save(keys, archive)?)
+        Ok(self.store.save_with_names(keys, archive)?)
     }
 
     /// Starts to write an archive of images.
@@ -20,8 +20,8 @@ impl Images {
         keys: Vec<String>,
         archive: W,
     ) -> impl Future<Output = Result<(), Error>> + use<W> {
-        let images = self.clone();
-        on_thread(move || images.write_archive(&keys, archive))
+        let store = self.store.clone();
+        on_thread(move || Ok(store.save(&keys, archive)?))
     }
 
     /// Starts to load the images of an archive. Also returns `IMAGE: REASON` for each one that it skips.

@@ -54,7 +54,7 @@ fn command_and_arguments_override_the_image() {
         &'static [&'static str],
         Option<&'static [&'static str]>,
     );
-    let cases: [Case; 13] = [
+    let cases: [Case; 14] = [
         (&["/e"], &["c"], &[], &[], Some(&["/e", "c"])),
         (&["/e"], &[], &[], &[], Some(&["/e"])),
         (&[], &["c", "d"], &[], &[], Some(&["c", "d"])),
@@ -66,6 +66,7 @@ fn command_and_arguments_override_the_image() {
         (&[""], &["c"], &[], &[], Some(&["c"])),
         (&[], &[], &[], &["a"], Some(&["a"])),
         (&[], &[], &[], &[], None),
+        (&[], &[], &[], &[""], Some(&[""])),
         (&["/e"], &["c"], &[""], &[], None),
         (&["/e"], &["c"], &[""], &["a"], Some(&["a"])),
     ];

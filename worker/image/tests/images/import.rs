@@ -90,6 +90,8 @@ fn incomplete_root_file_systems_are_rejected() {
     let digest = image::Digest::of(b"");
     let error = import(&fixture, &whole, &format!("base@{digest}")).unwrap_err();
     assert!(matches!(error, Error::DigestInName { .. }), "{error:?}");
+    let error = import(&fixture, &whole, "sha256:x").unwrap_err();
+    assert!(matches!(error, Error::AmbiguousName { .. }), "{error:?}");
 }
 
 #[test]
@@ -99,4 +101,15 @@ fn an_imported_layer_is_shared_with_a_loaded_one() {
     fixture.load(&layout("web", &[&rootfs()])).unwrap();
     let layers = std::fs::read_dir(fixture.dir.path().join("store/layers")).unwrap();
     assert_eq!(layers.count(), 1);
+}
+
+#[test]
+fn image_that_is_saved_by_id_has_no_name() {
+    let fixture = Fixture::new();
+    let id = import(&fixture, &rootfs(), "base").unwrap().to_string();
+    for (key, names) in [("base".to_owned(), 1), (id, 0)] {
+        let mut saved = Vec::new();
+        fixture.store.save(&[key], &mut saved).unwrap();
+        assert_eq!(Fixture::new().load(&saved).unwrap()[0].names.len(), names);
+    }
 }

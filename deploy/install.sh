@@ -22,6 +22,7 @@ Environment variables:
   SWARM_JOIN        Address of the manager whose swarm this node joins if it is not in one
   SWARM_TOKEN_FILE  File with the join token. Remove it after the installation
   SWARM_ARGS        Arguments for `swarmctl init` or `join`, such as "--advertise-addr eth1"
+  SWARM_DOCKER      1 adds the command `docker`, a link to swarmctl, if this machine has none
   SWARM_WAIT        Seconds to retry joining until the manager responds [default: 60]
 
 Examples:
@@ -292,6 +293,24 @@ copy_files() {
     fi
 }
 
+has_docker_link() {
+    [ "$(readlink "$bin/docker")" = swarmctl ]
+}
+
+# Under this name, swarmctl takes Docker's command lines. The link would hide a client that is installed
+# later, so it needs a request.
+link_docker() {
+    if has_docker_link; then
+        return
+    elif has docker || [ -e "$bin/docker" ] || [ -L "$bin/docker" ]; then
+        [ "${SWARM_DOCKER:-}" != 1 ] || say "kept the existing command \`docker\`"
+    elif [ "${SWARM_DOCKER:-}" = 1 ]; then
+        ln -s swarmctl "$bin/docker"
+    else
+        say "for scripts that call \`docker\`, run \`ln -s swarmctl $bin/docker\`, or install with SWARM_DOCKER=1"
+    fi
+}
+
 # Applies the settings that the system otherwise applies at its next boot.
 apply_settings() {
     sed '/^#/d' /etc/modules-load.d/swarmd.conf | while read -r module; do
@@ -367,6 +386,7 @@ install() {
     unpack
     check_program
     copy_files
+    link_docker
     enable_service
     version="swarm $(cut -d ' ' -f 2 "$work/version")"
     if [ "$booted" = 0 ]; then
@@ -420,6 +440,9 @@ uninstall() {
     # It can contain other files.
     [ "$state_dir" = /var/lib/swarmd ] ||
         say "kept $state_dir, which contains images and volumes: remove it if you do not need them"
+    if has_docker_link; then
+        rm -f "$bin/docker"
+    fi
     while read -r file; do
         rm -f -- "$file" "$file.new"
     done < "$LIB/files"

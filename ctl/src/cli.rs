@@ -2,15 +2,16 @@
 
 pub(crate) mod command_line;
 pub(crate) mod completion;
+pub(crate) mod docker;
 mod groups;
 pub(crate) mod hints;
 
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    backup, build, client, compose, config, container, context, debug, docker_check, doctor,
-    events, image, info, inspect, job, manifest, network, node, port_forward, registry, search,
-    secret, service, stack, swarm, system, token, version, volume,
+    backup, build, builder, client, compose, config, container, context, debug, docker_check,
+    doctor, events, image, info, inspect, job, manifest, network, node, port_forward, registry,
+    search, secret, service, stack, swarm, system, token, version, volume,
 };
 use crate::connection::connect::Host;
 use crate::connection::context::{ContextStore, DEFAULT};
@@ -117,10 +118,11 @@ enum Command {
     #[command(flatten)]
     Images(image::TopCommand),
     Build(Box<build::Build>),
-    /// Manage the build cache
+    /// Manage builds and their cache
+    #[command(alias = "buildx")]
     Builder {
         #[command(subcommand)]
-        command: build::BuilderCommand,
+        command: builder::Command,
     },
     Search(search::Search),
     /// Manage the manifests of images in a registry

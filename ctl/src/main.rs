@@ -21,12 +21,17 @@ use std::process::ExitCode;
 use clap::{ArgMatches, FromArgMatches as _};
 use trace::Span;
 
-use crate::cli::{command_line, completion};
+use crate::cli::{command_line, completion, docker};
 use crate::error::Error;
 
 fn main() -> ExitCode {
     completion::complete();
-    match run() {
+    let result = if docker::is_called() {
+        block_on(docker::run())
+    } else {
+        run()
+    };
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             error.print();
@@ -38,12 +43,7 @@ fn main() -> ExitCode {
 fn run() -> Result<(), Error> {
     let matches = command_line::parse();
     let cli = cli::Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    // A single thread is sufficient and starts fast.
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Error::Failed(format!("failed to start the runtime: {error}")))?;
-    let result = runtime.block_on(async {
+    block_on(async {
         if let Err(error) = trace::start("swarmctl") {
             output::note(format_args!("warning: this command is not traced: {error}"));
         }
@@ -51,7 +51,16 @@ fn run() -> Result<(), Error> {
         let result = span.run(Box::pin(cli.run())).await;
         trace::finish().await;
         result
-    });
+    })
+}
+
+fn block_on(command: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+    // A single thread is sufficient and starts fast.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Error::Failed(format!("failed to start the runtime: {error}")))?;
+    let result = runtime.block_on(command);
     // A thread may still read standard input, which is no longer needed.
     runtime.shutdown_background();
     result

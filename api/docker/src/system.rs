@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use docker_wire::release::engine_version;
 use http::{HeaderValue, StatusCode, header};
 use rustix::system::{sysinfo, uname};
 use selection::container::State;
@@ -17,9 +18,6 @@ use crate::wire::cluster::swarm;
 use crate::wire::system::{Info, Plugins, RemoteManager, SwarmInfo};
 
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
-/// The release of Docker with our version of the API, because clients demand a minimum. Ours is the build
-/// metadata, which comparisons ignore.
-const ENGINE_VERSION: &str = concat!("28.3.0+swarm-", env!("CARGO_PKG_VERSION"));
 
 /// The address of Docker Hub for logins.
 const INDEX_SERVER: &str = "https://index.docker.io/v1/";
@@ -56,7 +54,7 @@ pub(crate) async fn version(_: Request) -> Answer {
         "Platform": {"Name": "Swarm"},
         "Components": [{
             "Name": "Engine",
-            "Version": ENGINE_VERSION,
+            "Version": engine_version(RELEASE),
             "Details": {
                 "ApiVersion": Version::MAX_TEXT,
                 "MinAPIVersion": Version::MIN.to_string(),
@@ -69,7 +67,7 @@ pub(crate) async fn version(_: Request) -> Answer {
             "Name": "swarmd",
             "Version": RELEASE,
         }],
-        "Version": ENGINE_VERSION,
+        "Version": engine_version(RELEASE),
         "ApiVersion": Version::MAX_TEXT,
         "MinAPIVersion": Version::MIN.to_string(),
         "GitCommit": "",
@@ -119,7 +117,7 @@ pub(crate) async fn info(request: Request) -> Answer {
         mem_total: machine.totalram * u64::from(machine.mem_unit),
         docker_root_dir: request.api.state_dir.display().to_string(),
         name: text(names.nodename()),
-        server_version: ENGINE_VERSION,
+        server_version: engine_version(RELEASE),
         runtimes: json!({"runc": {"path": "swarm-shim"}}),
         default_runtime: "runc",
         swarm,

@@ -13,7 +13,7 @@ impl Version {
     pub(crate) const MIN: Self = Self(24);
     /// The version that clients negotiate. Later ones expect other fields in some answers.
     pub(crate) const MAX: Self = Self(51);
-    pub(crate) const MAX_TEXT: &str = "1.51";
+    pub(crate) const MAX_TEXT: &str = docker_wire::release::API_VERSION;
     /// The newest version that is accepted from clients with a fixed one.
     const ACCEPTED_MAX: Self = Self(55);
 

@@ -184,7 +184,7 @@ mod tests {
                 "plugin ls",
                 "tip: there is no equivalent of 'docker plugin'",
             ),
-            ("buildx x", "tip: use 'swarmctl build'"),
+            ("buildx bake", "tip: use 'swarmctl compose build'"),
             ("compose watch", "tip: use 'docker compose'"),
             ("compose up --menu", "DOCKER_HOST=unix://"),
             ("nde ls", "tip: a similar subcommand exists: 'node'"),

@@ -17,7 +17,6 @@ mod result;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
 use futures::future::{LocalBoxFuture, OptionFuture};
 use proto::builds as wire;
 use proto::builds::build_request::Request;
@@ -28,7 +27,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::connection::connect::{Builds, Connection, Host};
 use crate::connection::session::{DetachKeys, Session, SessionOptions};
 use crate::error::Error;
-use crate::flags::prune::print_reclaimed;
 use crate::output;
 use agents::Agents;
 use answers::Answers;
@@ -41,34 +39,6 @@ use progress::{Progress, ProgressMode};
 const QUEUE_MAX: usize = 4;
 /// Time after which the running steps are drawn again.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The subcommands of `swarmctl builder`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum BuilderCommand {
-    Prune(Prune),
-}
-
-/// Remove the build cache: results of steps, cache mounts and copies of contexts
-#[derive(Args, Debug)]
-#[command(after_help = "Examples:
-  swarmctl builder prune")]
-pub(crate) struct Prune {
-    /// Do not prompt for confirmation
-    #[arg(short, long)]
-    force: bool,
-}
-
-impl BuilderCommand {
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let Self::Prune(prune) = self;
-        if !prune.force && !output::confirm("This will remove the build cache.")? {
-            return Ok(());
-        }
-        let mut builds = host.connect().await?.build_cache()?;
-        let pruned = builds.prune(wire::PruneRequest {}).await?;
-        print_reclaimed(pruned.into_inner().reclaimed_bytes)
-    }
-}
 
 impl Build {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {

@@ -41,6 +41,9 @@ pub(crate) struct Commit {
     /// Disable pausing container during commit
     #[arg(long)]
     no_pause: bool,
+    /// Pause container during commit
+    #[arg(short, long, default_value = "true", hide = true)]
+    pause: bool,
 }
 
 impl Commit {
@@ -52,7 +55,7 @@ impl Commit {
             author: self.author,
             message: self.changes.message,
             changes: self.changes.change,
-            pause: !self.no_pause,
+            pause: self.pause && !self.no_pause,
         };
         match connection.local_containers()?.commit(request).await {
             Ok(committed) => Ok(output::line(committed.into_inner().image_id)?),

@@ -19,10 +19,13 @@ use crate::output::format::{
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Create(Create),
+    #[command(alias = "list")]
     Ls(Ls),
     Use(Use),
     Show(Show),
     Inspect(Inspect),
+    Update(Update),
+    #[command(alias = "remove")]
     Rm(Rm),
     Export(Export),
     Import(Import),
@@ -38,6 +41,7 @@ impl Command {
             Self::Use(command) => command.run(&store),
             Self::Show(_) => Ok(output::line(current)?),
             Self::Inspect(command) => command.run(&store, current),
+            Self::Update(command) => command.run(&store),
             Self::Rm(command) => command.run(&store),
             Self::Export(command) => command.run(&store),
             Self::Import(command) => command.run(&store),
@@ -60,7 +64,7 @@ pub(crate) struct Create {
     #[arg(long, default_value = "", hide_default_value = true)]
     description: String,
     /// Daemon to connect to: unix:///PATH or ssh://[USER@]HOST
-    #[arg(long, value_name = "HOST", required_unless_present = "managers")]
+    #[arg(long, alias = "docker", value_name = "HOST", value_parser = address, required_unless_present = "managers")]
     host: Option<String>,
     /// Address of a remote manager; repeatable
     #[arg(long = "manager", value_name = "HOST:PORT", conflicts_with = "host", requires_all = ["root", "cert", "key"])]
@@ -96,6 +100,53 @@ impl Create {
         document.check()?;
         store.create(&document)?;
         Ok(output::line(document.name)?)
+    }
+}
+
+/// Update a context
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl context update lab --host ssh://root@10.0.0.2")]
+pub(crate) struct Update {
+    /// Context name
+    name: String,
+    /// Description of the context
+    #[arg(long)]
+    description: Option<String>,
+    /// Daemon to connect to: unix:///PATH or ssh://[USER@]HOST
+    #[arg(long, alias = "docker", value_name = "HOST", value_parser = address)]
+    host: Option<String>,
+}
+
+impl Update {
+    fn run(self, store: &ContextStore) -> Result<(), Error> {
+        let mut document = store.read(&self.name)?;
+        if let Some(description) = self.description {
+            document.description = description;
+        }
+        if let Some(host) = self.host {
+            if matches!(document.endpoint, Endpoint::Remote { .. }) {
+                return Err(Error::Usage(format!(
+                    "context {:?} has the key for remote managers, which --host would delete: \
+                     create another context",
+                    self.name
+                )));
+            }
+            document.endpoint = Endpoint::Socket { host };
+        }
+        document.check()?;
+        store.update(&document)?;
+        Ok(output::line(document.name)?)
+    }
+}
+
+/// Reads the address of a daemon, also in the form of Docker's flag: `--docker host=ADDRESS`.
+fn address(text: &str) -> Result<String, String> {
+    match text.strip_prefix("host=") {
+        Some(host) if host.contains(',') => {
+            Err("only host=ADDRESS is supported: use --manager for certificates".to_owned())
+        }
+        host => Ok(host.unwrap_or(text).to_owned()),
     }
 }
 

@@ -18,6 +18,7 @@ mod verify;
 
 use clap::Subcommand;
 
+use crate::commands::build::Build;
 use crate::connection::connect::Host;
 use crate::error::Error;
 
@@ -29,6 +30,7 @@ pub(crate) use push::Push;
 pub(crate) enum Command {
     #[command(flatten)]
     Short(ShortCommand),
+    Build(Box<Build>),
     Inspect(inspect::Inspect),
     #[command(alias = "list")]
     Ls(ls::Ls),
@@ -64,6 +66,7 @@ impl Command {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
             Self::Short(command) => command.run(host).await,
+            Self::Build(command) => Box::pin(command.run(host)).await,
             Self::Inspect(command) => command.run(host).await,
             Self::Ls(command) => command.run(host).await,
             Self::Prune(command) => command.run(host).await,

@@ -9,6 +9,7 @@ use proto::local::{Container, ListRequest};
 
 use crate::commands::container::is_running;
 use crate::commands::events::Events;
+use crate::commands::info::Info;
 use crate::connection::connect::Host;
 use crate::connection::daemon_address::DaemonAddress;
 use crate::connection::{connect, ssh};
@@ -29,6 +30,7 @@ const COLUMNS: [Column; 5] = [
 pub(crate) enum Command {
     Df(Df),
     Events(Events),
+    Info(Info),
     Prune(prune::Prune),
     #[command(hide = true)]
     DialStdio(DialStdio),
@@ -39,6 +41,7 @@ impl Command {
         match self {
             Self::Df(command) => command.run(host).await,
             Self::Events(command) => command.run(host).await,
+            Self::Info(command) => command.run(host).await,
             Self::Prune(command) => command.run(host).await,
             Self::DialStdio(command) => command.run(host).await,
         }

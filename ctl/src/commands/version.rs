@@ -1,6 +1,7 @@
 //! `swarmctl version`
 
 use clap::Args;
+use docker_wire::release::{API_VERSION, engine_version};
 use proto::daemon::GetStatusRequest;
 use serde_json::{Value, json};
 
@@ -21,6 +22,9 @@ pub(crate) struct Version {
     /// Format output as json or a Go template such as {{.Client.Version}}
     #[arg(short, long)]
     format: Option<Format>,
+    /// Show the versions of Docker that these programs replace
+    #[arg(long, hide = true)]
+    docker: bool,
 }
 
 impl Version {
@@ -30,13 +34,48 @@ impl Version {
             Err(error) => Err(error),
         };
         // Without a daemon, the version of the client is still useful.
-        let version = server.as_deref().ok();
+        let client = self.shown(RELEASE);
+        let daemon = server.as_deref().ok().map(|release| self.shown(release));
         match &self.format {
-            None => output::write(&page(version))?,
-            Some(format) => print_objects(&[object(version)], Some(format))?,
+            None => output::write(&page(&client, daemon.as_deref()))?,
+            Some(format) => {
+                print_objects(&[self.object(&client, daemon.as_deref())], Some(format))?
+            }
         }
         server.map(drop)
     }
+
+    fn shown(&self, release: &str) -> String {
+        if self.docker {
+            engine_version(release)
+        } else {
+            release.to_owned()
+        }
+    }
+
+    fn object(&self, client: &str, server: Option<&str>) -> Value {
+        let mut object = json!({
+            "Client": {
+                "Version": client,
+                "Os": std::env::consts::OS,
+                "Arch": std::env::consts::ARCH,
+            },
+            "Server": server.map(|version| json!({ "Version": version })),
+        });
+        for side in ["Client", "Server"] {
+            if self.docker && object[side].is_object() {
+                // Docker's templates have the first name, and its JSON the second.
+                object[side]["APIVersion"] = API_VERSION.into();
+                object[side]["ApiVersion"] = API_VERSION.into();
+            }
+        }
+        object
+    }
+}
+
+/// The output of `docker --version`, from which scripts take the third word.
+pub(crate) fn docker_version() -> String {
+    format!("Docker version {}, build swarmctl", engine_version(RELEASE))
 }
 
 /// Release of the daemon, or of a remote manager.
@@ -54,22 +93,11 @@ fn platform() -> String {
     format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH)
 }
 
-fn page(server: Option<&str>) -> String {
-    let mut page = format!("Client:\n Version: {RELEASE}\n OS/Arch: {}\n", platform());
+fn page(client: &str, server: Option<&str>) -> String {
+    let mut page = format!("Client:\n Version: {client}\n OS/Arch: {}\n", platform());
     if let Some(version) = server {
         page.push_str("\nServer:\n");
         output::push_line(&mut page, format!(" Version: {version}"));
     }
     page
-}
-
-fn object(server: Option<&str>) -> Value {
-    json!({
-        "Client": {
-            "Version": RELEASE,
-            "Os": std::env::consts::OS,
-            "Arch": std::env::consts::ARCH,
-        },
-        "Server": server.map(|version| json!({ "Version": version })),
-    })
 }

@@ -83,3 +83,28 @@ fn missing_nodes_do_not_hide_others() {
         "error: node nosuch not found\n"
     );
 }
+
+#[test]
+fn link_with_the_name_docker_takes_its_command_lines() {
+    let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
+    let link = dir.path().join("docker");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_swarmctl"), &link).unwrap();
+    let docker = |line: &str| {
+        let mut docker = Command::new("timeout");
+        docker.arg("30").arg(&link).args(line.split(' '));
+        docker
+            .env("DOCKER_HOST", daemon.host())
+            .env("SWARM_HOST", daemon.host());
+        let output = docker.output().unwrap();
+        assert!(output.status.success(), "{line}: {}", err(&output));
+        out(&output)
+    };
+    assert!(docker("-v").starts_with("Docker version 28."));
+    assert!(docker("version -f {{.Server.Version}}").starts_with("28."));
+    assert_eq!(docker("-l error node ls -q"), ok(&daemon, "node ls -q"));
+    let create =
+        "buildx create --use --bootstrap --name ci --driver docker-container --driver-opt a=b";
+    assert_eq!(docker(create), "ci\n");
+    assert!(docker("buildx inspect --bootstrap").contains("running"));
+    assert_eq!(docker("buildx rm ci"), "");
+}

@@ -87,6 +87,13 @@ if grep SWMTKN /tmp/output; then
 fi
 swarmctl node ls --format '{{.Hostname}} {{.ManagerStatus}}' | grep -x 'machine Leader'
 [ -S /var/run/docker.sock ] || fail "a machine without Docker has no socket for its clients"
+grep SWARM_DOCKER=1 /tmp/output || fail "the command docker was not offered"
+[ ! -L /usr/local/bin/docker ] || fail "the command docker was added without a request"
+SWARM_DOCKER=1 sh "$installer"
+DOCKER_HOST=unix:///var/run/docker.sock docker node ls
+# The input stays open, as that of ssh does, until the daemon has answered.
+mkfifo /tmp/request
+{ printf 'GET /_ping HTTP/1.0\r\n\r\n' >&0 && docker system dial-stdio; } <> /tmp/request | grep '200 OK'
 
 # An upgrade replaces the daemon. Its containers keep running.
 tar -C /mnt -c web | swarmctl image import --change 'ENTRYPOINT ["/web"]' - web:1

@@ -62,7 +62,7 @@ pub struct Info {
     pub name: String,
     pub labels: Vec<String>,
     pub experimental_build: bool,
-    pub server_version: &'static str,
+    pub server_version: String,
     pub runtimes: Value,
     pub default_runtime: &'static str,
     pub swarm: SwarmInfo,

@@ -98,6 +98,12 @@ pub(crate) struct Build {
     /// Has no effect, because the image is always in the store of the node
     #[arg(long, hide = true)]
     load: bool,
+    /// Has no effect, because each node has one builder
+    #[arg(long = "builder", value_name = "BUILDER", hide = true)]
+    _builder: Option<String>,
+    /// Only false is possible, because images get no attestations
+    #[arg(long = "provenance", alias = "sbom", value_name = "false", value_parser = no_attestation, hide = true)]
+    _attestation: Option<String>,
     /// External cache sources: IMAGE, type=local,src=DIRECTORY or type=node,name=NODE
     #[arg(long, value_name = "SOURCE")]
     pub(super) cache_from: Vec<CacheSource>,
@@ -140,6 +146,13 @@ pub(crate) struct Build {
     /// Only check the Dockerfile
     #[arg(long)]
     pub(super) check: bool,
+}
+
+fn no_attestation(text: &str) -> Result<String, String> {
+    if crate::flags::parse::boolean(text) == Ok(false) {
+        return Ok(text.to_owned());
+    }
+    Err("images get no attestations: it must be false".to_owned())
 }
 
 impl Build {

@@ -164,7 +164,7 @@ impl Image {
     }
 
     /// Nodes download images for their own platform, so another one is an error.
-    async fn check_platform(&mut self, platform: &str) -> Result<(), Error> {
+    pub(crate) async fn check_platform(&mut self, platform: &str) -> Result<(), Error> {
         self.pull_missing().await?;
         let Some(image) = self.inspect().await? else {
             // The daemon reports it.

@@ -9,6 +9,7 @@ use proto::daemon::{ListTagsRequest, PullRequest, PulledImage, pull_response};
 use tonic::transport::Channel;
 use types::image::Reference;
 
+use crate::commands::container::new::{Image, PullPolicy};
 use crate::commands::registry as credentials;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -30,6 +31,9 @@ pub(crate) struct Pull {
     /// Download all tags of the repository
     #[arg(short, long)]
     all_tags: bool,
+    /// Require a platform of the image, such as linux/arm64
+    #[arg(long)]
+    platform: Option<String>,
     /// Only display the name of the image
     #[arg(short, long)]
     quiet: bool,
@@ -39,7 +43,8 @@ impl Pull {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let image = reference(&self.image)?;
         let json = user_credentials(&image);
-        let mut images = host.connect().await?.images()?;
+        let connection = host.connect().await?;
+        let mut images = connection.images()?;
         let mut names = vec![image.clone().with_default_tag()];
         if self.all_tags {
             if image.tag().is_some() || image.digest().is_some() {
@@ -57,6 +62,11 @@ impl Pull {
         }
         for name in names {
             let pulled = download(&mut images, &name, &json, self.quiet).await?;
+            if let Some(platform) = &self.platform {
+                let mut stored =
+                    Image::new(&connection, &name.to_string(), PullPolicy::Never, true)?;
+                Box::pin(stored.check_platform(platform)).await?;
+            }
             self.done(&name, &pulled)?;
         }
         Ok(())

@@ -19,6 +19,9 @@ pub(crate) struct Rm {
     /// Remove an image that has several names
     #[arg(short, long)]
     force: bool,
+    /// Has no effect, because the parents of an image are never removed with it
+    #[arg(long = "no-prune", hide = true)]
+    _no_prune: bool,
 }
 
 impl Rm {

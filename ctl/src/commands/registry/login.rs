@@ -32,6 +32,16 @@ pub(crate) struct UserFlags {
     /// Take the password from standard input
     #[arg(long, requires = "username")]
     password_stdin: bool,
+    /// Password; other users of this machine can see it
+    #[arg(
+        short,
+        long,
+        requires = "username",
+        conflicts_with = "password_stdin",
+        allow_hyphen_values = true,
+        hide = true
+    )]
+    password: Option<String>,
 }
 
 impl Login {
@@ -91,7 +101,10 @@ impl UserFlags {
         if username.is_empty() {
             return Err(Error::Usage("the username is empty".to_owned()));
         }
-        let password = if self.password_stdin {
+        let password = if let Some(password) = self.password {
+            output::note("warning: other users can see --password: use --password-stdin");
+            password
+        } else if self.password_stdin {
             secret_input::password_from_stdin()?
         } else {
             secret_input::password()?

@@ -98,6 +98,18 @@ impl ContextStore {
         }
     }
 
+    /// Replaces a context that exists.
+    pub(crate) fn update(&self, document: &Document) -> Result<(), Error> {
+        check_name(&document.name)?;
+        if document.name == DEFAULT {
+            let text = "the default context cannot be changed: create another one";
+            return Err(Error::Usage(text.to_owned()));
+        }
+        let path = self.path(&document.name);
+        let replaced = files::replace(&path, document.text().as_bytes());
+        replaced.map_err(|source| Error::File { path, source })
+    }
+
     /// Removes a context. The current context requires `force` and is replaced by the default
     /// context.
     pub(crate) fn remove(&self, name: &str, force: bool) -> Result<(), Error> {

@@ -1,0 +1,178 @@
+//! The program under the name `docker`. It translates Docker's global options and the few commands that
+//! differ, and continues as `swarmctl`.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+
+use clap::Parser;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+
+use crate::commands::version::docker_version;
+use crate::connection::connect::open_socket;
+use crate::connection::context::DEFAULT;
+use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT};
+use crate::error::Error;
+use crate::output;
+
+/// The socket on which every daemon serves Docker's API, unless it has another `--run-dir`.
+const DOCKER_HOST_DEFAULT: &str = "unix:///run/swarm/docker.sock";
+/// Name of the socket for `swarmctl`, which is next to it.
+const OWN_SOCKET: &str = "swarmd.sock";
+
+/// The command line of Docker's client.
+#[derive(Debug, Parser)]
+#[command(name = "docker", disable_help_flag = true, args_override_self = true)]
+struct Docker {
+    #[arg(long)]
+    config: Option<PathBuf>,
+    #[arg(short, long)]
+    context: Option<String>,
+    #[arg(short = 'H', long, conflicts_with = "context")]
+    host: Option<String>,
+    // `swarmctl` writes no log, so the next two have no effect.
+    #[arg(short = 'D', long = "debug")]
+    _debug: bool,
+    #[arg(short = 'l', long = "log-level", value_name = "LEVEL")]
+    _log_level: Option<String>,
+    #[arg(short, long)]
+    version: bool,
+    #[arg(short, long)]
+    help: bool,
+    #[arg(trailing_var_arg = true)]
+    command: Vec<OsString>,
+}
+
+/// Whether this program was started through a link or copy with the name `docker`.
+pub(crate) fn is_called() -> bool {
+    let program = std::env::args_os().next().unwrap_or_default();
+    Path::new(&program).file_name() == Some(OsStr::new("docker"))
+}
+
+/// Runs the command line of this process. Most commands replace the process.
+pub(crate) async fn run() -> Result<(), Error> {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let mut docker = Docker::parse();
+    if docker.version {
+        return Ok(output::line(docker_version())?);
+    }
+    docker.select_target(variable("DOCKER_HOST"), variable("DOCKER_CONTEXT"));
+    if docker.command == ["system", "dial-stdio"] {
+        let daemon = open_socket(&docker.docker_socket()?).await?;
+        return Ok(relay(daemon, tokio::io::stdin(), tokio::io::stdout()).await?);
+    }
+    if let Some(host) = docker.host.take() {
+        let usual = variable("SWARM_HOST").unwrap_or_else(|| HOST_DEFAULT.to_owned());
+        docker.host = Some(own_socket(&host, &usual).await.unwrap_or(host));
+    }
+    let failed = |error: std::io::Error| Error::Failed(format!("cannot run swarmctl: {error}"));
+    let mut swarmctl = std::process::Command::new(std::env::current_exe().map_err(failed)?);
+    swarmctl.arg0("swarmctl").args(docker.arguments());
+    // Credential helpers need it too.
+    if let Some(dir) = &docker.config {
+        swarmctl.env("DOCKER_CONFIG", dir);
+    }
+    Err(failed(swarmctl.exec()))
+}
+
+impl Docker {
+    /// Applies the values of `DOCKER_HOST` and `DOCKER_CONTEXT`, unless a flag selects the daemon.
+    fn select_target(&mut self, host: Option<String>, context: Option<String>) {
+        if self.host.is_none() && self.context.is_none() {
+            self.context = context.filter(|_| host.is_none());
+            self.host = host;
+        }
+    }
+
+    /// The socket with Docker's API that `dial-stdio` connects to.
+    fn docker_socket(&self) -> Result<PathBuf, Error> {
+        let host = self.host.as_deref().unwrap_or(DOCKER_HOST_DEFAULT);
+        let is_local = self.context.as_deref().is_none_or(|name| name == DEFAULT);
+        match DaemonAddress::parse(host)? {
+            DaemonAddress::Socket(path) if is_local => Ok(path),
+            DaemonAddress::Socket(_) | DaemonAddress::Ssh(_) => Err(Error::Usage(
+                "dial-stdio only connects to the daemon on this machine: use -H unix:///PATH"
+                    .to_owned(),
+            )),
+        }
+    }
+
+    /// The same command line for `swarmctl`.
+    fn arguments(&self) -> Vec<OsString> {
+        let host = self.host.iter().map(|host| format!("--host={host}"));
+        let context = self.context.iter().map(|name| format!("--context={name}"));
+        let mut arguments: Vec<OsString> = host.chain(context).map(OsString::from).collect();
+        let (command, needs_help) = match self.command.split_first() {
+            Some((first, topic)) if first == "help" => (topic, true),
+            Some(_) => (self.command.as_slice(), self.help),
+            None => (self.command.as_slice(), true),
+        };
+        if let Some((name, rest)) = command.split_first() {
+            match name.to_str() {
+                // `swarmctl update` changes the swarm.
+                Some("update") => arguments.extend(["container", "update"].map(OsString::from)),
+                Some("version") => arguments.extend(["version", "--docker"].map(OsString::from)),
+                _ => arguments.push(name.clone()),
+            }
+            arguments.extend_from_slice(rest);
+        }
+        if needs_help {
+            arguments.push("--help".into());
+        }
+        arguments
+    }
+}
+
+/// Finds the socket for `swarmctl` of the daemon that serves Docker's API at `host`. It compares the
+/// processes, because a command for another engine must never change this node.
+async fn own_socket(host: &str, usual: &str) -> Option<String> {
+    let given = socket_path(host)?;
+    let daemon = listener(&given).await?;
+    for path in [Some(given.with_file_name(OWN_SOCKET)), socket_path(usual)] {
+        if let Some(path) = path
+            && listener(&path).await == Some(daemon)
+        {
+            return Some(format!("unix://{}", path.display()));
+        }
+    }
+    None
+}
+
+fn socket_path(host: &str) -> Option<PathBuf> {
+    match DaemonAddress::parse(host).ok()? {
+        DaemonAddress::Socket(path) => Some(path),
+        DaemonAddress::Ssh(_) => None,
+    }
+}
+
+/// The process that listens on a socket. Those outside of this PID namespace are unknown.
+async fn listener(socket: &Path) -> Option<i32> {
+    let stream = UnixStream::connect(socket).await.ok()?;
+    stream.peer_cred().ok()?.pid().filter(|pid| *pid > 0)
+}
+
+/// Copies in both directions until the daemon closes the connection. The end of the input only closes one
+/// direction: `docker run -i` still waits for the output of its container then.
+async fn relay(
+    mut daemon: UnixStream,
+    mut input: impl AsyncRead + Unpin,
+    mut output: impl AsyncWrite + Unpin,
+) -> std::io::Result<()> {
+    let (mut from_daemon, mut to_daemon) = daemon.split();
+    let sending = async {
+        // The daemon can answer and close before it has read everything.
+        drop(tokio::io::copy(&mut input, &mut to_daemon).await);
+        drop(to_daemon.shutdown().await);
+        std::future::pending::<std::convert::Infallible>().await
+    };
+    let received = tokio::select! {
+        received = tokio::io::copy(&mut from_daemon, &mut output) => received,
+        never = sending => match never {},
+    };
+    output.flush().await?;
+    received.map(drop)
+}
+
+#[cfg(test)]
+mod tests;

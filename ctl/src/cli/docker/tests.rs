@@ -1,0 +1,128 @@
+//! Tests of the translation, and the comparison with the commands that `record.sh` has found in Docker.
+
+use clap::CommandFactory as _;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::UnixListener;
+
+use super::*;
+use crate::cli::Cli;
+
+/// Commands and groups of Docker that have no equivalent, under any of their names.
+const MISSING: [&str; 11] = [
+    // Checkpoints, managed plugins and Notary do not exist.
+    "checkpoint",
+    "plugin",
+    "trust",
+    // These need the real buildx, which works with Docker's API of the daemon.
+    "bake",
+    "buildx bake",
+    "buildx dap",
+    "buildx dial-stdio",
+    "buildx du",
+    "buildx history",
+    "buildx imagetools",
+    "buildx policy",
+];
+
+fn parse(line: &str) -> Docker {
+    let words = std::iter::once("docker").chain(line.split_whitespace());
+    Docker::try_parse_from(words).unwrap()
+}
+
+fn translated(docker: &Docker) -> String {
+    let arguments = docker.arguments().join(OsStr::new(" "));
+    arguments.into_string().unwrap()
+}
+
+#[test]
+fn every_name_of_a_docker_command_selects_the_same_command() {
+    let program = Cli::command();
+    let description = |name: &str| {
+        let line = translated(&parse(name));
+        let mut words = line.split(' ').filter(|word| !word.starts_with('-'));
+        let command = words.try_fold(&program, |command, word| command.find_subcommand(word))?;
+        command.get_about().map(ToString::to_string)
+    };
+    let is_missing = |name: &&str| {
+        let name = format!("{name} ").replace("builder ", "buildx ");
+        MISSING
+            .iter()
+            .any(|start| name.starts_with(&format!("{start} ")))
+    };
+    let recorded = include_str!("commands.txt").lines();
+    let recorded: Vec<&str> = recorded.filter(|line| !line.starts_with('#')).collect();
+    assert!(recorded.len() > 100, "the recording is incomplete");
+    for line in recorded {
+        let names: Vec<&str> = line.split(',').collect();
+        let first = description(names[0]);
+        assert_eq!(first.is_none(), names.iter().any(is_missing), "{line}");
+        for name in names {
+            assert_eq!(description(name), first, "{name}");
+        }
+    }
+}
+
+#[test]
+fn command_lines_are_translated() {
+    for (line, expected) in [
+        ("ps -a", "ps -a"),
+        ("update -m 1g web", "container update -m 1g web"),
+        ("service update web", "service update web"),
+        ("version -f json", "version --docker -f json"),
+        ("-D -l warn --config /c ps", "ps"),
+        ("-H ssh://m1 ps", "--host=ssh://m1 ps"),
+        ("-c lab ps", "--context=lab ps"),
+        (
+            "run -v /a:/b -h x -c 2 web -- --help",
+            "run -v /a:/b -h x -c 2 web -- --help",
+        ),
+        ("", "--help"),
+        ("--help", "--help"),
+        ("help", "--help"),
+        ("help update", "container update --help"),
+    ] {
+        assert_eq!(translated(&parse(line)), expected, "{line}");
+    }
+}
+
+#[test]
+fn flags_select_the_daemon_before_variables() {
+    for (line, host, expected) in [
+        ("-c flag ps", Some("/variable"), "--context=flag ps"),
+        ("-H /flag ps", Some("/variable"), "--host=/flag ps"),
+        ("ps", Some("/variable"), "--host=/variable ps"),
+        ("ps", None, "--context=variable ps"),
+    ] {
+        let mut docker = parse(line);
+        docker.select_target(host.map(str::to_owned), Some("variable".to_owned()));
+        assert_eq!(translated(&docker), expected, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn docker_socket_selects_the_other_socket_of_its_daemon() {
+    let dir = tempfile::tempdir().unwrap();
+    let host = |name: &str| format!("unix://{}", dir.path().join(name).display());
+    let listen = |name: &str| UnixListener::bind(dir.path().join(name)).unwrap();
+    let (given, usual) = (host("docker.sock"), host("usual.sock"));
+    let _usual = listen("usual.sock");
+    assert_eq!(own_socket(&given, &usual).await, None);
+    let _given = listen("docker.sock");
+    assert_eq!(own_socket(&given, &usual).await, Some(usual.clone()));
+    let _next_to_it = listen(OWN_SOCKET);
+    assert_eq!(own_socket(&given, &usual).await, Some(host(OWN_SOCKET)));
+}
+
+#[tokio::test]
+async fn relay_delivers_output_after_the_end_of_the_input() {
+    let (ours, mut daemon) = UnixStream::pair().unwrap();
+    let echoing = async move {
+        let mut request = vec![];
+        daemon.read_to_end(&mut request).await.unwrap();
+        daemon.write_all(&request).await.unwrap();
+    };
+    let mut output: Vec<u8> = vec![];
+    let (relayed, ()) = tokio::join!(relay(ours, &b"request"[..], &mut output), echoing);
+    relayed.unwrap();
+    assert_eq!(output, b"request");
+}

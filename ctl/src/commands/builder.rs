@@ -1,0 +1,190 @@
+//! `swarmctl builder`, which is also called `buildx`.
+//!
+//! Each node has one builder. Scripts for buildx create and select builders first, so these commands
+//! accept every name for it.
+
+use clap::{Args, Subcommand};
+use proto::builds::PruneRequest;
+
+use crate::commands::build::Build;
+use crate::commands::version::{self, RELEASE};
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::prune::print_reclaimed;
+use crate::output;
+use crate::output::format::{Column, Format, print_list, row, shown};
+
+/// Name of the builder of a node, as in Docker.
+const NAME: &str = "default";
+/// The driver that builds in the daemon and stores images there.
+const DRIVER: &str = "docker";
+
+const COLUMNS: [Column; 3] = [
+    shown("Name", "NAME"),
+    shown("DriverEndpoint", "DRIVER"),
+    shown("Status", "STATUS"),
+];
+
+/// The subcommands of `swarmctl builder`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    #[command(alias = "b")]
+    Build(Box<Build>),
+    Prune(Prune),
+    Create(Create),
+    /// Display the builder of the node
+    #[command(hide = true, after_help = "Examples:\n  swarmctl buildx inspect")]
+    Inspect(Selection),
+    #[command(hide = true)]
+    Ls(Ls),
+    /// Keep the builder of the node, which cannot be removed
+    #[command(hide = true, after_help = "Examples:\n  swarmctl buildx rm ci")]
+    Rm(Selection),
+    /// Keep the builder of the node, which runs with the daemon
+    #[command(hide = true, after_help = "Examples:\n  swarmctl buildx stop ci")]
+    Stop(Selection),
+    /// Keep using the builder of the node
+    #[command(hide = true, after_help = "Examples:\n  swarmctl buildx use ci")]
+    Use(Selection),
+    /// Display the version of this program
+    #[command(hide = true, after_help = "Examples:\n  swarmctl buildx version")]
+    Version,
+}
+
+impl Command {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        match self {
+            Self::Build(command) => Box::pin(command.run(host)).await,
+            Self::Prune(command) => command.run(host).await,
+            Self::Create(command) => command.run(),
+            Self::Inspect(selection) => selection.inspect(host).await,
+            Self::Ls(command) => command.run(host).await,
+            Self::Rm(selection) | Self::Stop(selection) | Self::Use(selection) => {
+                explain(selection.name());
+                Ok(())
+            }
+            Self::Version => Ok(output::line(format!("swarmctl {RELEASE}"))?),
+        }
+    }
+}
+
+fn explain(name: &str) {
+    output::note(format!(
+        "builder {name} is the builder of the node, which all builds use: nothing was changed"
+    ));
+}
+
+/// Remove the build cache: results of steps, cache mounts and copies of contexts
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl builder prune")]
+pub(crate) struct Prune {
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
+    force: bool,
+    /// Has no effect, because the whole cache is always removed
+    #[arg(short = 'a', long = "all", hide = true)]
+    _all: bool,
+}
+
+impl Prune {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        if !self.force && !output::confirm("This will remove the build cache.")? {
+            return Ok(());
+        }
+        let mut builds = host.connect().await?.build_cache()?;
+        let pruned = builds.prune(PruneRequest {}).await?;
+        print_reclaimed(pruned.into_inner().reclaimed_bytes)
+    }
+}
+
+/// Accept `docker buildx create` in scripts; all builds use the builder of the node
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl buildx create --use --name ci")]
+pub(crate) struct Create {
+    /// Builder instance name
+    #[arg(long, value_name = "BUILDER", default_value = NAME)]
+    name: String,
+    /// Has no effect: `swarmctl build --node` selects a node
+    #[arg(value_name = "ENDPOINT", hide = true)]
+    _endpoint: Option<String>,
+    /// Has no effect
+    #[arg(long = "use", aliases = ["append", "bootstrap", "leave"], hide = true)]
+    _use: bool,
+    /// Has no effect
+    #[arg(
+        long = "driver",
+        aliases = ["buildkitd-config", "buildkitd-flags", "config", "driver-opt", "node", "platform", "timeout"],
+        value_name = "VALUE",
+        allow_hyphen_values = true,
+        hide = true
+    )]
+    _settings: Vec<String>,
+}
+
+impl Create {
+    fn run(&self) -> Result<(), Error> {
+        explain(&self.name);
+        // Scripts pass the output to `--builder`.
+        Ok(output::line(&self.name)?)
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Selection {
+    /// Any name
+    #[arg(value_name = "BUILDER")]
+    names: Vec<String>,
+    /// Any name
+    #[arg(long, value_name = "BUILDER", default_value = NAME)]
+    builder: String,
+    /// Has no effect
+    #[arg(
+        short = 'f',
+        long = "force",
+        aliases = ["all-inactive", "bootstrap", "default", "global", "keep-daemon", "keep-state"],
+        hide = true
+    )]
+    _force: bool,
+}
+
+impl Selection {
+    fn name(&self) -> &str {
+        self.names.first().unwrap_or(&self.builder)
+    }
+
+    async fn inspect(&self, host: &Host) -> Result<(), Error> {
+        let release = version::of_server(&host.connect().await?).await?;
+        let mut page = String::new();
+        output::push_line(&mut page, format!("Name:    {}", self.name()));
+        output::push_line(&mut page, format!("Driver:  {DRIVER}"));
+        output::push_line(&mut page, "Status:  running");
+        output::push_line(&mut page, format!("Version: {release}"));
+        Ok(output::write(&page)?)
+    }
+}
+
+/// List the builder of the node
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl buildx ls")]
+pub(crate) struct Ls {
+    /// Format output as table, json or a Go template such as {{.Name}}
+    #[arg(long)]
+    format: Option<Format>,
+}
+
+impl Ls {
+    async fn run(self, host: &Host) -> Result<(), Error> {
+        // The builder runs whenever its daemon responds.
+        version::of_server(&host.connect().await?).await?;
+        let cells = [NAME.into(), DRIVER.into(), "running".into()];
+        print_list(
+            &COLUMNS,
+            vec![row(&COLUMNS, cells)],
+            self.format.as_ref(),
+            false,
+        )
+    }
+}

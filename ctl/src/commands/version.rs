@@ -39,7 +39,8 @@ impl Version {
         match &self.format {
             None => output::write(&page(&client, daemon.as_deref()))?,
             Some(format) => {
-                print_objects(&[self.object(&client, daemon.as_deref())], Some(format))?
+                let object = self.object(&client, daemon.as_deref());
+                print_objects(&[object], Some(format))?;
             }
         }
         server.map(drop)

@@ -66,7 +66,10 @@ impl RegistrySignatures<'_> {
         }
         let image = self.by_digest(new.digest);
         let subject = client.resolve(&image, credentials).await?;
-        let annotations = json!({"dev.sigstore.bundle.content": "dsse-envelope", PREDICATE_ANNOTATION: SIGN_PREDICATE});
+        let annotations = json!({
+            "dev.sigstore.bundle.content": "dsse-envelope",
+            PREDICATE_ANNOTATION: SIGN_PREDICATE,
+        });
         let manifest = json!({
             "schemaVersion": 2,
             "mediaType": OCI_MANIFEST,

@@ -55,7 +55,12 @@ impl Images {
             if self.quiet && !seen.insert(id) {
                 continue;
             }
-            let name = without_digest(&container.image);
+            // The list has the ID once the name refers to another image.
+            let name = if container.image == *id {
+                "<none>:<none>"
+            } else {
+                without_digest(&container.image)
+            };
             let tagged = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
             let (repository, tag) = tagged.unwrap_or((name, "latest"));
             let image = images.iter().find(|image| image.id == *id);

@@ -71,7 +71,7 @@ pub(super) async fn sign(
     };
     images.add_signature(request.clone()).await?;
     if request.push {
-        // Cosign 3 ignores the first format as soon as anybody adds a bundle to the image.
+        // Cosign 3 ignores the first format as soon as the image has any bundle.
         let bundle = AddSignatureRequest {
             signature: Some((&key.sign_statement(digest)).into()),
             ..request

@@ -43,7 +43,7 @@ async fn hostname_defaults_to_container_id() {
         return;
     };
     let task = sh(u128::MAX, "hostname; echo $HOSTNAME");
-    let short = containers::container_id(task.id)[..12].to_owned();
+    let short = swarm_containers::container_id(task.id)[..12].to_owned();
     assert_eq!(output(&machine, task).await, format!("{short}\n{short}"));
 }
 
@@ -54,7 +54,10 @@ async fn program_finds_its_container() {
     };
     let script = "grep /etc/hostname /proc/self/mountinfo; [ -f /.dockerenv -a -L /etc/mtab ] && echo marked";
     let task = sh(1, script);
-    let path = format!("/containers/{}/hostname", containers::container_id(task.id));
+    let path = format!(
+        "/containers/{}/hostname",
+        swarm_containers::container_id(task.id)
+    );
     let found = output(&machine, task).await;
     assert!(
         found.contains(&path) && found.ends_with("marked"),

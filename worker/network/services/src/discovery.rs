@@ -260,9 +260,11 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
             // A user attached the task directly, with its own aliases.
             let places = task.attachments.iter();
             let here = places.filter(|place| place.network == network.id);
-            record
-                .names
-                .extend(here.flat_map(|place| place.aliases.iter().cloned()));
+            for alias in here.flat_map(|place| &place.aliases) {
+                if !record.names.contains(alias) {
+                    record.names.push(alias.clone());
+                }
+            }
         }
         if let Some(service) = service.filter(|one| one.mode == EndpointMode::Dnsrr) {
             let set = service_set(network.id, service);

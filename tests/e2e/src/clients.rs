@@ -18,6 +18,7 @@ pub enum Client {
     Buildx,
     /// A buildx that knows its version, which `docker compose build` requires.
     DebianBuildx,
+    Ansible,
     DockerPy,
     Dockerode,
     Prometheus,
@@ -45,6 +46,7 @@ impl Client {
                 DebianUnstable("docker-buildx"),
                 "usr/libexec/docker/cli-plugins/docker-buildx",
             ),
+            Self::Ansible => (PyPi("ansible==11.13.0"), ""),
             Self::DockerPy => (PyPi("docker==7.2.0"), ""),
             Self::Dockerode => (Npm("dockerode@5.0.1"), "node_modules"),
             Self::Prometheus => (CondaForge("prometheus=2.34.0"), "bin/prometheus"),

@@ -105,9 +105,7 @@ pub(crate) fn enter(
         root.ensure(Step::Mount, target, Leaf::File)?;
     }
     volume::fill(&root, &volumes)?;
-    if !spec.docker_id.is_empty() {
-        etc::add_markers(&root);
-    }
+    etc::add_markers(&root, spec);
     let (proc, terminal) = mount_kernel(&root, config, shared_memory.as_ref(), &is_replaced)?;
     for device in &spec.devices {
         device::add(&root, device, config.ids)?;

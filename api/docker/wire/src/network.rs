@@ -152,7 +152,7 @@ impl Network {
                 .collect();
             options.insert(VXLAN_IDS.to_owned(), ids.join(","));
             if spec.encrypted {
-                options.insert(ENCRYPTED.to_owned(), String::new());
+                options.entry(ENCRYPTED.to_owned()).or_default();
             }
         }
         Self {
@@ -323,7 +323,9 @@ impl NewNetwork {
             ));
         }
         let mut options = self.options;
-        let encrypted = options.remove(ENCRYPTED).is_some();
+        let encrypted = options.contains_key(ENCRYPTED);
+        // A value has no effect, but clients compare it with the answer.
+        options.retain(|key, value| key != ENCRYPTED || !value.is_empty());
         let pools = ipam
             .config
             .unwrap_or_default()
@@ -425,6 +427,29 @@ impl From<&StoredNetwork> for AttachedNetwork {
                 },
                 configs: subnets(network),
             },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn option_for_encryption_keeps_its_value() {
+        for value in ["", "true"] {
+            let body = json!({"Driver": "overlay", "Options": {"encrypted": value}});
+            let new: NewNetwork = crate::json::convert(body).unwrap();
+            let network = StoredNetwork {
+                id: NetworkId::MAX,
+                meta: Meta::default(),
+                spec: new.into_spec().unwrap().0,
+                subnets: vec![],
+            };
+            assert!(network.spec.encrypted);
+            assert_eq!(Network::new(&network, false).options[ENCRYPTED], value);
         }
     }
 }

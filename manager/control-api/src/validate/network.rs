@@ -141,7 +141,8 @@ fn options(spec: &NetworkSpec) -> Checked {
             }
             continue;
         }
-        if !known.contains(&key.as_str()) {
+        let is_encryption = key == "encrypted" && spec.encrypted;
+        if !is_encryption && !known.contains(&key.as_str()) {
             return Err(Invalid::new(field, unknown_option(spec, known)));
         }
         if key == VNIS_KEY {

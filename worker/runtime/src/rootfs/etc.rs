@@ -28,7 +28,10 @@ ff02::2\tip6-allrouters
 
 /// Adds the files by which programs recognize a container of Docker. An image can have something else at these
 /// paths, and the container also runs without them.
-pub(super) fn add_markers(root: &ContainerRoot) {
+pub(super) fn add_markers(root: &ContainerRoot, spec: &RuntimeSpec) {
+    if spec.docker_id.is_empty() {
+        return;
+    }
     drop(root.ensure(Step::Mount, "/.dockerenv", Leaf::File));
     if let Ok(etc) = root.ensure(Step::Mount, "/etc", Leaf::Directory) {
         let _ = rustix::fs::symlinkat("/proc/mounts", &etc, "mtab");

@@ -1,4 +1,4 @@
-//! Programs that use docker-py, dockerode and bollard.
+//! Programs that use Ansible, docker-py, dockerode and bollard.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
@@ -36,6 +36,19 @@ fn docker_py_manages_services() {
     run_in_swarm(&python(), |command| {
         let script = source("tests/docker/slow/programs/docker_py.py");
         command.env("PYTHONPATH", library).arg(script);
+    });
+}
+
+#[test]
+fn second_run_of_ansible_changes_nothing() {
+    let (Some(ansible), Some(library)) = (Client::Ansible.install(), Client::DockerPy.install())
+    else {
+        return;
+    };
+    run_in_swarm(&python(), |command| {
+        let path = std::env::join_paths([ansible, library]).unwrap();
+        command.env("PYTHONPATH", path);
+        command.arg(source("tests/docker/slow/programs/play_twice.py"));
     });
 }
 

@@ -316,12 +316,13 @@ pub(crate) async fn connect(mut request: Request) -> Answer {
     let (found, _) = lookup(&request, "").await?;
     let network = key_for_container(&all(&request.api, None)?, &found, &found.wire.name);
     let settings = connection.endpoint_config.unwrap_or_default();
+    let links = settings.links.clone();
     let endpoint = settings.into_endpoint(network)?;
     let connected = request
         .api
         .machine
         .networks
-        .connect(&connection.container, endpoint);
+        .connect(&connection.container, endpoint, links);
     connected.await?;
     Ok(empty(StatusCode::OK))
 }

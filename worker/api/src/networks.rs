@@ -55,8 +55,17 @@ impl Networks {
     }
 
     /// Connects a container without a service to a network of this machine or of the cluster.
-    pub async fn connect(&self, container: &str, endpoint: NetworkEndpoint) -> Result<(), Error> {
-        Ok(self.parts()?.local.connect(container, endpoint).await?)
+    pub async fn connect(
+        &self,
+        container: &str,
+        endpoint: NetworkEndpoint,
+        links: Vec<String>,
+    ) -> Result<(), Error> {
+        Ok(self
+            .parts()?
+            .local
+            .connect(container, endpoint, links)
+            .await?)
     }
 
     /// With `force`, the container need not exist.

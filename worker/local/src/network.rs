@@ -25,8 +25,22 @@ impl LocalContainer {
 }
 
 impl LocalContainers {
-    /// Connects a container to another network, also while it runs.
-    pub async fn connect(&self, key: &str, endpoint: NetworkEndpoint) -> Result<(), Error> {
+    /// Connects a container to another network, also while it runs, and adds links to containers there.
+    pub async fn connect(
+        &self,
+        key: &str,
+        endpoint: NetworkEndpoint,
+        links: Vec<String>,
+    ) -> Result<(), Error> {
+        let mut linked = LocalSpec {
+            networks: vec![endpoint.clone()],
+            links,
+            ..LocalSpec::default()
+        };
+        if !linked.links.is_empty() {
+            self.resolve_links(&mut linked)?;
+        }
+        let links = linked.links;
         let change = move |networks: &Networks, container: &LocalContainer| {
             if container.is_on_none() {
                 return Err(LocalNetworkError::Invalid(format!(
@@ -35,7 +49,10 @@ impl LocalContainers {
                     container.name
                 )));
             }
-            networks.connected(&container.spec, endpoint, container.is_running())
+            let mut spec = container.spec.clone();
+            spec.links.retain(|link| !links.contains(link));
+            spec.links.extend(links);
+            networks.connected(&spec, endpoint, container.is_running())
         };
         self.change_networks(key, change).await
     }

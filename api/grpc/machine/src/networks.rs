@@ -66,7 +66,7 @@ impl LocalNetworks for NetworksService {
         } = request.into_inner();
         let endpoint = NetworkEndpoint::try_from(endpoint.unwrap_or_default());
         let endpoint = endpoint.map_err(status::invalid)?;
-        let connected = self.0.connect(&container, endpoint).await;
+        let connected = self.0.connect(&container, endpoint, Vec::new()).await;
         connected.map_err(status::of)?;
         Ok(Response::new(wire::ConnectNetworkResponse {}))
     }

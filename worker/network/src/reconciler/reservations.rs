@@ -142,6 +142,9 @@ impl Reservations {
         };
         let mut sandbox = before.clone();
         sandbox.interfaces.retain(is_requested);
+        if request.has_own_names {
+            sandbox.own_names = Sandbox::zone_of(sandbox.task);
+        }
         if let Some(view) = view {
             self.restore_gateways(&mut sandbox, view);
         }

@@ -126,7 +126,8 @@ impl Networks {
     fn next_pool(&self, running: &RunningSandboxes) -> Option<AddressPool> {
         let (own, cluster) = (self.network.networks(), self.endpoints());
         let mut taken = self.network.machine_subnets();
-        for network in own.values().chain(cluster.networks.values()) {
+        let networks = own.values().chain(cluster.networks.values());
+        for network in networks.filter(|network| !network.spec.config_only) {
             taken.extend(network.spec.pools.iter().map(|pool| pool.subnet));
             taken.extend(network.subnets.iter().map(|subnet| subnet.subnet));
         }

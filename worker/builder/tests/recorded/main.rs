@@ -21,7 +21,7 @@ use image_transfer::ImagePuller;
 use runtime::ProgramSource;
 use runtime::user_namespace::IdRange;
 use swarm_builder::{Builder, ProgramOptions};
-use test_machine::has_containers;
+use test_machine::{has_containers, leftovers};
 
 use case::Case;
 
@@ -36,6 +36,15 @@ struct Node {
     dir: tempfile::TempDir,
     images: ImageStore,
     builder: Builder,
+    cgroup_parent: String,
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        for cgroup in leftovers::cgroups(&self.cgroup_parent) {
+            drop(std::fs::remove_dir(cgroup));
+        }
+    }
 }
 
 impl Node {
@@ -66,9 +75,10 @@ impl Node {
             proxies: registry::Proxies::default(),
             ..registry::Options::default()
         });
+        let cgroup_parent = format!("swarm-builder-test-{}-{number}", std::process::id());
         let programs = ProgramOptions {
             shim: ProgramSource::Path(shim()),
-            cgroup_parent: format!("swarm-builder-test-{}-{number}", std::process::id()),
+            cgroup_parent: cgroup_parent.clone(),
             userns_remap,
             selinux_enabled: false,
             networks: None,
@@ -80,6 +90,7 @@ impl Node {
             dir,
             images,
             builder,
+            cgroup_parent,
         }
     }
 }

@@ -40,7 +40,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
     ("swarm-transport", &["swarm-types", "swarm-identity"]),
     (
         "swarm-raft",
-        &["swarm-proto", "swarm-files", "swarm-failure"],
+        &["swarm-proto", "swarm-files", "swarm-failure", "swarm-seal"],
     ),
     ("swarm-store", &["swarm-types", "swarm-proto"]),
     ("swarm-allocator", &["swarm-types", "swarm-store"]),

@@ -15,9 +15,11 @@
 //! X25519 operations for each delivery.
 
 pub mod backup;
+mod cipher;
 mod receiver;
 mod store;
 
+pub use cipher::Cipher;
 pub use receiver::{OpenKey, SealKey};
 pub use store::StoreKey;
 pub use zeroize::Zeroizing;
@@ -41,6 +43,8 @@ pub enum Error {
 
 /// Length of every key in bytes.
 const KEY_LEN: usize = 32;
+/// Length of a nonce in bytes.
+const NONCE_LEN: usize = 24;
 /// Length of the authentication tag in bytes.
 const TAG_LEN: usize = 16;
 

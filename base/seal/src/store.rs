@@ -4,15 +4,12 @@
 
 use std::fmt;
 
-use chacha20poly1305::{AeadInPlace as _, KeyInit as _, XChaCha20Poly1305, XNonce};
 use zeroize::Zeroizing;
 
-use crate::{Error, KEY_LEN, Plain, TAG_LEN, random};
-
-const NONCE_LEN: usize = 24;
+use crate::{Cipher, Error, KEY_LEN, NONCE_LEN, Plain, TAG_LEN, random};
 
 /// Key that encrypts and decrypts content in the store.
-pub struct StoreKey(XChaCha20Poly1305);
+pub struct StoreKey(Cipher);
 
 impl StoreKey {
     /// Difference in length between an envelope and its content, in bytes.
@@ -25,11 +22,8 @@ impl StoreKey {
 
     /// Encrypts content in place.
     pub fn seal(&self, context: &[u8], mut plain: Plain) -> Result<Vec<u8>, Error> {
-        let nonce = XNonce::from(random::<NONCE_LEN>()?);
-        let tag = self
-            .0
-            .encrypt_in_place_detached(&nonce, context, &mut plain)
-            .map_err(|_| Error::Unopened)?;
+        let nonce = random::<NONCE_LEN>()?;
+        let tag = self.0.encrypt(&nonce, context, &mut plain)?;
         let mut sealed = std::mem::take(&mut *plain);
         sealed.extend_from_slice(&tag);
         sealed.extend_from_slice(&nonce);
@@ -37,13 +31,10 @@ impl StoreKey {
     }
 
     pub fn open(&self, context: &[u8], sealed: &[u8]) -> Result<Plain, Error> {
-        let body = sealed.len().checked_sub(Self::OVERHEAD_BYTES);
-        let (content, trailer) = sealed.split_at(body.ok_or(Error::Unopened)?);
-        let (tag, nonce) = trailer.split_at(TAG_LEN);
+        let (rest, nonce) = sealed.split_last_chunk().ok_or(Error::Unopened)?;
+        let (content, tag) = rest.split_last_chunk().ok_or(Error::Unopened)?;
         let mut plain = Zeroizing::new(content.to_vec());
-        self.0
-            .decrypt_in_place_detached(XNonce::from_slice(nonce), context, &mut plain, tag.into())
-            .map_err(|_| Error::Unopened)?;
+        self.0.decrypt(nonce, context, &mut plain, tag)?;
         Ok(plain)
     }
 }
@@ -52,8 +43,8 @@ impl TryFrom<&[u8]> for StoreKey {
     type Error = Error;
 
     fn try_from(bytes: &[u8]) -> Result<Self, Error> {
-        let cipher = XChaCha20Poly1305::new_from_slice(bytes);
-        cipher.map(Self).map_err(|_| Error::Key(bytes.len()))
+        let key = bytes.try_into().map_err(|_| Error::Key(bytes.len()))?;
+        Ok(Self(Cipher::new(key)))
     }
 }
 

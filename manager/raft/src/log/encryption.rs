@@ -7,8 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use chacha20poly1305::aead::{Aead as _, AeadInPlace as _, Payload};
-use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
+use seal::Cipher;
 use zeroize::Zeroizing;
 
 /// Length of the nonce before each record.
@@ -40,13 +39,13 @@ pub(crate) struct DecryptError;
 
 /// Encrypts with one key, and decrypts with it and older ones.
 pub(crate) struct Sealer {
-    primary: XChaCha20Poly1305,
-    older: Vec<XChaCha20Poly1305>,
+    primary: Cipher,
+    older: Vec<Cipher>,
 }
 
 impl Sealer {
     pub(crate) fn new(primary: &DataKey, older: &[DataKey]) -> Self {
-        let cipher = |key: &DataKey| XChaCha20Poly1305::new(key.0.as_slice().into());
+        let cipher = |key: &DataKey| Cipher::new(&key.0);
         Self {
             primary: cipher(primary),
             older: older.iter().map(cipher).collect(),
@@ -70,23 +69,23 @@ impl Sealer {
     ) -> io::Result<[u8; NONCE_BYTES]> {
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce).map_err(|e| io::Error::other(format!("random nonce: {e}")))?;
-        self.primary
-            .encrypt_in_place(XNonce::from_slice(&nonce), name, plain)
+        let tag = self
+            .primary
+            .encrypt(&nonce, name, plain)
             .map_err(|_| io::Error::other("record too large to encrypt"))?;
+        plain.extend_from_slice(&tag);
         Ok(nonce)
     }
 
     /// Decrypts the record `name`.
     pub(crate) fn open(&self, name: &[u8], sealed: &[u8]) -> Result<Vec<u8>, DecryptError> {
-        let (nonce, ciphertext) = sealed.split_at_checked(NONCE_BYTES).ok_or(DecryptError)?;
-        let nonce = XNonce::from_slice(nonce);
-        let payload = || Payload {
-            msg: ciphertext,
-            aad: name,
-        };
+        let (nonce, rest) = sealed.split_first_chunk().ok_or(DecryptError)?;
+        let (ciphertext, tag) = rest.split_last_chunk().ok_or(DecryptError)?;
+        let mut content = ciphertext.to_vec();
         std::iter::once(&self.primary)
             .chain(&self.older)
-            .find_map(|cipher| cipher.decrypt(nonce, payload()).ok())
+            .any(|cipher| cipher.decrypt(nonce, name, &mut content, tag).is_ok())
+            .then_some(content)
             .ok_or(DecryptError)
     }
 }

@@ -1,0 +1,44 @@
+//! XChaCha20-Poly1305 for callers that have their own layout of envelopes.
+
+use chacha20poly1305::{AeadInPlace as _, KeyInit as _, XChaCha20Poly1305};
+
+use crate::{Error, KEY_LEN, NONCE_LEN, TAG_LEN};
+
+/// The cipher with one key.
+///
+/// The library's code is generic, so it gets the optimization level of the crate that calls it. This
+/// crate is optimized in every profile; an unoptimized one encrypts about 2 MB per second.
+pub struct Cipher(XChaCha20Poly1305);
+
+impl Cipher {
+    #[must_use]
+    pub fn new(key: &[u8; KEY_LEN]) -> Self {
+        Self(XChaCha20Poly1305::new(key.into()))
+    }
+
+    /// Encrypts content in place, and returns its tag. A nonce must only be used once.
+    pub fn encrypt(
+        &self,
+        nonce: &[u8; NONCE_LEN],
+        context: &[u8],
+        content: &mut [u8],
+    ) -> Result<[u8; TAG_LEN], Error> {
+        self.0
+            .encrypt_in_place_detached(nonce.into(), context, content)
+            .map(Into::into)
+            .map_err(|_| Error::Unopened)
+    }
+
+    /// Decrypts content in place. It remains unchanged if the tag does not match.
+    pub fn decrypt(
+        &self,
+        nonce: &[u8; NONCE_LEN],
+        context: &[u8],
+        content: &mut [u8],
+        tag: &[u8; TAG_LEN],
+    ) -> Result<(), Error> {
+        self.0
+            .decrypt_in_place_detached(nonce.into(), context, content, tag.into())
+            .map_err(|_| Error::Unopened)
+    }
+}

@@ -111,12 +111,16 @@ fn terminals_share_a_container(node: &Node) {
     if !has_terminals() {
         return;
     }
-    node.run("service create --name console -it busybox:1 /bin/busybox sh");
+    // A prompt would only reach the terminals that are attached by then.
+    let script = "while busybox stty size <&1; do busybox sleep 0.2; done & \
+                  while read line; do eval $line; done";
+    let create = words("service create --name console -it busybox:1 /bin/busybox sh -c");
+    node.ctl(&[create, vec![script]].concat()).unwrap();
     let [mut first, mut second] = [(); 2].map(|()| Terminal::open(node, &["attach", "console"]));
-    first.until("# ");
-    second.until("# ");
-    first.press("busybox stty size\n");
+    first.until("33 44\r\n");
     second.until("33 44\r\n");
+    first.press("echo $((40+2))\n");
+    second.until("42\r\n");
     first.press("\x10\x11");
     assert_eq!(first.exit_code(), Some(0));
     second.press("exit 5\n");

@@ -4,7 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 
-use harness::{Node, eventually, has_program, missing};
+use harness::{Node, TIMEOUT, eventually, has_program, missing};
 
 /// Whether this machine can run programs in a terminal. Prints the reason if not.
 pub(super) fn has_terminals() -> bool {
@@ -28,8 +28,10 @@ impl Terminal {
         let words = [ctl.get_program()].into_iter().chain(ctl.get_args());
         let words: Vec<_> = words.map(|word| word.to_string_lossy()).collect();
         let command = format!("stty rows 33 cols 44; tty; exec {}", words.join(" "));
-        let script = Command::new("script")
-            .args(["-qec", &command, "/dev/null"])
+        // The end of `script` ends each read that waits for output.
+        let script = Command::new("timeout")
+            .arg(TIMEOUT.as_secs().to_string())
+            .args(["script", "-qec", &command, "/dev/null"])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn();

@@ -149,8 +149,10 @@ impl ControlApi {
                 removed => return removed,
             };
             let services = self.get_network(key)?.services;
-            let exists = |id: &ServiceId| self.get_service(id.as_str()).is_ok();
-            let is_used = services.iter().any(|service| exists(&service.id));
+            // Local containers have no service, and do not end by themselves.
+            let stays =
+                |id: ServiceId| id == ServiceId::MIN || self.get_service(id.as_str()).is_ok();
+            let is_used = services.iter().any(|service| stays(service.id));
             if is_used || services.is_empty() || waited.elapsed() > TASKS_STOP_MAX {
                 return Err(in_use);
             }

@@ -3,6 +3,7 @@
 
 use harness::image::ImageRecipe;
 use harness::{Lab, Node, has_containers, wait_for};
+use swarm_e2e::docker::http;
 
 const BUSYBOX: &str = "/bin/busybox";
 
@@ -52,6 +53,7 @@ fn local_containers_use_attachable_networks() {
         reaches(manager, "web.1", name, "10.60.0.77");
     }
     reaches(worker, "tool", "web", "10.60.0.2");
+    assert_eq!(manager.run("ps --format {{.Networks}}").trim(), "front");
 
     // Refused with a reason, and nothing remains.
     let run = "run --rm --network";
@@ -86,6 +88,9 @@ fn local_containers_use_attachable_networks() {
     reaches(manager, "web.1", "probe", "10.60.0.77");
     manager.run("service rm web");
     manager.refuses("network rm front", "in use by");
+    // Docker's API waits for the tasks of removed services, but not for local containers.
+    let refused = http::request(manager, "DELETE /networks/front", "").unwrap();
+    assert!(refused.text().contains("in use by"), "{}", refused.text());
     let left = worker.ctl_command(&["leave"]).output().unwrap();
     let notes = String::from_utf8_lossy(&left.stderr);
     assert!(

@@ -8,7 +8,7 @@ use containers::ContainerExecutor;
 use containers::inspect::ContainerDocument;
 use image::{ImageConfig, ImageId};
 use local::{LocalContainer, LocalContainers, State, container_id};
-use network_services::exposed_ports;
+use network_services::{attachments, exposed_ports};
 use selection::container::{self as listed, Container, Selection};
 use types::container_spec::ContainerSpec;
 use types::local::NetworkMode;
@@ -243,10 +243,22 @@ fn of_task(task: &Task, images: &mut Images) -> Container {
             false => vec![],
         },
         labels: config.labels_with(containers::container_labels(task)),
+        networks: networks_of_task(task, &images.executor),
         mounts: mounts(spec),
         is_task: true,
         ..Container::default()
     }
+}
+
+/// The names of the networks of a task that the node knows.
+fn networks_of_task(task: &Task, executor: &ContainerExecutor) -> Vec<String> {
+    let modes = task.spec.networks.iter().map(|network| &network.target);
+    let modes = modes.filter(|target| target.is_exclusive());
+    let attached = attachments(task).into_iter();
+    let attached = attached.filter_map(|one| executor.networks().name(one.network));
+    let mut names: Vec<String> = modes.map(ToString::to_string).chain(attached).collect();
+    names.sort_unstable();
+    names
 }
 
 fn state(state: State) -> listed::State {

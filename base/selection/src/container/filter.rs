@@ -109,11 +109,6 @@ impl<'a> Selection<'a> {
 
     fn matches(&self, container: &Container) -> bool {
         let filters = &self.filters;
-        let has = |key, shown: &[String], details: &[String]| {
-            filters.any(key, |value| {
-                shown.iter().chain(details).any(|known| known == value)
-            })
-        };
         let matches = |patterns: &[Regex], texts: &[&str]| {
             let is_match = |pattern: &Regex| texts.iter().any(|text| pattern.is_match(text));
             patterns.is_empty() || patterns.iter().any(is_match)
@@ -132,8 +127,8 @@ impl<'a> Selection<'a> {
             && filters.any("status", |value| value == container.state.name())
             && filters.flag("is-task", container.is_task)
             && filters.labels("label", &container.labels)
-            && has("network", &container.networks, &container.network_keys)
-            && has("volume", &container.mounts, &container.mount_targets)
+            && filters.any("network", |value| has_network(container, value))
+            && filters.any("volume", |value| has_mount(container, value))
             && filters.any("expose", |value| has_port(container, value, false))
             && filters.any("publish", |value| has_port(container, value, true))
     }
@@ -152,6 +147,22 @@ fn is_image(container: &Container, key: &str) -> bool {
     let id = |text: &str| text.trim_start_matches("sha256:").to_owned();
     let is_same_name = named(key).is_some_and(|key| named(&container.image) == Some(key));
     is_same_name || !key.is_empty() && id(&container.image_id).starts_with(&id(key))
+}
+
+/// Whether the container is on the network with this name, ID or start of an ID.
+fn has_network(container: &Container, key: &str) -> bool {
+    let mut names = container.networks.iter().chain(&container.network_keys);
+    let mut ids = container.network_keys.iter().filter(|known| is_id(known));
+    names.any(|name| name == key) || !key.is_empty() && ids.any(|id| id.starts_with(key))
+}
+
+fn is_id(key: &str) -> bool {
+    key.parse::<types::NetworkId>().is_ok()
+}
+
+fn has_mount(container: &Container, key: &str) -> bool {
+    let mut keys = container.mounts.iter().chain(&container.mount_targets);
+    keys.any(|known| known == key)
 }
 
 fn has_port(container: &Container, value: &str, is_published: bool) -> bool {
@@ -227,6 +238,7 @@ mod tests {
             health: "healthy".to_owned(),
             ports: vec![port],
             networks: vec!["front".to_owned()],
+            network_keys: vec!["front".to_owned(), "n".repeat(25)],
             labels: [("tier".to_owned(), "front".to_owned())].into(),
             ..Container::default()
         };
@@ -271,6 +283,8 @@ mod tests {
             ("is-task=false", Ok("ab")),
             ("label=tier=front", Ok("a")),
             ("network=front", Ok("a")),
+            ("network=fro", Ok("")),
+            ("network=nnnnnnnnnnnn", Ok("a")),
             ("volume=data", Ok("b")),
             ("volume=/srv", Ok("b")),
             ("publish=8080", Ok("a")),

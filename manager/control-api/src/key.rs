@@ -119,6 +119,16 @@ pub(crate) fn task<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Err
     by_prefix(tasks, |task| task.id.as_str(), Kind::Task, key)
 }
 
+/// Finds the task of a service by the ID of its container, or a unique prefix of it.
+pub(crate) fn task_of_container<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Error> {
+    if key.is_empty() {
+        return Err(not_found(Kind::Task, "\"\""));
+    }
+    let tasks = state.tasks().filter(|task| !task.is_local());
+    let found = tasks.filter(|task| oci::Digest::of_task(task.id).hex().starts_with(key));
+    only(found, Kind::Task, key)?.ok_or_else(|| not_found(Kind::Task, key))
+}
+
 fn by_prefix<'a, T>(
     all: impl Iterator<Item = &'a Arc<T>>,
     id: impl Fn(&T) -> &str,

@@ -111,7 +111,11 @@ fn find(state: &State, network: &str, task: &str) -> Result<(Arc<Network>, Arc<T
         )));
     }
     let network = key::network(state, network)?;
-    Ok((network.clone(), key::task(state, task)?.clone()))
+    let task = match key::task(state, task) {
+        Err(Error::NotFound { .. }) => key::task_of_container(state, task),
+        found => found,
+    };
+    Ok((network.clone(), task?.clone()))
 }
 
 #[cfg(test)]

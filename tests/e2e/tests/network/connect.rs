@@ -119,7 +119,9 @@ fn running_tasks_are_connected_and_disconnected() {
     task(&lab, "stack");
     refusals(&lab);
 
-    lab.node(0).run("network connect side on.1");
+    let container = on.hostname();
+    lab.node(0)
+        .run(&format!("network connect side {container}"));
     lab.node(0)
         .run("network connect --alias probe --ip 10.60.0.77 side bare.1");
     refused(

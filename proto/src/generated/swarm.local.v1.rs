@@ -381,6 +381,9 @@ pub struct LocalEndpoint {
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, tag = "4")]
     pub mac_address: ::prost::alloc::string::String,
+    /// Docker's ID of the interface.
+    #[prost(string, tag = "5")]
+    pub id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveNetworkRequest {

@@ -3,9 +3,9 @@
 use proto::local as wire;
 use proto::local::local_networks_server::LocalNetworks;
 use tonic::{Request, Response, Status};
-use types::NetworkSpec;
 use types::local::NetworkEndpoint;
-use worker_api::containers::container_id;
+use types::{NetworkId, NetworkSpec};
+use worker_api::containers::{container_id, endpoint_id};
 use worker_api::networks::{LocalEndpoint, LocalNetwork, Networks};
 
 use crate::local::filters;
@@ -86,16 +86,19 @@ impl LocalNetworks for NetworksService {
 }
 
 fn message(local: LocalNetwork) -> wire::LocalNetwork {
+    let endpoints = local.endpoints.into_iter();
+    let endpoints = endpoints.map(|one| endpoint(one, local.network.id));
     wire::LocalNetwork {
         network: Some((&*local.network).into()),
         predefined: local.is_predefined,
-        endpoints: local.endpoints.into_iter().map(endpoint).collect(),
+        endpoints: endpoints.collect(),
     }
 }
 
-fn endpoint(endpoint: LocalEndpoint) -> wire::LocalEndpoint {
+fn endpoint(endpoint: LocalEndpoint, network: NetworkId) -> wire::LocalEndpoint {
     let mac = endpoint.mac.map(|byte| format!("{byte:02x}"));
     wire::LocalEndpoint {
+        id: endpoint_id(endpoint.container, network),
         container_id: container_id(endpoint.container),
         container_name: endpoint.name,
         addresses: endpoint.addresses.iter().map(ToString::to_string).collect(),

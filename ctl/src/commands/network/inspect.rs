@@ -68,7 +68,7 @@ fn local_object(local: LocalNetwork) -> Result<Value, Error> {
             ipv4_address: address(false),
             ipv6_address: address(true),
             name: endpoint.container_name,
-            endpoint_id: String::new(),
+            endpoint_id: endpoint.id,
             mac_address: endpoint.mac_address,
         };
         network.containers.insert(endpoint.container_id, described);

@@ -98,6 +98,14 @@ fn start(node: &Node) {
     run(node, "--name plain --link echo:server", SLEEP);
 }
 
+/// The descriptions of a network and of its container have the same ID for the interface.
+fn descriptions_agree(node: &Node) {
+    let id = node.run("inspect --format {{.NetworkSettings.Networks.back.EndpointID}} stranger");
+    let network = node.run("network inspect back");
+    assert_eq!(id.trim().len(), 64, "{id}");
+    assert!(network.contains(id.trim()), "{network}");
+}
+
 /// Conflicts name the user.
 fn refusals(node: &Node) {
     node.refuses("network rm front", "in use by client, web");
@@ -166,6 +174,7 @@ fn local_networks_survive_restart_init_and_leave() {
     let outside = lab.fetch(node.address(), 8080, "/");
     assert!(outside.is_err(), "{outside:?}");
     refusals(node);
+    descriptions_agree(node);
 
     node.run("network connect --ip 10.70.0.77 front stranger");
     finds(&stranger, "web");

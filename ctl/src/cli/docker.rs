@@ -108,8 +108,14 @@ impl Docker {
             Some(_) => (self.command.as_slice(), self.help),
             None => (self.command.as_slice(), true),
         };
-        if let Some((name, rest)) = command.split_first() {
+        if let Some((name, mut rest)) = command.split_first() {
             match name.to_str() {
+                // With `--all`, `swarmctl` deletes more than Docker.
+                Some("system") if rest.first().is_some_and(|verb| verb == "prune") => {
+                    arguments
+                        .extend(["system", "prune", "--keep-named-volumes"].map(OsString::from));
+                    rest = &rest[1..];
+                }
                 // `swarmctl update` changes the swarm.
                 Some("update") => arguments.extend(["container", "update"].map(OsString::from)),
                 Some("version") => arguments.extend(["version", "--docker"].map(OsString::from)),

@@ -68,6 +68,10 @@ fn command_lines_are_translated() {
         ("ps -a", "ps -a"),
         ("update -m 1g web", "container update -m 1g web"),
         ("service update web", "service update web"),
+        (
+            "system prune -a --volumes",
+            "system prune --keep-named-volumes -a --volumes",
+        ),
         ("version -f json", "version --docker -f json"),
         ("-D -l warn --config /c ps", "ps"),
         ("-H ssh://m1 ps", "--host=ssh://m1 ps"),

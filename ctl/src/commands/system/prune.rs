@@ -42,11 +42,18 @@ pub(crate) struct Prune {
     /// Also remove local volumes that no task uses; with --all including those with a name
     #[arg(long, conflicts_with = "filters")]
     volumes: bool,
+    /// Keep volumes with a name, as Docker does
+    #[arg(long, hide = true)]
+    keep_named_volumes: bool,
     #[command(flatten)]
     flags: PruneFlags,
 }
 
 impl Prune {
+    fn includes_named_volumes(&self) -> bool {
+        self.all && !self.keep_named_volumes
+    }
+
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
         let selection = Selection::new(self.flags.filters(KEYS)?, Timestamp::now())?;
         let connection = host.connect().await?;
@@ -72,7 +79,8 @@ impl Prune {
         let pruned = connection.local_networks()?.prune(request).await?;
         print_deleted("Networks", &pruned.into_inner().names)?;
         if self.volumes {
-            let names = volume::unused(&connection, self.all, selection.filters()).await?;
+            let with_named = self.includes_named_volumes();
+            let names = volume::unused(&connection, with_named, selection.filters()).await?;
             let request = PruneVolumesRequest { names };
             let pruned = connection.volumes()?.prune(request).await?.into_inner();
             print_deleted("Volumes", &pruned.removed)?;
@@ -186,7 +194,9 @@ impl Unused {
         let is_unused_volume = |volume: &&Volume| {
             let mut users = volume.tasks.iter();
             let is_free = users.all(|user| stopped_names.contains(user.as_str()));
-            prune.volumes && is_free && volume::candidate(volume).is_prunable(prune.all)
+            prune.volumes
+                && is_free
+                && volume::candidate(volume).is_prunable(prune.includes_named_volumes())
         };
         let network = |it: &LocalNetwork| {
             let network = it.network.as_ref()?;

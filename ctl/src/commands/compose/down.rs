@@ -47,7 +47,8 @@ impl Down {
                 let services = &mut application.project.services;
                 services.retain(|service| is_named(&self.services, &service.name));
                 let (connection, project) = (&application.connection, &application.project);
-                self.remove(connection, &project.name, Some(project))
+                let shared = self.volumes_of_others(flags, &project.name)?;
+                self.remove(connection, &project.name, Some(project), &shared)
                     .await?;
                 if let Some(removed) = self.rmi {
                     images::remove(connection, project, removed).await?;
@@ -62,16 +63,33 @@ impl Down {
             || self.rmi.is_some()
             || self.volumes && flags.has_files()?;
         match flags.given_name(host).await? {
-            Some(name) if !needs_files => self.remove(&host.connect().await?, &name, None).await,
+            Some(name) if !needs_files => {
+                self.remove(&host.connect().await?, &name, None, &[]).await
+            }
             Some(_) | None => Err(error),
         }
     }
 
+    /// The volumes of the services that are not named, whether they have containers or not.
+    fn volumes_of_others(&self, flags: &ProjectFlags, name: &str) -> Result<Vec<String>, Error> {
+        if !self.volumes || self.services.is_empty() {
+            return Ok(vec![]);
+        }
+        let mut others = flags.read_all_profiles(name)?;
+        others
+            .services
+            .retain(|service| !self.services.contains(&service.name));
+        let volumes = others.local_volumes().into_iter();
+        Ok(volumes.map(|(name, _)| name).collect())
+    }
+
+    /// The volumes in `shared` stay.
     async fn remove(
         &self,
         connection: &Connection,
         name: &str,
         project: Option<&Project>,
+        shared: &[String],
     ) -> Result<(), Error> {
         let mut remaining = containers(connection, name).await?;
         let mut take = |is_taken: &dyn Fn(&Container) -> bool| -> Vec<Container> {
@@ -118,7 +136,7 @@ impl Down {
             } else {
                 &remaining[..]
             };
-            volumes::remove(connection, name, project, &mounted, users).await?;
+            volumes::remove(connection, name, project, &mounted, users, shared).await?;
         }
         Ok(())
     }

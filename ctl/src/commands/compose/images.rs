@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 use compose::{Project, Service};
 use proto::daemon::{ListImagesRequest, RemoveImageRequest};
 use tonic::Code;
+use types::image::Reference;
 
 use super::existing::Existing;
 use super::ls::print;
@@ -97,8 +98,10 @@ pub(super) async fn remove(
     let names: BTreeSet<&str> = services.map(Service::image).collect();
     let mut client = connection.images()?;
     for name in names {
+        // Without its tag, a name such as `db` could be the start of the ID of another image.
+        let tagged = name.parse().map(Reference::with_default_tag);
         let request = RemoveImageRequest {
-            key: name.to_owned(),
+            key: tagged.map_or_else(|_| name.to_owned(), |tagged| tagged.to_string()),
             force: false,
         };
         match client.remove(request).await {

@@ -57,6 +57,16 @@ impl ProjectFlags {
         open(host, input).await
     }
 
+    /// Reads the services of all profiles, for a project with this name.
+    pub(super) fn read_all_profiles(&self, name: &str) -> Result<Project, Error> {
+        Machine::default().load(&Input {
+            name: Some(name.to_owned()),
+            profiles: vec!["*".to_owned()],
+            skips_contents: true,
+            ..self.input(&[])?
+        })
+    }
+
     /// Reads the files without a daemon.
     pub(super) fn read(&self) -> Result<Project, Error> {
         let (machine, mut input) = (Machine::default(), self.input(&[])?);
@@ -73,7 +83,7 @@ impl ProjectFlags {
     }
 
     pub(super) fn selects_files(&self) -> bool {
-        !self.file.is_empty()
+        !self.file.is_empty() || self.project_directory.is_some() || !self.env_file.is_empty()
     }
 
     /// Whether the user has selected files or the directory has some, valid or not.

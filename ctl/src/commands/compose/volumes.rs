@@ -98,13 +98,14 @@ fn is_unnamed(volume: &Volume) -> bool {
 
 /// Removes the volumes that a project has created and that its enabled services use; without files, all that
 /// it has created. Also removes the unnamed ones that were `mounted` in its containers and are unused now.
-/// Those of `users` stay.
+/// Those of `users` and those in `shared` stay.
 pub(super) async fn remove(
     connection: &Connection,
     name: &str,
     project: Option<&Project>,
     mounted: &BTreeSet<String>,
     users: &[proto::local::Container],
+    shared: &[String],
 ) -> Result<(), Error> {
     let used = project.map(Project::local_volumes).unwrap_or_default();
     let mut errors = vec![];
@@ -125,9 +126,17 @@ pub(super) async fn remove(
         if !is_removed {
             continue;
         }
-        if let Some(user) = users.iter().find(|user| user.mounts.contains(&volume.name)) {
-            let reason = format!("container {} uses it", user.name);
-            output::note(format_args!("Volume {} remains: {reason}", volume.name));
+        let user = match users.iter().find(|user| user.mounts.contains(&volume.name)) {
+            Some(user) => Some(format!("container {}", user.name)),
+            None => shared
+                .contains(&volume.name)
+                .then(|| "another service".to_owned()),
+        };
+        if let Some(user) = user {
+            output::note(format_args!(
+                "Volume {} remains: {user} uses it",
+                volume.name
+            ));
             continue;
         }
         let request = RemoveVolumeRequest {

@@ -84,6 +84,8 @@ fn partial_deletions_keep_other_services(user: &User) {
     assert_eq!(user.names(), "app-db-1 app-db-2");
     user.succeeds("rm --force --stop --volumes db");
     assert_eq!(user.names(), "");
+    user.succeeds("down --volumes web");
+    user.fails("-p app --project-directory missing down --volumes");
     assert!(user.ctl("volume ls -q").contains("app_data"));
     user.clear();
 }

@@ -39,8 +39,9 @@ fn collect(command: &clap::Command, path: &str, found: &mut Vec<String>) {
             let number = argument
                 .get_num_args()
                 .map_or(1, |range| range.max_values());
-            let number = if number > 1 { "..." } else { "" };
-            found.push(format!("{path} argument {position}{number}"));
+            // An argument that can be repeated still accepts a single value.
+            found.push(format!("{path} argument {position}"));
+            found.extend((number > 1).then(|| format!("{path} argument {position}...")));
         }
     }
     for subcommand in command

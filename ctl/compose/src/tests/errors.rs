@@ -124,11 +124,6 @@ fn no_value_is_dropped_silently() {
         (Compose, "platform: linux/s390x", "this machine runs images"),
         (
             Compose,
-            "networks: {default: {driver_opts: {a: b}}}",
-            "default.driver_opts: ",
-        ),
-        (
-            Compose,
             "secrets: [s]\nsecrets: {s: {external: true}}",
             "secrets.s: only services of a swarm",
         ),

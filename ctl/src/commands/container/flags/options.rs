@@ -201,12 +201,7 @@ fn stacks_have_a_key_or_report_it() {
     let default = service("");
     assert!(default.is_some());
     // Services expose all ports on their networks, and always have the namespaces of these rows.
-    let without_effect = [
-        "expose:",
-        "ipc: shareable",
-        "userns_mode: host",
-        "tmpfs: ['/own",
-    ];
+    let without_effect = ["expose:", "ipc: shareable", "userns_mode: host"];
     for (_, keys, _) in OPTIONS.iter().filter(|(_, keys, _)| *keys != NO_KEY) {
         let is_expected = without_effect.iter().any(|key| keys.starts_with(key));
         assert_eq!(service(keys) == default, is_expected, "{keys}");

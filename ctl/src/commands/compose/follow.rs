@@ -94,12 +94,14 @@ async fn read(
 }
 
 /// Prints the output of a container behind a prefix, also after restarts, until it has ended. Without a prefix,
-/// it only waits. Returns the exit code, unless another command has removed the container.
+/// it only waits. Returns the exit code, unless another command has removed the container. It does not wait for
+/// a restart after a code that `is_final`.
 pub(super) async fn until_end(
     connection: &Connection,
     container: &Container,
     prefix: Option<&str>,
     since: Timestamp,
+    is_final: impl Fn(i32) -> bool,
 ) -> Result<Option<i32>, Error> {
     let id = container.id.as_str();
     let mut since = since.0;
@@ -130,6 +132,9 @@ pub(super) async fn until_end(
         };
         let (name, code) = (&container.name, exit.exit_code);
         output::note(format_args!("{name} exited with code {code}"));
+        if is_final(code) {
+            return Ok(Some(code));
+        }
         tokio::time::sleep(RESTART_EVERY).await;
         let request = proto::local::ListRequest::default();
         let running = connection

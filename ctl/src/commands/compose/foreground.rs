@@ -16,7 +16,7 @@ use crate::output;
 /// A container that has ended, with its exit code unless it was removed.
 type End = Result<(Container, Option<i32>), Error>;
 
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(super) struct Foreground {
     /// Stop all containers when one ends, and exit with its code
     #[arg(long)]
@@ -56,7 +56,8 @@ impl Foreground {
         timeout: Timeout,
         mut interrupts: Interrupts,
     ) -> Result<(), Error> {
-        let mut followers = self.follow(&find(application, services).await?, services, since);
+        let existing = find(application, services).await?;
+        let mut followers = self.follow(application, &existing, services, since);
         let mut cause = None;
         loop {
             let end = tokio::select! {
@@ -64,12 +65,13 @@ impl Foreground {
                 () = interrupts.next() => break,
             };
             let Some(end) = end else {
-                return self.exit(application, services, 0).await;
+                return self.exit(application, services, None).await;
             };
             let (container, code) = end.map_err(|error| Error::Failed(error.to_string()))??;
             let service = service_of(&container).unwrap_or_default();
-            cause = code.filter(|code| self.aborts_at(service, application.is_job(service), *code));
-            if cause.is_some() {
+            let is_job = application.is_job(service);
+            if let Some(code) = code.filter(|code| self.aborts_at(service, is_job, *code)) {
+                cause = Some((service.to_owned(), code));
                 break;
             }
         }
@@ -82,13 +84,19 @@ impl Foreground {
         // The rest of the output.
         while followers.join_next().await.is_some() {}
         match cause {
-            Some(code) => self.exit(application, services, code).await,
+            Some(cause) => self.exit(application, services, Some(cause)).await,
             None => Err(Error::Interrupted("stopped".to_owned())),
         }
     }
 
     /// Follows the containers that are shown, and the others too if their end matters.
-    fn follow(&self, existing: &Existing, services: &[&Service], since: Timestamp) -> JoinSet<End> {
+    fn follow(
+        &self,
+        application: &Application,
+        existing: &Existing,
+        services: &[&Service],
+        since: Timestamp,
+    ) -> JoinSet<End> {
         let is_shown = |container: &Container| {
             let mut shown = services.iter().filter(|service| service.is_attached);
             shown.any(|service| service_of(container) == Some(service.name.as_str()))
@@ -100,22 +108,28 @@ impl Foreground {
         for (container, (_, prefix)) in containers.into_iter().zip(sources) {
             let prefix = is_shown(container).then_some(prefix);
             let (connection, container) = (existing.connection.clone(), container.clone());
+            let service = service_of(&container).unwrap_or_default().to_owned();
+            let (flags, is_job) = (self.clone(), application.is_job(&service));
             followers.spawn(async move {
-                let code = until_end(&connection, &container, prefix.as_deref(), since).await;
+                let aborts = move |code| flags.aborts_at(&service, is_job, code);
+                let code =
+                    until_end(&connection, &container, prefix.as_deref(), since, aborts).await;
                 code.map(|code| (container, code))
             });
         }
         followers
     }
 
-    /// Ends with the code of the selected service, or else with `code`.
+    /// Ends with the code of the selected service, or else with that of the service whose end is the `cause`.
     async fn exit(
         &self,
         application: &Application,
         services: &[&Service],
-        mut code: i32,
+        cause: Option<(String, i32)>,
     ) -> Result<(), Error> {
-        if let Some(service) = &self.exit_code_from {
+        let (first, mut code) = cause.unwrap_or_default();
+        // After a restart, the list has the code of a later run.
+        if let Some(service) = self.exit_code_from.as_ref().filter(|name| **name != first) {
             let ended = find(application, services).await?;
             code = ended.container(service, None)?.exit_code;
         }

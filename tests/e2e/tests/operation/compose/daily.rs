@@ -93,7 +93,7 @@ fn partial_deletions_keep_other_services(user: &User) {
 fn up_ends_with_the_code_of_a_service(user: &User) {
     let plain = "<<: *box, network_mode: none";
     user.write(&format!(
-        "\n  db: {{{plain}}}\n  test: {{{plain}, command: sh -c 'exit 3'}}"
+        "\n  db: {{{plain}}}\n  test: {{{plain}, restart: on-failure, command: sh -c 'exit 3'}}"
     ));
     let mut up = super::command(user.node, user.directory, "up --exit-code-from test");
     assert_eq!(up.output().unwrap().status.code(), Some(3));

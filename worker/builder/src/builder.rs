@@ -147,9 +147,9 @@ async fn build_platforms(
     let job = Job::new(resources, client, request, position);
     let mut built = Box::pin(build(job, &mut results)).await?;
     built.others = others;
-    if let (Some(CacheTarget::Image(name)), Some(_)) = (cache_to, built.image) {
+    if let (Some(CacheTarget::Image(_)), Some(_)) = (cache_to, built.image) {
         let images = resources.images().clone();
-        built.cache = Some(blocking(move || exchange::export(&images, &results, name)).await?);
+        built.cache = Some(blocking(move || exchange::export(&images, &results)).await?);
     }
     Ok(built)
 }

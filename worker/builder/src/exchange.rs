@@ -45,11 +45,11 @@ pub(crate) fn describe(image: &mut ImageParts, results: &[(Digest, StepResult)])
     image.config.labels.insert(CACHE_LABEL.to_owned(), text);
 }
 
-/// Creates an image with the results of all stages, as far as it can have their layers. Blocks.
+/// Creates an image with the results of all stages, as far as it can have their layers. It has no name, which
+/// it would take from an image of the user. Blocks.
 pub(crate) fn export(
     images: &ImageStore,
     results: &[(Digest, StepResult)],
-    name: Option<Reference>,
 ) -> Result<ImageId, Error> {
     let mut known = BTreeSet::new();
     let layers = results.iter().map(|(_, result)| result.layer.digest());
@@ -60,7 +60,7 @@ pub(crate) fn export(
         ..ImageParts::default()
     };
     describe(&mut image, results);
-    Ok(images.assemble(image, name.into_iter().collect())?)
+    Ok(images.assemble(image, Vec::new())?)
 }
 
 /// The results in all sources of the request.

@@ -63,7 +63,11 @@ pub(super) fn check(
             "moby" | "image" if options::is_true(attribute(output, "push-by-digest")) => {
                 return refused("push-by-digest is not supported: use a tag");
             }
-            "moby" | "image" if pushes(output) && attribute(output, "name").is_empty() => {
+            "moby" | "image"
+                if pushes(output)
+                    && attribute(output, "name").is_empty()
+                    && request.names.is_empty() =>
+            {
                 return refused("a push needs the name of the image");
             }
             "moby" | "image" => {}
@@ -164,10 +168,14 @@ impl Delivery<'_> {
     async fn export(&self, image: ImageId, pushed: &mut Option<Digest>) -> Result<(), String> {
         let all = self.built.images();
         for (number, output) in self.outputs.iter().enumerate() {
-            let names = names(output)?;
+            let mut names = names(output)?;
             if let (Some(session), false) = (&self.caller.session, is_image(output)) {
                 export::send(self.api, session, image, number, &output.kind, &names).await?;
                 continue;
+            }
+            if names.is_empty() {
+                // `POST /build` has them in its parameters.
+                names.clone_from(&self.options.request.names);
             }
             self.print(format!("writing image {image}\n")).await;
             for name in &names {

@@ -74,16 +74,27 @@ impl Images {
         credentials: Option<&Credentials>,
         layers: mpsc::Sender<PushedLayer>,
     ) -> Result<PushedImage, Error> {
-        let key = name.canonical();
+        self.push_as(name.canonical(), name, credentials, layers)
+            .await
+    }
+
+    /// Uploads the image that `key` selects under a name, which it need not have on this machine.
+    async fn push_as(
+        &self,
+        key: String,
+        name: &Reference,
+        credentials: Option<&Credentials>,
+        layers: mpsc::Sender<PushedLayer>,
+    ) -> Result<PushedImage, Error> {
         let prepared = self.with_store(move |store| {
             let id = store.resolve(&key)?;
             Ok((id, store.upload(&id.to_string())?))
         });
         let (id, upload) = prepared.await?;
         let pushed = self.upload(name, &upload, credentials, &layers).await;
-        pushed.map_err(|error| match self.store.find(name) {
-            Some(_) => ErrorKind::External.error(chain(&error)),
-            None => {
+        pushed.map_err(|error| match self.store.resolve(&id.to_string()) {
+            Ok(_) => ErrorKind::External.error(chain(&error)),
+            Err(_) => {
                 ErrorKind::Interrupted.error(format!("image {name} was removed during the upload"))
             }
         })?;
@@ -133,7 +144,7 @@ impl Images {
         Ok(())
     }
 
-    /// Uploads the result of a build: the image with this name, or a list of those for several platforms.
+    /// Uploads the result of a build: its image, or a list of those for several platforms.
     /// Returns the digest in the registry.
     #[boxed::future]
     pub async fn push_built(
@@ -142,11 +153,14 @@ impl Images {
         images: &[ImageId],
         credentials: Option<&Credentials>,
     ) -> Result<Digest, Error> {
-        if images.len() > 1 {
+        let [image] = images else {
             return self.push_index(name, images, credentials).await;
-        }
+        };
         let (layers, _) = mpsc::channel(1);
-        Ok(self.push(name, credentials, layers).await?.digest)
+        let pushed = self
+            .push_as(image.to_string(), name, credentials, layers)
+            .await?;
+        Ok(pushed.digest)
     }
 
     /// Uploads images by their digests, and their list under the name. Returns the digest of the list.
@@ -157,6 +171,15 @@ impl Images {
         images: &[ImageId],
         credentials: Option<&Credentials>,
     ) -> Result<Digest, Error> {
+        // Only the image for this machine has a name, so pruning removes the others.
+        if images
+            .iter()
+            .any(|id| self.store.resolve(&id.to_string()).is_err())
+        {
+            return Err(ErrorKind::NotFound.error(format!(
+                "the images of {name} for other platforms were removed: build it again with --push"
+            )));
+        }
         let mut manifests = Vec::new();
         for &id in images {
             let (upload, platform) = self

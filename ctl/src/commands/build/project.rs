@@ -21,6 +21,10 @@ struct Flags {
     build: Build,
 }
 
+/// The services whose images a command has built, with their digests.
+#[derive(Default)]
+pub(crate) struct BuiltServices(BTreeMap<String, Option<String>>);
+
 /// Builds the image of a service if it has a section `build`, after those that it needs, and returns its
 /// digest. `flags` are added to those of the file.
 pub(crate) async fn build(
@@ -28,21 +32,40 @@ pub(crate) async fn build(
     project: &Project,
     service: &Service,
     flags: &[&str],
+    BuiltServices(built): &mut BuiltServices,
 ) -> Result<Option<String>, Error> {
     let mut images = BTreeMap::new();
-    // Only the requested image is pushed.
+    // Only the requested image is pushed, and its check needs the images of its bases.
     let mut base_flags = flags.to_vec();
-    base_flags.retain(|flag| *flag != "--push");
+    base_flags.retain(|flag| !matches!(*flag, "--push" | "--check"));
     for base in project.build_bases(service).map_err(Error::Failed)? {
-        let digest = build_one(connection, project, base, &base_flags, &images).await?;
+        if !built.contains_key(&base.name) {
+            let mut digest = None;
+            if needs_build(connection, base).await? {
+                digest = build_one(connection, project, base, &base_flags, &images).await?;
+            }
+            built.insert(base.name.clone(), digest);
+        }
         // With its digest, `--pull` does not look for the image in a registry.
-        let image = match digest.filter(|digest| !digest.is_empty()) {
+        let image = match built[&base.name]
+            .as_ref()
+            .filter(|digest| !digest.is_empty())
+        {
             Some(digest) => format!("{}@{digest}", base.image()),
             None => base.image().to_owned(),
         };
         images.insert(base.name.clone(), image);
     }
-    build_one(connection, project, service, flags, &images).await
+    let mut flags = flags.to_vec();
+    if matches!(built.get(&service.name), Some(Some(_))) {
+        // The cache has the image that other services already use as their base.
+        flags.retain(|flag| !matches!(*flag, "--no-cache" | "--pull"));
+    }
+    let digest = build_one(connection, project, service, &flags, &images).await?;
+    if !flags.contains(&"--check") {
+        built.insert(service.name.clone(), digest.clone());
+    }
+    Ok(digest)
 }
 
 /// `images` has those of the services that are contexts of this one.

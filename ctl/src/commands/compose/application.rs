@@ -14,7 +14,7 @@ use proto::local::{
 use syntax::duration::grace_period;
 
 use super::{network, volumes};
-use crate::commands::build::project::{build, needs_build};
+use crate::commands::build::project::{BuiltServices, build, needs_build};
 use crate::commands::container::new::{Image, PullPolicy};
 use crate::connection::connect::Connection;
 use crate::error::Error;
@@ -85,9 +85,10 @@ impl Application {
         is_quiet: bool,
     ) -> Result<(), Error> {
         let flags: &[&str] = if is_quiet { &["--quiet"] } else { &[] };
+        let mut built = BuiltServices::default();
         for service in services {
             if is_forced || needs_build(&self.connection, service).await? {
-                build(&self.connection, &self.project, service, flags).await?;
+                build(&self.connection, &self.project, service, flags, &mut built).await?;
             }
         }
         Ok(())

@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::application::Application;
 use super::project::{ProjectFlags, selected};
-use crate::commands::build::project::build;
+use crate::commands::build::project::{BuiltServices, build};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output;
@@ -71,8 +71,9 @@ impl Build {
         }
         let flags = self.flags();
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        let mut built = BuiltServices::default();
         for service in selected(&project, &self.services, self.with_dependencies) {
-            build(&connection, &project, service, &flags).await?;
+            build(&connection, &project, service, &flags, &mut built).await?;
         }
         Ok(())
     }

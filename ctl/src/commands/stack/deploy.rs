@@ -5,7 +5,7 @@ use clap::Args;
 use super::progress::WaitFlags;
 use super::report;
 use super::request::{DeployFlags, outcome};
-use crate::commands::build::project::{build, needs_build};
+use crate::commands::build::project::{BuiltServices, build, needs_build};
 use crate::commands::service::Operation;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -31,10 +31,11 @@ impl Deploy {
         let project = self.deploy.load()?;
         let connection = host.connect().await?;
         let mut spec = project.stack();
+        let mut built = BuiltServices::default();
         for (service, spec) in project.services.iter().zip(&mut spec.services) {
             if !self.no_build
                 && needs_build(&connection, service).await?
-                && let Some(digest) = build(&connection, &project, service, &[]).await?
+                && let Some(digest) = build(&connection, &project, service, &[], &mut built).await?
             {
                 self.deploy.pin(spec, &digest);
             }

@@ -19,15 +19,17 @@ pub(crate) fn mounts(fields: &mut Fields) -> Vec<Mount> {
 
 fn tmpfs_mount(item: &Item) -> Option<Mount> {
     let mount = item.parse(syntax::tmpfs::tmpfs)?;
+    if item.context.input.dialect != Dialect::Stack {
+        return Some(mount);
+    }
     // Docker ignores the whole key in a stack.
-    if item.context.input.dialect == Dialect::Stack
-        && let Some(option) = mount.tmpfs_options.first()
-    {
+    if let Some(option) = mount.tmpfs_options.first() {
         item.ignored(format_args!(
             "it has no effect: services lack the option {option:?}"
         ));
         return None;
     }
+    item.warning(crate::unsupported::IS_APPLIED);
     Some(mount)
 }
 

@@ -133,7 +133,10 @@ const IGNORED_BY_DOCKER: [&str; 11] = [
 ];
 
 /// Keys that `docker stack deploy` ignores too, but that stacks apply here.
-const APPLIED: [&str; 5] = ["devices", "domainname", "security_opt", "shm_size", "tmpfs"];
+const APPLIED: [&str; 4] = ["devices", "domainname", "security_opt", "shm_size"];
+
+/// The warning for such a key.
+pub(crate) const IS_APPLIED: &str = "it is applied, although \"docker stack deploy\" ignores it";
 
 /// Warns of the keys with which a stack runs differently than in Docker.
 fn warn_of_applied(fields: &mut Fields) {
@@ -151,7 +154,7 @@ fn warn_of_applied(fields: &mut Fields) {
         items.extend(fields.get("restart").filter(|item| !is_default(item)));
     }
     for item in items {
-        item.warning("it is applied, although \"docker stack deploy\" ignores it");
+        item.warning(IS_APPLIED);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Forwards TCP connections in user space, where the kernel cannot translate them.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +9,14 @@ use std::time::Duration;
 use rustix::net::{Shutdown, sockopt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
 
-/// Maximum number of connections of all relays, so that clients cannot use up the daemon's descriptors.
-const CONNECTIONS_MAX: usize = 2048;
+/// Maximum number of connections of all relays from other machines, so that clients cannot use up the daemon's
+/// descriptors. The same number is reserved for those from this machine.
+const CONNECTIONS_MAX: usize = 1024;
+/// The part of these that one relay can have, so that a busy port does not close the others.
+const RELAY_CONNECTIONS_MAX: usize = 512;
 const BACKLOG: i32 = 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after a connection could not be accepted, such as without free descriptors.
@@ -23,7 +26,32 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct RelayThread {
     runtime: Runtime,
-    permits: Arc<Semaphore>,
+    permits: Permits,
+}
+
+/// The free connections.
+#[derive(Clone, Debug)]
+struct Permits {
+    local: Arc<Semaphore>,
+    remote: Arc<Semaphore>,
+}
+
+impl Permits {
+    fn new(count: usize) -> Self {
+        Self {
+            local: Arc::new(Semaphore::new(count)),
+            remote: Arc::new(Semaphore::new(count)),
+        }
+    }
+
+    fn take(&self, client: IpAddr) -> Option<OwnedSemaphorePermit> {
+        let free = if client.is_loopback() {
+            &self.local
+        } else {
+            &self.remote
+        };
+        Arc::clone(free).try_acquire_owned().ok()
+    }
 }
 
 /// A listening socket and its connections, which end when this is dropped.
@@ -42,7 +70,7 @@ impl RelayThread {
             .thread_name("relay")
             .enable_all()
             .build()?;
-        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let permits = Permits::new(CONNECTIONS_MAX);
         Ok(Self { runtime, permits })
     }
 
@@ -59,7 +87,7 @@ impl RelayThread {
         let listener = TcpListener::from_std(listener)?;
         let task = self
             .runtime
-            .spawn(accept(listener, server, Arc::clone(&self.permits)));
+            .spawn(accept(listener, server, self.permits.clone()));
         Ok(Relay {
             server,
             socket,
@@ -77,22 +105,23 @@ impl Drop for Relay {
     }
 }
 
-async fn accept(listener: TcpListener, server: SocketAddr, permits: Arc<Semaphore>) {
+async fn accept(listener: TcpListener, server: SocketAddr, shared: Permits) {
+    let own = Permits::new(RELAY_CONNECTIONS_MAX);
     let mut connections = JoinSet::new();
     loop {
-        let Ok((client, _)) = listener.accept().await else {
+        let Ok((client, peer)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
         while connections.try_join_next().is_some() {}
-        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
+        let Some(permits) = own.take(peer.ip()).zip(shared.take(peer.ip())) else {
             continue;
         };
         connections.spawn(async move {
             if let Err(error) = forward(client, server).await {
                 tracing::debug!(%server, %error, "relayed connection failed");
             }
-            drop(permit);
+            drop(permits);
         });
     }
 }
@@ -104,4 +133,19 @@ async fn forward(mut client: TcpStream, server: SocketAddr) -> io::Result<()> {
     server.set_nodelay(true)?;
     tokio::io::copy_bidirectional(&mut client, &mut server).await?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv6Addr;
+
+    use super::*;
+
+    #[test]
+    fn other_machines_cannot_use_the_connections_of_this_one() {
+        let (permits, remote) = (Permits::new(1), "2001:db8::1".parse().unwrap());
+        let _held = permits.take(remote).unwrap();
+        assert!(permits.take(remote).is_none());
+        assert!(permits.take(Ipv6Addr::LOCALHOST.into()).is_some());
+    }
 }

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use types::container_spec::{
     AppArmorOptions, DnsConfig, Healthcheck, HostAlias, Privileges as StoredPrivileges,
-    SeccompMode, SeccompOptions, SelinuxContext, Ulimit,
+    STOP_GRACE_DEFAULT, SeccompMode, SeccompOptions, SelinuxContext, Ulimit,
 };
 use types::secret::{ConfigReference, FileTarget, ReferenceTarget, SecretReference};
 use types::{ContainerSpec as StoredSpec, Labels};
@@ -145,6 +145,10 @@ impl ContainerSpec {
             .map(|one| one.resolve(&stored.configs));
         let mounts = self.mounts.into_iter().enumerate();
         let mounts = mounts.map(|(index, mount)| mount.into_stored(&format!("Mounts[{index}]")));
+        let grace = self.stop_grace_period.map(Duration::from_nanos);
+        // Clients send back the default that `insertDefaults` has added, which must not replace the tasks.
+        let is_inserted =
+            |grace: &Duration| stored.stop_grace_period.is_none() && *grace == STOP_GRACE_DEFAULT;
         *spec = StoredSpec {
             image: self.image.into(),
             labels: self.labels,
@@ -156,7 +160,7 @@ impl ContainerSpec {
             user: self.user,
             groups: self.groups,
             stop_signal: self.stop_signal.into(),
-            stop_grace_period: self.stop_grace_period.map(Duration::from_nanos),
+            stop_grace_period: grace.filter(|grace| !is_inserted(grace)),
             mounts: mounts.collect::<Result<_, _>>()?,
             read_only: self.read_only,
             capability_add: self.capability_add.into_iter().map(Into::into).collect(),

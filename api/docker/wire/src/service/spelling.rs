@@ -34,7 +34,7 @@ const OPTIONAL: [&str; 10] = [
 ];
 
 /// Fields of the container whose values have several forms.
-const AMBIGUOUS: [&str; 7] = [
+const AMBIGUOUS: [&str; 8] = [
     "CapabilityAdd",
     "CapabilityDrop",
     "DNSConfig",
@@ -42,6 +42,7 @@ const AMBIGUOUS: [&str; 7] = [
     "Init",
     "Mounts",
     "Privileges",
+    "StopGracePeriod",
 ];
 
 static DEFAULTS: LazyLock<Value> =
@@ -179,6 +180,17 @@ mod tests {
         assert_eq!(shown["UpdateConfig"]["Parallelism"], 1);
         let container = &shown["TaskTemplate"]["ContainerSpec"];
         assert_eq!(container["StopGracePeriod"], 10_000_000_000_u64);
+    }
+
+    #[test]
+    fn inserted_defaults_are_no_change() {
+        let spec = created(&request());
+        let (answer, mut updated) = (shown(&spec, true), spec.clone());
+        convert::<ServiceSpec>(answer)
+            .unwrap()
+            .apply(&mut updated)
+            .unwrap();
+        assert_eq!(updated, spec);
     }
 
     #[test]

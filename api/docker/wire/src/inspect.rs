@@ -118,10 +118,7 @@ pub struct Config {
     pub open_stdin: bool,
     pub env: Vec<String>,
     pub cmd: Option<Vec<String>>,
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "crate::omitted::flat"
-    )]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<Healthcheck>,
     /// As requested.
     pub image: String,

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::ContainerDocument;
 use crate::host_config::HostConfig;
-use crate::omitted::is_blank;
+use crate::omitted::{is_blank, omit_blank};
 
 /// The fields of `Config` that tell how the client has attached.
 pub(crate) const STREAMS: [&str; 4] = ["AttachStdin", "AttachStdout", "AttachStderr", "StdinOnce"];
@@ -38,6 +38,10 @@ impl ContainerDocument {
             if is_shown {
                 document[part][name] = value.clone();
             }
+        }
+        // Templates for containers of `swarmctl` can rely on all fields.
+        if self.requested.contains_key("AttachStdin") {
+            omit_blank(&mut document, "/Config/Healthcheck", &[]);
         }
         let host = &mut document["HostConfig"];
         self.show_quota(host);

@@ -158,3 +158,10 @@ fn copy_does_not_request_a_mac_address_that_the_node_has_chosen() {
         assert_eq!(spec.networks[0].mac_address, expected);
     }
 }
+
+#[test]
+fn health_check_has_all_fields_without_a_request_of_docker() {
+    let mut spec = create(request());
+    spec.requested.clear();
+    assert_eq!(inspect(&spec)["Config"]["Healthcheck"]["Retries"], 0);
+}

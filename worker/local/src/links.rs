@@ -5,7 +5,7 @@
 
 mod variables;
 
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -21,6 +21,8 @@ use crate::{Error, LocalContainers};
 
 /// Size above which `/etc/hosts` is not changed. The programs of the container can write to it.
 const HOSTS_BYTES_MAX: u64 = 1 << 20;
+/// Length of the ID of a container in lists.
+const SHORT_ID_LEN: usize = 12;
 
 impl LocalContainer {
     fn has_links_on_default_bridge(&self) -> bool {
@@ -36,6 +38,12 @@ impl LocalContainers {
         let own = ContainerNetworks::new(vec![], spec, &[])?;
         for link in &mut spec.links {
             let (key, alias) = split_link(link);
+            // A name such as `db` can be that of a later container, and the start of the ID of another one.
+            let is_later = own.has_user_defined_network() && key.len() < SHORT_ID_LEN;
+            if is_later && self.linked(key).is_none() {
+                *link = format!("{key}:{alias}");
+                continue;
+            }
             let other = match self.get(key) {
                 Ok(other) => other,
                 Err(Error::Unknown(_)) if own.has_user_defined_network() => {
@@ -89,6 +97,10 @@ impl LocalContainers {
         if !container.has_links_on_default_bridge() {
             return settings;
         }
+        // A link for a user-defined network must not reveal the variables of the other container.
+        let has_variables = container
+            .networks()
+            .is_ok_and(|own| !own.has_user_defined_network());
         for link in &container.spec.links {
             let (name, alias) = split_link(link);
             let Some(other) = self.linked(name) else {
@@ -97,16 +109,18 @@ impl LocalContainers {
             let Some(entry) = self.host_entry(alias, &other) else {
                 continue;
             };
-            let (images, image) = (self.shared.executor.images().clone(), other.image);
-            let config = blocking(move || images.config(&image)).await;
-            let link = variables::Link {
-                owner: &container.name,
-                alias,
-                address: entry.address,
-            };
-            settings
-                .env
-                .extend(link.variables(&other.spec, &config.unwrap_or_default().env));
+            if has_variables {
+                let (images, image) = (self.shared.executor.images().clone(), other.image);
+                let config = blocking(move || images.config(&image)).await;
+                let link = variables::Link {
+                    owner: &container.name,
+                    alias,
+                    address: entry.address,
+                };
+                settings
+                    .env
+                    .extend(link.variables(&other.spec, &config.unwrap_or_default().env));
+            }
             settings.hosts.push(entry);
         }
         settings
@@ -186,8 +200,14 @@ fn rewrite_hosts(path: &Path, alias: &str, line: Option<&HostEntry>) -> io::Resu
     if file.limit() == 0 {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
-    // The container has mounted this file, so it cannot be another one.
-    std::fs::write(path, with_line(&text, alias, line))
+    let changed = with_line(&text, alias, line);
+    if changed == text {
+        return Ok(());
+    }
+    // The container has mounted this file, so it cannot be another one. Its programs must never find it empty.
+    let mut file = std::fs::File::options().write(true).open(path)?;
+    file.write_all(changed.as_bytes())?;
+    file.set_len(changed.len() as u64)
 }
 
 /// Replaces the line of a link. Lines of `--add-host` have only one name, and stay.

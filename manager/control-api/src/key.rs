@@ -119,10 +119,12 @@ pub(crate) fn task<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Err
     by_prefix(tasks, |task| task.id.as_str(), Kind::Task, key)
 }
 
-/// Finds the task of a service by the ID of its container, or a unique prefix of it.
+/// Finds the task of a service by the ID of its container, or by the part that lists show. A shorter key can be
+/// a name such as `db`.
 pub(crate) fn task_of_container<'a>(state: &'a State, key: &str) -> Result<&'a Arc<Task>, Error> {
-    if key.is_empty() {
-        return Err(not_found(Kind::Task, "\"\""));
+    const SHORT_ID_LEN: usize = 12;
+    if key.len() < SHORT_ID_LEN {
+        return Err(not_found(Kind::Task, key));
     }
     let tasks = state.tasks().filter(|task| !task.is_local());
     let found = tasks.filter(|task| oci::Digest::of_task(task.id).hex().starts_with(key));

@@ -69,8 +69,10 @@ pub(crate) fn serve(
     let policy = remote::policy(environment, Tls::new(None)?, registry);
     let stop = stop.clone();
     environment.tasks.spawn("Docker's API", async move {
-        // Clients keep idle connections for minutes, and use them without a check.
-        api_docker::serve(parts, policy, connections, None, stop.clone()).await;
+        // Clients keep idle connections for minutes, and use them without a check. Those that they have
+        // forgotten must not fill the server for good.
+        let idle_max = Some(std::time::Duration::from_hours(1));
+        api_docker::serve(parts, policy, connections, idle_max, stop.clone()).await;
         // Without any socket, the server returns immediately.
         stop.cancelled().await;
         drop(sockets);

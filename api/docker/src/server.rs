@@ -58,7 +58,7 @@ pub async fn serve<C>(
         unsupported: UnsupportedCalls::default(),
     });
     let mut connections = std::pin::pin!(connections);
-    let mut open = JoinSet::new();
+    let (mut open, mut was_full) = (JoinSet::new(), false);
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -69,6 +69,9 @@ pub async fn serve<C>(
             connection = connections.next(), if open.len() < CONNECTIONS_MAX => match connection {
                 Some(Ok(connection)) => {
                     open.spawn(Arc::clone(&server).connection(connection));
+                    if open.len() == CONNECTIONS_MAX && !std::mem::replace(&mut was_full, true) {
+                        tracing::warn!(CONNECTIONS_MAX, "clients of Docker's API wait for a connection");
+                    }
                 }
                 Some(Err(_)) => {}
                 None => return,

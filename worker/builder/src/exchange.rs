@@ -12,7 +12,6 @@ use background::on_thread;
 use image::{ImageId, ImageParts, ImageStore};
 use oci::Digest;
 use serde::{Deserialize, Serialize};
-use types::image::Reference;
 use types::{Platform, Timestamp};
 
 use crate::base_image::pull_unnamed;

@@ -8,8 +8,11 @@ pub mod network;
 pub mod prune;
 pub mod volume;
 
-use regex_lite::Regex;
+use regex_lite::RegexBuilder;
 use types::filter::InvalidFilter;
+
+/// Maximum size of a compiled expression for names, which is compiled again for each of them.
+const PATTERN_BYTES_MAX: usize = 32 << 10;
 
 /// A filter is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,7 +45,15 @@ fn invalid(key: &str, value: &str, problem: &str) -> Error {
 /// invalid one matches nothing.
 fn is_match(value: &str, text: &str) -> bool {
     // Most values are parts of names, and need no compilation.
-    text.contains(value) || Regex::new(value).is_ok_and(|pattern| pattern.is_match(text))
+    let is_plain = value
+        .chars()
+        .all(|char| char.is_alphanumeric() || "-_".contains(char));
+    let compiled = || {
+        RegexBuilder::new(value)
+            .size_limit(PATTERN_BYTES_MAX)
+            .build()
+    };
+    text.contains(value) || !is_plain && compiled().is_ok_and(|pattern| pattern.is_match(text))
 }
 
 #[cfg(test)]

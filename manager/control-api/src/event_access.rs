@@ -55,6 +55,14 @@ fn for_readers(event: Arc<Recorded>) -> Option<Arc<Recorded>> {
                 ..Event::clone(&event)
             })))
         }
+        // The other attributes are the labels of the image, which no task may use.
+        _ if event.kind == EventKind::Image => {
+            let mut event = Event::clone(&event);
+            event
+                .attributes
+                .retain(|key, _| matches!(key.as_str(), "name" | "node.name"));
+            Some(Arc::new(Recorded::new(event)))
+        }
         _ => Some(event),
     }
 }
@@ -127,5 +135,16 @@ mod tests {
                 "{filter}"
             );
         }
+    }
+
+    #[test]
+    fn readers_do_not_see_the_labels_of_images() {
+        let event = Event::local(Timestamp(1), EventKind::Image, "pull", "5a");
+        let event = event.with("name", "web").with("owner", "alice");
+        let shown = for_readers(Arc::new(Recorded::new(event))).unwrap();
+        assert_eq!(
+            (shown.attribute("name"), shown.attribute("owner")),
+            ("web", "")
+        );
     }
 }

@@ -180,7 +180,8 @@ fn child(directory: &Node, name: &[u8]) -> io::Result<Option<Node>> {
 fn is_mount_point(path: &[u8], node: &Node) -> bool {
     if path == b"/etc/mtab" {
         // The runtime adds this link too.
-        return FileType::from_raw_mode(node.stat().st_mode) == FileType::Symlink;
+        let target = rustix::fs::readlinkat(node, c"", Vec::new());
+        return target.is_ok_and(|target| target.as_bytes() == b"/proc/mounts");
     }
     MOUNT_POINTS.contains(&path) && (node.is_directory() || node.stat().st_size == 0)
 }

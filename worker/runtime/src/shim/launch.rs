@@ -306,6 +306,8 @@ fn publish(pid: i32) -> Result<UnixListener> {
 /// Creates the directories that do not exist from an earlier run.
 fn make_dirs(config: &ShimConfig) -> Result<()> {
     if !config.spec.docker_id.is_empty() && !Path::new(ETC_DIR).exists() {
+        // A power loss can leave the link without its target.
+        drop(std::fs::remove_file(ETC_DIR));
         // Programs read the ID of their container from the sources of its mounts.
         let named = Path::new("containers").join(&config.spec.docker_id);
         std::fs::create_dir_all(&named)

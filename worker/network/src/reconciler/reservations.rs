@@ -150,6 +150,7 @@ impl Reservations {
         }
         let mut replaced = Vec::new();
         for attachment in &request.attachments {
+            let mut chosen = request.chosen.get(&attachment.network).cloned();
             let mut known = sandbox.interfaces.iter();
             if let Some(known) = known.find(|one| one.network == Some(attachment.network)) {
                 if attachment.addresses.is_empty() || attachment.addresses == known.addresses {
@@ -157,11 +158,14 @@ impl Reservations {
                 }
                 // The new interface needs another name, because its MAC address differs.
                 replaced.push(known.name.clone());
+                if let Some(chosen) = &mut chosen {
+                    chosen.interface.name.take_if(|name| *name == known.name);
+                }
             }
             let view = view.ok_or(Error::NoView)?;
             let network = view.network(attachment.network);
             let network = network.ok_or(Error::UnknownNetwork(attachment.network))?;
-            let chosen = request.chosen.get(&network.id);
+            let chosen = chosen.as_ref();
             let publishes = !sandbox.host_ports.is_empty();
             let local = self.allocate_on(network, view, chosen, publishes)?;
             let has_way_out = sandbox

@@ -52,7 +52,9 @@ fi
 
 # A daemon that leaves its swarm removes its interfaces and rules.
 networks=$({ cd /sys/class/net && ls -d sw-*; } 2> /dev/null) || exit 0
-for link in $networks; do
+# The bridges that users have named are in the group with the letters "swbr".
+named=$(ip -o link show group $((0x73776272)) 2> /dev/null | cut -d: -f2)
+for link in $networks $named; do
     # The other end of a pair is removed with the first.
     ip link delete "$link" 2> /dev/null || true
 done

@@ -4,14 +4,20 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use crate::address::InterfaceAddress;
 
-/// All addresses of all interfaces.
+/// All addresses of all interfaces, except for the bridges of containers that users have named.
 pub(crate) fn interface_addresses() -> std::io::Result<Vec<InterfaceAddress>> {
-    let interfaces = if_addrs::get_if_addrs()?;
+    let mut interfaces = if_addrs::get_if_addrs()?;
+    interfaces.retain(|interface| !is_named_bridge(&interface.name));
     let address = |it: if_addrs::Interface| InterfaceAddress {
         address: it.ip(),
         interface: it.name,
     };
     Ok(interfaces.into_iter().map(address).collect())
+}
+
+fn is_named_bridge(name: &str) -> bool {
+    let group = std::fs::read_to_string(format!("/sys/class/net/{name}/netdev_group"));
+    group.is_ok_and(|group| group.trim().parse() == Ok(worker::NAMED_BRIDGE_GROUP))
 }
 
 /// The source address for connections to `remote`. Sends no packets.

@@ -32,7 +32,7 @@ pub use executor::{ContainerStatistics, Error as ExecutorError, NetworkStatistic
 pub use host_check;
 pub use image_transfer::{ImageTransferService, PeerDialer};
 pub use images::Images;
-pub use network_services::{KeyTiming, Wireguard, machine_subnets};
+pub use network_services::{KeyTiming, NAMED_BRIDGE_GROUP, Wireguard, machine_subnets};
 pub use registry;
 pub use runtime::ProgramSource;
 pub use runtime::user_namespace::IdRange;

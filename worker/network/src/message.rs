@@ -201,7 +201,8 @@ pub(crate) fn set_port(index: u32, port: &BridgePort) -> Request {
 const MARKED: LinkAttribute = LinkAttribute::Group(0x7377_726d);
 
 /// Group of the bridges that users have named, which they have from their creation: the letters "swbr".
-const NAMED: LinkAttribute = LinkAttribute::Group(0x7377_6272);
+pub const NAMED_BRIDGE_GROUP: u32 = 0x7377_6272;
+const NAMED: LinkAttribute = LinkAttribute::Group(NAMED_BRIDGE_GROUP);
 
 /// Whether the group of a link shows that it is ours, whatever its name is.
 pub(crate) fn has_our_group(link: &LinkMessage) -> bool {

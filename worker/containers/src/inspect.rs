@@ -83,7 +83,11 @@ impl Shared {
         let image = self.images.config(&image_id);
         let image = image.map_err(|error| Error::fatal(&error))?;
         let mut plan = plan::plan(&task, self.node(), &image, Vec::new())?;
-        plan::follow_node(&mut plan.spec.mounts, &self.state_dir);
+        plan::follow_node(
+            &mut plan.spec.mounts,
+            &task.spec.container.mounts,
+            &self.state_dir,
+        );
         Ok(Facts {
             plan,
             sandbox,

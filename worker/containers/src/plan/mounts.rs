@@ -81,14 +81,24 @@ pub(super) fn check_sources(mounts: &[RuntimeMount]) -> Result<(), Error> {
 }
 
 /// Lets bind mounts that contain the directory of the containers follow the node, as in Docker. Otherwise
-/// they would keep the mounts of other containers, which could then not be removed.
-pub(crate) fn follow_node(mounts: &mut [RuntimeMount], state_dir: &Path) {
-    for mount in mounts {
+/// they would keep the mounts of other containers, which could then not be removed. `mounts` are those that
+/// [`plan`] has made of `spec`.
+pub(crate) fn follow_node(
+    mounts: &mut [RuntimeMount],
+    spec: &[container_spec::Mount],
+    state_dir: &Path,
+) {
+    let planned = spec
+        .iter()
+        .filter(|mount| matches!(mount.kind, MountKind::Bind | MountKind::Tmpfs));
+    for (mount, requested) in mounts.iter_mut().zip(planned) {
         if let MountSource::Bind {
             path, propagation, ..
         } = &mut mount.source
             && *propagation == Propagation::Private
             && state_dir.starts_with(&*path)
+            // Later mounts would arrive writable.
+            && requested.bind.recursive != BindRecursive::Readonly
         {
             *propagation = Propagation::Slave;
         }
@@ -142,7 +152,8 @@ mod tests {
 
     #[test]
     fn mounts_that_contain_the_state_follow_the_node() {
-        let mount = |source: &str, propagation| RuntimeMount {
+        use BindRecursive::{Enabled, Readonly};
+        let planned = |source: &str, propagation| RuntimeMount {
             target: "/host".to_owned(),
             source: bind(
                 source.to_owned(),
@@ -151,17 +162,26 @@ mod tests {
                     ..BindOptions::default()
                 },
             ),
-            readonly: false,
+            readonly: true,
         };
-        for (source, requested, expected) in [
-            ("/", Requested::Rprivate, Requested::Rslave),
-            ("/var/lib", Requested::Rprivate, Requested::Rslave),
-            ("/var/li", Requested::Rprivate, Requested::Rprivate),
-            ("/", Requested::Rshared, Requested::Rshared),
+        for (source, recursive, requested, expected) in [
+            ("/", Enabled, Requested::Rprivate, Requested::Rslave),
+            ("/", Readonly, Requested::Rprivate, Requested::Rprivate),
+            ("/var/lib", Enabled, Requested::Rprivate, Requested::Rslave),
+            ("/var/li", Enabled, Requested::Rprivate, Requested::Rprivate),
+            ("/", Enabled, Requested::Rshared, Requested::Rshared),
         ] {
-            let mut mounts = [mount(source, requested)];
-            follow_node(&mut mounts, Path::new("/var/lib/swarmd"));
-            assert_eq!(mounts, [mount(source, expected)], "{source}");
+            let spec = [MountKind::Volume, MountKind::Bind].map(|kind| container_spec::Mount {
+                kind,
+                bind: BindOptions {
+                    recursive,
+                    ..BindOptions::default()
+                },
+                ..container_spec::Mount::default()
+            });
+            let mut mounts = [planned(source, requested)];
+            follow_node(&mut mounts, &spec, Path::new("/var/lib/swarmd"));
+            assert_eq!(mounts, [planned(source, expected)], "{source}");
         }
     }
 }

@@ -106,7 +106,11 @@ fn claim(
     let layers = images.layers(&image).map_err(no_image)?;
     let config = images.config(&image).map_err(no_image)?;
     let mut plan = plan::plan(task, shared.node(), &config, layers)?;
-    plan::follow_node(&mut plan.spec.mounts, &shared.state_dir);
+    plan::follow_node(
+        &mut plan.spec.mounts,
+        &task.spec.container.mounts,
+        &shared.state_dir,
+    );
     plan.spec.volumes = volumes(images, &mounts).map_err(no_image)?;
     if let Some(local) = local {
         local.apply(&mut plan.spec, task)?;

@@ -120,6 +120,7 @@ impl Inner {
         *lock(&self.observed) = Observed {
             container: Some(container),
             exit: None,
+            is_oom_reported: false,
             ports: Some(sandbox.map_or_else(Vec::new, |sandbox| sandbox.host_ports)),
         };
         Ok(())

@@ -33,8 +33,18 @@ const CRUN: Tool = Tool {
     purpose: "is compared with the container runtime",
 };
 
+/// Ubuntu lacks these keys.
+const DEBIAN_KEYS: Tool = Tool {
+    program: "/usr/share/keyrings/debian-archive-keyring.gpg",
+    package: "debian-archive-keyring",
+    purpose: "verifies Docker's programs from Debian unstable",
+};
+
 /// The tools of `cargo xtask bench`.
-pub(crate) const BENCH: &[Tool] = &[IP, BUSYBOX, CRUN];
+pub(crate) const BENCH: &[Tool] = &[IP, BUSYBOX, CRUN, DEBIAN_KEYS];
+
+/// The tools of `cargo xtask record`.
+pub(crate) const RECORD: &[Tool] = &[IP, BUSYBOX, DEBIAN_KEYS];
 
 const MMDEBSTRAP: Tool = Tool {
     program: "mmdebstrap",
@@ -61,6 +71,7 @@ pub(crate) const VM: &[Tool] = &[IP, BUSYBOX, MMDEBSTRAP, OBJCOPY, DPKG];
 pub(crate) const TEST: &[Tool] = &[
     IP,
     BUSYBOX,
+    DEBIAN_KEYS,
     Tool {
         program: "nft",
         package: "nftables",

@@ -19,6 +19,12 @@ pub enum Client {
     /// A buildx that knows its version, which `docker compose build` requires.
     DebianBuildx,
     Ansible,
+    /// The CLI for machines without micromamba. Its version changes with Debian unstable.
+    DebianCli,
+    /// Like [`Self::DebianCli`].
+    DebianCompose,
+    /// Not a client: the root file system in which [`crate::dockerd`] runs Docker's engine.
+    Dockerd,
     DockerPy,
     Dockerode,
     Prometheus,
@@ -29,6 +35,8 @@ pub enum Client {
 enum Source {
     CondaForge(&'static str),
     DebianUnstable(&'static str),
+    /// Also unpacks all that the package needs, including the C library.
+    DebianSystem(&'static str),
     PyPi(&'static str),
     Npm(&'static str),
 }
@@ -36,7 +44,7 @@ enum Source {
 impl Client {
     /// Its package, and its path in the directory of the package.
     fn source(self) -> (Source, &'static str) {
-        use Source::{CondaForge, DebianUnstable, Npm, PyPi};
+        use Source::{CondaForge, DebianSystem, DebianUnstable, Npm, PyPi};
         match self {
             Self::Cli28 => (CondaForge("docker-cli=28.3.1"), "bin/docker"),
             Self::Cli29 => (CondaForge("docker-cli=29.5.2"), "bin/docker"),
@@ -47,6 +55,12 @@ impl Client {
                 "usr/libexec/docker/cli-plugins/docker-buildx",
             ),
             Self::Ansible => (PyPi("ansible==11.13.0"), ""),
+            Self::DebianCli => (DebianUnstable("docker-cli"), "usr/bin/docker"),
+            Self::DebianCompose => (
+                DebianUnstable("docker-compose"),
+                "usr/libexec/docker/cli-plugins/docker-compose",
+            ),
+            Self::Dockerd => (DebianSystem("docker.io"), ""),
             Self::DockerPy => (PyPi("docker==7.2.0"), ""),
             Self::Dockerode => (Npm("dockerode@5.0.1"), "node_modules"),
             Self::Prometheus => (CondaForge("prometheus=2.34.0"), "bin/prometheus"),
@@ -86,6 +100,7 @@ impl Source {
     fn package(&self) -> &'static str {
         let (Self::CondaForge(package)
         | Self::DebianUnstable(package)
+        | Self::DebianSystem(package)
         | Self::PyPi(package)
         | Self::Npm(package)) = self;
         package
@@ -134,26 +149,47 @@ impl Source {
                 run(command("npm", install).arg(to).arg(package))?;
             }
             Self::DebianUnstable(_) => {
-                // With its own package lists, so that those of this host do not change.
-                fs::write(scratch.join("sources.list"), DEBIAN_UNSTABLE)?;
-                fs::create_dir_all(scratch.join("lists/partial"))?;
-                let dir = scratch.display();
-                let options = [
-                    format!("-oDir::Etc::sourcelist={dir}/sources.list"),
-                    format!("-oDir::State::lists={dir}/lists"),
-                    format!("-oDir::Cache={dir}"),
-                ];
-                let common = "-qq -oDir::Etc::sourceparts=- -oAPT::Sandbox::User=root";
-                for action in [&["update"][..], &["download", package]] {
-                    run(command("apt-get", common).args(&options).args(action))?;
+                for file in download_from_debian(scratch, &["download", package])? {
+                    run(command("dpkg-deb", "-x").arg(file).arg(to))?;
                 }
-                let files = fs::read_dir(scratch)?.flatten();
-                let mut files = files.map(|entry| entry.path());
-                let file = files.find(|path| path.extension().is_some_and(|it| it == "deb"));
-                let file = file.context("apt-get downloads the requested package")?;
-                run(command("dpkg-deb", "-x").arg(file).arg(to))?;
+            }
+            Self::DebianSystem(_) => {
+                let install = ["install", "-dy", "--no-install-recommends", package];
+                // For Docker's init program, for `docker top`, and to mount file systems.
+                let install = [&install[..], &["tini", "procps", "busybox-static"]].concat();
+                for file in download_from_debian(scratch, &install)? {
+                    run(command("dpkg-deb", "-x").arg(file).arg(to))?;
+                }
             }
         }
         Ok(())
     }
+}
+
+/// Runs an action of apt-get that downloads packages of Debian unstable to `dir`, and returns their
+/// files. It has its own lists of packages, so that those of this host do not change.
+fn download_from_debian(dir: &Path, action: &[&str]) -> Result<Vec<PathBuf>> {
+    fs::write(dir.join("sources.list"), DEBIAN_UNSTABLE)?;
+    fs::write(dir.join("status"), "")?;
+    fs::create_dir_all(dir.join("lists/partial"))?;
+    let options = [
+        ("Etc::sourcelist", "sources.list"),
+        ("State::lists", "lists"),
+        ("State::status", "status"),
+        ("Cache", ""),
+        ("Cache::archives", ""),
+    ];
+    let options = options.map(|(name, path)| format!("-oDir::{name}={}", dir.join(path).display()));
+    for action in [&["update"], action] {
+        let mut apt = Command::new("apt-get");
+        apt.args([
+            "-qq",
+            "-oDir::Etc::sourceparts=-",
+            "-oAPT::Sandbox::User=root",
+        ]);
+        run(apt.current_dir(dir).args(&options).args(action))?;
+    }
+    let files = fs::read_dir(dir)?.flatten().map(|entry| entry.path());
+    let is_package = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "deb");
+    Ok(files.filter(is_package).collect())
 }

@@ -5,6 +5,7 @@ pub mod calls;
 pub mod clients;
 pub mod docker;
 pub mod docker_registry;
+pub mod dockerd;
 pub mod load;
 pub mod pages;
 pub mod released;

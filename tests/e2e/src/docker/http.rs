@@ -85,3 +85,16 @@ pub fn request(node: &Node, call: &str, body: impl AsRef<[u8]>) -> Result<Respon
     let response = exchange(node, &[head.as_bytes(), body].concat())?;
     Response::parse(&response).with_context(|| call.to_owned())
 }
+
+/// Encodes the characters that a URL cannot contain. Separators such as `/`, `&` and `=` remain.
+#[must_use]
+pub fn escape(text: &str) -> String {
+    let escape = |byte: u8| {
+        if byte.is_ascii_graphic() && !br#""<>[\]^`{|}"#.contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    text.bytes().map(escape).collect()
+}

@@ -1,0 +1,53 @@
+//! Docker's engine on a node of a lab, in place of swarmd: the reference of the recorded scenarios,
+//! and the peer of the benchmarks.
+//!
+//! It comes from Debian unstable and is never installed. It has the socket and the state directory
+//! that swarmd would have, so [`crate::docker`] reaches both in the same way.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use harness::{Node, wait_for};
+
+use crate::clients::Client;
+use crate::docker::http;
+
+/// Gives the engine a root file system of its own.
+const SCRIPT: &str = include_str!("dockerd.sh");
+
+/// Starts the engine with further options, and waits until it responds. Downloads it the first time.
+pub fn start(node: &Node, options: &[&str]) -> Result<()> {
+    let system = Client::Dockerd.install();
+    let system = system.context("failed to download Docker's engine from Debian unstable")?;
+    let script = node.dir().join("dockerd.sh");
+    std::fs::write(&script, SCRIPT)?;
+    let text = |path: &Path| path.display().to_string();
+    let mut arguments = vec![
+        "--mount".to_owned(),
+        "sh".to_owned(),
+        text(&script),
+        text(&system),
+        text(node.dir()),
+        format!("--cgroup-parent=/{}", node.cgroup_parent()),
+    ];
+    arguments.extend(options.iter().map(|option| (*option).to_owned()));
+    node.launch("unshare".as_ref(), &arguments)?;
+    wait_for("Docker's engine", || {
+        let response = http::request(node, "GET /_ping", "");
+        Ok(response.map(drop).map_err(|_| node.log_tail(5)))
+    })
+}
+
+/// Creates an image from an archive of files and instructions of a Dockerfile, on either engine.
+pub fn import(node: &Node, name: &str, files: &[u8], instructions: &[&str]) -> Result<()> {
+    let mut call = format!("POST /images/create?fromSrc=-&repo={name}");
+    for instruction in instructions {
+        call += "&changes=";
+        call += &http::escape(instruction);
+    }
+    let response = http::request(node, &call, files)?;
+    let text = response.text();
+    let is_imported = response.status == 200 && !text.contains("errorDetail");
+    ensure!(is_imported, "failed to import {name}: {text}");
+    Ok(())
+}

@@ -1,6 +1,6 @@
 //! Docker's API: cheap calls, large lists, the CLI, logs, and clients that wait for their services.
 
-mod connection;
+pub(crate) mod connection;
 
 use std::time::{Duration, Instant};
 

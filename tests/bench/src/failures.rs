@@ -13,9 +13,9 @@ use crate::swarm;
 const RUNS: usize = 3;
 
 /// Timeout of a single write attempt without a leader.
-const TRY_MAX: Duration = Duration::from_secs(2);
+pub(crate) const TRY_MAX: Duration = Duration::from_secs(2);
 
-const WAYS: [(&str, bool); 2] = [("killed", false), ("silent", true)];
+pub(crate) const WAYS: [(&str, bool); 2] = [("killed", false), ("silent", true)];
 
 pub(crate) fn leader(programs: &Programs, results: &mut Results) -> Result<()> {
     for (way, silent) in WAYS {

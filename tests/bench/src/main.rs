@@ -44,187 +44,189 @@ mod writes;
 
 use results::Results;
 
-/// A benchmark: its name on the command line, and the corresponding tests of Docker's benchmark.
+type Measure = fn(&Programs, &mut Results) -> Result<()>;
+
+/// A benchmark: its name on the command line, and the same work with Docker's engine.
 struct Measurement {
     name: &'static str,
-    peer_tests: &'static [&'static str],
-    run: fn(&Programs, &mut Results) -> Result<()>,
+    peer: Option<Measure>,
+    run: Measure,
 }
 
 const MEASUREMENTS: &[Measurement] = &[
     Measurement {
         name: "scale",
-        peer_tests: &[],
+        peer: None,
         run: scale::planners,
     },
     Measurement {
         name: "tasks",
-        peer_tests: &["single"],
+        peer: Some(peer::tasks),
         run: tasks::start_and_remove,
     },
     Measurement {
         name: "heal",
-        peer_tests: &["heal"],
+        peer: Some(peer::heal),
         run: tasks::heal,
     },
     Measurement {
         name: "failover",
-        peer_tests: &["failover"],
+        peer: Some(peer::failover),
         run: failures::leader,
     },
     Measurement {
         name: "nodefail",
-        peer_tests: &["nodefail"],
+        peer: Some(peer::nodefail),
         run: failures::worker,
     },
     Measurement {
         name: "join",
-        peer_tests: &["init"],
+        peer: Some(peer::join),
         run: failures::join,
     },
     Measurement {
         name: "store",
-        peer_tests: &["store"],
+        peer: Some(peer::one_manager),
         run: writes::one_manager,
     },
     Measurement {
         name: "store3",
-        peer_tests: &["store3"],
+        peer: Some(peer::three_managers),
         run: writes::three_managers,
     },
     Measurement {
         name: "memory",
-        peer_tests: &["mem"],
+        peer: Some(peer::memory),
         run: memory::idle_and_loaded,
     },
     Measurement {
         name: "growth",
-        peer_tests: &[],
+        peer: None,
         run: growth::many_rounds,
     },
     Measurement {
         name: "overlay_tasks",
-        peer_tests: &["net"],
+        peer: Some(peer::overlay_tasks),
         run: tasks::on_overlay,
     },
     Measurement {
         name: "start",
-        peer_tests: &[],
+        peer: None,
         run: start::containers,
     },
     Measurement {
         name: "run",
-        peer_tests: &[],
+        peer: None,
         run: run::containers,
     },
     Measurement {
         name: "stacks",
-        peer_tests: &[],
+        peer: None,
         run: stacks::deploy,
     },
     Measurement {
         name: "exec",
-        peer_tests: &[],
+        peer: None,
         run: exec::commands,
     },
     Measurement {
         name: "events",
-        peer_tests: &[],
+        peer: None,
         run: events::readers_and_job,
     },
     Measurement {
         name: "docker",
-        peer_tests: &["store"],
+        peer: Some(peer::service_list),
         run: docker::api,
     },
     Measurement {
         name: "attach",
-        peer_tests: &[],
+        peer: None,
         run: attach::one_container,
     },
     Measurement {
         name: "throughput",
-        peer_tests: &["overlay"],
+        peer: Some(peer::throughput),
         run: throughput::between_nodes,
     },
     Measurement {
         name: "endpoint",
-        peer_tests: &[],
+        peer: None,
         run: propagation::new_endpoint,
     },
     Measurement {
         name: "silent",
-        peer_tests: &[],
+        peer: None,
         run: propagation::dead_node,
     },
     Measurement {
         name: "names",
-        peer_tests: &[],
+        peer: None,
         run: names::responses,
     },
     Measurement {
         name: "unpack",
-        peer_tests: &[],
+        peer: None,
         run: images::unpack,
     },
     Measurement {
         name: "pull",
-        peer_tests: &[],
+        peer: None,
         run: images::pull,
     },
     Measurement {
         name: "build",
-        peer_tests: &[],
+        peer: Some(buildkit::compare),
         run: build::images,
     },
     Measurement {
         name: "logs",
-        peer_tests: &[],
+        peer: None,
         run: logs::one_gigabyte,
     },
     Measurement {
         name: "scrape",
-        peer_tests: &[],
+        peer: None,
         run: scrape::many_containers,
     },
     Measurement {
         name: "balancer",
-        peer_tests: &[],
+        peer: None,
         run: balancer::load_and_change,
     },
     Measurement {
         name: "recovery",
-        peer_tests: &[],
+        peer: None,
         run: recovery::large_swarm,
     },
     Measurement {
         name: "sessions",
-        peer_tests: &[],
+        peer: None,
         run: sessions::dispatcher,
     },
     Measurement {
         name: "agents",
-        peer_tests: &[],
+        peer: None,
         run: large::agents,
     },
     Measurement {
         name: "large",
-        peer_tests: &[],
+        peer: None,
         run: large::failover,
     },
     Measurement {
         name: "reads",
-        peer_tests: &[],
+        peer: None,
         run: large::reads,
     },
     Measurement {
         name: "idle",
-        peer_tests: &[],
+        peer: None,
         run: memory::idle_swarm,
     },
     Measurement {
         name: "upgrade",
-        peer_tests: &[],
+        peer: None,
         run: upgrade::rolling_restart,
     },
 ];
@@ -264,11 +266,8 @@ fn main() -> Result<()> {
             eprintln!("# {} failed: {error:#}", measurement.name);
             broken.push(measurement.name);
         }
-        if peer && !measurement.peer_tests.is_empty() {
-            peer::run(measurement.peer_tests, &mut results)?;
-        }
-        if peer && measurement.name == "build" {
-            buildkit::compare(&programs, &mut results)?;
+        if let Some(measure) = measurement.peer.filter(|_| peer) {
+            measure(&programs, &mut results).context("failed to measure Docker")?;
         }
         results.end_round();
     }

@@ -13,7 +13,7 @@ use crate::swarm;
 const IDLE: Duration = Duration::from_secs(30);
 
 /// Waiting time until the daemon is idle.
-const SETTLE: Duration = Duration::from_secs(3);
+pub(crate) const SETTLE: Duration = Duration::from_secs(3);
 
 pub(crate) fn idle_and_loaded(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, 1, 0)?;
@@ -68,7 +68,7 @@ pub(crate) fn idle_swarm(programs: &Programs, results: &mut Results) -> Result<(
     Ok(())
 }
 
-fn idle_cpu(node: &Node) -> Result<f64> {
+pub(crate) fn idle_cpu(node: &Node) -> Result<f64> {
     let before = node.cpu_time()?;
     std::thread::sleep(IDLE);
     let used = node.cpu_time()?.saturating_sub(before);
@@ -93,7 +93,7 @@ pub(crate) fn anonymous_mib(node: &Node) -> Result<f64> {
         .parse()?))
 }
 
-fn mib(kib: u64) -> f64 {
+pub(crate) fn mib(kib: u64) -> f64 {
     #[expect(
         clippy::cast_precision_loss,
         reason = "memory sizes are far below 2^52"

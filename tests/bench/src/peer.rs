@@ -1,88 +1,243 @@
-//! Runs the benchmark of Docker Swarm on the same host.
+//! The same measurements with Docker's engine from Debian unstable. Results have the names and the
+//! units of our own. Slow ones run once, so `--rounds` decides how often.
 
-use std::io::{BufRead, BufReader};
-use std::path::Path;
-use std::process::{Command, Stdio};
+mod swarm;
 
-use anyhow::{Context, Result, bail};
+use std::net::IpAddr;
+use std::time::Instant;
 
+use anyhow::{Context, Result};
+use harness::{Namespace, Node, Programs};
+use serde_json::Value;
+
+use self::swarm::{call, get, list, run_service, running_tasks, spec, wait};
+use crate::docker::connection::Connection;
+use crate::failures::{TRY_MAX, WAYS};
+use crate::memory::{SETTLE, idle_cpu, mib};
 use crate::results::Results;
+use crate::writes::SERVICES;
 
-/// Directory of the scripts, relative to the workspace root.
-const SCRIPTS: &str = "../shared/peer/docker-swarm";
+/// Runs of the measurements that take less than a second.
+const RUNS: usize = 6;
 
-/// Debian packages that the scripts need.
-const PACKAGES: [&str; 7] = [
-    "docker.io",
-    "iperf3",
-    "crun",
-    "busybox-static",
-    "tini",
-    "curl",
-    "iproute2",
-];
+pub(crate) fn tasks(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = swarm::create(programs, 1, 0)?;
+    burst(lab.node(0), &spec("s", 100), "tasks100", results)
+}
 
-/// Default settings of the scripts: one run per test, and no waiting for an idle host.
-const SETTINGS: [(&str, &str); 2] = [("RUNS", "1"), ("DK_QUIET_MAX", "10")];
+pub(crate) fn overlay_tasks(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = swarm::create(programs, 1, 0)?;
+    let spec = swarm::on_overlay(lab.node(0), spec("s", 100))?;
+    burst(lab.node(0), &spec, "overlay_tasks100", results)
+}
 
-/// Runs tests of Docker's benchmark and adds their results.
-pub(crate) fn run(tests: &[&str], results: &mut Results) -> Result<()> {
-    let scripts = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../..")
-        .join(SCRIPTS);
-    if !scripts.join("bench.py").is_file() {
-        bail!("--peer needs Docker's bench at {SCRIPTS}, seen from the root of the project");
+fn burst(node: &Node, spec: &Value, name: &str, results: &mut Results) -> Result<()> {
+    let cpu_before = node.cpu_time()?;
+    let up = seconds(|| run_service(node, spec))?;
+    let cpu = node.cpu_time()?.saturating_sub(cpu_before).as_secs_f64() * 1000.0 / 100.0;
+    let down = seconds(|| {
+        call(node, "DELETE /services/s", &Value::Null)?;
+        wait("the containers to be gone", || {
+            Ok(node.pids_of("web")?.is_empty())
+        })
+    })?;
+    results.add_peer(&format!("{name}.created_to_running"), "s", vec![up]);
+    results.add_peer(&format!("{name}.cpu_per_task"), "ms", vec![cpu]);
+    results.add_peer(&format!("{name}.removed"), "s", vec![down]);
+    Ok(())
+}
+
+pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = swarm::create(programs, 1, 2)?;
+    let manager = lab.node(0);
+    run_service(manager, &spec("h", 3))?;
+    let mut times = vec![];
+    for node in lab.nodes().iter().cycle().take(RUNS) {
+        let victim = *node.pids_of("web")?.first().context("each node runs one")?;
+        let before = running_tasks(manager)?;
+        let is_new = |task: &Value| before.iter().all(|old| old["ID"] != task["ID"]);
+        let time = seconds(|| {
+            node.signal(victim, 9)?;
+            wait("the replacement", || {
+                Ok(running_tasks(manager)?.iter().any(is_new))
+            })
+        })?;
+        times.push(time * 1000.0);
     }
-    install()?;
-    // The scripts write results to their own directory, so run a copy.
-    let copy = std::env::temp_dir().join(format!("swarm-peer-{}", std::process::id()));
-    std::fs::create_dir_all(&copy)?;
-    for entry in std::fs::read_dir(&scripts)? {
-        let entry = entry?;
-        if entry.file_type()?.is_file() {
-            std::fs::write(copy.join(entry.file_name()), std::fs::read(entry.path())?)?;
+    results.add_peer("heal.kill_to_running", "ms", times);
+    Ok(())
+}
+
+pub(crate) fn failover(programs: &Programs, results: &mut Results) -> Result<()> {
+    for (way, silent) in WAYS {
+        let mut lab = swarm::create(programs, 3, 0)?;
+        call(lab.node(1), "POST /services/create", &spec("before", 0))?;
+        let is_leader = |node: &Node| {
+            let node = get(node, &format!("/nodes/{}", node.name()));
+            node.is_ok_and(|node| node["ManagerStatus"]["Leader"] == true)
+        };
+        let leader = lab
+            .nodes()
+            .iter()
+            .position(is_leader)
+            .context("no leader")?;
+        if silent {
+            lab.node(leader).plug(false)?;
         }
-    }
-    let mut bench = Command::new("python3");
-    bench
-        .current_dir(&copy)
-        .arg("bench.py")
-        .args(tests)
-        .stdout(Stdio::piped());
-    for (setting, value) in SETTINGS {
-        if std::env::var_os(setting).is_none() {
-            bench.env(setting, value);
-        }
-    }
-    let mut child = bench.spawn().context("running Docker's bench")?;
-    for line in BufReader::new(child.stdout.take().context("its stdout was asked for")?).lines() {
-        results.add_peer(&line?);
-    }
-    let status = child.wait()?;
-    std::fs::remove_dir_all(&copy)?;
-    if !status.success() {
-        bail!("Docker's bench failed: {status}");
+        let mut tries = 0;
+        let time = seconds(|| {
+            lab.node_mut(leader).power_off();
+            wait("a write", || {
+                tries += 1;
+                let spec = spec(&format!("after{tries}"), 0);
+                swarm::try_create(lab.node((leader + 1) % 3), &spec, TRY_MAX)
+            })
+        })?;
+        results.add_peer(&format!("failover.{way}"), "s", vec![time]);
     }
     Ok(())
 }
 
-fn install() -> Result<()> {
-    let daemon = ["/usr/sbin/dockerd", "/usr/bin/dockerd"]
-        .iter()
-        .any(|p| Path::new(p).is_file());
-    if daemon && Path::new("/usr/bin/tini").is_file() {
-        return Ok(());
-    }
-    let apt = |args: &[&str]| {
-        let mut apt = Command::new("apt-get");
-        apt.args(args)
-            .env("DEBIAN_FRONTEND", "noninteractive")
-            .stdout(Stdio::null());
-        apt.status().is_ok_and(|status| status.success())
-    };
-    let install = [&["install", "-y", "--no-install-recommends"][..], &PACKAGES].concat();
-    if !apt(&["update"]) || !apt(&install) {
-        bail!("--peer needs the Debian packages {}", PACKAGES.join(" "));
+pub(crate) fn nodefail(programs: &Programs, results: &mut Results) -> Result<()> {
+    for (way, silent) in WAYS {
+        let mut lab = swarm::create(programs, 1, 2)?;
+        run_service(lab.node(0), &spec("f", 12))?;
+        let victim = get(lab.node(2), "/info")?["Swarm"]["NodeID"].take();
+        if silent {
+            lab.node(2).plug(false)?;
+        }
+        let start = Instant::now();
+        lab.node_mut(2).power_off();
+        wait("the node to be down", || {
+            Ok(get(lab.node(0), "/nodes/n3")?["Status"]["State"] == "down")
+        })?;
+        if silent {
+            let time = start.elapsed().as_secs_f64();
+            results.add_peer("silent_node.known_down", "s", vec![time]);
+        }
+        wait("the replacements", || {
+            let tasks = running_tasks(lab.node(0))?;
+            Ok(tasks.iter().filter(|task| task["NodeID"] != victim).count() >= 12)
+        })?;
+        let time = start.elapsed().as_secs_f64();
+        results.add_peer(&format!("nodefail.{way}"), "s", vec![time]);
     }
     Ok(())
+}
+
+pub(crate) fn join(programs: &Programs, results: &mut Results) -> Result<()> {
+    let mut lab = swarm::create(programs, 1, 0)?;
+    let mut times = vec![];
+    for _ in 0..RUNS {
+        let index = swarm::add_node(&mut lab)?;
+        let request = swarm::join_request(lab.node(0), lab.node(index), "Worker")?;
+        times.push(seconds(|| {
+            call(lab.node(index), "POST /swarm/join", &request)?;
+            swarm::wait_ready(&lab)
+        })?);
+    }
+    results.add_peer("join.worker_ready", "s", times);
+    Ok(())
+}
+
+pub(crate) fn one_manager(programs: &Programs, results: &mut Results) -> Result<()> {
+    writes(programs, 1, results)
+}
+
+pub(crate) fn three_managers(programs: &Programs, results: &mut Results) -> Result<()> {
+    writes(programs, 3, results)
+}
+
+fn writes(programs: &Programs, managers: usize, results: &mut Results) -> Result<()> {
+    for (clients, label) in [(1, "create_1_client"), (8, "create_8_clients")] {
+        let lab = swarm::create(programs, managers, 0)?;
+        let time = seconds(|| create_services(lab.node(0), clients))?;
+        #[expect(clippy::cast_precision_loss, reason = "a thousand is exact")]
+        let rate = SERVICES as f64 / time;
+        results.add_peer(
+            &format!("store{managers}.{label}"),
+            "services/s",
+            vec![rate],
+        );
+    }
+    Ok(())
+}
+
+fn create_services(node: &Node, clients: usize) -> Result<()> {
+    let create = |client: usize| {
+        let mut connection = Connection::new(node)?;
+        for number in (client..SERVICES).step_by(clients) {
+            let spec = spec(&format!("s{number}"), 0);
+            connection.call("POST /services/create", &spec.to_string())?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let threads = (0..clients).map(|client| scope.spawn(move || create(client)));
+        let mut threads = threads.collect::<Vec<_>>().into_iter();
+        threads.try_for_each(|thread| thread.join().expect("a client does not panic"))
+    })
+}
+
+pub(crate) fn service_list(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = swarm::create(programs, 1, 0)?;
+    create_services(lab.node(0), 8)?;
+    let mut connection = Connection::new(lab.node(0))?;
+    let times = (0..RUNS).map(|_| Ok(seconds(|| connection.get("/services").map(drop))? * 1000.0));
+    results.add_peer("docker.services1000", "ms", times.collect::<Result<_>>()?);
+    Ok(())
+}
+
+pub(crate) fn memory(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = swarm::create(programs, 1, 0)?;
+    let node = lab.node(0);
+    let mut measure = |cpu: &str, memory: &str| {
+        std::thread::sleep(SETTLE);
+        results.add_peer(cpu, "percent_of_a_core", vec![idle_cpu(node)?]);
+        // Resident memory for the daemons and proportional memory for other processes, as for swarmd.
+        let mut kib = node.memory_by_program()?;
+        kib.remove("node-init");
+        for daemon in ["dockerd", "containerd"] {
+            let pid = *node.pids_of(daemon)?.first().context(daemon)?;
+            kib.insert(daemon.to_owned(), node.memory_kib(pid)?);
+        }
+        results.add_peer(memory, "MiB", vec![mib(kib.values().sum())]);
+        anyhow::Ok(())
+    };
+    measure("cpu.idle_manager", "memory.idle_manager")?;
+    run_service(node, &spec("m", 100))?;
+    measure("cpu.idle_tasks100", "memory.tasks100")
+}
+
+pub(crate) fn throughput(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = swarm::create(programs, 1, 1)?;
+    run_service(lab.node(0), &swarm::on_overlay(lab.node(0), spec("t", 2))?)?;
+    let (from, _) = task_network(lab.node(0))?;
+    let (to, address) = task_network(lab.node(1))?;
+    results.add_peer(
+        "overlay.tcp",
+        "Gbit/s",
+        crate::throughput::rates([&from, &to], address)?,
+    );
+    Ok(())
+}
+
+/// The network namespace of the only container of a node, and its address on the overlay network.
+fn task_network(node: &Node) -> Result<(Namespace, IpAddr)> {
+    let containers = list(node, "/containers/json")?;
+    let container = containers.first().context("each node runs a task")?;
+    let address = container["NetworkSettings"]["Networks"]["net"]["IPAddress"].as_str();
+    let init = node.pid().context("the node is on")?;
+    let pid = *node.pids_of("web")?.first().context("the task runs")?;
+    let namespace = Namespace::open(format!("/proc/{init}/root/proc/{pid}/ns/net"))?;
+    Ok((
+        namespace,
+        address.context("a task has an address")?.parse()?,
+    ))
+}
+
+fn seconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
+    let start = Instant::now();
+    work()?;
+    Ok(start.elapsed().as_secs_f64())
 }

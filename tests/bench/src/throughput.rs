@@ -76,13 +76,18 @@ fn measure(
     ends: [&Namespace; 2],
     address: IpAddr,
 ) -> Result<()> {
+    let rates = rates(ends, address).with_context(|| name.to_owned())?;
+    results.add(name, "Gbit/s", rates);
+    Ok(())
+}
+
+/// The rates of several transfers in Gbit/s.
+pub(crate) fn rates(ends: [&Namespace; 2], address: IpAddr) -> Result<Vec<f64>> {
     let address = SocketAddr::new(address, 0);
     // The first transfer resolves addresses and performs handshakes.
-    throughput(ends[0], ends[1], address, Duration::from_millis(200))
-        .with_context(|| name.to_owned())?;
+    throughput(ends[0], ends[1], address, Duration::from_millis(200))?;
     let runs = (0..RUNS).map(|_| throughput(ends[0], ends[1], address, RUN));
-    results.add(name, "Gbit/s", runs.collect::<Result<_>>()?);
-    Ok(())
+    runs.collect()
 }
 
 /// Two namespaces on a VXLAN of the kernel between the nodes.

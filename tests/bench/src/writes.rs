@@ -11,7 +11,7 @@ use crate::results::Results;
 use crate::swarm;
 
 /// Services per run.
-const SERVICES: usize = 1000;
+pub(crate) const SERVICES: usize = 1000;
 
 /// Number of runs. Each one needs a new swarm.
 const RUNS: usize = 3;

@@ -6,20 +6,20 @@ use std::os::unix::net::UnixStream;
 use anyhow::{Context as _, Result, ensure};
 use harness::Node;
 
-pub(super) struct Connection(BufReader<UnixStream>);
+pub(crate) struct Connection(BufReader<UnixStream>);
 
 impl Connection {
-    pub(super) fn new(node: &Node) -> Result<Self> {
+    pub(crate) fn new(node: &Node) -> Result<Self> {
         let stream = swarm_e2e::docker::http::connect(node)?;
         Ok(Self(BufReader::with_capacity(256 << 10, stream)))
     }
 
-    pub(super) fn get(&mut self, target: &str) -> Result<u64> {
+    pub(crate) fn get(&mut self, target: &str) -> Result<u64> {
         self.call(&format!("GET {target}"), "")
     }
 
     /// Makes a call that must succeed. Returns the size of the body, which it discards.
-    pub(super) fn call(&mut self, call: &str, body: &str) -> Result<u64> {
+    pub(crate) fn call(&mut self, call: &str, body: &str) -> Result<u64> {
         let request = format!(
             "{call} HTTP/1.1\r\nHost: docker\r\nContent-Type: application/json\r\n\
              Content-Length: {}\r\n\r\n{body}",

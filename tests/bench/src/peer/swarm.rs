@@ -1,0 +1,145 @@
+//! A swarm of Docker's engines on the nodes of a lab, with default settings.
+
+use std::io::{Read as _, Write as _};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use harness::{Lab, LabOptions, Node, Programs};
+use serde_json::{Value, json};
+use swarm_e2e::docker::http;
+use swarm_e2e::dockerd;
+
+/// Timeout of each condition.
+const LIMIT: Duration = Duration::from_secs(300);
+
+/// Interval between two checks. It grows with the elapsed time, so that it costs 1 % of a result, and
+/// Docker needs little processor time for its answers.
+const INTERVAL_MIN: Duration = Duration::from_millis(3);
+
+/// Creates a swarm with the example image on all nodes. The first node is its leader.
+pub(super) fn create(programs: &Programs, managers: usize, workers: usize) -> Result<Lab> {
+    let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
+    for number in 0..managers + workers {
+        let index = add_node(&mut lab)?;
+        let (first, node) = (lab.node(0), lab.node(index));
+        if number == 0 {
+            call(node, "POST /swarm/init", &addresses(node))?;
+        } else {
+            let role = if number < managers {
+                "Manager"
+            } else {
+                "Worker"
+            };
+            call(node, "POST /swarm/join", &join_request(first, node, role)?)?;
+        }
+    }
+    wait_ready(&lab)?;
+    Ok(lab)
+}
+
+/// Adds a node with an engine and the example image.
+pub(super) fn add_node(lab: &mut Lab) -> Result<usize> {
+    let index = lab.add_node()?;
+    dockerd::start(lab.node(index), &[])?;
+    let mut files = tar::Builder::new(vec![]);
+    files.append_path_with_name(&lab.programs().web, "bin/web")?;
+    let command = r#"CMD ["/bin/web"]"#;
+    dockerd::import(lab.node(index), "web:1", &files.into_inner()?, &[command])?;
+    Ok(index)
+}
+
+fn addresses(node: &Node) -> Value {
+    json!({"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": node.address().to_string()})
+}
+
+pub(super) fn join_request(manager: &Node, node: &Node, role: &str) -> Result<Value> {
+    let mut request = addresses(node);
+    request["JoinToken"] = get(manager, "/swarm")?["JoinTokens"][role].take();
+    request["RemoteAddrs"] = json!([format!("{}:2377", manager.address())]);
+    Ok(request)
+}
+
+pub(super) fn wait_ready(lab: &Lab) -> Result<()> {
+    wait("the nodes to be ready", || {
+        let nodes = list(lab.node(0), "/nodes")?;
+        let ready = nodes
+            .iter()
+            .filter(|node| node["Status"]["State"] == "ready");
+        Ok(ready.count() == lab.nodes().len())
+    })
+}
+
+/// Makes a call that must succeed.
+pub(super) fn call(node: &Node, call: &str, body: &Value) -> Result<Value> {
+    let body = if body.is_null() {
+        String::new()
+    } else {
+        body.to_string()
+    };
+    let response = http::request(node, call, body)?;
+    ensure!(response.status < 300, "{call}: {}", response.text());
+    Ok(response.json().unwrap_or_default())
+}
+
+pub(super) fn get(node: &Node, target: &str) -> Result<Value> {
+    call(node, &format!("GET {target}"), &Value::Null)
+}
+
+pub(super) fn list(node: &Node, target: &str) -> Result<Vec<Value>> {
+    serde_json::from_value(get(node, target)?).context(target.to_owned())
+}
+
+/// A service with idle tasks and no restart delay.
+pub(super) fn spec(name: &str, replicas: usize) -> Value {
+    let task = json!({"ContainerSpec": {"Image": "web:1"}, "RestartPolicy": {"Delay": 0}});
+    json!({"Name": name, "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": replicas}}})
+}
+
+/// Adds an overlay network to a service. It gets no virtual IP, because Docker would need IPVS in the
+/// kernel, so Docker has less to do than swarmd.
+pub(super) fn on_overlay(node: &Node, mut spec: Value) -> Result<Value> {
+    call(
+        node,
+        "POST /networks/create",
+        &json!({"Name": "net", "Driver": "overlay"}),
+    )?;
+    spec["TaskTemplate"]["Networks"] = json!([{"Target": "net"}]);
+    spec["EndpointSpec"] = json!({"Mode": "dnsrr"});
+    Ok(spec)
+}
+
+/// Creates the only service of the swarm, and waits until its tasks run.
+pub(super) fn run_service(node: &Node, spec: &Value) -> Result<()> {
+    call(node, "POST /services/create", spec)?;
+    wait("the tasks to run", || {
+        let status = &get(node, "/services?status=true")?[0]["ServiceStatus"];
+        Ok(status["RunningTasks"] == spec["Mode"]["Replicated"]["Replicas"])
+    })
+}
+
+pub(super) fn running_tasks(node: &Node) -> Result<Vec<Value>> {
+    let mut tasks = list(node, "/tasks")?;
+    tasks.retain(|task| task["Status"]["State"] == "running");
+    Ok(tasks)
+}
+
+/// Whether a service is created in time.
+pub(super) fn try_create(node: &Node, spec: &Value, timeout: Duration) -> Result<bool> {
+    let (mut stream, body) = (http::connect(node)?, spec.to_string());
+    stream.set_read_timeout(Some(timeout))?;
+    let head = "POST /services/create HTTP/1.1\r\nHost: docker\r\nContent-Type: application/json";
+    stream
+        .write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
+    let mut status = [0; 12];
+    Ok(stream.read_exact(&mut status).is_ok() && status.ends_with(b"201"))
+}
+
+/// Polls until `look` returns true.
+pub(super) fn wait(what: &str, mut look: impl FnMut() -> Result<bool>) -> Result<()> {
+    let start = Instant::now();
+    while !look()? {
+        ensure!(start.elapsed() < LIMIT, "waited {LIMIT:?} for {what}");
+        std::thread::sleep(INTERVAL_MIN.max(start.elapsed() / 100));
+    }
+    Ok(())
+}

@@ -67,6 +67,14 @@ pub(crate) fn programs() -> Result<PathBuf> {
     directory(&executables(&mut build)?)
 }
 
+/// Like [`programs`], with the program that compares them with Docker.
+pub(crate) fn conformance() -> Result<PathBuf> {
+    announce("the programs", PROGRAMS_SECONDS);
+    let mut build = cargo_with_progress("build");
+    build.args(["--bins", "-p", "swarm-conformance"]);
+    directory(&executables(build.args(program_packages()))?)
+}
+
 /// Builds the programs and the tests that run on virtual machines. Uses what [`checked_tests`] has
 /// built.
 pub(crate) fn vm_tests() -> Result<Vec<Executable>> {

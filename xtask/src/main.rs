@@ -14,6 +14,7 @@ mod dist;
 mod features;
 mod fuzz;
 mod packages;
+mod record;
 mod recording;
 mod released;
 mod selection;
@@ -49,6 +50,13 @@ Usage: cargo xtask COMMAND
                     NAME...        Only run these measurements
                     --peer         Measure Docker Swarm in the same run
                     --rounds=N     Repeat each measurement, alternating with Docker's
+  record          Run the scenarios of tests/conformance on Docker's engine and keep its answers
+                    FILE...        Only record these files of scenarios
+                    --compare [S]  Compare swarmd with the recordings, or those whose FILE/NAME
+                                   starts with S
+                    --explore      Compare both engines with random options and calls
+                    --seed=N       First seed of --explore [default: 1]
+                    --seconds=N    Duration of --explore [default: 60]
   recording       Render the demo as docs/demo.svg for the README
   fuzz            Run the fuzz targets with libFuzzer; needs cargo-fuzz
                     TARGET         Only run this target
@@ -73,6 +81,7 @@ fn run(args: &[&str]) -> Result<()> {
         ["fix"] => check::fix(),
         ["test", arguments @ ..] => test::run(arguments),
         ["demo", options @ ..] => demo::run(options),
+        ["record", options @ ..] => record::run(options),
         ["recording"] => recording::run(),
         ["fuzz", words @ ..] => fuzz::fuzz(words),
         ["bench", options @ ..] => bench::run_all(options),

@@ -1,0 +1,175 @@
+//! The accepted differences from Docker in `differences.txt`, and the page that lists them.
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::compare::Difference;
+use crate::facts::{covers, matches};
+
+/// A difference and the reason why it stays.
+#[derive(Debug)]
+struct Row {
+    section: String,
+    text: String,
+    reason: String,
+    places: Vec<Place>,
+}
+
+/// Facts in which scenarios show a difference: `at FILE/SCENARIO: FACT [= VALUE]`. All are patterns.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Place {
+    /// With the name of the file.
+    pub(crate) scenario: String,
+    pub(crate) fact: String,
+    /// The value that swarmd has instead of Docker's.
+    value: String,
+}
+
+#[derive(Debug)]
+pub(crate) struct Accepted(Vec<Row>);
+
+impl Accepted {
+    pub(crate) fn parse(text: &str) -> Result<Self> {
+        let mut rows: Vec<Row> = vec![];
+        let mut section = "";
+        let text = text.replace("\n    ", " ");
+        for line in text
+            .lines()
+            .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        {
+            if let Some(name) = line.strip_prefix("== ") {
+                section = name;
+                continue;
+            }
+            match (line.strip_prefix("  "), rows.last_mut()) {
+                (None, _) => rows.push(Row {
+                    section: section.to_owned(),
+                    text: line.to_owned(),
+                    reason: String::new(),
+                    places: vec![],
+                }),
+                (Some(detail), Some(row)) => row.add(detail)?,
+                (Some(_), None) => bail!("{line:?} belongs to no difference"),
+            }
+        }
+        for row in &rows {
+            ensure!(
+                !row.reason.is_empty(),
+                "{}: {:?} needs a line `why REASON`",
+                row.section,
+                row.text
+            );
+        }
+        Ok(Self(rows))
+    }
+
+    pub(crate) fn places(&self) -> impl Iterator<Item = &Place> {
+        self.0.iter().flat_map(|row| &row.places)
+    }
+
+    /// Removes the accepted differences of a scenario, and returns the places that name them.
+    pub(crate) fn remove(&self, scenario: &str, differences: &mut Vec<Difference>) -> Vec<&Place> {
+        let places = self.places();
+        let places: Vec<_> = places
+            .filter(|place| matches(&place.scenario, scenario))
+            .collect();
+        let mut used = vec![];
+        differences.retain(|difference| {
+            let count = used.len();
+            used.extend(places.iter().copied().filter(|place| {
+                covers(&place.fact, &difference.fact) && matches(&place.value, &difference.ours)
+            }));
+            used.len() == count
+        });
+        used
+    }
+
+    /// One table for each section.
+    #[cfg(test)]
+    pub(crate) fn tables(&self) -> String {
+        use std::fmt::Write as _;
+
+        let mut text = String::new();
+        for rows in self.0.chunk_by(|a, b| a.section == b.section) {
+            let mut line =
+                |line: String| writeln!(text, "{line}").expect("a string takes everything");
+            line(format!(
+                "\n## {}\n\n| difference | reason |\n|---|---|",
+                rows[0].section
+            ));
+            for row in rows {
+                let [text, reason] = [&row.text, &row.reason].map(|cell| cell.replace('|', r"\|"));
+                line(format!("| {text} | {reason} |"));
+            }
+        }
+        text
+    }
+}
+
+impl Row {
+    fn add(&mut self, detail: &str) -> Result<()> {
+        if let Some(reason) = detail.strip_prefix("why ") {
+            reason.clone_into(&mut self.reason);
+            return Ok(());
+        }
+        let place = detail
+            .strip_prefix("at ")
+            .and_then(|place| place.split_once(": "));
+        let (scenario, fact) = place.with_context(|| {
+            format!("{detail:?} must be `why REASON` or `at FILE/SCENARIO: FACT`")
+        })?;
+        let (fact, value) = fact.split_once(" = ").unwrap_or((fact, "*"));
+        self.places.push(Place {
+            scenario: scenario.to_owned(),
+            fact: fact.to_owned(),
+            value: value.to_owned(),
+        });
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ROWS: &str = "== Part\nA is\n    `a|b`.\n  why It is safer.\n  at file/s*: A = 2\n";
+
+    #[test]
+    fn row_only_accepts_its_scenarios_facts_and_values() {
+        let accepted = Accepted::parse(ROWS).unwrap();
+        for (scenario, fact, ours, is_accepted) in [
+            ("file/stop", "A", "2", true),
+            ("file/stop", "A.b", "2", true),
+            ("file/kill", "A", "2", false),
+            ("file/stop", "Ab", "2", false),
+            ("file/stop", "A", "3", false),
+        ] {
+            let mut differences = vec![Difference {
+                step: String::new(),
+                fact: fact.to_owned(),
+                docker: "1".to_owned(),
+                ours: ours.to_owned(),
+            }];
+            accepted.remove(scenario, &mut differences);
+            assert_eq!(
+                differences.is_empty(),
+                is_accepted,
+                "{scenario} {fact} {ours}"
+            );
+        }
+    }
+
+    #[test]
+    fn rows_become_a_table() {
+        let table = Accepted::parse(ROWS).unwrap().tables();
+        assert!(
+            table.ends_with("|---|---|\n| A is `a\\|b`. | It is safer. |\n"),
+            "{table}"
+        );
+    }
+
+    #[test]
+    fn row_without_a_reason_is_refused() {
+        let error = Accepted::parse("A differs.\n  at a/b: c").unwrap_err();
+        assert!(error.to_string().contains("why REASON"), "{error}");
+    }
+}

@@ -1,0 +1,194 @@
+//! Performs the action of a step on an engine.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, bail};
+use serde_json::{Map, Value, json};
+
+use crate::engine::Engine;
+use crate::facts::{MESSAGE, plain};
+use crate::response::{self, Answer};
+use crate::scenario::first_word;
+
+const PROBE: &str = include_str!("probe.sh");
+
+/// A program that reads compose files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Compose {
+    Docker,
+    Swarmctl,
+}
+
+impl Compose {
+    fn command(self) -> &'static str {
+        match self {
+            Self::Docker => "docker compose",
+            Self::Swarmctl => r#""$SWARMCTL" compose"#,
+        }
+    }
+}
+
+/// The actions of one scenario.
+pub(crate) struct Actions<'a> {
+    engine: &'a Engine,
+    /// The programs behind the commands `compose` and `other_compose`.
+    programs: [Compose; 2],
+    /// The ID and the time of the start of each object at the last step `changes`.
+    seen: BTreeMap<String, (String, Value)>,
+}
+
+impl<'a> Actions<'a> {
+    pub(crate) fn new(engine: &'a Engine, programs: [Compose; 2]) -> Self {
+        Self {
+            engine,
+            programs,
+            seen: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn perform(&mut self, action: &str) -> Result<Answer> {
+        let (verb, rest) = first_word(action);
+        let (subject, text) = first_word(rest);
+        match verb {
+            "GET" | "HEAD" | "POST" | "PUT" | "DELETE" => self.call(verb, subject, text),
+            "$" => self.shell(rest),
+            "exec" => self.exec(subject, text, response::output),
+            "probe" => self.exec(subject, PROBE, |stdout, _| pairs(stdout)),
+            "changes" => self.changes(),
+            "file" => {
+                let path = self.engine.dir().join(subject);
+                std::fs::create_dir_all(path.parent().context("a file has a directory")?)?;
+                std::fs::write(path, format!("{text}\n"))?;
+                Ok(Answer::of_program(0, Value::Null))
+            }
+            _ => bail!("{verb:?} is neither an action nor a definition"),
+        }
+    }
+
+    fn call(&self, method: &str, target: &str, body: &str) -> Result<Answer> {
+        let body = match body.strip_prefix('<') {
+            Some(file) => std::fs::read(self.engine.dir().join(file)).context(file.to_owned())?,
+            None => merged(body).map_or(body.into(), |json| json.to_string().into()),
+        };
+        Answer::of_response(target, &self.engine.request(method, target, &body)?)
+    }
+
+    fn shell(&self, line: &str) -> Result<Answer> {
+        let [first, other] = self.programs.map(Compose::command);
+        let functions =
+            format!(r#"compose() {{ {first} "$@"; }}; other_compose() {{ {other} "$@"; }}"#);
+        let output = self
+            .engine
+            .shell(&format!("{functions}\n{line}"))
+            .output()?;
+        let code = output
+            .status
+            .code()
+            .context("a signal has ended the shell")?;
+        // Without a failure, the other stream has progress and hints.
+        let mut document = response::output(&output.stdout, &[]);
+        if code != 0 && !output.stderr.is_empty() && !document.is_array() {
+            let errors = String::from_utf8_lossy(&output.stderr);
+            let mut lines = errors.lines().filter(|line| !line.is_empty());
+            document[MESSAGE] = lines.rfind(|line| !line.starts_with("Run '")).into();
+        }
+        Ok(Answer::of_program(code, document))
+    }
+
+    /// Runs a script in a container through the API, which costs less than the CLI.
+    fn exec(&self, name: &str, script: &str, read: fn(&[u8], &[u8]) -> Value) -> Result<Answer> {
+        let command = ["/bin/sh", "-c", script];
+        let request = json!({"Cmd": command, "AttachStdout": true, "AttachStderr": true});
+        let created = self.call(
+            "POST",
+            &format!("/containers/{name}/exec"),
+            &request.to_string(),
+        )?;
+        if created.is_failure {
+            return Ok(created);
+        }
+        let exec = format!("/exec/{}", plain(&created.document["Id"]));
+        let start = format!("{exec}/start");
+        let response = self.engine.request("POST", &start, b"{}")?;
+        let Some([stdout, stderr]) = response::streams(&response.body) else {
+            return Answer::of_response(&start, &response);
+        };
+        let code = self.engine.get(&format!("{exec}/json"))?["ExitCode"].as_i64();
+        let code = i32::try_from(code.unwrap_or(-1))?;
+        Ok(Answer::of_program(code, read(&stdout, &stderr)))
+    }
+
+    /// Describes what has happened to containers, networks and volumes since the last call.
+    fn changes(&mut self) -> Result<Answer> {
+        let mut before = std::mem::take(&mut self.seen);
+        let mut changes = Map::new();
+        for object in self.engine.objects()? {
+            let name = object.names.first().unwrap_or(&object.id);
+            let key = format!("{}.{}", object.kind, name.trim_start_matches('/'));
+            let state = match object.kind {
+                "containers" => {
+                    let target = format!("/containers/{}/json", object.id);
+                    self.engine.get(&target)?["State"].take()
+                }
+                "networks" if ["bridge", "host", "none"].contains(&name.as_str()) => continue,
+                "networks" | "volumes" => Value::Null,
+                _ => continue,
+            };
+            let started = state["StartedAt"].clone();
+            let change = match before.remove(&key) {
+                None => "new",
+                Some((id, _)) if id != object.id => "replaced",
+                Some((_, earlier)) if earlier != started => "started",
+                Some(_) => "kept",
+            };
+            let status = state["Status"].as_str().unwrap_or_default();
+            changes.insert(key.clone(), format!("{change} {status}").trim().into());
+            self.seen.insert(key, (object.id, started));
+        }
+        changes.extend(before.into_keys().map(|key| (key, "removed".into())));
+        // Anonymous volumes have random names, which must not decide the order.
+        let mut changes: Vec<_> = changes.into_iter().collect();
+        changes.sort_by_key(|(_, change)| change.to_string());
+        Ok(Answer::of_program(0, changes.into_iter().collect()))
+    }
+}
+
+/// The lines of the probe.
+fn pairs(stdout: &[u8]) -> Value {
+    let text = String::from_utf8_lossy(stdout);
+    let pairs = text.lines().filter_map(|line| line.split_once('\t'));
+    pairs.map(|(name, value)| (name, value.trim())).collect()
+}
+
+/// Merges consecutive documents, the later ones over the earlier ones. Other texts are sent as they are.
+fn merged(text: &str) -> Option<Value> {
+    let documents = serde_json::Deserializer::from_str(text).into_iter();
+    let documents: Vec<Value> = documents.collect::<Result<_, _>>().ok()?;
+    documents.into_iter().reduce(merge)
+}
+
+fn merge(earlier: Value, later: Value) -> Value {
+    match (earlier, later) {
+        (Value::Object(mut fields), Value::Object(later)) => {
+            for (key, value) in later {
+                let field = fields.entry(key).or_insert(Value::Null);
+                *field = merge(field.take(), value);
+            }
+            Value::Object(fields)
+        }
+        (_, later) => later,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_documents_of_a_body_win() {
+        let body = merged(r#"{"a": {"b": 1, "c": [1]}} {"a": {"c": [2]}, "d": 3}"#);
+        assert_eq!(body, Some(json!({"a": {"b": 1, "c": [2]}, "d": 3})));
+        assert_eq!(merged("{"), None);
+        assert_eq!(merged(""), None);
+    }
+}

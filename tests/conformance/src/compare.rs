@@ -1,0 +1,85 @@
+//! Finds the differences between the outcomes of a scenario on two engines.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::facts::ABSENT;
+use crate::recording::Outcome;
+
+/// The name under which the status of a step is compared.
+pub(crate) const STATUS: &str = "status";
+
+/// A fact that differs.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Difference {
+    pub(crate) step: String,
+    pub(crate) fact: String,
+    pub(crate) docker: String,
+    pub(crate) ours: String,
+}
+
+/// Compares the steps that both have run. A different status hides the other facts of its step.
+pub(crate) fn compare(docker: &[Outcome], ours: &[Outcome]) -> Vec<Difference> {
+    let mut differences = vec![];
+    for (docker, ours) in docker.iter().zip(ours) {
+        let mut add = |fact: &str, values: [String; 2]| {
+            let (step, fact) = (docker.line.clone(), fact.to_owned());
+            let [docker, ours] = values;
+            differences.push(Difference {
+                step,
+                fact,
+                docker,
+                ours,
+            });
+        };
+        if docker.status != ours.status {
+            add(STATUS, [docker, ours].map(status));
+            continue;
+        }
+        // Such a step only lists the facts that differ from earlier answers of the same engine.
+        let missing = if docker.line.contains(" <> ") {
+            "unchanged"
+        } else {
+            ABSENT
+        };
+        let paths: BTreeSet<_> = docker.facts.keys().chain(ours.facts.keys()).collect();
+        for path in paths {
+            let values = [docker, ours].map(|outcome| outcome.facts.get(path));
+            if values[0] != values[1] {
+                add(
+                    path,
+                    values.map(|value| value.map_or(missing, |value| value).to_owned()),
+                );
+            }
+        }
+    }
+    differences
+}
+
+/// The status, followed by the error that explains it.
+fn status(outcome: &Outcome) -> String {
+    match outcome.facts.get(crate::facts::MESSAGE) {
+        Some(message) => format!("{} {message}", outcome.status),
+        None => outcome.status.to_string(),
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}: {} in Docker, {} here",
+            self.fact, self.docker, self.ours
+        )
+    }
+}
+
+/// Lists differences below their steps.
+pub(crate) fn describe(differences: &[Difference]) -> String {
+    let mut text = String::new();
+    for step in differences.chunk_by(|a, b| a.step == b.step) {
+        text += &format!("  {}\n", step[0].step);
+        text.extend(step.iter().map(|difference| format!("    {difference}\n")));
+    }
+    text
+}

@@ -1,0 +1,266 @@
+//! A node with dockerd or swarmd, which the scenarios of a file use one after the other.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use harness::registry::{LabRegistry, Settings};
+use harness::{HostOptions, Lab, LabOptions, Node, Programs, busybox, has_program, wait_for};
+use serde_json::Value;
+use swarm_e2e::clients::Client;
+use swarm_e2e::docker::Docker;
+use swarm_e2e::docker::http::{self, Response};
+use swarm_e2e::dockerd;
+
+use crate::facts::plain;
+
+/// The version of the API for calls that name none.
+const API: &str = "/v1.51";
+
+/// The images that exist at the start of each scenario. Their containers end at once when they are
+/// stopped.
+const IMAGES: [(&str, &[&str]); 2] = [
+    ("bb", &[r#"CMD ["sleep", "1000"]"#, "STOPSIGNAL SIGKILL"]),
+    (
+        "rich",
+        &[
+            r#"ENTRYPOINT ["env"]"#,
+            r#"CMD ["sleep", "1000"]"#,
+            "STOPSIGNAL SIGKILL",
+            "ENV PATH=/bin A=image B=image",
+            "EXPOSE 80 53/udp",
+            "LABEL a=image b=image",
+            "USER web",
+            "VOLUME /data",
+            "WORKDIR /etc",
+        ],
+    ),
+];
+
+/// Files of the images, besides busybox and the users.
+const FILES: &[(&str, &str)] = &[("data/", ""), ("data/seed", "seed\n"), ("tmp/", "")];
+
+/// Networks that cannot be removed, or that a swarm needs.
+const PREDEFINED: [&str; 5] = ["bridge", "host", "none", "ingress", "docker_gwbridge"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Daemon {
+    Dockerd,
+    Swarmd,
+}
+
+/// An object of the engine.
+pub(crate) struct Object {
+    /// The first part of its URL, such as `containers`.
+    pub(crate) kind: &'static str,
+    pub(crate) id: String,
+    pub(crate) names: Vec<String>,
+}
+
+pub(crate) struct Engine {
+    registry: LabRegistry,
+    lab: Lab,
+    /// Dropped after the lab, because it would report the unknown calls that scenarios make on purpose.
+    docker: Docker,
+}
+
+/// The CLI and Compose: fixed versions if they are available, and otherwise Debian's.
+pub(crate) fn clients() -> [Client; 2] {
+    if has_program("micromamba") {
+        [Client::Cli29, Client::Compose]
+    } else {
+        [Client::DebianCli, Client::DebianCompose]
+    }
+}
+
+impl Engine {
+    pub(crate) fn start(daemon: Daemon) -> Result<Self> {
+        let mut lab = Lab::new(LabOptions {
+            host: HostOptions {
+                systemd_cgroups: true,
+                ..HostOptions::default()
+            },
+            ..LabOptions::new(Programs::find()?)
+        })?;
+        let registry = LabRegistry::start(&lab, Settings::default())?;
+        let index = lab.add_node()?;
+        let node = lab.node(index);
+        match daemon {
+            Daemon::Dockerd => {
+                let insecure = format!("--insecure-registry={}", registry.host());
+                // This is the default with cgroup version 2, so recordings fit both versions.
+                dockerd::start(node, &[&insecure, "--default-cgroupns-mode=private"])?;
+            }
+            Daemon::Swarmd => {
+                node.start_daemon()?;
+                wait_for("Docker's socket", || {
+                    http::request(node, "GET /_ping", "").map(Ok)
+                })?;
+            }
+        }
+        let [cli, compose] = clients();
+        let docker = Docker::with(node, cli, &[compose]);
+        Ok(Self {
+            docker: docker.context("failed to download Docker's clients")?,
+            registry,
+            lab,
+        })
+    }
+
+    pub(crate) fn node(&self) -> &Node {
+        self.lab.node(0)
+    }
+
+    /// The address of an empty registry.
+    pub(crate) fn registry(&self) -> String {
+        self.registry.host()
+    }
+
+    /// The working directory of scenarios. Compose names its projects after it.
+    pub(crate) fn dir(&self) -> PathBuf {
+        self.node().dir().join("app")
+    }
+
+    /// A command of the shell, with `docker` and `$SWARMCTL` for this engine.
+    pub(crate) fn shell(&self, script: &str) -> Command {
+        let mut command = self.docker.program("sh");
+        let host = format!("unix://{}", self.node().socket().display());
+        command.args(["-ec", &format!("umask 022\n{script}")]);
+        command.env("SWARMCTL", &self.lab.programs().swarmctl);
+        command.env("SWARMCTL_HOST", host).current_dir(self.dir());
+        command
+    }
+
+    pub(crate) fn request(&self, method: &str, target: &str, body: &[u8]) -> Result<Response> {
+        let version = if target.starts_with("/v1.") { "" } else { API };
+        let call = format!("{method} {version}{}", http::escape(target));
+        http::request(self.node(), &call, body)
+    }
+
+    pub(crate) fn get(&self, target: &str) -> Result<Value> {
+        let response = self.request("GET", target, &[])?;
+        ensure!(response.status == 200, "GET {target}: {}", response.text());
+        response.json()
+    }
+
+    /// The versions of the engine and the clients.
+    pub(crate) fn versions(&self) -> Result<String> {
+        let engine = self.get("/version")?;
+        let [version, api, kernel] =
+            ["Version", "ApiVersion", "KernelVersion"].map(|field| plain(&engine[field]));
+        let cgroups = plain(&self.get("/info")?["CgroupVersion"]);
+        let cli = self.docker.run(&["version", "-f", "{{.Client.Version}}"])?;
+        // The build of conda-forge does not know its version, but its directory is named after it.
+        let compose = clients()[1].install().unwrap_or_default();
+        let mut dirs = compose.iter().filter_map(|name| name.to_str());
+        let compose = match dirs.find_map(|name| name.strip_prefix("docker-compose-")) {
+            Some(version) => version.to_owned(),
+            None => self.docker.run(&["compose", "version", "--short"])?,
+        };
+        Ok(format!(
+            "dockerd {version} (API {api}), docker {}, Compose {}, Linux {kernel}, cgroup v{cgroups}",
+            cli.trim(),
+            compose.trim()
+        ))
+    }
+
+    /// All objects, those first that use others.
+    pub(crate) fn objects(&self) -> Result<Vec<Object>> {
+        let mut objects = vec![];
+        let mut has_swarm = true;
+        for (kind, list, id, names) in [
+            ("services", "", "ID", "/Spec/Name"),
+            ("tasks", "", "ID", "/Name"),
+            ("containers", "/json?all=1", "Id", "/Names"),
+            ("secrets", "", "ID", "/Spec/Name"),
+            ("configs", "", "ID", "/Spec/Name"),
+            ("nodes", "", "ID", "/Description/Hostname"),
+            ("networks", "", "Id", "/Name"),
+            ("volumes", "", "Name", "/Name"),
+            ("images", "/json", "Id", "/RepoTags"),
+        ] {
+            if id == "ID" && !has_swarm {
+                continue;
+            }
+            let response = self.request("GET", &format!("/{kind}{list}"), &[])?;
+            has_swarm &= response.status != 503;
+            let list = response.json()?;
+            let list = list.get("Volumes").unwrap_or(&list).as_array();
+            for item in list.into_iter().flatten() {
+                let mut names = match item.pointer(names) {
+                    Some(Value::Array(names)) => names.iter().map(plain).collect(),
+                    Some(Value::String(name)) => vec![name.clone()],
+                    _ => vec![],
+                };
+                // Links add longer names to a container.
+                names.sort_by_key(|name| (name.len(), name.clone()));
+                let id = plain(&item[id]);
+                objects.push(Object { kind, id, names });
+            }
+        }
+        Ok(objects)
+    }
+
+    /// Removes all that a scenario has left, and restores the images. A swarm remains.
+    pub(crate) fn reset(&self) -> Result<()> {
+        let images = wait_for("the removal of all objects", || {
+            let (mut images, mut left) = (vec![], vec![]);
+            for object in self.objects()? {
+                left.extend(self.remove(&object)?);
+                if object.kind == "images" {
+                    images.extend(object.names);
+                }
+            }
+            Ok(if left.is_empty() {
+                Ok(images)
+            } else {
+                Err(left.join("; "))
+            })
+        })?;
+        for (name, instructions) in IMAGES {
+            if !images.contains(&format!("{name}:latest")) {
+                dockerd::import(self.node(), name, &busybox::archive(FILES)?, instructions)?;
+            }
+        }
+        if self.dir().exists() {
+            std::fs::remove_dir_all(self.dir())?;
+        }
+        Ok(std::fs::create_dir(self.dir())?)
+    }
+
+    /// Removes an object unless all scenarios share it. Returns the reasons to look again.
+    fn remove(&self, object: &Object) -> Result<Vec<String>> {
+        if object.kind == "tasks" {
+            return Ok(vec![format!(
+                "task {} has not ended with its service",
+                object.id
+            )]);
+        }
+        let is_shared = |name: &&String| match object.kind {
+            "networks" => PREDEFINED.contains(&name.as_str()),
+            "images" => IMAGES
+                .iter()
+                .any(|(own, _)| **name == format!("{own}:latest")),
+            kind => kind == "nodes",
+        };
+        let mut targets: Vec<_> = object
+            .names
+            .iter()
+            .filter(|name| !is_shared(name))
+            .collect();
+        if object.names.is_empty() || (object.kind != "images" && !targets.is_empty()) {
+            targets = vec![&object.id];
+        }
+        let mut reasons = vec![];
+        for target in targets {
+            let target = format!("/{}/{target}?force=1", object.kind);
+            let response = self.request("DELETE", &target, &[])?;
+            // A network of a swarm, which has a short ID, leaves the node later.
+            let is_delayed = object.kind == "networks" && object.id.len() < 64;
+            if is_delayed || (response.status >= 400 && response.status != 404) {
+                reasons.push(format!("{target}: {}", response.text()));
+            }
+        }
+        Ok(reasons)
+    }
+}

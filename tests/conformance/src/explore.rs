@@ -1,0 +1,185 @@
+//! Looks for unknown differences: runs random options and sequences of calls on both engines.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use swarm_e2e::Random;
+
+use crate::action::Compose;
+use crate::compare::{Difference, STATUS, compare, describe};
+use crate::engine::Daemon;
+use crate::files;
+use crate::run::Runner;
+use crate::scenario::first_word;
+
+/// The file whose options are combined. The differences that it accepts are accepted here too.
+const OPTIONS: &str = "fields";
+
+/// Values that replace the numbers of an option.
+const NUMBERS: [&str; 7] = ["-1", "0", "1", "2", "1000", "65536", "67108864"];
+
+/// Each waits for the state that it causes, so that a sequence has only one result.
+const CALLS: &[&str] = &[
+    "POST /containers/box/start",
+    "POST /containers/box/start",
+    "POST /containers/box/stop?t=0",
+    "POST /containers/box/restart?t=0",
+    "POST /containers/box/pause",
+    "POST /containers/box/unpause",
+    "POST /containers/box/kill?signal=CONT",
+    "POST /containers/box/rename?name=box2\nPOST /containers/box2/rename?name=box",
+    r#"POST /containers/box/update {"Memory":134217728,"MemorySwap":-1}"#,
+    r#"POST /containers/box/update {"NanoCpus":500000000}"#,
+    r#"POST /containers/box/update {"CpuQuota":20000,"PidsLimit":50}"#,
+    r#"POST /containers/box/update {"RestartPolicy":{"Name":"on-failure"}}"#,
+    r#"POST /networks/n/connect {"Container":"box"}"#,
+    r#"POST /networks/n/connect {"Container":"box","EndpointConfig":{"Aliases":["a"]}}"#,
+    r#"POST /networks/n/disconnect {"Container":"box"}"#,
+    r#"POST /networks/bridge/disconnect {"Container":"box"}"#,
+    "POST /commit?container=box&repo=copy\nGET /images/copy/json :: Config",
+    "GET /containers/box/changes",
+    "GET /containers/box/archive?path=/data",
+    "GET /containers/box/logs?stdout=1&stderr=1",
+    "GET /containers/json?all=1 :: *.State *.Ports *.Mounts *.Labels",
+    "probe box <> inside",
+    "DELETE /networks/n",
+    "POST /volumes/prune",
+];
+
+/// Tries one seed after the other for some time. Prints each new kind of difference with a scenario
+/// that shows it.
+pub fn explore(first_seed: u64, time: Duration) -> Result<()> {
+    let start = Instant::now();
+    let accepted = files::accepted()?;
+    let options = options(&files::read(&format!("scenarios/{OPTIONS}.txt"))?);
+    let mut runners = [
+        Runner::start(Daemon::Dockerd)?,
+        Runner::start(Daemon::Swarmd)?,
+    ];
+    let mut run = |text: &str| {
+        let scenario = &files::parse(OPTIONS, text)?.scenarios[0];
+        let [docker, ours] = runners
+            .each_mut()
+            .map(|runner| runner.run(scenario, [Compose::Docker; 2]));
+        let mut differences = compare(&docker?, &ours?);
+        accepted.remove(&format!("{OPTIONS}/{}", scenario.name), &mut differences);
+        anyhow::Ok(differences)
+    };
+    // The differences of a plain container belong to the recorded scenarios.
+    run("== defaults\ndefaults")?;
+    let mut kinds = HashSet::new();
+    let mut seed = first_seed;
+    while seed == first_seed || start.elapsed() < time {
+        let text = generate(seed, &options);
+        let mut differences = run(&text)?;
+        // After a different status, the engines are in different states.
+        let status = differences.iter().position(|one| one.fact == STATUS);
+        differences.truncate(status.map_or(usize::MAX, |index| index + 1));
+        differences.retain(|difference| kinds.insert(kind(difference)));
+        if !differences.is_empty() {
+            println!("{text}\nshows:\n{}", describe(&differences));
+        }
+        seed += 1;
+    }
+    let summary = format!("seeds {first_seed} to {}", seed - 1);
+    ensure!(
+        kinds.is_empty(),
+        "{summary} show {} kinds of differences",
+        kinds.len()
+    );
+    println!("{summary} show no differences");
+    Ok(())
+}
+
+/// The options of the scenarios that need no preparation.
+fn options(text: &str) -> Vec<String> {
+    let scenarios = text
+        .split("\n== ")
+        .filter_map(|scenario| scenario.lines().nth(1));
+    let options = scenarios.filter_map(|line| match first_word(line) {
+        ("config", fields) => Some(format!("{{{fields}}}")),
+        ("host", fields) => Some(format!(r#"{{"HostConfig":{{{fields}}}}}"#)),
+        _ => None,
+    });
+    // These would let a container end or disappear on its own.
+    let is_stable = |option: &String| {
+        let words = ["${each}", "AutoRemove", "Cmd", "Entrypoint", "Healthcheck"];
+        !words.iter().any(|word| option.contains(word))
+    };
+    options.filter(is_stable).collect()
+}
+
+fn generate(seed: u64, options: &[String]) -> String {
+    let mut random = Random::new(seed);
+    let mut body = vec![];
+    for _ in 0..=random.below(4) {
+        let option = &options[random.below(options.len())];
+        let number = NUMBERS[random.below(NUMBERS.len())];
+        let is_changed = random.below(3) == 0;
+        body.push(if is_changed {
+            with_number(option, number)
+        } else {
+            option.clone()
+        });
+    }
+    let mut lines = vec![
+        format!("== seed {seed}"),
+        "network n".to_owned(),
+        format!("create box {}", body.join(" ")),
+        "GET /containers/box/json <> created => last".to_owned(),
+    ];
+    for _ in 0..3 + random.below(8) {
+        lines.push(CALLS[random.below(CALLS.len())].to_owned());
+        lines.push("GET /containers/box/json <> last created running => last".to_owned());
+    }
+    lines.join("\n")
+}
+
+/// Replaces the first number that is the value of a field.
+fn with_number(option: &str, number: &str) -> String {
+    let is_in_number = |letter: char| letter.is_ascii_digit() || letter == '-';
+    let starts = option.match_indices("\":").map(|(index, _)| index + 2);
+    let mut parts = starts.map(|start| option.split_at(start));
+    match parts.find(|(_, rest)| rest.starts_with(is_in_number)) {
+        Some((before, rest)) => {
+            format!("{before}{number}{}", rest.trim_start_matches(is_in_number))
+        }
+        None => option.to_owned(),
+    }
+}
+
+/// Differences of the same kind probably have the same cause.
+fn kind(difference: &Difference) -> String {
+    if difference.fact == STATUS {
+        let (_, call) = first_word(difference.step.trim_start_matches("- "));
+        let reasons = format!("{} {}", difference.docker, difference.ours);
+        let reasons = reasons.replace(|letter: char| letter.is_ascii_digit(), "");
+        format!("{} {reasons}", first_word(call).0)
+    } else {
+        difference.fact.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seed_determines_a_valid_scenario() {
+        let options = options(&files::read("scenarios/fields.txt").unwrap());
+        assert!(options.len() > 40, "{options:?}");
+        assert_eq!(generate(1, &options), generate(1, &options));
+        assert_ne!(generate(1, &options)[10..], generate(2, &options)[10..]);
+        files::parse(OPTIONS, &generate(1, &options)).unwrap();
+    }
+
+    #[test]
+    fn only_a_number_is_replaced() {
+        assert_eq!(
+            with_number(r#"{"A":"1","B":-20}"#, "7"),
+            r#"{"A":"1","B":7}"#
+        );
+        assert_eq!(with_number(r#"{"A":true}"#, "7"), r#"{"A":true}"#);
+    }
+}

@@ -1,0 +1,226 @@
+//! Answers as flat lists of facts, which are easy to select, compare and review.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+/// Values as JSON by their paths, such as `HostConfig.Memory`.
+pub(crate) type Facts = BTreeMap<String, String>;
+
+/// The value of a fact that another answer has, and this one lacks.
+pub(crate) const ABSENT: &str = "absent";
+
+/// The fact with the text of an error.
+pub(crate) const MESSAGE: &str = "message";
+
+/// Lists whose order Docker does not define. The empty name is the whole answer.
+const UNORDERED: &[&str] = &[
+    "",
+    "Containers",
+    "ContainersDeleted",
+    "Images",
+    "Links",
+    "Mounts",
+    "Names",
+    "NetworksDeleted",
+    "Ports",
+    "RepoDigests",
+    "RepoTags",
+    "Volumes",
+    "VolumesDeleted",
+];
+
+/// Fields that name an object in such a list. The first one that it has counts.
+const IDENTITIES: &[&[&str]] = &[
+    &["/Destination"],
+    &["/Name"],
+    &["/Spec/Name"],
+    &["/Path"],
+    &["/PrivatePort", "/Type", "/IP"],
+    &["/Slot"],
+    &["/Id"],
+    &["/ID"],
+];
+
+/// Lists the facts of a document.
+pub(crate) fn flatten(document: &Value) -> Facts {
+    let mut facts = Facts::new();
+    add(&mut facts, "", document);
+    facts
+}
+
+fn add(facts: &mut Facts, path: &str, value: &Value) {
+    let below = |key: &str| format!("{path}{}{key}", if path.is_empty() { "" } else { "." });
+    let is_unordered = || UNORDERED.contains(&path.rsplit('.').next().unwrap_or_default());
+    let text = match value {
+        Value::Object(fields) if !fields.is_empty() => {
+            for (key, value) in fields {
+                add(facts, &below(key), value);
+            }
+            return;
+        }
+        Value::Array(items) if items.iter().any(Value::is_object) => {
+            let mut keys = vec![];
+            for (index, item) in items.iter().enumerate() {
+                let name = is_unordered().then(|| identity(item)).flatten();
+                let key = unique(name.unwrap_or(index.to_string()), |key| keys.contains(key));
+                add(facts, &below(&key), item);
+                keys.push(key);
+            }
+            return;
+        }
+        Value::Array(items) if is_unordered() => {
+            let mut items = items.clone();
+            items.sort_by_key(Value::to_string);
+            Value::Array(items).to_string()
+        }
+        other => other.to_string(),
+    };
+    facts.insert(if path.is_empty() { "body" } else { path }.to_owned(), text);
+}
+
+/// The sorted names of the objects in a list, as JSON.
+pub(crate) fn names(list: &Value) -> String {
+    let items = list.get("Volumes").unwrap_or(list).as_array();
+    let mut names: Vec<_> = items.into_iter().flatten().map(identity).collect();
+    names.sort();
+    Value::from(names).to_string()
+}
+
+fn identity(object: &Value) -> Option<String> {
+    let has_first = |fields: &&&[&str]| object.pointer(fields[0]).is_some();
+    let fields = IDENTITIES.iter().find(has_first)?.iter();
+    let values: Vec<String> = fields
+        .filter_map(|field| object.pointer(field).map(plain))
+        .collect();
+    Some(values.join("/"))
+}
+
+/// A string without quotes, or any other value as JSON.
+pub(crate) fn plain(value: &Value) -> String {
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// Adds a number to a key that is taken.
+pub(crate) fn unique(key: String, is_taken: impl Fn(&String) -> bool) -> String {
+    let mut candidate = key.clone();
+    let mut number = 1;
+    while is_taken(&candidate) {
+        number += 1;
+        candidate = format!("{key}#{number}");
+    }
+    candidate
+}
+
+/// Whether a text matches a pattern in which `*` stands for any characters.
+pub(crate) fn matches(pattern: &str, text: &str) -> bool {
+    let Some((start, pattern)) = pattern.split_once('*') else {
+        return pattern == text;
+    };
+    text.strip_prefix(start).is_some_and(|text| {
+        let starts = text.char_indices().map(|(index, _)| index);
+        let mut starts = starts.chain([text.len()]);
+        starts.any(|index| matches(pattern, &text[index..]))
+    })
+}
+
+/// Whether a pattern matches the path of a fact, or that of an object around it.
+pub(crate) fn covers(pattern: &str, path: &str) -> bool {
+    let ends = path.match_indices('.').map(|(index, _)| index);
+    let mut ends = ends.chain([path.len()]);
+    ends.any(|end| matches(pattern, &path[..end]))
+}
+
+/// Keeps the facts that the patterns cover, without those of patterns that start with `!`. Headers
+/// are only kept on request, errors always.
+pub(crate) fn select(facts: &mut Facts, patterns: &[String]) {
+    let (excluded, included): (Vec<_>, Vec<_>) = patterns
+        .iter()
+        .partition(|pattern| pattern.starts_with('!'));
+    facts.retain(|path, _| {
+        let is_included = if included.is_empty() {
+            !path.starts_with("header.")
+        } else {
+            path == MESSAGE || included.iter().any(|pattern| covers(pattern, path))
+        };
+        is_included && !excluded.iter().any(|pattern| covers(&pattern[1..], path))
+    });
+}
+
+/// The facts that none of the bases has, and as [`ABSENT`] those that all have, but `facts` lacks.
+pub(crate) fn beyond(facts: &Facts, bases: &[Facts]) -> Facts {
+    let mut changed = facts.clone();
+    changed.retain(|path, value| !bases.iter().any(|base| base.get(path) == Some(value)));
+    let is_inside = |inner: &str, outer: &str| {
+        let rest = inner.strip_prefix(outer);
+        rest.is_some_and(|rest| rest.starts_with('.'))
+    };
+    let mut removed = vec![];
+    for path in bases.first().into_iter().flat_map(Facts::keys) {
+        if facts.contains_key(path) || !bases.iter().all(|base| base.contains_key(path)) {
+            continue;
+        }
+        // An object that is filled or emptied already appears among the changes.
+        let mut others = changed.keys();
+        if !others.any(|other| is_inside(other, path) || is_inside(path, other)) {
+            removed.push((outermost_absent(facts, path), ABSENT.to_owned()));
+        }
+    }
+    changed.extend(removed);
+    changed
+}
+
+/// The shortest start of a path below which there are no facts.
+fn outermost_absent(facts: &Facts, path: &str) -> String {
+    let mut starts = path.match_indices('.').map(|(index, _)| &path[..=index]);
+    let start = starts.find(|start| !facts.keys().any(|other| other.starts_with(start)));
+    start
+        .map_or(path, |start| &start[..start.len() - 1])
+        .to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn lines(facts: &Facts) -> Vec<String> {
+        let lines = facts.iter().map(|(path, value)| format!("{path}={value}"));
+        lines.collect()
+    }
+
+    #[test]
+    fn only_unordered_lists_lose_their_order() {
+        let facts = flatten(&json!({
+            "Cmd": ["b", "a"],
+            "Log": [{"Name": "x"}],
+            "Mounts": [{"Destination": "/v"}],
+            "Names": ["b", "a"],
+        }));
+        let expected = [
+            r#"Cmd=["b","a"]"#,
+            r#"Log.0.Name="x""#,
+            r#"Mounts./v.Destination="/v""#,
+            r#"Names=["a","b"]"#,
+        ];
+        assert_eq!(lines(&facts), expected);
+    }
+
+    #[test]
+    fn patterns_select_whole_fields() {
+        let mut facts = flatten(&json!({"a": {"b": 1, "c": 2}, "ab": 3, "x": {"y": {"z": 4}}}));
+        select(&mut facts, &["a", "!a.c", "*.z"].map(str::to_owned));
+        assert_eq!(lines(&facts), ["a.b=1", "x.y.z=4"]);
+    }
+
+    #[test]
+    fn changed_and_removed_facts_remain_beyond_a_base() {
+        let base = json!({"same": 1, "new": 1, "gone": {"a": 1, "b": 1}, "filled": null});
+        let answer = json!({"same": 1, "new": 2, "filled": {"a": 1}});
+        let changed = beyond(&flatten(&answer), &[flatten(&base)]);
+        assert_eq!(lines(&changed), ["filled.a=1", "gone=absent", "new=2"]);
+    }
+}

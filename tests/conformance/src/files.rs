@@ -1,0 +1,77 @@
+//! The files of this package: scenarios, their recordings, and the accepted differences.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::accepted::Accepted;
+use crate::recording::Recording;
+use crate::scenario::Suite;
+
+pub(crate) fn path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
+}
+
+pub(crate) fn read(name: &str) -> Result<String> {
+    let path = path(name);
+    std::fs::read_to_string(&path).with_context(|| path.display().to_string())
+}
+
+/// Parses scenarios that can use the shared definitions.
+pub(crate) fn parse(name: &str, text: &str) -> Result<Suite> {
+    Suite::parse(name, &read("definitions.txt")?, text).with_context(|| name.to_owned())
+}
+
+/// The files of scenarios with these names, or all. The largest ones are first.
+pub(crate) fn suites(names: &[&str]) -> Result<Vec<Suite>> {
+    let mut suites = vec![];
+    for entry in std::fs::read_dir(path("scenarios"))? {
+        let file = entry?.file_name().to_string_lossy().into_owned();
+        if let Some(name) = file.strip_suffix(".txt") {
+            suites.push(parse(name, &read(&format!("scenarios/{file}"))?)?);
+        }
+    }
+    for name in names {
+        let exists = suites.iter().any(|suite| suite.name == *name);
+        ensure!(
+            exists,
+            "{} has no file {name}.txt",
+            path("scenarios").display()
+        );
+    }
+    suites.retain(|suite| names.is_empty() || names.contains(&&*suite.name));
+    let steps = |suite: &Suite| {
+        suite
+            .scenarios
+            .iter()
+            .map(|one| one.steps.len())
+            .sum::<usize>()
+    };
+    suites.sort_by_key(|suite| (std::cmp::Reverse(steps(suite)), suite.name.clone()));
+    Ok(suites)
+}
+
+pub(crate) fn recording_name(suite: &Suite) -> String {
+    format!("scenarios/{}.recorded", suite.name)
+}
+
+/// The recording of a file, which must have the same scenarios and steps.
+pub(crate) fn recording(suite: &Suite) -> Result<Recording> {
+    let outdated = || {
+        format!(
+            "the recording is outdated: run `cargo xtask record {}`",
+            suite.name
+        )
+    };
+    let recording = Recording::parse(&read(&recording_name(suite)).with_context(outdated)?)?;
+    let recorded = recording.scenarios.iter();
+    let recorded = recorded.flat_map(|(name, all)| all.iter().map(move |step| (name, &step.line)));
+    let written = suite.scenarios.iter();
+    let written = written.flat_map(|one| one.steps.iter().map(|step| (&one.name, &step.line)));
+    ensure!(recorded.eq(written), outdated());
+    Ok(recording)
+}
+
+pub(crate) fn accepted() -> Result<Accepted> {
+    Accepted::parse(&read("differences.txt")?).context("differences.txt")
+}

@@ -1,0 +1,58 @@
+//! Runs scenarios on Docker's engine and writes its answers next to them.
+
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+
+use crate::action::Compose;
+use crate::engine::Daemon;
+use crate::recording::Recording;
+use crate::run::{Runner, TIMEOUT};
+use crate::scenario::Suite;
+use crate::{files, workers};
+
+/// Records the files with these names, or all.
+pub fn record(names: &[&str]) -> Result<()> {
+    let suites = files::suites(names)?;
+    let failures = workers::for_each(&suites, |suite| {
+        let start = Instant::now();
+        let result = record_suite(suite);
+        let (name, seconds) = (&suite.name, start.elapsed().as_secs());
+        match &result {
+            Ok(()) => println!("{name}: {} scenarios in {seconds} s", suite.scenarios.len()),
+            Err(error) => println!("{name}: {error:#}"),
+        }
+        result.is_err().then(|| name.clone())
+    });
+    let failures: Vec<_> = failures.into_iter().flatten().collect();
+    ensure!(
+        failures.is_empty(),
+        "failed to record {}",
+        failures.join(" ")
+    );
+    Ok(())
+}
+
+fn record_suite(suite: &Suite) -> Result<()> {
+    let mut runner = Runner::start(Daemon::Dockerd)?;
+    let mut recording = Recording {
+        versions: runner.engine.versions()?,
+        scenarios: vec![],
+    };
+    let mut incomplete = String::new();
+    for scenario in &suite.scenarios {
+        let outcomes = runner.run(scenario, [Compose::Docker; 2])?;
+        let last = outcomes.last().expect("a scenario has steps");
+        if outcomes.len() < scenario.steps.len() || last.facts.contains_key(TIMEOUT) {
+            incomplete += &format!("\n  {}: {}: {:?}", scenario.name, last.line, last.facts);
+        }
+        recording.scenarios.push((scenario.name.clone(), outcomes));
+    }
+    // The file helps to repair incomplete scenarios, and the tests refuse it.
+    std::fs::write(
+        files::path(&files::recording_name(suite)),
+        recording.to_string(),
+    )?;
+    ensure!(incomplete.is_empty(), "scenarios end early:{incomplete}");
+    Ok(())
+}

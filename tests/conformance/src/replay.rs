@@ -1,0 +1,121 @@
+//! Runs scenarios on swarmd and compares its answers with the recordings.
+
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+
+use crate::accepted::{Accepted, Place};
+use crate::action::Compose::{self, Docker, Swarmctl};
+use crate::compare::{compare, describe};
+use crate::engine::Daemon;
+use crate::facts::matches;
+use crate::run::Runner;
+use crate::scenario::{Scenario, Suite};
+use crate::{files, workers};
+
+/// The result of a replay.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// Number of scenarios that have only accepted differences.
+    pub agreeing: usize,
+    /// Each scenario that differs, each file that cannot run, and each outdated accepted difference.
+    pub failures: Vec<String>,
+}
+
+/// Replays the scenarios whose `FILE/NAME` starts with a pattern. The first scenario of their files
+/// runs too.
+pub fn replay(pattern: &str) -> Result<Report> {
+    let accepted = files::accepted()?;
+    let mut suites = files::suites(&[])?;
+    let pattern = format!("{pattern}*");
+    let is_selected = |suite: &Suite, scenario: &Scenario| {
+        matches(&pattern, &format!("{}/{}", suite.name, scenario.name))
+    };
+    suites.retain(|suite| suite.scenarios.iter().any(|one| is_selected(suite, one)));
+    ensure!(!suites.is_empty(), "no scenario matches {pattern}");
+    let results = workers::for_each(&suites, |suite| {
+        let start = Instant::now();
+        let mut replay = Replay {
+            accepted: &accepted,
+            report: Report::default(),
+            used: vec![],
+        };
+        if let Err(error) = replay.suite(suite, |scenario| is_selected(suite, scenario)) {
+            replay
+                .report
+                .failures
+                .push(format!("{}: {error:#}\n", suite.name));
+        }
+        let (agreeing, seconds) = (replay.report.agreeing, start.elapsed().as_secs());
+        println!(
+            "{}: {agreeing} scenarios agree after {seconds} s",
+            suite.name
+        );
+        replay
+    });
+    let (mut total, mut used) = (Report::default(), vec![]);
+    for replay in results {
+        total.agreeing += replay.report.agreeing;
+        total.failures.extend(replay.report.failures);
+        used.extend(replay.used);
+    }
+    if pattern == "*" {
+        // The tests of the builder check the places of its own recordings.
+        let places = accepted
+            .places()
+            .filter(|place| !place.scenario.starts_with("builds/"));
+        for Place { scenario, fact, .. } in places.filter(|place| !used.contains(place)) {
+            let failure =
+                format!("differences.txt: remove `at {scenario}: {fact}`, which agrees\n");
+            total.failures.push(failure);
+        }
+    }
+    Ok(total)
+}
+
+struct Replay<'a> {
+    accepted: &'a Accepted,
+    report: Report,
+    /// The accepted differences that have appeared.
+    used: Vec<&'a Place>,
+}
+
+impl Replay<'_> {
+    fn suite(&mut self, suite: &Suite, is_selected: impl Fn(&Scenario) -> bool) -> Result<()> {
+        let recording = files::recording(suite)?;
+        let mut runner = Runner::start(Daemon::Swarmd)?;
+        for (index, scenario) in suite.scenarios.iter().enumerate() {
+            if index > 0 && !is_selected(scenario) {
+                continue;
+            }
+            let recorded = recording.outcomes(&scenario.name).unwrap_or_default();
+            let count = self.report.failures.len();
+            for (programs, suffix) in variants(scenario) {
+                let name = format!("{}/{}{suffix}", suite.name, scenario.name);
+                let mut differences = compare(recorded, &runner.run(scenario, *programs)?);
+                self.used
+                    .extend(self.accepted.remove(&name, &mut differences));
+                if !differences.is_empty() {
+                    let failure = format!("{name}\n{}", describe(&differences));
+                    self.report.failures.push(failure);
+                }
+            }
+            self.report.agreeing += usize::from(self.report.failures.len() == count);
+        }
+        Ok(())
+    }
+}
+
+/// The programs with which a scenario runs, and what they add to its name.
+fn variants(scenario: &Scenario) -> &'static [([Compose; 2], &'static str)] {
+    if scenario.runs("other_compose") {
+        &[
+            ([Docker, Swarmctl], " (docker, then swarmctl)"),
+            ([Swarmctl, Docker], " (swarmctl, then docker)"),
+        ]
+    } else if scenario.runs("compose") {
+        &[([Docker; 2], " (docker)"), ([Swarmctl; 2], " (swarmctl)")]
+    } else {
+        &[([Docker; 2], "")]
+    }
+}

@@ -1,0 +1,171 @@
+//! Turns the responses of Docker's API and the output of commands into documents.
+
+use std::io::Read as _;
+
+use anyhow::Result;
+use serde_json::{Map, Value, json};
+use swarm_e2e::docker::http::Response;
+
+use crate::facts::{MESSAGE, plain, unique};
+
+/// Longer output is recorded by its length and its number of lines.
+const TEXT_MAX: usize = 2000;
+
+/// The status of HTTP or the exit code, and all else that a client sees.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    pub(crate) status: i32,
+    pub(crate) document: Value,
+    pub(crate) headers: Vec<(String, String)>,
+    pub(crate) is_failure: bool,
+}
+
+impl Answer {
+    pub(crate) fn of_response(target: &str, response: &Response) -> Result<Self> {
+        let headers = response
+            .head
+            .lines()
+            .filter_map(|line| line.split_once(": "));
+        let headers = headers.map(|(name, value)| (name.to_lowercase(), value.to_owned()));
+        let is_failure = response.status >= 400;
+        let document = if is_failure {
+            let error = response.json().unwrap_or_default();
+            json!({ MESSAGE: error[MESSAGE].as_str().unwrap_or(&response.text()) })
+        } else if target.contains("/events?") {
+            events(&response.body)?
+        } else if response.body.get(257..262) == Some(b"ustar") {
+            archive(&response.body)?
+        } else if let Some([stdout, stderr]) = streams(&response.body) {
+            output(&stdout, &stderr)
+        } else {
+            output(&response.body, &[])
+        };
+        Ok(Self {
+            status: response.status.into(),
+            document,
+            headers: headers.collect(),
+            is_failure,
+        })
+    }
+
+    pub(crate) fn of_program(code: i32, document: Value) -> Self {
+        Self {
+            status: code,
+            document,
+            headers: vec![],
+            is_failure: code != 0,
+        }
+    }
+}
+
+/// The JSON that a program or a call has written, or otherwise its texts.
+pub(crate) fn output(stdout: &[u8], stderr: &[u8]) -> Value {
+    let json = serde_json::from_slice::<Value>(stdout).ok();
+    if let Some(json) = json.filter(|json| json.is_object() || json.is_array()) {
+        return json;
+    }
+    let texts = [("stdout", stdout), ("stderr", stderr)].into_iter();
+    let texts = texts.filter(|(_, bytes)| !bytes.is_empty());
+    let fields: Map<_, _> = texts
+        .map(|(name, bytes)| (name.to_owned(), text(bytes).into()))
+        .collect();
+    if fields.is_empty() {
+        Value::Null
+    } else {
+        fields.into()
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    if bytes.len() > TEXT_MAX {
+        let lines = bytes.split_inclusive(|byte| *byte == b'\n').count();
+        return format!("<{} bytes in {lines} lines>", bytes.len());
+    }
+    String::from_utf8(bytes.to_vec()).unwrap_or_else(|_| bytes.escape_ascii().to_string())
+}
+
+/// Standard output and standard error, if the bytes are Docker's frames.
+pub(crate) fn streams(mut bytes: &[u8]) -> Option<[Vec<u8>; 2]> {
+    let mut streams = [vec![], vec![]];
+    while !bytes.is_empty() {
+        let ([stream @ 1..=3, 0, 0, 0, length @ ..], rest) = bytes.split_first_chunk::<8>()? else {
+            return None;
+        };
+        let (frame, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        streams[usize::from(*stream > 1)].extend(frame);
+        bytes = rest;
+    }
+    Some(streams)
+}
+
+/// The entries of an archive by their names.
+fn archive(bytes: &[u8]) -> Result<Value> {
+    let mut entries = Map::new();
+    for entry in tar::Archive::new(bytes).entries()? {
+        let mut entry = entry?;
+        let header = entry.header().clone();
+        let mut content = entry.link_name_bytes().unwrap_or_default().into_owned();
+        entry.read_to_end(&mut content)?;
+        let (kind, mode) = (header.entry_type(), header.mode()? & 0o7777);
+        let (user, group) = (header.uid()?, header.gid()?);
+        let described = format!("{kind:?} {mode:o} {user}:{group} {}", text(&content));
+        entries.insert(text(&entry.path_bytes()), described.trim_end().into());
+    }
+    Ok(entries.into())
+}
+
+/// Events by type, object and action, and the order for each object. The order between objects
+/// varies in Docker.
+fn events(bytes: &[u8]) -> Result<Value> {
+    let mut all = json!({});
+    for event in serde_json::Deserializer::from_slice(bytes).into_iter::<Value>() {
+        let event = event?;
+        let (actor, action) = (&event["Actor"], plain(&event["Action"]));
+        let object = &mut all[plain(&event["Type"])][plain(&actor["ID"])];
+        let attributes = actor["Attributes"].as_object().into_iter().flatten();
+        let mut attributes: Vec<_> = attributes.collect();
+        attributes.sort_by_key(|(name, _)| *name);
+        let described = attributes.into_iter().map(|(name, value)| match &**name {
+            "execDuration" => name.clone(),
+            _ => format!("{name}={}", plain(value)),
+        });
+        let described: Vec<_> = [plain(&event["scope"])]
+            .into_iter()
+            .chain(described)
+            .collect();
+        // The command follows the name of some actions.
+        let (name, detail) = action.split_once(": ").unwrap_or((&action, ""));
+        let key = unique(name.to_owned(), |key| object.get(key).is_some());
+        object[key] = format!("{} {detail}", described.join(" "))
+            .trim_end()
+            .into();
+        let earlier = object["order"].as_str().unwrap_or_default();
+        object["order"] = format!("{earlier} {name}").trim_start().into();
+    }
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frames_are_divided_into_streams() {
+        let frames = b"\x01\0\0\0\0\0\0\x01a\x02\0\0\0\0\0\0\x01b\x01\0\0\0\0\0\0\x01c";
+        assert_eq!(streams(frames), Some([b"ac".to_vec(), b"b".to_vec()]));
+        assert_eq!(streams(&frames[..10]), None);
+        assert_eq!(streams(b"plain text"), None);
+    }
+
+    #[test]
+    fn events_keep_their_order_for_each_object() {
+        let event = |action| {
+            let actor = json!({"ID": "v", "Attributes": {"b": "2", "a": "1"}});
+            json!({"Type": "volume", "Action": action, "Actor": actor, "scope": "local"})
+        };
+        let lines = ["mount", "unmount", "mount"].map(|action| event(action).to_string());
+        let volume = &events(lines.join("\n").as_bytes()).unwrap()["volume"]["v"];
+        assert_eq!(volume["order"], "mount unmount mount");
+        assert_eq!(volume["mount#2"], "local a=1 b=2");
+    }
+}

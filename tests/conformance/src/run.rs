@@ -1,0 +1,201 @@
+//! Runs scenarios on an engine, and keeps the normalized facts of each step.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+use crate::action::{Actions, Compose};
+use crate::engine::{Daemon, Engine};
+use crate::facts::{self, Facts, MESSAGE};
+use crate::normalize::Normalizer;
+use crate::recording::Outcome;
+use crate::response::Answer;
+use crate::scenario::{Scenario, Step};
+
+/// Timeout of a condition. It is reached whenever the engines differ in what the condition names.
+const CONDITION_MAX: Duration = Duration::from_secs(45);
+const CONDITION_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The fact of a step whose condition has not become true.
+pub(crate) const TIMEOUT: &str = "timeout";
+
+/// Saved answers by their names, as they were received and as facts.
+type Saved = HashMap<String, (Value, Facts)>;
+
+/// Runs the scenarios of one file.
+pub(crate) struct Runner {
+    pub(crate) engine: Engine,
+    /// The answers of the first scenario.
+    shared: Option<Saved>,
+}
+
+struct Run<'a> {
+    engine: &'a Engine,
+    actions: Actions<'a>,
+    normalizer: Normalizer,
+    saved: Saved,
+    start: String,
+}
+
+impl Runner {
+    pub(crate) fn start(daemon: Daemon) -> Result<Self> {
+        let engine = Engine::start(daemon)?;
+        let shared = None;
+        Ok(Self { engine, shared })
+    }
+
+    /// The outcomes of all steps, or of those until a preparation has failed.
+    pub(crate) fn run(
+        &mut self,
+        scenario: &Scenario,
+        programs: [Compose; 2],
+    ) -> Result<Vec<Outcome>> {
+        let engine = &self.engine;
+        engine.reset()?;
+        let texts = vec![
+            (engine.dir().display().to_string(), "<dir>"),
+            (engine.registry(), "<registry>"),
+        ];
+        let mut run = Run {
+            engine,
+            actions: Actions::new(engine, programs),
+            normalizer: Normalizer::new(engine.node().state_dir().display().to_string(), texts),
+            saved: self.shared.clone().unwrap_or_default(),
+            start: now(),
+        };
+        let mut outcomes = vec![];
+        for step in &scenario.steps {
+            let result = run.step(step);
+            let (outcome, continues) =
+                result.with_context(|| format!("{}: {}", scenario.name, step.line))?;
+            outcomes.push(outcome);
+            if !continues {
+                break;
+            }
+        }
+        self.shared.get_or_insert(run.saved);
+        Ok(outcomes)
+    }
+}
+
+impl Run<'_> {
+    /// The outcome of a step, and whether the scenario can continue.
+    fn step(&mut self, step: &Step) -> Result<(Outcome, bool)> {
+        let start = Instant::now();
+        let (answer, all, is_late) = loop {
+            let answer = self.actions.perform(&self.substitute(&step.action))?;
+            let facts = self.facts(&answer, step)?;
+            let condition = step.condition.as_deref();
+            let is_true = condition.is_none_or(|text| contains(&answer, &facts, text));
+            if is_true || start.elapsed() > CONDITION_MAX {
+                break (answer, facts, !is_true);
+            }
+            std::thread::sleep(CONDITION_INTERVAL);
+        };
+        let selected = |facts: &Facts| {
+            let mut facts = facts.clone();
+            facts::select(&mut facts, &step.selection);
+            facts
+        };
+        let mut facts = selected(&all);
+        if step.is_preparation {
+            facts.retain(|path, _| path == MESSAGE);
+        } else if !step.bases.is_empty() && !answer.is_failure {
+            let bases = step.bases.iter().map(|name| {
+                let (_, facts) = self
+                    .saved
+                    .get(name)
+                    .with_context(|| format!("no answer is named {name}"))?;
+                Ok(selected(facts))
+            });
+            facts = facts::beyond(&facts, &bases.collect::<Result<Vec<_>>>()?);
+        }
+        if let Some(phrase) = &step.phrase {
+            let has_phrase = answer.document.to_string().contains(phrase);
+            facts.insert("phrase".to_owned(), has_phrase.to_string());
+        }
+        if is_late {
+            facts.insert(TIMEOUT.to_owned(), true.to_string());
+        }
+        let has_failed = step.is_preparation && step.condition.is_none() && answer.is_failure;
+        let outcome = Outcome {
+            line: step.line.clone(),
+            status: answer.status,
+            facts,
+        };
+        if let Some(name) = &step.name {
+            self.saved.insert(name.clone(), (answer.document, all));
+        }
+        Ok((outcome, !has_failed && !is_late))
+    }
+
+    fn facts(&mut self, answer: &Answer, step: &Step) -> Result<Facts> {
+        let mut document = self.normalizer.document(&answer.document);
+        if self.normalizer.take_new_id() {
+            for object in self.engine.objects()? {
+                if let Some(name) = object.names.first().filter(|_| object.kind != "volumes") {
+                    self.normalizer.learn(&object.id, name);
+                }
+            }
+            document = self.normalizer.document(&answer.document);
+        }
+        let mut facts = match &document {
+            Value::Null => Facts::new(),
+            document => facts::flatten(document),
+        };
+        if step.selection.iter().any(|pattern| pattern == "names") && !answer.is_failure {
+            facts.insert("names".to_owned(), facts::names(&document));
+        }
+        for (name, value) in &answer.headers {
+            facts.insert(format!("header.{name}"), Value::from(&**value).to_string());
+        }
+        Ok(facts)
+    }
+
+    /// Replaces `${NAME}` and `${ANSWER.PATH}`. Other names remain for the shell and for Compose.
+    fn substitute(&self, text: &str) -> String {
+        let mut pieces = text.split("${");
+        let mut replaced = pieces.next().unwrap_or_default().to_owned();
+        for piece in pieces {
+            let parts = piece.split_once('}');
+            replaced += &match parts.and_then(|(name, rest)| Some(self.variable(name)? + rest)) {
+                Some(piece) => piece,
+                None => format!("${{{piece}"),
+            };
+        }
+        replaced
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        Some(match name {
+            "dir" => self.engine.dir().display().to_string(),
+            "registry" => self.engine.registry(),
+            "address" => self.engine.node().address().to_string(),
+            "start" => self.start.clone(),
+            "now" => now(),
+            _ => {
+                let short = name.strip_suffix(":12");
+                let (answer, path) = short.unwrap_or(name).split_once('.')?;
+                let (document, _) = self.saved.get(answer)?;
+                let value = document.pointer(&format!("/{}", path.replace('.', "/")));
+                let text = facts::plain(value.unwrap_or(&Value::Null));
+                let length = short.map_or(usize::MAX, |_| 12);
+                text.trim_end().chars().take(length).collect()
+            }
+        })
+    }
+}
+
+/// Whether the status or a fact, written as in recordings, contains a text.
+fn contains(answer: &Answer, facts: &Facts, text: &str) -> bool {
+    let mut lines = facts.iter().map(|(path, value)| format!("{path}: {value}"));
+    text == format!("status {}", answer.status) || lines.any(|line| line.contains(text))
+}
+
+/// The time as the parameters `since` and `until` need it.
+fn now() -> String {
+    let time = UNIX_EPOCH.elapsed().unwrap_or_default();
+    format!("{}.{:09}", time.as_secs(), time.subsec_nanos())
+}

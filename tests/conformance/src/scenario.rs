@@ -1,0 +1,217 @@
+//! Reads scenario files. `tests/conformance/README.md` describes their language.
+
+use std::collections::{HashMap, HashSet};
+
+use anyhow::{Context, Result, bail, ensure};
+
+/// Limit of definitions that use each other.
+const DEPTH_MAX: usize = 8;
+
+/// The scenarios of a file. The answers that the first one saves remain for the others.
+#[derive(Debug)]
+pub(crate) struct Suite {
+    pub(crate) name: String,
+    pub(crate) scenarios: Vec<Scenario>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Scenario {
+    pub(crate) name: String,
+    pub(crate) steps: Vec<Step>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Step {
+    /// The whole step in one line, which identifies it in recordings.
+    pub(crate) line: String,
+    /// The call or command, without the parts below.
+    pub(crate) action: String,
+    /// `- ACTION`: only the status counts, and the scenario ends if it is a failure.
+    pub(crate) is_preparation: bool,
+    /// `ACTION :: PATTERN...`: the facts to keep.
+    pub(crate) selection: Vec<String>,
+    /// `ACTION <> NAME...`: saved answers whose facts are not repeated.
+    pub(crate) bases: Vec<String>,
+    /// `ACTION => NAME`: saves the answer.
+    pub(crate) name: Option<String>,
+    /// `ACTION ?? TEXT`: words that clients look for in an error.
+    pub(crate) phrase: Option<String>,
+    /// `ACTION ... TEXT`: repeats the action until its answer contains the text.
+    pub(crate) condition: Option<String>,
+}
+
+/// A line that starts with `==` or `define`, and the steps below it.
+struct Section {
+    heading: String,
+    lines: Vec<String>,
+}
+
+impl Suite {
+    /// Parses a file, which may use the definitions in `shared`.
+    pub(crate) fn parse(name: &str, shared: &str, text: &str) -> Result<Self> {
+        let sections = sections(&format!("{shared}\n{text}"))?;
+        let definitions = sections.iter().filter_map(|section| {
+            Some((section.heading.strip_prefix("define ")?, &section.lines[..]))
+        });
+        let definitions = definitions.collect();
+        let mut scenarios = vec![];
+        let mut names = HashSet::new();
+        for section in &sections {
+            let Some(title) = section.heading.strip_prefix("== ") else {
+                continue;
+            };
+            for (name, each) in variants(title) {
+                ensure!(names.insert(name.clone()), "two scenarios are named {name}");
+                let mut steps = vec![];
+                for line in &section.lines {
+                    expand(&line.replace("${each}", each), &definitions, 0, &mut steps)?;
+                }
+                ensure!(!steps.is_empty(), "scenario {name} has no steps");
+                scenarios.push(Scenario { name, steps });
+            }
+        }
+        let name = name.to_owned();
+        Ok(Self { name, scenarios })
+    }
+}
+
+impl Scenario {
+    /// Whether a command of the shell contains this word.
+    pub(crate) fn runs(&self, program: &str) -> bool {
+        let commands = self.steps.iter().map(|step| &step.action);
+        let mut commands = commands.filter(|action| action.starts_with("$ "));
+        commands.any(|command| command.split([' ', '(']).any(|word| word == program))
+    }
+}
+
+fn sections(text: &str) -> Result<Vec<Section>> {
+    let mut sections: Vec<Section> = vec![];
+    for line in text.lines() {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        if line.starts_with("== ") || line.starts_with("define ") {
+            let (heading, lines) = (line.to_owned(), vec![]);
+            sections.push(Section { heading, lines });
+            continue;
+        }
+        let section = sections.last_mut();
+        let section = section.with_context(|| format!("{line:?} is outside of a scenario"))?;
+        match (line.strip_prefix("  "), section.lines.last_mut()) {
+            (Some(rest), Some(step)) => *step = format!("{step}\n{rest}"),
+            (Some(_), None) => bail!("{line:?} is indented, but continues no step"),
+            (None, _) => section.lines.push(line.to_owned()),
+        }
+    }
+    Ok(sections)
+}
+
+/// The names of the scenarios with a title like `stop {created,running}`, each with its word.
+fn variants(title: &str) -> Vec<(String, &str)> {
+    let parts = title.split_once('{');
+    match parts.and_then(|(before, rest)| Some((before, rest.split_once('}')?))) {
+        Some((before, (words, after))) => {
+            let variant = |word| (format!("{before}{word}{after}"), word);
+            words.split(',').map(variant).collect()
+        }
+        None => vec![(title.to_owned(), "")],
+    }
+}
+
+fn expand(
+    line: &str,
+    definitions: &HashMap<&str, &[String]>,
+    depth: usize,
+    steps: &mut Vec<Step>,
+) -> Result<()> {
+    ensure!(depth < DEPTH_MAX, "the definition of {line:?} uses itself");
+    let (name, arguments) = first_word(line);
+    let Some(lines) = definitions.get(name) else {
+        steps.push(Step::parse(line));
+        return Ok(());
+    };
+    let (first, rest) = first_word(arguments);
+    for line in *lines {
+        let line = line.replace("${first}", first).replace("${rest}", rest);
+        let line = line.replace("${args}", arguments);
+        expand(line.trim_end(), definitions, depth + 1, steps)?;
+    }
+    Ok(())
+}
+
+/// Splits a text behind its first word.
+pub(crate) fn first_word(text: &str) -> (&str, &str) {
+    text.split_once([' ', '\n']).unwrap_or((text, ""))
+}
+
+impl Step {
+    fn parse(line: &str) -> Self {
+        let mut rest = line.strip_prefix("- ").unwrap_or(line);
+        let mut step = Self {
+            line: line.split_whitespace().collect::<Vec<_>>().join(" "),
+            is_preparation: line.starts_with("- "),
+            ..Self::default()
+        };
+        let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
+        let last_marker = |text: &str| {
+            let markers = [" :: ", " <> ", " => ", " ?? ", " ... "].into_iter();
+            let found = markers.filter_map(|marker| Some((text.rfind(marker)?, marker)));
+            found.max()
+        };
+        while let Some((start, marker)) = last_marker(rest) {
+            let text = rest[start + marker.len()..].trim();
+            match marker.trim() {
+                "::" => step.selection = words(text),
+                "<>" => step.bases = words(text),
+                "=>" => step.name = Some(text.to_owned()),
+                "??" => step.phrase = Some(text.to_owned()),
+                _ => step.condition = Some(text.to_owned()),
+            }
+            rest = &rest[..start];
+        }
+        rest.clone_into(&mut step.action);
+        step
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn definitions_and_variants_are_expanded() {
+        let shared = "define get\nGET /${args}\n";
+        let suite = Suite::parse("s", shared, "== {a,b} c\nget ${each}\n  {}").unwrap();
+        let scenarios = suite.scenarios.iter();
+        let found: Vec<_> = scenarios
+            .map(|scenario| (&*scenario.name, &*scenario.steps[0].action))
+            .collect();
+        assert_eq!(found, [("a c", "GET /a\n{}"), ("b c", "GET /b\n{}")]);
+    }
+
+    #[test]
+    fn modifiers_follow_the_action_in_any_order() {
+        let step = Step::parse("- $ a | b => c :: d !e ?? No such <> f g ... h: 1");
+        assert!(step.is_preparation);
+        assert_eq!(step.action, "$ a | b");
+        assert_eq!(step.name.unwrap(), "c");
+        assert_eq!(step.selection, ["d", "!e"]);
+        assert_eq!(step.phrase.unwrap(), "No such");
+        assert_eq!(step.bases, ["f", "g"]);
+        assert_eq!(step.condition.unwrap(), "h: 1");
+    }
+
+    #[test]
+    fn invalid_files_are_refused() {
+        for (text, expected) in [
+            ("GET /", "outside of a scenario"),
+            ("== a\n  GET /", "continues no step"),
+            ("== a", "has no steps"),
+            ("== {a,a}\nGET /", "two scenarios are named a"),
+            ("define d\nd\n== a\nd", "uses itself"),
+        ] {
+            let error = Suite::parse("s", "", text).unwrap_err().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The comparison with the recordings, and the checks of the files that it reads.
+
+use harness::{HostOptions, Programs, has_containers, missing};
+
+use crate::compare::compare;
+use crate::engine::clients;
+use crate::{files, replay};
+
+const PAGE: &str = "../../docs/reference/compatibility.md";
+const BEGIN: &str = "<!-- rows: written by `SWARM_WRITE_DOCS=1 cargo test -p swarm-conformance reference_page` -->\n";
+const END: &str = "<!-- end of the rows -->\n";
+
+/// `SCENARIO=FILE/NAME` selects the scenarios that start with this text.
+#[test]
+fn swarmd_answers_as_docker_did() {
+    if !HostOptions::default().is_testable() || !has_containers() {
+        return;
+    }
+    if let Err(error) = Programs::find() {
+        return missing(&format!("{error:#}; run `cargo xtask test`"));
+    }
+    if clients().iter().any(|client| client.install().is_none()) {
+        return;
+    }
+    let report = replay(&std::env::var("SCENARIO").unwrap_or_default()).unwrap();
+    let (failures, agreeing) = (report.failures.concat(), report.agreeing);
+    assert!(
+        failures.is_empty(),
+        "{failures}{agreeing} other scenarios agree"
+    );
+}
+
+#[test]
+fn each_scenario_has_a_current_recording() {
+    let suites = files::suites(&[]).unwrap();
+    assert!(!suites.is_empty());
+    for suite in suites {
+        let recording = files::recording(&suite).unwrap();
+        assert!(recording.versions.starts_with("dockerd "), "{}", suite.name);
+    }
+}
+
+#[test]
+fn one_changed_field_is_a_failure() {
+    let recording = files::recording(&files::suites(&["fields"]).unwrap()[0]).unwrap();
+    let recorded = recording.outcomes("PidsLimit").unwrap();
+    assert!(compare(recorded, recorded).is_empty());
+
+    let mut changed = recorded.to_vec();
+    *changed[1].facts.get_mut("HostConfig.PidsLimit").unwrap() = "51".to_owned();
+    let mut differences = compare(recorded, &changed);
+    files::accepted()
+        .unwrap()
+        .remove("fields/PidsLimit", &mut differences);
+    let differences: Vec<_> = differences.iter().map(ToString::to_string).collect();
+    assert_eq!(differences, ["HostConfig.PidsLimit: 50 in Docker, 51 here"]);
+}
+
+#[test]
+fn reference_page_contains_the_accepted_differences() {
+    let text = files::read(PAGE).unwrap();
+    let (before, rest) = text.split_once(BEGIN).expect("the beginning of the rows");
+    let (shown, after) = rest.split_once(END).expect("the end of the rows");
+    let tables = files::accepted().unwrap().tables();
+    if std::env::var_os("SWARM_WRITE_DOCS").is_some() && shown != tables {
+        let text = format!("{before}{BEGIN}{tables}{END}{after}");
+        return std::fs::write(files::path(PAGE), text).unwrap();
+    }
+    assert!(shown == tables, "{PAGE} is outdated: {BEGIN}");
+}

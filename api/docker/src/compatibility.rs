@@ -1,4 +1,4 @@
-//! The page that compares this API with Docker's, from the tables of the calls and refused fields.
+//! The pages that compare this API with Docker's, from the tables of the calls and refused fields.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,10 +8,18 @@ use crate::route::{Action, Route};
 use crate::routes::ROUTES;
 use crate::version::Version;
 
-/// The tables in `docs/reference/docker-api.md`.
+/// The generated parts of pages in `docs/reference`, with the names of their files.
 #[must_use]
-pub fn rendered() -> String {
-    let mut text = supported_calls();
+pub fn rendered() -> [(&'static str, String); 2] {
+    [
+        ("docker-api.md", supported_calls()),
+        ("compatibility.md", exceptions()),
+    ]
+}
+
+/// The tables of the calls, fields and parameters that are refused or different.
+fn exceptions() -> String {
+    let mut text = String::new();
     let mut line = |line: String| writeln!(text, "{line}").expect("a string takes everything");
     line("\n| call | refused, because |\n|---|---|".to_owned());
     for route in ROUTES {
@@ -76,27 +84,23 @@ fn described(route: &Route) -> String {
 
 #[cfg(test)]
 mod tests {
-    /// The page, with the tables between these two lines.
-    const DOC: &str = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../docs/reference/docker-api.md"
-    );
+    const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference");
+    /// Each page has its generated part between these two lines.
     const BEGIN: &str = "<!-- tables: written by `SWARM_WRITE_DOCS=1 cargo test -p swarm-api-docker compatibility` -->\n";
     const END: &str = "<!-- end of the tables -->\n";
 
     #[test]
     fn reference_page_contains_the_tables() {
-        let text = std::fs::read_to_string(DOC).unwrap();
-        let (before, rest) = text.split_once(BEGIN).expect("the beginning of the tables");
-        let (shown, after) = rest.split_once(END).expect("the end of the tables");
-        let tables = super::rendered();
-        if std::env::var_os("SWARM_WRITE_DOCS").is_some() {
-            std::fs::write(DOC, format!("{before}{BEGIN}{tables}{END}{after}")).unwrap();
-            return;
+        for (page, tables) in super::rendered() {
+            let path = format!("{DIR}/{page}");
+            let text = std::fs::read_to_string(&path).unwrap();
+            let (before, rest) = text.split_once(BEGIN).expect("the beginning of the tables");
+            let (shown, after) = rest.split_once(END).expect("the end of the tables");
+            if std::env::var_os("SWARM_WRITE_DOCS").is_none() {
+                assert!(shown == tables, "{page} is outdated: {BEGIN}");
+            } else if shown != tables {
+                std::fs::write(path, format!("{before}{BEGIN}{tables}{END}{after}")).unwrap();
+            }
         }
-        assert!(
-            shown == tables,
-            "docs/reference/docker-api.md is outdated: {BEGIN}"
-        );
     }
 }

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::clients::Client;
 
-const PAGE: &str = "docs/reference/docker-api.md";
+const PAGE: &str = "docs/reference/compatibility.md";
 
 /// The socket of a node for Docker's clients, as processes outside of the node reach it.
 ///

@@ -11,12 +11,12 @@ struct Row {
     section: String,
     text: String,
     reason: String,
-    places: Vec<Place>,
+    places: Vec<Location>,
 }
 
 /// Facts in which scenarios show a difference: `at FILE/SCENARIO: FACT [= VALUE]`. All are patterns.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Location {
     /// With the name of the file.
     pub(crate) scenario: String,
     pub(crate) fact: String,
@@ -62,12 +62,16 @@ impl Accepted {
         Ok(Self(rows))
     }
 
-    pub(crate) fn places(&self) -> impl Iterator<Item = &Place> {
+    pub(crate) fn places(&self) -> impl Iterator<Item = &Location> {
         self.0.iter().flat_map(|row| &row.places)
     }
 
     /// Removes the accepted differences of a scenario, and returns the places that name them.
-    pub(crate) fn remove(&self, scenario: &str, differences: &mut Vec<Difference>) -> Vec<&Place> {
+    pub(crate) fn remove(
+        &self,
+        scenario: &str,
+        differences: &mut Vec<Difference>,
+    ) -> Vec<&Location> {
         let places = self.places();
         let places: Vec<_> = places
             .filter(|place| matches(&place.scenario, scenario))
@@ -118,7 +122,7 @@ impl Row {
             format!("{detail:?} must be `why REASON` or `at FILE/SCENARIO: FACT`")
         })?;
         let (fact, value) = fact.split_once(" = ").unwrap_or((fact, "*"));
-        self.places.push(Place {
+        self.places.push(Location {
             scenario: scenario.to_owned(),
             fact: fact.to_owned(),
             value: value.to_owned(),

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 
-use crate::accepted::{Accepted, Place};
+use crate::accepted::{Accepted, Location};
 use crate::action::Compose::{self, Docker, Swarmctl};
 use crate::compare::{compare, describe};
 use crate::engine::Daemon;
@@ -64,7 +64,7 @@ pub fn replay(pattern: &str) -> Result<Report> {
         let places = accepted
             .places()
             .filter(|place| !place.scenario.starts_with("builds/"));
-        for Place { scenario, fact, .. } in places.filter(|place| !used.contains(place)) {
+        for Location { scenario, fact, .. } in places.filter(|place| !used.contains(place)) {
             let failure =
                 format!("differences.txt: remove `at {scenario}: {fact}`, which agrees\n");
             total.failures.push(failure);
@@ -77,7 +77,7 @@ struct Replay<'a> {
     accepted: &'a Accepted,
     report: Report,
     /// The accepted differences that have appeared.
-    used: Vec<&'a Place>,
+    used: Vec<&'a Location>,
 }
 
 impl Replay<'_> {

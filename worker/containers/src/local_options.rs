@@ -53,7 +53,7 @@ pub struct SharedNetwork {
     pub etc: PathBuf,
 }
 
-/// What a container learns about those to which it is linked.
+/// The facts that a container learns about those to which it is linked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkSettings {
     pub hosts: Vec<HostEntry>,

@@ -91,7 +91,7 @@ impl LocalContainers {
         Some(HostEntry { address, names })
     }
 
-    /// What the next run of a container learns about the linked containers that run.
+    /// The facts that the next run of a container learns about the linked containers that run.
     pub(crate) async fn link_settings(&self, container: &LocalContainer) -> LinkSettings {
         let mut settings = LinkSettings::default();
         if !container.has_links_on_default_bridge() {

@@ -15,7 +15,7 @@ pub(super) const OF_SERVICES: &[&str] = &[
     "task.networks:",
     "task.force_update:",
     "stdin_once:",
-    // It is no option.
+    // It is not an option.
     "requested:",
 ];
 

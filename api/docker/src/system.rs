@@ -6,7 +6,7 @@ use docker_wire::release::engine_version;
 use http::{HeaderValue, StatusCode, header};
 use rustix::system::{sysinfo, uname};
 use selection::container::State;
-use serde_json::json;
+use serde_json::{Value, json};
 use types::{NodeRole, Timestamp};
 use worker_api::containers::ListOptions;
 
@@ -112,7 +112,7 @@ pub(crate) async fn info(request: Request) -> Answer {
         os_type: "linux",
         architecture: text(names.machine()),
         index_server_address: INDEX_SERVER,
-        registry_config: json!({"IndexConfigs": {}, "InsecureRegistryCIDRs": [], "Mirrors": []}),
+        registry_config: registry_config(request.api.machine.images.registry().options()),
         cpus: std::thread::available_parallelism().map_or(1, usize::from),
         mem_total: machine.totalram * u64::from(machine.mem_unit),
         docker_root_dir: request.api.state_dir.display().to_string(),
@@ -127,6 +127,25 @@ pub(crate) async fn info(request: Request) -> Answer {
         ..counts(&request).await
     };
     ok(&info)
+}
+
+/// The registries that the options of the daemon name. Those on this machine are always insecure.
+fn registry_config(options: &registry::Options) -> Value {
+    // An address with a password has no effect, and readers must not see it.
+    let is_shown = |address: &&String| !address.contains('@');
+    let mirrors: Vec<&String> = options.registry_mirrors.iter().filter(is_shown).collect();
+    let hub = json!({"Name": "docker.io", "Mirrors": mirrors, "Secure": true, "Official": true});
+    let mut indexes = json!({"docker.io": hub});
+    let mut subnets = vec!["::1/128", "127.0.0.0/8"];
+    for name in options.insecure_registries.iter().filter(is_shown) {
+        if name.parse::<ipnet::IpNet>().is_ok() {
+            subnets.push(name);
+        } else {
+            indexes[name] =
+                json!({"Name": name, "Mirrors": [], "Secure": false, "Official": false});
+        }
+    }
+    json!({"IndexConfigs": indexes, "InsecureRegistryCIDRs": subnets, "Mirrors": mirrors})
 }
 
 /// The numbers of containers and images. A machine that runs no containers has none.

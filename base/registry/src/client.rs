@@ -159,6 +159,12 @@ impl Client {
         }
     }
 
+    /// The settings of this client.
+    #[must_use]
+    pub fn options(&self) -> &Options {
+        &self.inner.options
+    }
+
     /// The same client without repeated attempts, for callers that have another source.
     #[must_use]
     pub fn with_single_attempt(mut self) -> Self {

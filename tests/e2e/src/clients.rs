@@ -28,6 +28,7 @@ pub enum Client {
     DockerPy,
     Dockerode,
     Prometheus,
+    Testcontainers,
     Traefik,
 }
 
@@ -64,6 +65,7 @@ impl Client {
             Self::DockerPy => (PyPi("docker==7.2.0"), ""),
             Self::Dockerode => (Npm("dockerode@5.0.1"), "node_modules"),
             Self::Prometheus => (CondaForge("prometheus=2.34.0"), "bin/prometheus"),
+            Self::Testcontainers => (PyPi("testcontainers==4.15.0"), ""),
             Self::Traefik => (CondaForge("traefik=3.7.1"), "bin/traefik"),
         }
     }

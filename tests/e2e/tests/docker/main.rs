@@ -11,3 +11,4 @@ mod migration;
 mod protocol;
 mod remote;
 mod slow;
+mod ssh;

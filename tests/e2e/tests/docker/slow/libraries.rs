@@ -1,4 +1,4 @@
-//! Programs that use Ansible, docker-py, dockerode and bollard.
+//! Programs that use Ansible, docker-py, Testcontainers, dockerode and bollard.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
@@ -28,28 +28,39 @@ fn python() -> PathBuf {
     path.unwrap().trim().into()
 }
 
-#[test]
-fn docker_py_manages_services() {
-    let Some(library) = Client::DockerPy.install() else {
+/// Runs a Python script of the directory `programs` with these libraries.
+fn run_script(name: &str, libraries: &[Client]) {
+    let paths = libraries.iter().map(|library| library.install());
+    let Some(paths) = paths.collect::<Option<Vec<PathBuf>>>() else {
         return;
     };
     run_in_swarm(&python(), |command| {
-        let script = source("tests/docker/slow/programs/docker_py.py");
-        command.env("PYTHONPATH", library).arg(script);
+        command.env("PYTHONPATH", std::env::join_paths(paths).unwrap());
+        command.arg(source("tests/docker/slow/programs").join(name));
     });
 }
 
 #[test]
+fn docker_py_manages_services() {
+    run_script("docker_py.py", &[Client::DockerPy]);
+}
+
+#[test]
+fn replaced_container_has_an_equal_inspection() {
+    run_script("replace.py", &[Client::DockerPy]);
+}
+
+#[test]
 fn second_run_of_ansible_changes_nothing() {
-    let (Some(ansible), Some(library)) = (Client::Ansible.install(), Client::DockerPy.install())
-    else {
-        return;
-    };
-    run_in_swarm(&python(), |command| {
-        let path = std::env::join_paths([ansible, library]).unwrap();
-        command.env("PYTHONPATH", path);
-        command.arg(source("tests/docker/slow/programs/play_twice.py"));
-    });
+    run_script("play_twice.py", &[Client::Ansible, Client::DockerPy]);
+}
+
+#[test]
+fn testcontainers_connects_containers_and_copies_files() {
+    run_script(
+        "two_containers.py",
+        &[Client::DockerPy, Client::Testcontainers],
+    );
 }
 
 #[test]

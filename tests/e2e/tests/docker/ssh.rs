@@ -1,0 +1,39 @@
+//! A node whose only `docker` is a link to `swarmctl`, as a user of SSH sees it.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+use harness::HostOptions;
+use swarm_e2e::docker::Docker;
+
+use crate::containers::check;
+
+/// Replaces the client of SSH. It skips the options and the host, and runs the command on the node.
+const SSH: &str = r#"#!/bin/sh
+while [ "$1" != -- ]; do shift; done
+shift 2
+exec nsenter --target NODE_PID --mount --net env -i NODE_VARIABLES /bin/sh -c "$*"
+"#;
+
+#[test]
+fn link_to_swarmctl_serves_ssh_and_scripts() {
+    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+        return;
+    };
+    let node = lab.node(0);
+    let Some(docker) = Docker::new(node) else {
+        return;
+    };
+    let programs = docker.dir().join("programs");
+    fs::create_dir(&programs).unwrap();
+    symlink(&lab.programs().swarmctl, programs.join("docker")).unwrap();
+    let script = SSH.replace("NODE_PID", &node.pid().unwrap().to_string());
+    let (path, socket) = (programs.display(), node.socket());
+    let variables = format!("PATH={path} SWARM_HOST=unix://{}", socket.display());
+    let script = script.replace("NODE_VARIABLES", &variables);
+    let ssh = docker.dir().join("ssh");
+    fs::write(&ssh, script).unwrap();
+    fs::set_permissions(&ssh, fs::Permissions::from_mode(0o755)).unwrap();
+    check(&docker, include_str!("containers/ssh.txt"));
+}

@@ -1,6 +1,7 @@
 //! Flags and input that several commands share.
 
 pub(crate) mod container;
+pub(crate) mod content_trust;
 pub(crate) mod edit;
 pub(crate) mod filter;
 pub(crate) mod image_changes;

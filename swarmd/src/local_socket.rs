@@ -159,6 +159,7 @@ impl Rpc for DaemonService {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             managers: view.managers,
             pid: std::process::id(),
+            platform: types::Platform::current().to_string(),
             state_dir: environment.state_dir.path().display().to_string(),
             wireguard: environment
                 .wireguard

@@ -116,6 +116,11 @@ impl Docker {
                         .extend(["system", "prune", "--keep-named-volumes"].map(OsString::from));
                     rest = &rest[1..];
                 }
+                // On a manager, `swarmctl` creates an overlay network, which containers cannot join.
+                Some("network") if rest.first().is_some_and(|verb| verb == "create") => {
+                    arguments.extend(["network", "create", "--prefer-local"].map(OsString::from));
+                    rest = &rest[1..];
+                }
                 // `swarmctl update` changes the swarm.
                 Some("update") => arguments.extend(["container", "update"].map(OsString::from)),
                 Some("version") => arguments.extend(["version", "--docker"].map(OsString::from)),

@@ -43,6 +43,9 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 impl Build {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let files = self.files()?;
+        if !self.classic_limits.is_empty() {
+            output::note("warning: limits of CPUs and swap have no effect on builds");
+        }
         let connection = host.connect().await?;
         let built = Box::pin(self.build(&connection, &files)).await?;
         if self.check {

@@ -4,13 +4,14 @@
 //! accept every name for it.
 
 use clap::{Args, Subcommand};
-use proto::builds::PruneRequest;
+use proto::builds::{GetUsageRequest, PruneRequest};
+use types::Timestamp;
 
 use crate::commands::build::Build;
 use crate::commands::version::{self, RELEASE};
 use crate::connection::connect::Host;
 use crate::error::Error;
-use crate::flags::prune::print_reclaimed;
+use crate::flags::prune::{PruneFlags, help, print_reclaimed};
 use crate::output;
 use crate::output::format::{Column, Format, print_list, row, shown};
 
@@ -76,24 +77,49 @@ fn explain(name: &str) {
 
 /// Remove the build cache: results of steps, cache mounts and copies of contexts
 #[derive(Args, Debug)]
+#[command(mut_args(help("until")))]
 #[command(after_help = "Examples:
-  swarmctl builder prune")]
+  swarmctl builder prune
+  swarmctl builder prune --filter until=24h --keep-storage 10g")]
 pub(crate) struct Prune {
-    /// Do not prompt for confirmation
-    #[arg(short, long)]
-    force: bool,
-    /// Has no effect, because the whole cache is always removed
+    #[command(flatten)]
+    flags: PruneFlags,
+    /// Amount of disk space to keep for cache
+    #[arg(long, aliases = ["max-used-space", "reserved-space"], value_name = "BYTES", value_parser = types::size::bytes)]
+    keep_storage: Vec<u64>,
+    /// Has no effect, because no part of the cache is protected
     #[arg(short = 'a', long = "all", hide = true)]
     _all: bool,
 }
 
 impl Prune {
     async fn run(self, host: &Host) -> Result<(), Error> {
-        if !self.force && !output::confirm("This will remove the build cache.")? {
+        // The second key is the earlier name of the first.
+        let filters = self.flags.filters(&["until", "unused-for"])?;
+        let times = filters.values("until").chain(filters.values("unused-for"));
+        let since = selection::prune::until(times, Timestamp::now())?;
+        let request = PruneRequest {
+            kept_since: since.map(|time| time.0),
+            kept_bytes: self
+                .keep_storage
+                .iter()
+                .copied()
+                .max()
+                .filter(|bytes| *bytes > 0),
+        };
+        if !self.flags.confirm("This will remove the build cache.")? {
             return Ok(());
         }
         let mut builds = host.connect().await?.build_cache()?;
-        let pruned = builds.prune(PruneRequest {}).await?;
+        if request != PruneRequest::default() {
+            let usage = builds.get_usage(GetUsageRequest {}).await?.into_inner();
+            if !usage.keeps_parts {
+                let problem = "this daemon can only remove the whole cache: upgrade it, or omit \
+                               --filter and --keep-storage";
+                return Err(Error::Failed(problem.to_owned()));
+            }
+        }
+        let pruned = builds.prune(request).await?;
         print_reclaimed(pruned.into_inner().reclaimed_bytes)
     }
 }
@@ -173,6 +199,9 @@ pub(crate) struct Ls {
     /// Format output as table, json or a Go template such as {{.Name}}
     #[arg(long)]
     format: Option<Format>,
+    /// Has no effect, because nothing is truncated
+    #[arg(long = "no-trunc", hide = true)]
+    _no_trunc: bool,
 }
 
 impl Ls {

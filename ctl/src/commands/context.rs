@@ -64,8 +64,11 @@ pub(crate) struct Create {
     #[arg(long, default_value = "", hide_default_value = true)]
     description: String,
     /// Daemon to connect to: unix:///PATH or ssh://[USER@]HOST
-    #[arg(long, alias = "docker", value_name = "HOST", value_parser = address, required_unless_present = "managers")]
+    #[arg(long, alias = "docker", value_name = "HOST", value_parser = address, required_unless_present_any = ["managers", "from"])]
     host: Option<String>,
+    /// Copy the address and the keys of this context
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["host", "managers"])]
+    from: Option<String>,
     /// Address of a remote manager; repeatable
     #[arg(long = "manager", value_name = "HOST:PORT", conflicts_with = "host", requires_all = ["root", "cert", "key"])]
     managers: Vec<String>,
@@ -82,9 +85,10 @@ pub(crate) struct Create {
 
 impl Create {
     fn run(self, store: &ContextStore) -> Result<(), Error> {
-        let endpoint = match self.host {
-            Some(host) => Endpoint::Socket { host },
-            None => Endpoint::Remote {
+        let endpoint = match (self.host, &self.from) {
+            (Some(host), _) => Endpoint::Socket { host },
+            (None, Some(name)) => store.read(name)?.endpoint,
+            (None, None) => Endpoint::Remote {
                 managers: self.managers,
                 root: text(self.root.as_deref())?,
                 certificate: text(self.cert.as_deref())?,

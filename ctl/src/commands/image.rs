@@ -6,6 +6,7 @@ mod import;
 pub(crate) mod inspect;
 mod load;
 mod ls;
+pub(crate) mod platform;
 mod prune;
 mod pull;
 mod push;

@@ -102,7 +102,9 @@ fn context_flag_overrides_environment_and_current_context() {
     let dir = tempfile::tempdir().unwrap();
     let home = dir.path();
     let host = daemon.host();
-    home_ok(home, &format!("context create here --host {host}"));
+    home_ok(home, &format!("context create first --host {host}"));
+    home_ok(home, "context create here --from first");
+    home_ok(home, "context rm first");
     home_ok(home, "context create nowhere --host unix:///nowhere.sock");
     home_ok(home, "context use nowhere");
     let selected = err(&run_with_home(home, "node ls -q"));

@@ -444,7 +444,14 @@ pub struct Built {
     pub digest: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PruneRequest {}
+pub struct PruneRequest {
+    /// Keeps what a build has used since then, in nanoseconds since 1970.
+    #[prost(uint64, optional, tag = "1")]
+    pub kept_since: ::core::option::Option<u64>,
+    /// Keeps the newest parts, up to this size.
+    #[prost(uint64, optional, tag = "2")]
+    pub kept_bytes: ::core::option::Option<u64>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PruneResponse {
     #[prost(uint64, tag = "1")]
@@ -470,6 +477,9 @@ pub struct GetUsageResponse {
     /// Without the layers that images have.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
+    /// Whether the daemon reads the fields of `PruneRequest`. Earlier releases remove everything.
+    #[prost(bool, tag = "3")]
+    pub keeps_parts: bool,
 }
 /// Generated client implementations.
 pub mod builds_client {

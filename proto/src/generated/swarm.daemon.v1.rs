@@ -35,6 +35,9 @@ pub struct GetStatusResponse {
     /// Problems of the node, the most severe first.
     #[prost(message, repeated, tag = "14")]
     pub problems: ::prost::alloc::vec::Vec<super::super::objects::v1::Finding>,
+    /// The platform of the images that the node receives, such as `linux/arm64/v8`.
+    #[prost(string, tag = "15")]
+    pub platform: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `GetStatusResponse`.
 pub mod get_status_response {

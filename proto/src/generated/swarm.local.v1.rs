@@ -409,6 +409,9 @@ pub struct ConnectNetworkRequest {
     pub container: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub endpoint: ::core::option::Option<NetworkEndpoint>,
+    /// `CONTAINER\[:ALIAS\]`.
+    #[prost(string, repeated, tag = "3")]
+    pub links: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConnectNetworkResponse {}

@@ -143,19 +143,20 @@ impl Builds for BuildsService {
         Ok(Response::new(wire::GetUsageResponse {
             entries: usage.entries as u64,
             bytes: usage.bytes,
+            keeps_parts: true,
         }))
     }
 
     async fn prune(
         &self,
-        _: Request<wire::PruneRequest>,
+        request: Request<wire::PruneRequest>,
     ) -> Result<Response<wire::PruneResponse>, Status> {
-        let reclaimed_bytes = self
-            .api
-            .builds
-            .prune(KeptCache::default())
-            .await
-            .map_err(status::of)?;
+        let request = request.into_inner();
+        let kept = KeptCache {
+            used_since: request.kept_since.map(types::Timestamp),
+            bytes: request.kept_bytes,
+        };
+        let reclaimed_bytes = self.api.builds.prune(kept).await.map_err(status::of)?;
         Ok(Response::new(wire::PruneResponse { reclaimed_bytes }))
     }
 }

@@ -63,10 +63,11 @@ impl LocalNetworks for NetworksService {
         let wire::ConnectNetworkRequest {
             container,
             endpoint,
+            links,
         } = request.into_inner();
         let endpoint = NetworkEndpoint::try_from(endpoint.unwrap_or_default());
         let endpoint = endpoint.map_err(status::invalid)?;
-        let connected = self.0.connect(&container, endpoint, Vec::new()).await;
+        let connected = self.0.connect(&container, endpoint, links).await;
         connected.map_err(status::of)?;
         Ok(Response::new(wire::ConnectNetworkResponse {}))
     }

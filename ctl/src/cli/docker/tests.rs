@@ -72,6 +72,7 @@ fn command_lines_are_translated() {
             "system prune -a --volumes",
             "system prune --keep-named-volumes -a --volumes",
         ),
+        ("network create web", "network create --prefer-local web"),
         ("version -f json", "version --docker -f json"),
         ("-D -l warn --config /c ps", "ps"),
         ("-H ssh://m1 ps", "--host=ssh://m1 ps"),

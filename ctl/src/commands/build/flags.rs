@@ -16,6 +16,7 @@ use super::options::{NamedContext, Secret};
 use super::progress::ProgressMode;
 use super::{credentials, node};
 use crate::error::Error;
+use crate::flags::content_trust::ContentTrustFlag;
 
 const INSECURE: &str = "security.insecure";
 const HOST_NETWORK: &str = "network.host";
@@ -101,6 +102,27 @@ pub(crate) struct Build {
     /// Has no effect, because each node has one builder
     #[arg(long = "builder", value_name = "BUILDER", hide = true)]
     _builder: Option<String>,
+    /// Has no effect, as with BuildKit: containers of steps are always removed, and only needed files are sent
+    #[arg(long = "rm", aliases = ["compress", "force-rm"], hide = true)]
+    _rm: bool,
+    /// Has no effect, because this program writes no log
+    #[arg(short = 'D', long = "debug", hide = true)]
+    _debug: bool,
+    /// Has no effect, as with BuildKit
+    #[arg(
+        short = 'c',
+        long = "cpu-shares",
+        aliases = ["cpu-period", "cpu-quota", "cpuset-cpus", "cpuset-mems", "memory-swap"],
+        value_name = "LIMIT",
+        allow_hyphen_values = true,
+        hide = true
+    )]
+    pub(super) classic_limits: Vec<String>,
+    /// No effect; accepted for compatibility with Docker
+    #[arg(long = "isolation", hide = true, value_parser = ["default"])]
+    _isolation: Option<String>,
+    #[command(flatten)]
+    _trust: ContentTrustFlag,
     /// Only false is possible, because images get no attestations
     #[arg(long = "provenance", alias = "sbom", value_name = "false", value_parser = no_attestation, hide = true)]
     _attestation: Option<String>,

@@ -14,9 +14,11 @@ use tonic::transport::Channel;
 
 use super::flags::SpecFlags;
 use crate::commands::image;
+use crate::commands::image::platform::PlatformFlag;
 use crate::commands::network::scopes::Scopes;
 use crate::connection::connect::Connection;
 use crate::error::Error;
+use crate::flags::content_trust::ContentTrustFlag;
 use crate::output;
 use crate::output::object::parse;
 
@@ -32,9 +34,13 @@ pub(super) struct NewFlags {
     /// Pull the image before creating the container
     #[arg(long, value_enum, value_name = "WHEN", default_value = "missing")]
     pull: PullPolicy,
-    /// Require a platform of the image, such as linux/arm64
-    #[arg(long, value_name = "OS[/ARCHITECTURE]")]
-    platform: Option<String>,
+    #[command(flatten)]
+    platform: PlatformFlag,
+    #[command(flatten)]
+    _trust: ContentTrustFlag,
+    /// Has no effect, because --memory includes the memory of the kernel
+    #[arg(long, hide = true, value_name = "BYTES", value_parser = types::size::bytes)]
+    kernel_memory: Option<u64>,
     /// Suppress the pull output
     #[arg(short, long)]
     quiet: bool,
@@ -66,8 +72,15 @@ impl NewFlags {
         };
         let id_file = self.cidfile.map(IdFile::create).transpose()?;
         image.pull_always().await?;
-        if let Some(platform) = self.platform {
-            image.check_platform(&platform).await?;
+        if self.platform.wanted().is_some() {
+            image.pull_missing().await?;
+            self.platform.check_image(connection, &image.name).await?;
+        }
+        if self.kernel_memory.is_some_and(|bytes| bytes > 0) {
+            output::note(
+                "warning: --kernel-memory is deprecated and has no effect: --memory includes the memory \
+                 of the kernel",
+            );
         }
         let created = Box::pin(image.create(connection, request)).await?;
         if let Some(file) = id_file {
@@ -161,26 +174,6 @@ impl Image {
             Err(status) if status.code() == Code::NotFound => Ok(None),
             Err(status) => Err(status.into()),
         }
-    }
-
-    /// Nodes download images for their own platform, so another one is an error.
-    pub(crate) async fn check_platform(&mut self, platform: &str) -> Result<(), Error> {
-        self.pull_missing().await?;
-        let Some(image) = self.inspect().await? else {
-            // The daemon reports it.
-            return Ok(());
-        };
-        let parts = ["Os", "Architecture", "Variant"].map(|name| image[name].as_str());
-        let parts: Vec<&str> = parts.into_iter().flatten().collect();
-        let mut given = platform.split('/').enumerate();
-        if given.all(|(index, part)| parts.get(index).is_none_or(|found| *found == part)) {
-            return Ok(());
-        }
-        Err(Error::Failed(format!(
-            "image {} has the platform {}, not {platform}",
-            self.name,
-            parts.join("/")
-        )))
     }
 }
 

@@ -4,22 +4,29 @@ use clap::Args;
 use proto::daemon::GetHistoryRequest;
 use types::Timestamp;
 
+use super::inspect;
+use super::platform::PlatformFlag;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output::format::{Column, Format, hidden, print_list, row, shown};
 use crate::output::human;
 use crate::output::task_list::truncate;
 
-const COLUMNS: [Column; 5] = [
+const COLUMNS: [Column; 6] = [
     shown("CreatedSince", "CREATED"),
     shown("CreatedBy", "CREATED BY"),
     shown("Size", "SIZE"),
     shown("Comment", "COMMENT"),
     hidden("CreatedAt", "CREATED AT"),
+    hidden("ID", "IMAGE"),
 ];
 
 /// Length of an instruction in the table.
 const CREATED_BY_LEN: usize = 45;
+/// Length of an ID without `--no-trunc`.
+const ID_LEN: usize = 12;
+/// The ID of earlier steps, which are not images of their own.
+const MISSING: &str = "<missing>";
 
 /// Show the history of an image
 #[derive(Args, Debug)]
@@ -36,17 +43,35 @@ pub(crate) struct History {
     /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
+    /// Print sizes and dates in human readable format
+    #[arg(short = 'H', long, num_args = 0..=1, require_equals = true, default_value = "true", default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
+    human: bool,
+    /// Only display IDs
+    #[arg(short, long)]
+    quiet: bool,
+    #[command(flatten)]
+    platform: PlatformFlag,
 }
 
 impl History {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut images = host.connect().await?.images()?;
+        let connection = host.connect().await?;
+        self.platform.check_image(&connection, &self.image).await?;
+        let image = inspect::find(&connection, self.image.clone()).await?;
+        let id = image["Id"].as_str().unwrap_or_default();
+        let mut id = Some(match id.strip_prefix("sha256:") {
+            Some(digits) if !self.no_trunc => truncate(digits, ID_LEN),
+            Some(_) | None => id.to_owned(),
+        });
+        let mut images = connection.images()?;
         let request = GetHistoryRequest { key: self.image };
         let entries = images.get_history(request).await?.into_inner().entries;
         let now = Timestamp::now();
         let rows = entries.into_iter().rev().map(|entry| {
             let created = Timestamp(entry.created);
-            let since = if created.is_set() {
+            let since = if !self.human {
+                created.to_string()
+            } else if created.is_set() {
                 human::ago(now, created)
             } else {
                 "N/A".to_owned()
@@ -56,15 +81,21 @@ impl History {
             } else {
                 truncate(&entry.created_by, CREATED_BY_LEN)
             };
+            let size = if self.human {
+                human::size(entry.size_bytes)
+            } else {
+                entry.size_bytes.to_string()
+            };
             let cells = [
                 since.into(),
                 created_by.into(),
-                human::size(entry.size_bytes).into(),
+                size.into(),
                 entry.comment.into(),
                 created.to_string().into(),
+                id.take().unwrap_or_else(|| MISSING.to_owned()).into(),
             ];
             row(&COLUMNS, cells)
         });
-        print_list(&COLUMNS, rows.collect(), self.format.as_ref(), false)
+        print_list(&COLUMNS, rows.collect(), self.format.as_ref(), self.quiet)
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use proto::daemon::ImportRequest;
 
+use super::platform::PlatformFlag;
 use super::upload::Upload;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -26,12 +27,16 @@ pub(crate) struct Import {
     name: Option<String>,
     #[command(flatten)]
     changes: ChangeFlags,
+    #[command(flatten)]
+    platform: PlatformFlag,
 }
 
 impl Import {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let upload = Upload::open(&self.file).await?;
-        let mut images = host.connect().await?.images()?;
+        let connection = host.connect().await?;
+        self.platform.check_node(&connection).await?;
+        let mut images = connection.images()?;
         let name = self.name.unwrap_or_default();
         let message = |chunk: Option<bytes::Bytes>| match chunk {
             None => ImportRequest {

@@ -4,6 +4,7 @@ use clap::Args;
 use proto::daemon::InspectImageRequest;
 use serde_json::Value;
 
+use super::platform::PlatformFlag;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output::format::Format;
@@ -21,12 +22,17 @@ pub(crate) struct Inspect {
     /// Format output as json or a Go template such as {{.Id}}
     #[arg(short, long)]
     format: Option<Format>,
+    #[command(flatten)]
+    platform: PlatformFlag,
 }
 
 impl Inspect {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let find = async |key| find(&connection, key).await;
+        let find = async |key: String| {
+            self.platform.check_image(&connection, &key).await?;
+            find(&connection, key).await
+        };
         print_each(self.images, self.format.as_ref(), find).await
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use proto::daemon::LoadRequest;
 
+use super::platform::PlatformFlag;
 use super::upload::Upload;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -25,6 +26,8 @@ pub(crate) struct Load {
     /// Only display IDs
     #[arg(short, long)]
     quiet: bool,
+    #[command(flatten)]
+    platform: PlatformFlag,
 }
 
 impl Load {
@@ -34,7 +37,9 @@ impl Load {
             .or(self.input)
             .unwrap_or_else(|| PathBuf::from("-"));
         let upload = Upload::open(&path).await?;
-        let mut images = host.connect().await?.images()?;
+        let connection = host.connect().await?;
+        self.platform.check_node(&connection).await?;
+        let mut images = connection.images()?;
         let message = |chunk: Option<bytes::Bytes>| LoadRequest {
             chunk: chunk.unwrap_or_default().into(),
         };

@@ -9,10 +9,11 @@ use proto::daemon::{ListTagsRequest, PullRequest, PulledImage, pull_response};
 use tonic::transport::Channel;
 use types::image::Reference;
 
-use crate::commands::container::new::{Image, PullPolicy};
+use super::platform::PlatformFlag;
 use crate::commands::registry as credentials;
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::flags::content_trust::ContentTrustFlag;
 use crate::output;
 use crate::output::human;
 
@@ -31,9 +32,10 @@ pub(crate) struct Pull {
     /// Download all tags of the repository
     #[arg(short, long)]
     all_tags: bool,
-    /// Require a platform of the image, such as linux/arm64
-    #[arg(long)]
-    platform: Option<String>,
+    #[command(flatten)]
+    platform: PlatformFlag,
+    #[command(flatten)]
+    _trust: ContentTrustFlag,
     /// Only display the name of the image
     #[arg(short, long)]
     quiet: bool,
@@ -62,11 +64,9 @@ impl Pull {
         }
         for name in names {
             let pulled = download(&mut images, &name, &json, self.quiet).await?;
-            if let Some(platform) = &self.platform {
-                let mut stored =
-                    Image::new(&connection, &name.to_string(), PullPolicy::Never, true)?;
-                Box::pin(stored.check_platform(platform)).await?;
-            }
+            self.platform
+                .check_image(&connection, &name.to_string())
+                .await?;
             self.done(&name, &pulled)?;
         }
         Ok(())

@@ -9,10 +9,12 @@ use signature::PrivateKey;
 use tonic::transport::Channel;
 use types::image::Reference;
 
+use super::platform::PlatformFlag;
 use super::pull::{reference, user_credentials};
 use super::sign::sign;
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::flags::content_trust::ContentTrustFlag;
 use crate::flags::signing_keys;
 use crate::output;
 
@@ -35,6 +37,10 @@ pub(crate) struct Push {
     /// Sign the image with this private key; its password is read from the terminal or `COSIGN_PASSWORD`
     #[arg(long, value_name = "FILE")]
     sign_by: Option<PathBuf>,
+    #[command(flatten)]
+    platform: PlatformFlag,
+    #[command(flatten)]
+    _trust: ContentTrustFlag,
 }
 
 impl Push {
@@ -55,9 +61,13 @@ impl Push {
             .map(signing_keys::private)
             .transpose()?;
         let credentials = user_credentials(&image);
-        let mut images = host.connect().await?.images()?;
+        let connection = host.connect().await?;
+        let mut images = connection.images()?;
         if !self.all_tags {
             let image = image.with_default_tag();
+            self.platform
+                .check_image(&connection, &image.to_string())
+                .await?;
             return self
                 .push(&mut images, &image, &credentials, key.as_ref())
                 .await;
@@ -72,6 +82,11 @@ impl Push {
         names.retain(|name| name.is_same_repository(&image));
         if names.is_empty() {
             return Err(Error::Usage(format!("No such image: {image}")));
+        }
+        for name in &names {
+            self.platform
+                .check_image(&connection, &name.to_string())
+                .await?;
         }
         for name in names {
             self.push(&mut images, &name, &credentials, key.as_ref())

@@ -3,6 +3,7 @@
 use clap::Args;
 use proto::daemon::RemoveImageRequest;
 
+use super::platform::PlatformFlag;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output;
@@ -19,6 +20,8 @@ pub(crate) struct Rm {
     /// Remove an image that has several names
     #[arg(short, long)]
     force: bool,
+    #[command(flatten)]
+    platform: PlatformFlag,
     /// Has no effect, because the parents of an image are never removed with it
     #[arg(long = "no-prune", hide = true)]
     _no_prune: bool,
@@ -26,9 +29,14 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let mut images = host.connect().await?.images()?;
+        let connection = host.connect().await?;
+        let mut images = connection.images()?;
         let mut errors = vec![];
         for key in self.images {
+            if let Err(error) = self.platform.check_image(&connection, &key).await {
+                errors.push(error);
+                continue;
+            }
             match images
                 .remove(RemoveImageRequest {
                     key,

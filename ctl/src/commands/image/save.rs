@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use proto::daemon::SaveRequest;
 
+use super::platform::PlatformFlag;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::output::archive::ArchiveOutput;
@@ -21,12 +22,18 @@ pub(crate) struct Save {
     /// Write to a file [default: standard output]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
+    #[command(flatten)]
+    platform: PlatformFlag,
 }
 
 impl Save {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let output = ArchiveOutput::new(self.output)?;
-        let mut images = host.connect().await?.images()?;
+        let connection = host.connect().await?;
+        for key in &self.images {
+            self.platform.check_image(&connection, key).await?;
+        }
+        let mut images = connection.images()?;
         let request = SaveRequest { keys: self.images };
         let mut chunks = images.save(request).await?.into_inner();
         output

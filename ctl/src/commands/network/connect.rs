@@ -11,6 +11,7 @@ use types::network::predefined::canonical_key;
 use super::scopes::{Found, Scopes};
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::flags::parse::key_value;
 
 /// Connect a container, or a running task, to a network
 #[derive(Args, Debug)]
@@ -28,6 +29,12 @@ pub(crate) struct Connect {
     /// Add a network-scoped alias for the container
     #[arg(long, value_name = "NAME")]
     alias: Vec<String>,
+    /// Driver option on a network of this node, such as com.docker.network.endpoint.ifname=web0
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    driver_opt: Vec<(String, String)>,
+    /// Resolve another container by this name, on a network of this node
+    #[arg(long, value_name = "CONTAINER[:ALIAS]")]
+    link: Vec<String>,
     /// IPv4 address [default: a free address]
     #[arg(long, value_name = "IPV4")]
     ip: Option<std::net::Ipv4Addr>,
@@ -82,22 +89,28 @@ impl Connect {
                 ips: request.addresses.clone(),
                 mac_address: self.mac_address.clone(),
                 link_local_ips: self.link_local_ip.iter().map(ToString::to_string).collect(),
-                ..local::NetworkEndpoint::default()
+                driver_options: self.driver_opt.iter().cloned().collect(),
             };
             let local_request = local::ConnectNetworkRequest {
                 container: request.task.clone(),
                 endpoint: Some(endpoint),
+                links: self.link.clone(),
             };
             match scopes.local()?.connect_network(local_request).await {
                 Err(status) if may_be_task && is_missing(&status) => {}
                 connected => return Ok(connected.map(drop)?),
             }
         }
-        if !(self.mac_address.is_empty() && self.link_local_ip.is_empty()) {
-            return Err(Error::Usage(
-                "--mac-address and --link-local-ip are only supported on networks of this node"
-                    .to_owned(),
-            ));
+        for (flag, is_unset) in [
+            ("driver-opt", self.driver_opt.is_empty()),
+            ("link", self.link.is_empty()),
+            ("link-local-ip", self.link_local_ip.is_empty()),
+            ("mac-address", self.mac_address.is_empty()),
+        ] {
+            if !is_unset {
+                let problem = format!("--{flag} is only supported on networks of this node");
+                return Err(Error::Usage(problem));
+            }
         }
         scopes.swarm.connect_network(request).await?;
         Ok(())

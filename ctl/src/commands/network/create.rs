@@ -79,6 +79,9 @@ pub(crate) struct Create {
     /// IP address management driver
     #[arg(long, value_name = "DRIVER", value_parser = ["default"], default_value = "default")]
     ipam_driver: String,
+    /// In a swarm, also create a network of this node unless the flags need the swarm, as Docker does
+    #[arg(long, hide = true)]
+    prefer_local: bool,
 }
 
 fn driver(text: &str) -> Result<NetworkDriver, String> {
@@ -93,13 +96,14 @@ fn driver(text: &str) -> Result<NetworkDriver, String> {
 impl Create {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let (scope, has_driver) = (self.scope.clone(), self.driver.is_some());
+        let prefers_local = self.prefer_local;
         let mut spec = self.into_spec()?;
         let mut scopes = Scopes::connect(host).await?;
         let needs_swarm =
             (has_driver && spec.driver == NetworkDriver::Overlay) || spec.ingress || spec.encrypted;
         let is_local = match scope.as_deref() {
             Some(scope) => scope == "local",
-            None => !scopes.has_swarm && !needs_swarm,
+            None => !needs_swarm && (!scopes.has_swarm || (prefers_local && scopes.has_local())),
         };
         scopes.check_name(&spec.name, is_local).await?;
         if is_local {

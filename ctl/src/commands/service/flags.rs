@@ -56,6 +56,9 @@ pub(crate) struct SpecFlags {
     /// Session affinity [default: none]
     #[arg(long, value_enum)]
     affinity: Option<AffinityFlag>,
+    /// No effect; accepted for compatibility with Docker
+    #[arg(long = "isolation", hide = true, value_parser = ["default"])]
+    _isolation: Option<String>,
     #[command(flatten)]
     container: ContainerFlags,
     #[command(flatten)]

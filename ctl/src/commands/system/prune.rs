@@ -90,7 +90,7 @@ impl Prune {
         if self.flags.filters.is_empty() {
             let pruned = connection
                 .build_cache()?
-                .prune(builds::PruneRequest {})
+                .prune(builds::PruneRequest::default())
                 .await?;
             reclaimed_bytes += pruned.into_inner().reclaimed_bytes;
         }

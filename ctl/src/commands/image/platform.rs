@@ -1,0 +1,103 @@
+//! `--platform` of commands for images. An image has one platform, and a node only receives its own, so the
+//! flag selects nothing: it is a condition.
+
+use clap::Args;
+use proto::daemon::GetStatusRequest;
+use types::platform::same_architecture;
+
+use super::inspect;
+use crate::connection::connect::Connection;
+use crate::error::Error;
+
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct PlatformFlag {
+    /// Require a platform of the image, such as linux/arm64
+    #[arg(long, value_name = "OS[/ARCHITECTURE]")]
+    platform: Option<String>,
+}
+
+impl PlatformFlag {
+    /// Scripts pass an empty variable for no platform.
+    pub(crate) fn wanted(&self) -> Option<&str> {
+        self.platform.as_deref().filter(|text| !text.is_empty())
+    }
+
+    /// Fails if an image of the node has another platform.
+    pub(crate) async fn check_image(
+        &self,
+        connection: &Connection,
+        key: &str,
+    ) -> Result<(), Error> {
+        let Some(wanted) = self.wanted() else {
+            return Ok(());
+        };
+        let image = Box::pin(inspect::find(connection, key.to_owned())).await?;
+        let parts = ["Os", "Architecture", "Variant"].map(|name| image[name].as_str());
+        let parts: Vec<&str> = parts.into_iter().flatten().collect();
+        let actual = parts.join("/");
+        if matches(wanted, &actual) {
+            return Ok(());
+        }
+        Err(Error::Failed(format!(
+            "image {key} has the platform {actual}, not {wanted}"
+        )))
+    }
+
+    /// Fails if the node stores images for another platform.
+    pub(crate) async fn check_node(&self, connection: &Connection) -> Result<(), Error> {
+        let Some(wanted) = self.wanted() else {
+            return Ok(());
+        };
+        let mut daemon = connection.daemon()?;
+        let status = Box::pin(daemon.get_status(GetStatusRequest {})).await?;
+        match status.into_inner().platform.as_str() {
+            "" => Err(Error::Failed(
+                "this daemon does not report its platform: upgrade it, or omit --platform"
+                    .to_owned(),
+            )),
+            actual if matches(wanted, actual) => Ok(()),
+            actual => Err(Error::Failed(format!(
+                "this node receives images for {actual}, not {wanted}"
+            ))),
+        }
+    }
+}
+
+/// Compares the parts that both platforms have. A single word is a system or an architecture.
+fn matches(wanted: &str, actual: &str) -> bool {
+    fn parts(text: &str) -> [&str; 3] {
+        let mut parts = text.splitn(3, '/');
+        [(); 3].map(|()| parts.next().unwrap_or_default())
+    }
+    let [os, architecture, variant] = parts(actual);
+    match parts(&wanted.to_ascii_lowercase()) {
+        [word, "", ""] => word == os || same_architecture(word, architecture),
+        [other_os, other_architecture, other_variant] => {
+            other_os == os
+                && same_architecture(other_architecture, architecture)
+                && (other_variant.is_empty() || variant.is_empty() || other_variant == variant)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn platforms_have_several_forms() {
+        for (wanted, actual, expected) in [
+            ("linux", "linux/amd64", true),
+            ("amd64", "linux/amd64", true),
+            ("Linux/x86_64", "linux/amd64", true),
+            ("linux/arm64", "linux/arm64/v8", true),
+            ("linux/arm64/v8", "linux/arm64", true),
+            ("linux/arm/v6", "linux/arm/v7", false),
+            ("linux/arm64", "linux/amd64", false),
+            ("windows/amd64", "linux/amd64", false),
+            ("windows", "linux/amd64", false),
+        ] {
+            assert_eq!(matches(wanted, actual), expected, "{wanted} {actual}");
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! `swarmctl system df`
+
+use clap::Args;
+use proto::builds::GetUsageRequest;
+use proto::daemon::{ImageSummary, ListImagesRequest, ListVolumesRequest, Volume};
+use proto::local::{Container, ListRequest};
+use types::escape;
+
+use crate::commands::container::is_running;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+use crate::output::format::{Column, Format, Row, print_list, row, shown};
+use crate::output::human;
+use crate::output::table::table;
+use crate::output::task_list::{truncate, without_digest};
+
+const COLUMNS: [Column; 5] = [
+    shown("Type", "TYPE"),
+    shown("TotalCount", "TOTAL"),
+    shown("Active", "ACTIVE"),
+    shown("Size", "SIZE"),
+    shown("Reclaimable", "RECLAIMABLE"),
+];
+
+/// Length of an ID in tables.
+const ID_LEN: usize = 12;
+
+/// Show disk usage
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl system df
+  swarmctl system df --format '{{.Type}} {{.Reclaimable}}'")]
+pub(crate) struct Df {
+    /// Format output as table, json or a Go template such as {{.Size}}
+    #[arg(long)]
+    format: Option<Format>,
+    /// Show detailed information on space usage
+    #[arg(short, long, conflicts_with = "format")]
+    verbose: bool,
+}
+
+impl Df {
+    pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let request = ListImagesRequest {};
+        let images = connection.images()?.list(request).await?.into_inner();
+        let request = ListRequest {
+            all: true,
+            with_size: true,
+            with_details: false,
+        };
+        let list = connection.local_containers()?.list(request).await?;
+        let containers = list.into_inner().containers;
+        let (running, stopped): (Vec<_>, Vec<_>) = containers
+            .iter()
+            .partition(|container| is_running(container));
+        let written = |containers: &[&Container]| -> u64 {
+            containers
+                .iter()
+                .map(|container| container.size_bytes)
+                .sum()
+        };
+        let active = images.images.iter().filter(|image| image.in_use).count();
+        let request = ListVolumesRequest { with_sizes: true };
+        let list = connection.volumes()?.list(request).await?;
+        let volumes = list.into_inner().volumes;
+        let (used, unused): (Vec<_>, Vec<_>) =
+            volumes.iter().partition(|volume| !volume.tasks.is_empty());
+        let bytes = |volumes: &[&Volume]| -> u64 {
+            volumes.iter().filter_map(|volume| volume.size_bytes).sum()
+        };
+        let reclaimable = bytes(&unused);
+        let cache = connection
+            .build_cache()?
+            .get_usage(GetUsageRequest {})
+            .await?
+            .into_inner();
+        if self.verbose {
+            output::write(&details(&images.images, &containers, &volumes))?;
+            let size = human::size(cache.bytes);
+            return Ok(output::line(format!("Build cache usage: {size}"))?);
+        }
+        let entries = usize::try_from(cache.entries).unwrap_or(usize::MAX);
+        let rows = vec![
+            usage(
+                "Images",
+                [images.images.len(), active],
+                [images.disk_bytes, images.reclaimable_bytes],
+            ),
+            usage(
+                "Containers",
+                [containers.len(), running.len()],
+                [written(&running) + written(&stopped), written(&stopped)],
+            ),
+            usage(
+                "Local Volumes",
+                [volumes.len(), used.len()],
+                [bytes(&used) + reclaimable, reclaimable],
+            ),
+            usage("Build Cache", [entries, 0], [cache.bytes, cache.bytes]),
+        ];
+        print_list(&COLUMNS, rows, self.format.as_ref(), false)
+    }
+}
+
+/// The row of a kind of objects, with the number of all and of used objects, and the size of all and
+/// of unused objects.
+fn usage(kind: &str, [count, active]: [usize; 2], [bytes, reclaimable]: [u64; 2]) -> Row {
+    let share = (100 * reclaimable).checked_div(bytes).unwrap_or_default();
+    let cells = [
+        kind.into(),
+        count.to_string().into(),
+        active.to_string().into(),
+        human::size(bytes).into(),
+        format!("{} ({share}%)", human::size(reclaimable)).into(),
+    ];
+    row(&COLUMNS, cells)
+}
+
+/// A table of each kind of objects, with the size of each object.
+fn details(images: &[ImageSummary], containers: &[Container], volumes: &[Volume]) -> String {
+    let images = images.iter().map(|image| {
+        let id = image.id.trim_start_matches("sha256:");
+        [
+            truncate(id, ID_LEN),
+            image.names.join(", "),
+            human::size(image.size_bytes),
+        ]
+    });
+    let containers = containers.iter().map(|container| {
+        let image = without_digest(&container.image).to_owned();
+        [
+            container.name.clone(),
+            image,
+            human::size(container.size_bytes),
+        ]
+    });
+    let volumes = volumes.iter().map(|volume| {
+        let size = volume
+            .size_bytes
+            .map_or_else(|| "N/A".to_owned(), human::size);
+        [volume.name.clone(), volume.tasks.len().to_string(), size]
+    });
+    [
+        section("Images", ["IMAGE ID", "NAMES", "SIZE"], images),
+        section("Containers", ["NAME", "IMAGE", "SIZE"], containers),
+        section("Local Volumes", ["VOLUME NAME", "LINKS", "SIZE"], volumes),
+    ]
+    .concat()
+}
+
+fn section(kind: &str, header: [&str; 3], rows: impl Iterator<Item = [String; 3]>) -> String {
+    let mut cells = vec![header.map(str::to_owned).to_vec()];
+    cells.extend(rows.map(|row| row.map(|cell| escape::value(&cell).into_owned()).to_vec()));
+    format!("{kind} space usage:\n\n{}\n", table(&cells))
+}

@@ -1,0 +1,19 @@
+//! Docker's flag for Notary, whose signatures are not checked.
+
+use clap::Args;
+
+use crate::flags::parse::boolean;
+
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct ContentTrustFlag {
+    /// Only true is possible, because there is no Notary
+    #[arg(long = "disable-content-trust", hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = disabled)]
+    _is_disabled: Option<bool>,
+}
+
+fn disabled(text: &str) -> Result<bool, String> {
+    if boolean(text)? {
+        return Ok(true);
+    }
+    Err("Notary is not supported: use `swarmctl image sign` and `verify`".to_owned())
+}

@@ -6,14 +6,14 @@
 
 use std::fmt;
 
-use chacha20poly1305::{AeadInPlace as _, KeyInit as _, XChaCha20Poly1305, XNonce};
 use sha2::{Digest as _, Sha256};
 use x25519_dalek::{PublicKey, SharedSecret, StaticSecret};
 use zeroize::Zeroizing;
 
-use crate::{Error, KEY_LEN, Plain, TAG_LEN, random};
+use crate::{Cipher, Error, KEY_LEN, NONCE_LEN, Plain, TAG_LEN, random};
 
 const LABEL: &[u8] = b"swarm sealed content 1";
+const NONCE: [u8; NONCE_LEN] = [0; NONCE_LEN];
 
 /// Private key of a receiver. Exists in memory only.
 pub struct OpenKey {
@@ -37,14 +37,12 @@ impl OpenKey {
     pub fn open(&self, context: &[u8], sealed: &[u8]) -> Result<Plain, Error> {
         let body = sealed.len().checked_sub(KEY_LEN + TAG_LEN);
         let (content, trailer) = sealed.split_at(body.ok_or(Error::Unopened)?);
-        let (tag, sender) = trailer.split_at(TAG_LEN);
+        let (tag, sender) = trailer.split_first_chunk().ok_or(Error::Unopened)?;
         let sender: [u8; KEY_LEN] = sender.try_into().map_err(|_| Error::Unopened)?;
         let sender = PublicKey::from(sender);
         let shared = self.secret.diffie_hellman(&sender);
         let mut plain = Zeroizing::new(content.to_vec());
-        cipher(&shared, &sender, &self.public)?
-            .decrypt_in_place_detached(&XNonce::default(), context, &mut plain, tag.into())
-            .map_err(|_| Error::Unopened)?;
+        cipher(&shared, &sender, &self.public)?.decrypt(&NONCE, context, &mut plain, tag)?;
         Ok(plain)
     }
 }
@@ -75,9 +73,7 @@ impl SealKey {
         let secret = StaticSecret::from(*bytes);
         let sender = PublicKey::from(&secret);
         let shared = secret.diffie_hellman(&self.0);
-        let tag = cipher(&shared, &sender, &self.0)?
-            .encrypt_in_place_detached(&XNonce::default(), context, &mut plain)
-            .map_err(|_| Error::Unopened)?;
+        let tag = cipher(&shared, &sender, &self.0)?.encrypt(&NONCE, context, &mut plain)?;
         let mut sealed = std::mem::take(&mut *plain);
         sealed.extend_from_slice(&tag);
         sealed.extend_from_slice(sender.as_bytes());
@@ -98,7 +94,7 @@ fn cipher(
     shared: &SharedSecret,
     sender: &PublicKey,
     receiver: &PublicKey,
-) -> Result<XChaCha20Poly1305, Error> {
+) -> Result<Cipher, Error> {
     // With a key of small order, anyone could compute the shared secret.
     if !shared.was_contributory() {
         return Err(Error::Unopened);
@@ -108,10 +104,9 @@ fn cipher(
     digest.update(shared.as_bytes());
     digest.update(sender.as_bytes());
     digest.update(receiver.as_bytes());
-    let mut key = digest.finalize();
-    let cipher = XChaCha20Poly1305::new(&key);
-    zeroize::Zeroize::zeroize(key.as_mut_slice());
-    Ok(cipher)
+    let mut key = Zeroizing::new([0; KEY_LEN]);
+    digest.finalize_into((&mut *key).into());
+    Ok(Cipher::new(&key))
 }
 
 #[cfg(test)]

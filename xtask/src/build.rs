@@ -43,9 +43,9 @@ const CLEAR_LINE: &str = "\r\x1b[K";
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Processor time of the first build of the programs, in seconds.
-const PROGRAMS_SECONDS: usize = 550;
+const PROGRAMS_SECONDS: usize = 1100;
 /// Processor time of the first build of the programs and all tests, in seconds.
-const TESTS_SECONDS: usize = 850;
+const TESTS_SECONDS: usize = 2200;
 
 /// A program or a test that was built.
 pub(crate) struct Executable {

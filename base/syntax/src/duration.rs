@@ -38,3 +38,53 @@ pub fn rounded(duration: Duration) -> String {
         _ => format!("{} years", secs / (365 * DAY)),
     }
 }
+
+/// A duration in Go's format: `1m30s`, `1.5s`, `250ms`.
+pub fn go_duration(duration: Duration) -> String {
+    let nanos = duration.as_nanos();
+    if nanos == 0 {
+        return "0s".to_owned();
+    }
+    let fraction = |nanos: u128, unit: u128| {
+        let digits = unit.ilog10() as usize;
+        let text = format!("{}.{:0digits$}", nanos / unit, nanos % unit);
+        text.trim_end_matches('0').trim_end_matches('.').to_owned()
+    };
+    match nanos {
+        0..1_000 => format!("{nanos}ns"),
+        1_000..1_000_000 => format!("{}µs", fraction(nanos, 1_000)),
+        1_000_000..1_000_000_000 => format!("{}ms", fraction(nanos, 1_000_000)),
+        _ => {
+            let secs = duration.as_secs();
+            let rest = nanos % (60 * 1_000_000_000);
+            let seconds = format!("{}s", fraction(rest, 1_000_000_000));
+            let (hours, minutes) = (secs / HOUR, secs % HOUR / MINUTE);
+            match (hours, minutes) {
+                (0, 0) => seconds,
+                (0, _) => format!("{minutes}m{seconds}"),
+                _ => format!("{hours}h{minutes}m{seconds}"),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn go_durations() {
+        for (nanos, expected) in [
+            (0, "0s"),
+            (5_000_000_000, "5s"),
+            (1_500_000_000, "1.5s"),
+            (250_000_000, "250ms"),
+            (1_500, "1.5µs"),
+            (7, "7ns"),
+            (90_000_000_000, "1m30s"),
+            (3_600_000_000_000, "1h0m0s"),
+        ] {
+            assert_eq!(go_duration(Duration::from_nanos(nanos)), expected);
+        }
+    }
+}

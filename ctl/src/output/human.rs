@@ -1,12 +1,7 @@
 //! Human-friendly durations and sizes, in Docker's format.
 
-use std::time::Duration;
-
-pub(crate) use syntax::duration::rounded as duration;
+pub(crate) use syntax::duration::{go_duration, rounded as duration};
 use types::Timestamp;
-
-const MINUTE: u64 = 60;
-const HOUR: u64 = 60 * MINUTE;
 
 /// Time since `then`. Empty if `then` is not set.
 pub(crate) fn ago(now: Timestamp, then: Timestamp) -> String {
@@ -14,35 +9,6 @@ pub(crate) fn ago(now: Timestamp, then: Timestamp) -> String {
         format!("{} ago", duration(now.since(then)))
     } else {
         String::new()
-    }
-}
-
-/// A duration in Go's format: `1m30s`, `1.5s`, `250ms`.
-pub(crate) fn go_duration(duration: Duration) -> String {
-    let nanos = duration.as_nanos();
-    if nanos == 0 {
-        return "0s".to_owned();
-    }
-    let fraction = |nanos: u128, unit: u128| {
-        let digits = unit.ilog10() as usize;
-        let text = format!("{}.{:0digits$}", nanos / unit, nanos % unit);
-        text.trim_end_matches('0').trim_end_matches('.').to_owned()
-    };
-    match nanos {
-        0..1_000 => format!("{nanos}ns"),
-        1_000..1_000_000 => format!("{}µs", fraction(nanos, 1_000)),
-        1_000_000..1_000_000_000 => format!("{}ms", fraction(nanos, 1_000_000)),
-        _ => {
-            let secs = duration.as_secs();
-            let rest = nanos % (60 * 1_000_000_000);
-            let seconds = format!("{}s", fraction(rest, 1_000_000_000));
-            let (hours, minutes) = (secs / HOUR, secs % HOUR / MINUTE);
-            match (hours, minutes) {
-                (0, 0) => seconds,
-                (0, _) => format!("{minutes}m{seconds}"),
-                _ => format!("{hours}h{minutes}m{seconds}"),
-            }
-        }
     }
 }
 
@@ -84,8 +50,12 @@ fn scaled(bytes: u64, base: f64, digits: usize, units: &[&str]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
+    const MINUTE: u64 = 60;
+    const HOUR: u64 = 60 * MINUTE;
     const DAY: u64 = 24 * HOUR;
 
     #[test]
@@ -110,22 +80,6 @@ mod tests {
             "5 seconds ago"
         );
         assert_eq!(ago(Timestamp::from_secs(100), Timestamp::default()), "");
-    }
-
-    #[test]
-    fn go_durations() {
-        for (nanos, expected) in [
-            (0, "0s"),
-            (5_000_000_000, "5s"),
-            (1_500_000_000, "1.5s"),
-            (250_000_000, "250ms"),
-            (1_500, "1.5µs"),
-            (7, "7ns"),
-            (90_000_000_000, "1m30s"),
-            (3_600_000_000_000, "1h0m0s"),
-        ] {
-            assert_eq!(go_duration(Duration::from_nanos(nanos)), expected);
-        }
     }
 
     #[test]

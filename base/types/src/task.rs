@@ -106,6 +106,14 @@ impl Task {
         self.desired_state <= TaskState::Running
     }
 
+    /// True if it belongs to a job and has not been stopped or failed. Docker gives such a task the desired
+    /// state `complete`.
+    pub fn is_meant_to_complete(&self) -> bool {
+        let has_completed =
+            self.desired_state == TaskState::Shutdown && self.status.state == TaskState::Complete;
+        self.job_iteration.is_some() && (self.desired_state == TaskState::Running || has_completed)
+    }
+
     /// True if its node must reserve resources for it: it is assigned and has not ended.
     pub fn holds_resources(&self) -> bool {
         self.node_id.is_some()

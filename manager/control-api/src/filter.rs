@@ -31,7 +31,8 @@ pub(crate) fn task(filters: &Filters<'_>, state: &State, task: &Task) -> bool {
     let desired = |value: &str| {
         // Tasks that are ready to start match, too.
         let is_starting = value.eq_ignore_ascii_case("running") && task.is_runnable();
-        is_starting || value.eq_ignore_ascii_case(task.desired_state.as_str())
+        let completes = value.eq_ignore_ascii_case("complete") && task.is_meant_to_complete();
+        is_starting || completes || value.eq_ignore_ascii_case(task.desired_state.as_str())
     };
     let on_node = |value: &str| task.node_id.is_some_and(|id| is_node(state, id, value));
     filters.any("id", |value| task.id.as_str().starts_with(value))

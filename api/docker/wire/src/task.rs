@@ -36,7 +36,10 @@ pub struct Task {
     desired_state: TaskState,
     #[serde(skip_serializing_if = "is_default")]
     networks_attachments: Vec<Attachment>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        serialize_with = "crate::omitted::flat"
+    )]
     job_iteration: Option<JobIteration>,
     /// Always `null`: there are no cluster volumes.
     volumes: Option<Vec<()>>,
@@ -103,7 +106,10 @@ impl Task {
             labels: Labels::new(),
             spec,
             service_id: task.service_id,
-            slot: task.slot,
+            // Docker counts the slots of a job from 0, and its CLI waits for each of them.
+            slot: task
+                .slot
+                .saturating_sub(u64::from(task.job_iteration.is_some())),
             node_id: task.node_id,
             status: TaskStatus {
                 timestamp: status.timestamp,
@@ -119,7 +125,11 @@ impl Task {
                     ports: ports.cloned().collect(),
                 },
             },
-            desired_state: task.desired_state,
+            desired_state: if task.is_meant_to_complete() {
+                TaskState::Complete
+            } else {
+                task.desired_state
+            },
             networks_attachments: attachments.collect(),
             job_iteration: task.job_iteration,
             volumes: None,

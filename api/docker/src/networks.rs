@@ -6,7 +6,7 @@ use control_api::ControlApi;
 use http::StatusCode;
 use selection::network::{Candidate, Keys};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use transport::authorize::Caller;
 use types::NetworkId;
 use types::filter::{self, Filters as Checked};
@@ -222,11 +222,14 @@ pub(crate) async fn inspect(request: Request) -> Answer {
         return ok(&found.wire);
     };
     let details = cluster.get_network(id.as_str())?;
-    ok(&with_details(
-        found.wire,
-        &details,
-        request.query.flag("verbose"),
-    ))
+    let is_absent = found.wire.containers.is_empty();
+    let is_verbose = request.query.flag("verbose");
+    let mut answer = json!(with_details(found.wire, &details, is_verbose));
+    if is_absent {
+        // In Docker, the node lacks the network until a container uses it.
+        answer["Containers"] = Value::Null;
+    }
+    ok(&answer)
 }
 
 async fn hide_local_containers(api: &Parts, network: &mut Network) {

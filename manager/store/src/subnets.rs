@@ -16,7 +16,7 @@ pub const VNIS_KEY: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// Default address pools, in their order of use. Nodes allocate the subnets of their own networks
 /// from others.
-const POOLS_V4: [Ipv4Net; 3] = [
+pub const POOLS_V4: [Ipv4Net; 3] = [
     Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 16, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16),

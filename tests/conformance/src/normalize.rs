@@ -23,6 +23,7 @@ const VARYING: &[&str] = &[
     "SizeRootFs",
     "SizeRw",
     "SpaceReclaimed",
+    "com.docker.network.driver.overlay.vxlanid_list",
     "execDuration",
 ];
 

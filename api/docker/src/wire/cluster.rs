@@ -7,6 +7,7 @@ use docker_wire::service::{Service, ServiceStatus};
 use docker_wire::swarm::{JoinTokens, SUBNET_SIZE_DEFAULT, Swarm, TlsInfo};
 use docker_wire::task::{Networks, Task};
 use ipnet::IpNet;
+use store::subnets::POOLS_V4;
 
 pub(crate) fn swarm(cluster: &ClusterView, with_tokens: bool) -> Swarm {
     let network = &cluster.spec.network;
@@ -15,6 +16,11 @@ pub(crate) fn swarm(cluster: &ClusterView, with_tokens: bool) -> Swarm {
         .as_ref()
         .map(|rotation| &rotation.issuer);
     let issuer = next.or(cluster.issuer.as_ref());
+    let mut pools: Vec<IpNet> = network.pools.iter().map(|pool| pool.base).collect();
+    if pools.is_empty() {
+        // The later ones only serve when this one has no free subnet.
+        pools.push(POOLS_V4[0].into());
+    }
     Swarm {
         id: cluster.id,
         meta: cluster.meta,
@@ -26,7 +32,7 @@ pub(crate) fn swarm(cluster: &ClusterView, with_tokens: bool) -> Swarm {
                 .map_or_else(String::new, |issuer| issuer.public_key.clone()),
         },
         root_rotation_in_progress: cluster.root_rotation.is_some(),
-        default_addr_pool: network.pools.iter().map(|pool| pool.base).collect(),
+        default_addr_pool: pools,
         subnet_size: network
             .pools
             .first()

@@ -69,8 +69,8 @@ pub(crate) fn update_config<S: Serializer>(
     let mut shown = json!(config);
     if let Some(config) = config {
         // Widening the number would turn 0.1 into 0.10000000149.
-        let ratio = config.max_failure_ratio.to_string().parse::<f64>();
-        shown["MaxFailureRatio"] = json!(ratio.unwrap_or_default());
+        let ratio = config.max_failure_ratio.to_string().parse();
+        shown["MaxFailureRatio"] = ratio.map_or_else(|_| json!(0), Value::Number);
     }
     // Without them, an update would get the defaults.
     omit_blank(
@@ -81,11 +81,24 @@ pub(crate) fn update_config<S: Serializer>(
     shown.serialize(serializer)
 }
 
-/// The endpoint of a service, or its spec.
+pub(crate) fn job_status<T: Serialize, S: Serializer>(
+    status: &T,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let mut shown = json!(status);
+    omit_blank(&mut shown, "/JobIteration", &[]);
+    shown.serialize(serializer)
+}
+
 pub(crate) fn endpoint<T: Serialize, S: Serializer>(
     endpoint: &T,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
+    short_endpoint(endpoint).serialize(serializer)
+}
+
+/// The endpoint of a service, or its spec.
+pub(crate) fn short_endpoint(endpoint: &impl Serialize) -> Value {
     let mut shown = json!(endpoint);
     for pointer in ["/Spec", ""] {
         if let Some(Value::Object(fields)) = shown.pointer_mut(pointer) {
@@ -97,5 +110,5 @@ pub(crate) fn endpoint<T: Serialize, S: Serializer>(
         }
         omit_blank(&mut shown, pointer, &[]);
     }
-    shown.serialize(serializer)
+    shown
 }

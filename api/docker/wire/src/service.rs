@@ -1,8 +1,8 @@
 //! Services.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use types::network::{Endpoint, EndpointSpec, PublishedPort};
+use serde_json::{Value, json};
+use types::network::{EndpointSpec, PublishedPort};
 use types::service::{JobStatus, ServiceMode};
 use types::update::{UpdateConfig, UpdateState, UpdateStatus as StoredUpdate};
 use types::{Labels, Meta, ServiceId, ServiceSpec as StoredSpec, Timestamp};
@@ -77,13 +77,15 @@ pub struct Service {
     spec: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     previous_spec: Option<Value>,
-    #[serde(serialize_with = "crate::omitted::endpoint")]
-    endpoint: Endpoint,
+    endpoint: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
     update_status: Option<UpdateStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     service_status: Option<ServiceStatus>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        serialize_with = "crate::omitted::job_status"
+    )]
     job_status: Option<JobStatus>,
 }
 
@@ -111,12 +113,17 @@ impl Service {
     /// The service as in Docker's answers.
     pub fn new(service: &types::Service, service_status: Option<ServiceStatus>) -> Self {
         let previous = service.previous_spec.as_ref();
+        let spec = spelling::shown(&service.spec, false);
+        let mut endpoint = crate::omitted::short_endpoint(&service.endpoint);
+        if spec.get("EndpointSpec").is_none() {
+            endpoint["Spec"] = json!({});
+        }
         Self {
             id: service.id,
             meta: service.meta,
-            spec: spelling::shown(&service.spec, false),
+            spec,
             previous_spec: previous.map(|spec| spelling::shown(spec, false)),
-            endpoint: service.endpoint.clone(),
+            endpoint,
             update_status: service.update_status.as_ref().map(Into::into),
             service_status,
             job_status: service.job_status,
@@ -246,7 +253,6 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use serde_json::json;
     use types::network::Affinity;
 
     use super::*;

@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 use types::cluster::{ClusterNetworkSpec, ExternalCa, SubnetPool};
 use types::{ClusterId, ClusterSpec, Labels, Meta};
 
-use crate::Error;
-use crate::{is_default, null_if_empty};
+use crate::{Error, is_default};
 
 /// The only name of a swarm.
 const NAME: &str = "default";
@@ -203,7 +202,6 @@ pub struct Swarm {
     #[serde(rename = "TLSInfo")]
     pub tls: TlsInfo,
     pub root_rotation_in_progress: bool,
-    #[serde(serialize_with = "null_if_empty")]
     pub default_addr_pool: Vec<IpNet>,
     pub subnet_size: u8,
     pub data_path_port: u16,

@@ -16,8 +16,10 @@ use crate::json::{convert, get};
 use crate::{Error, is_default};
 
 const CONTAINER: &str = "/TaskTemplate/ContainerSpec";
-/// The only optional field that Docker has no default for.
 const WINDOW: &str = "/TaskTemplate/RestartPolicy/Window";
+const ENDPOINT: &str = "/EndpointSpec";
+/// The optional fields that Docker inserts no default for.
+const WITHOUT_DEFAULT: [&str; 2] = [WINDOW, ENDPOINT];
 
 /// Fields that are missing in answers if the request lacks them, outer ones first.
 const OPTIONAL: [&str; 10] = [
@@ -30,7 +32,7 @@ const OPTIONAL: [&str; 10] = [
     "/UpdateConfig/Monitor",
     "/RollbackConfig",
     "/RollbackConfig/Monitor",
-    "/EndpointSpec",
+    ENDPOINT,
 ];
 
 /// Fields of the container whose values have several forms.
@@ -101,7 +103,7 @@ pub(super) fn shown(spec: &StoredSpec, with_defaults: bool) -> Value {
     let spelling: Spelling = serde_json::from_str(&spec.spelling.0).unwrap_or_default();
     for pointer in OPTIONAL {
         let is_omitted = spelling.omitted.iter().any(|omitted| omitted == pointer)
-            && (!with_defaults || pointer == WINDOW)
+            && (!with_defaults || WITHOUT_DEFAULT.contains(&pointer))
             && shown.pointer(pointer) == DEFAULTS.pointer(pointer);
         if is_omitted
             && let Some((parent, name)) = pointer.rsplit_once('/')

@@ -218,7 +218,7 @@ const EXTERNAL: &[(&str, &[&str])] = &[
     ),
     (
         "swarm-compose",
-        &["granit-parser", "indexmap", "ipnet", "strsim"],
+        &["granit-parser", "indexmap", "ipnet", "serde_json", "strsim"],
     ),
     ("swarm-dockerfile", &["serde_json", "strsim", "thiserror"]),
     // Neither tokio nor tonic.

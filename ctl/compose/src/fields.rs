@@ -94,11 +94,7 @@ impl<'a> Item<'a> {
     }
 
     pub(crate) fn flag(&self) -> Option<bool> {
-        self.parse(|text| match text.to_ascii_lowercase().as_str() {
-            "true" | "yes" | "on" | "y" => Ok(true),
-            "false" | "no" | "off" | "n" => Ok(false),
-            _ => Err("it must be true or false"),
-        })
+        self.parse(flag)
     }
 
     /// The items of a list. A single text is a list with one item if `is_text_valid`.
@@ -163,7 +159,16 @@ impl<'a> Item<'a> {
     }
 }
 
-fn split(text: &str) -> (String, Option<String>) {
+pub(crate) fn flag(text: &str) -> Result<bool, &'static str> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "y" => Ok(true),
+        "false" | "no" | "off" | "n" => Ok(false),
+        _ => Err("it must be true or false"),
+    }
+}
+
+/// Splits `KEY[=VALUE]`.
+pub(crate) fn split(text: &str) -> (String, Option<String>) {
     match text.split_once('=') {
         Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
         None => (text.to_owned(), None),

@@ -13,6 +13,7 @@ mod container;
 mod containers;
 mod context;
 mod deploy;
+mod docker_form;
 mod dotenv;
 mod environment;
 mod extends;

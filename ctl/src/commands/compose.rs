@@ -15,6 +15,7 @@ mod follow;
 mod foreground;
 mod images;
 mod interrupts;
+mod labels;
 mod lifecycle;
 mod logs;
 mod ls;

@@ -3,21 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use compose::{Container, Project, Service};
-use prost::Message as _;
+use compose::{Container, Service};
 use proto::local;
 use types::container_spec::{Mount, MountKind};
 use types::local::{LocalSpec, NetworkMode};
 
 use super::application::{Application, REPLACEMENT, Timeout, all_containers, number_of};
-use super::{contents, volumes};
+use super::{labels, volumes};
 use crate::commands::container::ls::is_running;
 use crate::commands::container::new::Image;
 use crate::error::Error;
 use crate::output::object;
-
-/// Label with a digest of the settings of a container, as in Docker Compose.
-const HASH_LABEL: &str = "com.docker.compose.config-hash";
 
 /// Options of `up`.
 #[derive(Debug, Default)]
@@ -167,12 +163,13 @@ impl<'a> Plan<'a> {
             let is_kept = match &old {
                 Some(_) if self.options.keeps_containers => true,
                 Some(old) if !is_outdated && !self.options.is_forced => {
-                    self.is_current(old, &container, &mut image).await?
+                    self.is_current(service, old, &container, &mut image)
+                        .await?
                 }
                 Some(_) | None => false,
             };
             let action = if !is_kept {
-                self.create(container, number, old.as_ref(), &mut image)
+                self.create(service, container, number, old.as_ref(), &mut image)
                     .await?
             } else if is_restarted && old.as_ref().is_some_and(is_running) {
                 Action::Restart
@@ -200,7 +197,7 @@ impl<'a> Plan<'a> {
                     let mut image = self.application.image(service, self.options.is_quiet)?;
                     image.obtain().await?;
                     let container = self.container(service, number)?;
-                    self.create(container, number, Some(&old), &mut image)
+                    self.create(service, container, number, Some(&old), &mut image)
                         .await?
                 }
                 _ if is_restarted => Action::Restart,
@@ -230,24 +227,26 @@ impl<'a> Plan<'a> {
     fn container(&self, service: &Service, number: u64) -> Result<Container, Error> {
         let project = &self.application.project;
         let mut container = project.container(service, number);
-        complete(project, service, &mut container)?;
+        labels::complete(project, service, &mut container)?;
         Ok(container)
     }
 
     /// Whether a container has the wanted name, settings and image, and shares with no container that is gone.
     async fn is_current(
         &self,
+        service: &Service,
         old: &local::Container,
         wanted: &Container,
         image: &mut Image,
     ) -> Result<bool, Error> {
         let image = image.inspect().await?.unwrap_or_default();
-        let hash = wanted.spec.task.container.labels.get(HASH_LABEL);
-        let is_same = old.name == wanted.name && old.labels.get(HASH_LABEL) == hash;
-        if !is_same || image["Id"] != old.image_id.as_str() {
+        let mut spec = self.with_ids(wanted.spec.clone());
+        if old.name != wanted.name
+            || image["Id"] != old.image_id.as_str()
+            || !labels::has_settings(self.application, service, old, &spec).await?
+        {
             return Ok(false);
         }
-        let mut spec = self.with_ids(wanted.spec.clone());
         if spec == wanted.spec {
             return Ok(true);
         }
@@ -289,12 +288,16 @@ impl<'a> Plan<'a> {
 
     async fn create(
         &mut self,
+        service: &Service,
         mut container: Container,
         number: u64,
         old: Option<&local::Container>,
         image: &mut Image,
     ) -> Result<Action, Error> {
         container.spec = self.with_ids(container.spec);
+        let found = image.inspect().await?.unwrap_or_default();
+        let image_id = found["Id"].as_str().unwrap_or_default();
+        labels::add_for_docker(&self.application.project, service, &mut container, image_id);
         if let Some(old) = old {
             let connection = &self.application.connection;
             volumes::inherit(connection, &old.id, &mut container.spec, image).await?;
@@ -321,79 +324,5 @@ impl<'a> Plan<'a> {
             has_name,
             has_data,
         }))
-    }
-}
-
-/// Writes the secrets of a container, and adds the labels that describe it.
-pub(super) fn complete(
-    project: &Project,
-    service: &Service,
-    container: &mut Container,
-) -> Result<(), Error> {
-    contents::write(&project.name, container)?;
-    let hash = hash(&container.spec);
-    project.add_origin(service, container);
-    // Clients of Docker expose what they publish, and proxies look for it there.
-    let spec = &mut container.spec;
-    let ranges = spec.port_ranges.iter().map(|range| &range.port);
-    for port in spec.ports.iter().chain(ranges) {
-        let text = format!("{}/{}", port.target_port, port.protocol);
-        if !spec.exposed_ports.contains(&text) {
-            spec.exposed_ports.push(text);
-        }
-    }
-    let task = std::sync::Arc::make_mut(&mut container.spec.task);
-    task.container.labels.insert(HASH_LABEL.to_owned(), hash);
-    Ok(())
-}
-
-/// A digest of the settings. If it changes between releases, the next `up` replaces every container.
-fn hash(spec: &LocalSpec) -> String {
-    oci::Digest::of(&local::ContainerSpec::from(spec).encode_to_vec()).hex()
-}
-
-#[cfg(test)]
-mod tests {
-    use compose::{Dialect, Input};
-
-    use super::super::files::Machine;
-    use super::*;
-
-    const FILE: &str = "name: shop
-services:
-  db:
-    image: box:1
-    command: sleep 999
-    environment: {A: b}
-    ports: ['8080:80', '127.0.0.1:81:81/udp']
-    volumes: ['data:/data:ro', /cache, '/tmp:/host']
-    healthcheck: {test: 'true', interval: 1s}
-    extra_hosts: {x: 10.0.0.1}
-    restart: always
-    mem_limit: 64m
-  app: {image: 'box:1', network_mode: 'service:db', volumes_from: [db]}
-volumes: {data: }
-";
-
-    #[test]
-    fn hashes_are_those_of_the_last_release() {
-        let directory = tempfile::tempdir().unwrap();
-        std::fs::write(directory.path().join("compose.yaml"), FILE).unwrap();
-        let input = Input {
-            files: vec!["compose.yaml".to_owned()],
-            directory: directory.path().to_owned(),
-            dialect: Dialect::Compose,
-            ..Input::default()
-        };
-        let project = Machine::default().load(&input).unwrap();
-        let services = project.services.iter();
-        let hashes = services.map(|service| hash(&project.container(service, 1).spec));
-        assert_eq!(
-            hashes.collect::<Vec<_>>(),
-            [
-                "08dc474b5c1ed43f1858d7893603cf262d5432466f570b2d2908762ce2f57874",
-                "c9a7a0295aaa314170bce11124d222ebde9b9dd24f353370b501d7e00e3f3644"
-            ]
-        );
     }
 }

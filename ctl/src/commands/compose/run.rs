@@ -13,7 +13,8 @@ use types::{TaskId, Text};
 
 use super::application::Application;
 use super::interrupts::Interrupts;
-use super::plan::{UpOptions, complete};
+use super::labels::complete;
+use super::plan::UpOptions;
 use super::project::{ProjectFlags, select, selected};
 use crate::commands::container::foreground;
 use crate::commands::container::new::PullPolicy;

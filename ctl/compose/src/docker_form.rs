@@ -1,0 +1,443 @@
+//! A service as the JSON whose digest Docker Compose stores on containers, to detect changes.
+//!
+//! Order and types of the keys are those of `docker compose config --format json`. A form that differs from
+//! Docker's only replaces a container, but one without a setting would keep an outdated container. Therefore
+//! a service with a key that the tables lack has no form.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json};
+use types::container_spec::{Mount, MountKind};
+use types::local::{LocalSpec, PortRange};
+use types::secret::SECRETS_DIR;
+
+use self::Form::{Always, Custom, Kept, List, Named, Object, Scalar};
+use crate::node::{self, Node};
+use crate::project::Project;
+use crate::service::Service;
+
+/// The conversion of a value of the files, whose numbers and booleans are texts.
+enum Form {
+    Scalar(fn(&str) -> Option<Value>),
+    Custom(fn(&Value) -> Option<Value>),
+    /// A single text is a list with one item.
+    List(&'static Form),
+    /// A map or a list of `NAME[=VALUE]`, which becomes a sorted map.
+    Named(&'static Form),
+    /// Known keys in this order, without those that are false, zero or empty.
+    Object(&'static [(&'static str, Form)]),
+    /// A key that remains with such a value.
+    Kept(&'static Form),
+    /// A key that appears even if the files lack it.
+    Always(&'static Form),
+}
+
+const TEXT: Form = Scalar(|text| Some(text.into()));
+const TEXTS: Form = List(&TEXT);
+const PAIRS: Form = Named(&TEXT);
+const FLAG: Form = Scalar(|text| crate::fields::flag(text).ok().map(Value::Bool));
+const INTEGER: Form = Scalar(|text| text.parse::<i64>().ok().map(Value::from));
+const FRACTION: Form = Scalar(fraction);
+const BYTES: Form = Scalar(bytes);
+const DURATION: Form = Scalar(duration);
+const COMMAND: Form = Always(&Custom(command));
+/// A key that does not change a container, or whose values others contain.
+const SKIPPED: Form = Custom(|_| Some(Value::Null));
+
+const SERVICE: Form = Object(&[
+    ("profiles", SKIPPED),
+    ("annotations", PAIRS),
+    ("attach", Kept(&FLAG)),
+    ("build", SKIPPED),
+    ("cap_add", TEXTS),
+    ("cap_drop", TEXTS),
+    ("cgroup_parent", TEXT),
+    ("cgroup", TEXT),
+    ("cpu_period", INTEGER),
+    ("cpu_quota", INTEGER),
+    ("cpus", FRACTION),
+    ("cpuset", TEXT),
+    ("cpu_shares", INTEGER),
+    ("command", COMMAND),
+    ("configs", List(&Custom(config))),
+    ("container_name", TEXT),
+    ("depends_on", SKIPPED),
+    ("deploy", DEPLOY),
+    ("device_cgroup_rules", TEXTS),
+    ("devices", List(&Custom(device))),
+    ("dns", TEXTS),
+    ("dns_opt", TEXTS),
+    ("dns_search", TEXTS),
+    ("domainname", TEXT),
+    ("entrypoint", COMMAND),
+    ("environment", PAIRS),
+    ("env_file", SKIPPED),
+    ("expose", TEXTS),
+    ("external_links", TEXTS),
+    ("extra_hosts", TEXTS),
+    ("group_add", TEXTS),
+    ("hostname", TEXT),
+    ("healthcheck", HEALTH_CHECK),
+    ("image", TEXT),
+    ("init", Kept(&FLAG)),
+    ("ipc", TEXT),
+    ("labels", PAIRS),
+    ("links", TEXTS),
+    ("logging", Object(&[("driver", TEXT), ("options", PAIRS)])),
+    ("mem_limit", BYTES),
+    ("mem_reservation", BYTES),
+    ("memswap_limit", BYTES),
+    ("mem_swappiness", BYTES),
+    ("mac_address", TEXT),
+    ("network_mode", TEXT),
+    ("networks", Named(&NETWORK)),
+    ("oom_score_adj", INTEGER),
+    ("pid", TEXT),
+    ("pids_limit", INTEGER),
+    ("platform", TEXT),
+    ("ports", Custom(ports)),
+    ("privileged", FLAG),
+    ("pull_policy", SKIPPED),
+    ("read_only", FLAG),
+    ("restart", TEXT),
+    ("scale", SKIPPED),
+    ("secrets", List(&Custom(secret))),
+    ("security_opt", TEXTS),
+    ("shm_size", BYTES),
+    ("stdin_open", FLAG),
+    ("stop_grace_period", DURATION),
+    ("stop_signal", TEXT),
+    ("storage_opt", PAIRS),
+    ("sysctls", PAIRS),
+    ("tmpfs", TEXTS),
+    ("tty", FLAG),
+    ("ulimits", Named(&Custom(ulimit))),
+    ("user", TEXT),
+    ("userns_mode", TEXT),
+    ("uts", TEXT),
+    ("volumes", List(&VOLUME)),
+    ("volumes_from", TEXTS),
+    ("working_dir", TEXT),
+]);
+
+const DEPLOY: Form = Object(&[
+    ("mode", TEXT),
+    ("replicas", SKIPPED),
+    ("labels", PAIRS),
+    (
+        "resources",
+        Always(&Object(&[("limits", AMOUNTS), ("reservations", AMOUNTS)])),
+    ),
+    ("restart_policy", RESTART_POLICY),
+    ("placement", Always(&Object(&[("constraints", TEXTS)]))),
+]);
+
+const AMOUNTS: Form = Object(&[("cpus", FRACTION), ("memory", BYTES), ("pids", INTEGER)]);
+
+const RESTART_POLICY: Form = Object(&[
+    ("condition", TEXT),
+    ("delay", DURATION),
+    ("max_attempts", Kept(&INTEGER)),
+    ("window", DURATION),
+]);
+
+const HEALTH_CHECK: Form = Object(&[
+    ("test", Custom(health_test)),
+    ("timeout", DURATION),
+    ("interval", DURATION),
+    ("retries", Kept(&INTEGER)),
+    ("start_period", DURATION),
+    ("start_interval", DURATION),
+    ("disable", FLAG),
+]);
+
+const NETWORK: Form = Object(&[
+    ("aliases", TEXTS),
+    ("driver_opts", PAIRS),
+    ("gw_priority", INTEGER),
+    ("ipv4_address", TEXT),
+    ("ipv6_address", TEXT),
+    ("link_local_ips", TEXTS),
+    ("mac_address", TEXT),
+    ("priority", INTEGER),
+]);
+
+const PORT: Form = Object(&[
+    ("name", TEXT),
+    ("mode", TEXT),
+    ("host_ip", TEXT),
+    ("target", INTEGER),
+    ("published", TEXT),
+    ("protocol", TEXT),
+    ("app_protocol", TEXT),
+]);
+
+const VOLUME: Form = Object(&[
+    ("type", TEXT),
+    ("source", TEXT),
+    ("target", TEXT),
+    ("read_only", FLAG),
+    ("consistency", TEXT),
+    ("bind", BIND),
+    (
+        "volume",
+        Object(&[("labels", PAIRS), ("nocopy", FLAG), ("subpath", TEXT)]),
+    ),
+    ("tmpfs", Object(&[("size", BYTES)])),
+]);
+
+const BIND: Form = Object(&[
+    ("selinux", TEXT),
+    ("propagation", TEXT),
+    ("create_host_path", Kept(&Scalar(unless_true))),
+    ("recursive", TEXT),
+]);
+
+/// Owner and mode are missing on purpose: Docker Compose ignores them for a file.
+const CONTENT: Form = Object(&[("source", TEXT), ("target", TEXT)]);
+const DEVICE: Form = Object(&[("source", TEXT), ("target", TEXT), ("permissions", TEXT)]);
+const ULIMIT: Form = Object(&[("soft", INTEGER), ("hard", INTEGER)]);
+
+impl Project {
+    /// The JSON of a service, if all of its keys have a known form. `spec` is one of its containers, which
+    /// refers to others by ID.
+    pub fn docker_form(&self, service: &Service, spec: &LocalSpec) -> Option<String> {
+        let mut tree = plain(self.tree.get("services")?.get(&service.name)?);
+        let container = &service.spec.task.container;
+        let hosts = container.hosts.iter();
+        let mut hosts: Vec<_> = hosts
+            .map(|host| format!("{}={}", host.name, host.address))
+            .collect();
+        hosts.sort();
+        tree["extra_hosts"] = json!(hosts);
+        tree["environment"] = json!(container.env);
+        tree["volumes_from"] = json!(spec.volumes_from);
+        let local = &service.local;
+        for (key, owner, mode) in [
+            (
+                "network_mode",
+                &local.network_of,
+                spec.network_mode.to_string(),
+            ),
+            ("pid", &local.pid_of, spec.pid_mode.to_string()),
+            ("ipc", &local.ipc_of, spec.ipc_mode.to_string()),
+        ] {
+            if owner.is_some() {
+                tree[key] = json!(mode);
+            }
+        }
+        if tree["network_mode"].is_null() && tree["networks"].is_null() {
+            tree["networks"] = json!([crate::attachments::DEFAULT_NETWORK]);
+        }
+        let volumes = tree["volumes"].as_array_mut().into_iter().flatten();
+        for (volume, mount) in volumes.zip(&container.mounts) {
+            if let Some(text) = volume.as_str() {
+                *volume = long_volume(text, mount)?;
+            }
+            // A path of the host is absolute now.
+            volume["source"] = json!(mount.source);
+        }
+        let mut text = SERVICE.convert(&tree)?.to_string();
+        // Go escapes what has a meaning in HTML and JavaScript.
+        for special in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
+            text = text.replace(special, &format!("\\u{:04x}", u32::from(special)));
+        }
+        Some(text)
+    }
+}
+
+impl Form {
+    fn convert(&self, value: &Value) -> Option<Value> {
+        match (self, value) {
+            (Kept(form) | Always(form), _) => form.convert(value),
+            (Object(keys), Value::Object(fields)) => object(keys, fields),
+            (Object(keys), Value::Null) => object(keys, &Map::new()),
+            (_, Value::Null) => Some(Value::Null),
+            (Custom(convert), _) => convert(value),
+            (Scalar(convert), Value::String(text)) => convert(text),
+            (List(form), Value::Array(items)) => {
+                items.iter().map(|item| form.convert(item)).collect()
+            }
+            (List(form), Value::String(_)) => Some(json!([form.convert(value)?])),
+            (Named(form), _) => named(form, value),
+            (Scalar(_) | List(_) | Object(_), _) => None,
+        }
+    }
+
+    fn omits(&self, converted: &Value) -> bool {
+        match (self, converted) {
+            (Always(_), _) => false,
+            (_, Value::Null) => true,
+            (Kept(_) | Object(_), _) => false,
+            (_, Value::Bool(is_set)) => !is_set,
+            (_, Value::Number(number)) => number.as_i64() == Some(0),
+            (_, Value::String(text)) => text.is_empty(),
+            (_, Value::Array(items)) => items.is_empty(),
+            (_, Value::Object(fields)) => fields.is_empty(),
+        }
+    }
+}
+
+fn object(keys: &[(&str, Form)], fields: &Map<String, Value>) -> Option<Value> {
+    let is_known =
+        |name: &String| name.starts_with("x-") || keys.iter().any(|(key, _)| key == name);
+    if !fields.keys().all(is_known) {
+        return None;
+    }
+    let mut converted = Map::new();
+    for (key, form) in keys {
+        let given = fields.get(*key).unwrap_or(&Value::Null);
+        if given.is_null() && !matches!(form, Always(_)) {
+            continue;
+        }
+        let value = form.convert(given)?;
+        if !form.omits(&value) {
+            converted.insert((*key).to_owned(), value);
+        }
+    }
+    Some(Value::Object(converted))
+}
+
+fn named(form: &Form, value: &Value) -> Option<Value> {
+    let mut sorted = BTreeMap::new();
+    sorted.extend(value.as_object().cloned().unwrap_or_default());
+    for item in value.as_array().into_iter().flatten() {
+        let (name, text) = crate::fields::split(item.as_str()?);
+        sorted.insert(name, json!(text));
+    }
+    for given in sorted.values_mut().filter(|given| !given.is_null()) {
+        *given = form.convert(given)?;
+    }
+    Some(sorted.into_iter().collect())
+}
+
+fn plain(node: &Node) -> Value {
+    match &node.value {
+        node::Value::Null => Value::Null,
+        node::Value::Text(text) => json!(text),
+        node::Value::List(items) => items.iter().map(plain).collect(),
+        node::Value::Map(map) => map
+            .iter()
+            .map(|(key, node)| (key.as_str(), plain(node)))
+            .collect(),
+    }
+}
+
+fn fraction(text: &str) -> Option<Value> {
+    let shortest = text.parse::<f32>().ok()?.to_string();
+    shortest.parse().ok().map(Value::Number)
+}
+
+fn bytes(text: &str) -> Option<Value> {
+    if text == "-1" {
+        return Some(json!(text));
+    }
+    let bytes = types::size::bytes(text).ok()?;
+    Some(json!((bytes > 0).then(|| bytes.to_string())))
+}
+
+fn duration(text: &str) -> Option<Value> {
+    let duration = types::duration::parse(text).ok()?;
+    Some(json!(syntax::duration::go_duration(duration)))
+}
+
+fn unless_true(text: &str) -> Option<Value> {
+    let is_set = crate::fields::flag(text).ok()?;
+    Some(json!((!is_set).then_some(false)))
+}
+
+fn command(value: &Value) -> Option<Value> {
+    match value.as_str() {
+        Some(text) => syntax::words::words(text).ok().map(Value::from),
+        None => TEXTS.convert(value),
+    }
+}
+
+fn health_test(value: &Value) -> Option<Value> {
+    match value.as_str() {
+        Some(text) => Some(json!(["CMD-SHELL", text])),
+        None => TEXTS.convert(value),
+    }
+}
+
+fn ulimit(value: &Value) -> Option<Value> {
+    INTEGER.convert(value).or_else(|| ULIMIT.convert(value))
+}
+
+fn config(value: &Value) -> Option<Value> {
+    match value.as_str() {
+        Some(source) => Some(json!({"source": source})),
+        None => CONTENT.convert(value),
+    }
+}
+
+fn secret(value: &Value) -> Option<Value> {
+    let mut secret = config(value)?;
+    if secret["target"].is_null() {
+        secret["target"] = json!(format!("{SECRETS_DIR}/{}", secret["source"].as_str()?));
+    }
+    Some(secret)
+}
+
+fn device(value: &Value) -> Option<Value> {
+    let Some(text) = value.as_str() else {
+        return DEVICE.convert(value);
+    };
+    let mut parts = text.split(':');
+    let source = parts.next()?;
+    let (target, permissions) = (
+        parts.next().unwrap_or(source),
+        parts.next().unwrap_or("rwm"),
+    );
+    Some(json!({"source": source, "target": target, "permissions": permissions}))
+}
+
+fn ports(value: &Value) -> Option<Value> {
+    let mut entries = vec![];
+    for item in value.as_array()? {
+        let Some(text) = item.as_str() else {
+            entries.push(item.as_object()?.clone());
+            continue;
+        };
+        let ports = syntax::port::ports(text).ok()?;
+        if text.contains('=') || PortRange::of(&ports).is_some() {
+            return None;
+        }
+        for port in ports {
+            let entry = json!({
+                "host_ip": port.host_ip,
+                "target": port.target_port.to_string(),
+                "published": (port.published_port > 0).then(|| port.published_port.to_string()),
+                "protocol": port.protocol.to_string(),
+            });
+            entries.push(entry.as_object()?.clone());
+        }
+    }
+    let complete = |mut entry: Map<String, Value>| {
+        entry.entry("mode").or_insert(json!("ingress"));
+        entry.entry("protocol").or_insert(json!("tcp"));
+        PORT.convert(&Value::Object(entry))
+    };
+    entries.into_iter().map(complete).collect()
+}
+
+/// The long syntax of `[SOURCE:]TARGET[:OPTIONS]`, without the source.
+fn long_volume(text: &str, mount: &Mount) -> Option<Value> {
+    let kind = mount.kind.to_string();
+    let mut volume = json!({"type": kind, "target": mount.target.to_string()});
+    volume[kind.as_str()] = json!({});
+    let options = text.splitn(3, ':').nth(2).into_iter();
+    for option in options.flat_map(|options| options.split(',')) {
+        match (option, mount.kind) {
+            ("ro" | "rw", _) => {}
+            ("nocopy", MountKind::Volume) => volume["volume"]["nocopy"] = json!("true"),
+            ("z" | "Z", _) => volume["bind"]["selinux"] = json!(option),
+            ("rshared" | "shared" | "rslave" | "slave" | "rprivate" | "private", _) => {
+                volume["bind"]["propagation"] = json!(option);
+            }
+            _ => return None,
+        }
+    }
+    volume["read_only"] = json!(mount.read_only.to_string());
+    Some(volume)
+}

@@ -1,0 +1,156 @@
+//! The labels by which `swarmctl` and Docker Compose know whether a container matches the files.
+
+use compose::{Container, Project, Service};
+use prost::Message as _;
+use proto::local;
+use types::container_spec::{Mount, plain_path};
+use types::local::LocalSpec;
+
+use super::application::Application;
+use super::contents;
+use crate::error::Error;
+use crate::output::object;
+
+/// The digest of the service that Docker Compose calculates, or the own one if that is unknown.
+const HASH_LABEL: &str = "com.docker.compose.config-hash";
+/// A digest of the spec, which also covers the contents of secrets.
+const OWN_HASH_LABEL: &str = "swarm.compose.hash";
+const IMAGE_LABEL: &str = "com.docker.compose.image";
+
+/// Writes the secrets of a container, and adds the labels that describe it.
+pub(super) fn complete(
+    project: &Project,
+    service: &Service,
+    container: &mut Container,
+) -> Result<(), Error> {
+    contents::write(&project.name, container)?;
+    let hash = hash(&container.spec);
+    project.add_origin(service, container);
+    // Clients of Docker expose what they publish, and proxies look for it there.
+    let spec = &mut container.spec;
+    let ranges = spec.port_ranges.iter().map(|range| &range.port);
+    for port in spec.ports.iter().chain(ranges) {
+        let text = format!("{}/{}", port.target_port, port.protocol);
+        if !spec.exposed_ports.contains(&text) {
+            spec.exposed_ports.push(text);
+        }
+    }
+    let task = std::sync::Arc::make_mut(&mut container.spec.task);
+    for label in [HASH_LABEL, OWN_HASH_LABEL] {
+        task.container.labels.insert(label.to_owned(), hash.clone());
+    }
+    Ok(())
+}
+
+/// Adds what Docker Compose compares before it keeps a container, and the alias that it would set. The
+/// container refers to others by ID.
+pub(super) fn add_for_docker(
+    project: &Project,
+    service: &Service,
+    container: &mut Container,
+    image_id: &str,
+) {
+    let spec = &mut container.spec;
+    let hash = docker_hash(project, service, spec);
+    let labels = &mut std::sync::Arc::make_mut(&mut spec.task).container.labels;
+    labels.extend(hash.map(|hash| (HASH_LABEL.to_owned(), hash)));
+    labels.insert(IMAGE_LABEL.to_owned(), image_id.to_owned());
+    for endpoint in &mut spec.networks {
+        // The network of `network_mode` has no aliases.
+        if !endpoint.aliases.is_empty() && !endpoint.aliases.contains(&container.name) {
+            endpoint.aliases.insert(0, container.name.clone());
+        }
+    }
+}
+
+/// Whether either program has created a container from these settings, which refer to other containers by ID.
+pub(super) async fn has_settings(
+    application: &Application,
+    service: &Service,
+    old: &local::Container,
+    wanted: &LocalSpec,
+) -> Result<bool, Error> {
+    let container = &wanted.task.container;
+    let own = container.labels.get(OWN_HASH_LABEL);
+    if let Some(found) = old.labels.get(OWN_HASH_LABEL) {
+        return Ok(Some(found) == own);
+    }
+    // Earlier releases have stored their hash in the label of Docker Compose.
+    let found = old.labels.get(HASH_LABEL);
+    if found == own {
+        return Ok(true);
+    }
+    let docker = docker_hash(&application.project, service, wanted);
+    if found.is_none() || found != docker.as_ref() {
+        return Ok(false);
+    }
+    // That hash only covers the keys of networks, volumes and secrets, not what they stand for.
+    let mut described = application.connection.container(&old.id)?;
+    let mounts = object::described(&mut described).await?.mounts;
+    let is_mounted = |mount: &Mount| {
+        let mut there = mounts
+            .iter()
+            .filter(|found| plain_path(&found.destination) == plain_path(&mount.target));
+        mount.source.is_empty()
+            || there.any(|found| found.name == mount.source || found.source == mount.source)
+    };
+    let mut endpoints = wanted.networks.iter();
+    Ok(container.mounts.iter().all(is_mounted)
+        && endpoints.all(|endpoint| old.networks.contains(&endpoint.network)))
+}
+
+fn docker_hash(project: &Project, service: &Service, spec: &LocalSpec) -> Option<String> {
+    let form = project.docker_form(service, spec)?;
+    Some(oci::Digest::of(form.as_bytes()).hex())
+}
+
+/// A digest of the settings. If it changes between releases, the next `up` replaces every container.
+fn hash(spec: &LocalSpec) -> String {
+    oci::Digest::of(&local::ContainerSpec::from(spec).encode_to_vec()).hex()
+}
+
+#[cfg(test)]
+mod tests {
+    use compose::{Dialect, Input};
+
+    use super::super::files::Machine;
+    use super::*;
+
+    const FILE: &str = "name: shop
+services:
+  db:
+    image: box:1
+    command: sleep 999
+    environment: {A: b}
+    ports: ['8080:80', '127.0.0.1:81:81/udp']
+    volumes: ['data:/data:ro', /cache, '/tmp:/host']
+    healthcheck: {test: 'true', interval: 1s}
+    extra_hosts: {x: 10.0.0.1}
+    restart: always
+    mem_limit: 64m
+  app: {image: 'box:1', network_mode: 'service:db', volumes_from: [db]}
+volumes: {data: }
+";
+
+    #[test]
+    fn hashes_are_those_of_the_last_release() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("compose.yaml"), FILE).unwrap();
+        let input = Input {
+            files: vec!["compose.yaml".to_owned()],
+            directory: directory.path().to_owned(),
+            dialect: Dialect::Compose,
+            ..Input::default()
+        };
+        let project = Machine::default().load(&input).unwrap();
+        let services = project.services.iter();
+        let hashes = services.map(|service| hash(&project.container(service, 1).spec));
+        assert_eq!(
+            hashes.collect::<Vec<_>>(),
+            [
+                "08dc474b5c1ed43f1858d7893603cf262d5432466f570b2d2908762ce2f57874",
+                "c9a7a0295aaa314170bce11124d222ebde9b9dd24f353370b501d7e00e3f3644"
+            ]
+        );
+    }
+}

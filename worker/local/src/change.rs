@@ -26,7 +26,7 @@ pub struct StopOptions {
 }
 
 impl LocalContainers {
-    /// Stops a container, and kills it after the grace period. Returns false if it does not run.
+    /// Stops a container, and kills it after the grace period. Returns false if it neither runs nor restarts.
     pub async fn stop(&self, key: &str, options: StopOptions) -> Result<bool, Error> {
         let (this, entry) = (self.clone(), self.entry(key)?);
         let stopped = async move {
@@ -56,6 +56,7 @@ impl LocalContainers {
         options: StopOptions,
     ) -> Result<bool, Error> {
         entry.resumed().await;
+        let mut was_restarting = false;
         let begin = |container: &mut LocalContainer| {
             if matches!(container.status.goal, Goal::Removed { .. }) {
                 return Err(container.conflict("is being removed"));
@@ -63,6 +64,8 @@ impl LocalContainers {
             if container.status.goal != Goal::Created {
                 container.status.goal = Goal::Stopped;
             }
+            was_restarting = container.state() == State::Restarting;
+            container.status.restart_count = container.restart_count();
             container.status.finish(Activity::Restarting);
             Ok(())
         };
@@ -74,7 +77,10 @@ impl LocalContainers {
             .await;
         let container = entry.get();
         let Some(found) = self.running_container(&container).await? else {
-            return Ok(false);
+            if was_restarting {
+                self.report(&container, "stop");
+            }
+            return Ok(was_restarting);
         };
         let signal = options.signal.unwrap_or_else(|| container.stop_signal());
         let grace = options
@@ -167,6 +173,10 @@ impl LocalContainers {
         let renamed = async move {
             let _busy = entry.busy.lock().await;
             let before = entry.get().name.clone();
+            if name == before {
+                let problem = format!("container {name} already has this name: choose another one");
+                return Err(Error::Invalid(problem));
+            }
             this.reserve_name(Some(name.clone()), entry.get().id)?;
             let rename = |container: &mut LocalContainer| {
                 if matches!(container.status.goal, Goal::Removed { .. }) {

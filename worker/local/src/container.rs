@@ -51,8 +51,8 @@ pub struct Status {
     pub finished_at: u64,
     /// Result of the last run.
     pub exit: Exit,
-    /// Number of restarts since the last request of a user.
-    pub restart_count: u32,
+    /// Number of restarts that have begun since the last request of a user.
+    pub(crate) restart_count: u32,
     /// Published ports of the present run.
     pub ports: Vec<PublishedPort>,
     /// Whether its network mode is `none` only because it has left its last network.
@@ -211,6 +211,12 @@ impl LocalContainer {
     /// Whether its program runs.
     pub fn is_running(&self) -> bool {
         self.status.is_running && self.status.activity != Activity::Starting
+    }
+
+    /// Number of restarts since the last request of a user. As in Docker, the one that it waits for counts.
+    pub fn restart_count(&self) -> u32 {
+        let is_waiting = self.status.activity == Activity::Restarting;
+        self.status.restart_count.saturating_add(is_waiting.into())
     }
 
     /// Whether it was removed after it was found.

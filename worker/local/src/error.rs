@@ -72,14 +72,19 @@ pub enum Error {
     Stopping,
 }
 
-/// Exit code if the container could not be created, as in Docker.
-const NOT_CREATED: i32 = 125;
+/// Exit code of a container that could not be created, as in Docker.
+const NOT_CREATED: i32 = 128;
+/// The runtime's code for the same.
+const RUNTIME_FAULT: i32 = 125;
 
 impl Error {
-    /// Exit code of a command that starts a container.
-    pub fn exit_code(&self) -> i32 {
+    /// The exit code of a container whose start has failed.
+    pub(crate) fn exit_code(&self) -> i32 {
         match self {
-            Self::Start { exit_code, .. } => exit_code.unwrap_or(NOT_CREATED),
+            Self::Start {
+                exit_code: Some(code),
+                ..
+            } if *code != RUNTIME_FAULT => *code,
             _ => NOT_CREATED,
         }
     }

@@ -112,7 +112,11 @@ impl LocalContainers {
             };
             let failed = |container: &mut LocalContainer| {
                 let status = &mut container.status;
-                (status.is_running, status.exit) = (false, exit);
+                status.is_running = false;
+                // The stop of a restart is no failure, so the result of the last run remains.
+                if restart_count == 0 || status.goal == Goal::Running {
+                    status.exit = exit;
+                }
                 status.started_at = before.started_at;
                 status.ports.clear();
                 // A user may have stopped it in the meantime.

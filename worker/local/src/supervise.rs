@@ -235,8 +235,7 @@ impl LocalContainers {
             if !is_waiting(&container) {
                 return;
             }
-            let count = container.status.restart_count.saturating_add(1);
-            let Err(error) = self.begin(entry, count).await else {
+            let Err(error) = self.begin(entry, container.restart_count()).await else {
                 return;
             };
             log(entry, &error);

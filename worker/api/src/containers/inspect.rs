@@ -98,6 +98,12 @@ fn describe_local(
             endpoint.network_id = id.map_or_else(String::new, |id| id.to_string());
         }
     }
+    // The first start writes these files.
+    if container.status.started_at == 0 {
+        document.hostname_path.clear();
+        document.hosts_path.clear();
+        document.resolv_conf_path.clear();
+    }
     if container.is_running() {
         for port in &container.spec.exposed_ports {
             document
@@ -110,7 +116,7 @@ fn describe_local(
     ContainerDocument {
         created: Timestamp(container.created_at),
         state: local_state(document.state, container),
-        restart_count: container.status.restart_count,
+        restart_count: container.restart_count(),
         ..document
     }
 }

@@ -196,7 +196,7 @@ fn container(
         } else {
             0
         },
-        restart_count: status.restart_count,
+        restart_count: container.restart_count(),
         network_keys: vec![],
         mount_targets: vec![],
     }

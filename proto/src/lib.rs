@@ -28,6 +28,9 @@ pub const CONTAINER_KEY: &str = "swarm-container";
 /// Metadata key with the ID that the events of an executed program have, if its client has chosen one.
 pub const EXEC_KEY: &str = "swarm-exec";
 
+/// Metadata key of responses with the PID that an executed program has on its node.
+pub const PID_KEY: &str = "swarm-pid";
+
 /// Metadata key that selects the node of a request about several containers.
 pub const NODE_KEY: &str = "swarm-node";
 

@@ -100,11 +100,13 @@ pub enum Reply {
         /// PID of the init process on the host.
         pid: i32,
     },
-    Done,
-    /// The container has exited.
-    Exited {
-        status: ExitStatus,
+    Done {
+        /// PID of a spawned program on the host. Shims of earlier versions omit it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pid: Option<i32>,
     },
+    /// The container has exited.
+    Exited { status: ExitStatus },
     /// An executed program has exited.
     Executed {
         /// Exit code; 128 + signal number after a signal.
@@ -122,9 +124,7 @@ pub enum Reply {
     /// An attached client reads too slowly, and receives no further output.
     Disconnected,
     /// The request failed.
-    Failed {
-        fault: RuntimeError,
-    },
+    Failed { fault: RuntimeError },
 }
 
 /// Phase of a container.

@@ -1,11 +1,11 @@
 //! Programs that clients execute in containers. One request describes a program, and another one starts it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use http::StatusCode;
-use proto::EXEC_KEY;
 use proto::containers::exec_request::Request as Part;
 use proto::containers::{ExecResult, StartExec};
+use proto::{EXEC_KEY, PID_KEY};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -62,6 +62,7 @@ pub(crate) async fn create(mut request: Request) -> Answer {
         size: watch::Sender::new(session::console_size(config.console_size)),
         config,
         state: watch::Sender::new(State::Created),
+        pid: OnceLock::new(),
     });
     Ok(json_response(StatusCode::CREATED, &json!({"Id": id})))
 }
@@ -146,10 +147,14 @@ impl Run {
         let mut request = target.request(stream);
         let id = MetadataValue::try_from(id.as_str()).expect("IDs are hexadecimal digits");
         request.metadata_mut().insert(EXEC_KEY, id);
-        let responses = target.client().exec(request).await?.into_inner();
+        let started = target.client().exec(request).await?;
+        let pid = started.metadata().get(PID_KEY);
+        if let Some(pid) = pid.and_then(|pid| pid.to_str().ok()?.parse().ok()) {
+            self.0.pid.get_or_init(|| pid);
+        }
         Ok(Session {
             requests,
-            responses,
+            responses: started.into_inner(),
         })
     }
 
@@ -179,9 +184,14 @@ impl Run {
                 }
                 Ok(_) | Err(_) => "",
             };
+            // Docker writes the reason for a failed start to standard output.
+            let streams = Streams {
+                stderr: streams.stderr && (ended.is_err() || !streams.stdout),
+                ..streams.clone()
+            };
             session::show(
                 &mut client,
-                streams,
+                &streams,
                 &format!("exec failed: {problem}{words}"),
             )
             .await;
@@ -224,23 +234,26 @@ pub(crate) async fn inspect(request: Request) -> Answer {
         State::Exited(code) => Some(code),
         State::Created | State::Running => None,
     };
+    let mut process = json!({
+        "tty": config.tty,
+        "entrypoint": exec.args.first(),
+        "arguments": exec.args.get(1..),
+        "privileged": config.privileged,
+    });
+    if !config.user.is_empty() {
+        process["user"] = json!(config.user);
+    }
     ok(&json!({
         "ID": request.key(),
         "Running": state == State::Running,
         "ExitCode": exit_code,
-        "ProcessConfig": {
-            "tty": config.tty,
-            "entrypoint": exec.args.first(),
-            "arguments": exec.args.get(1..),
-            "privileged": config.privileged,
-            "user": config.user,
-        },
+        "ProcessConfig": process,
         "OpenStdin": config.attach_stdin,
         "OpenStdout": config.attach_stdout,
         "OpenStderr": config.attach_stderr,
         "CanRemove": false,
         "ContainerID": exec.container,
         "DetachKeys": "",
-        "Pid": 0,
+        "Pid": exec.pid.get().unwrap_or(&0),
     }))
 }

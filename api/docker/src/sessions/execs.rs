@@ -1,7 +1,7 @@
 //! The programs that clients have described for containers, and their results.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use proto::containers::TerminalSize;
 use tokio::sync::watch;
@@ -28,6 +28,8 @@ pub(crate) struct Exec {
     pub(crate) args: Vec<String>,
     pub(crate) config: NewExec,
     pub(crate) state: watch::Sender<State>,
+    /// On its node, from its start on.
+    pub(crate) pid: OnceLock<i32>,
     pub(crate) size: watch::Sender<Option<TerminalSize>>,
 }
 

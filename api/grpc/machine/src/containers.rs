@@ -64,11 +64,8 @@ impl Rpc for ContainersService {
         request: Request<Streaming<wire::ExecRequest>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
         let (key, exit_code) = (key(&request)?, ExitCode::of(&request));
-        let responses = self
-            .streams
-            .execute(&key, request.into_inner(), exit_code)
-            .await;
-        responses.map(Response::new)
+        let requests = request.into_inner();
+        self.streams.execute(&key, requests, exit_code).await
     }
 
     async fn attach(

@@ -193,7 +193,7 @@ impl Container {
             let mut connection = Connection::open(&self.inner.dir).await?;
             connection.send(&requests).await?;
             match connection.response().await? {
-                Reply::Done => connection.response().await,
+                Reply::Done { .. } => connection.response().await,
                 other => Ok(other),
             }
         };
@@ -257,9 +257,13 @@ impl Container {
             program: program.clone(),
         };
         let (connection, response) = self.send_streams(&request, theirs).await?;
-        self.check_done(Some(response)).await?;
+        let Reply::Done { pid } = response else {
+            return Err(self.refused(response));
+        };
         let connected = ours.connect(connection, None);
-        connected.map_err(|error| self.io(error))
+        let mut process = connected.map_err(|error| self.io(error))?;
+        process.pid = pid;
+        Ok(process)
     }
 
     /// Connects this process to the container's own program, which ignores the input unless it has a
@@ -407,7 +411,7 @@ impl Container {
 
     async fn check_done(&self, response: Option<Reply>) -> Result<(), Error> {
         match response {
-            Some(Reply::Done) => Ok(()),
+            Some(Reply::Done { .. }) => Ok(()),
             Some(other) => Err(self.refused(other)),
             None => Err(self.ended().await),
         }
@@ -419,7 +423,7 @@ impl Container {
             Reply::Failed { fault } => self.failed(fault),
             Reply::Exited { .. } => Error::Ended(self.inner.id.clone()),
             other @ (Reply::State { .. }
-            | Reply::Done
+            | Reply::Done { .. }
             | Reply::Executed { .. }
             | Reply::Attached { .. }
             | Reply::Disconnected) => self.unexpected(other),

@@ -27,6 +27,8 @@ const KILLED: i32 = 137;
 /// receives SIGHUP if this is dropped, or the container's own program.
 #[derive(Debug)]
 pub struct ExecProcess {
+    /// On the host. Unknown for the container's own program, and with shims of earlier versions.
+    pub pid: Option<i32>,
     connection: Connection,
     input: Input,
     output: Option<Stream>,
@@ -156,6 +158,7 @@ impl NewStreams {
         };
         let stream = |end: Option<OwnedFd>| end.map(Stream::new).transpose();
         Ok(ExecProcess {
+            pid: None,
             connection,
             input: Input {
                 stream: stream(input)?,
@@ -222,7 +225,10 @@ impl ExecProcess {
             Ok(Reply::Disconnected) => ExecEvent::Disconnected,
             // Responses to signals: the program may be exiting.
             Ok(
-                Reply::Done | Reply::Failed { .. } | Reply::State { .. } | Reply::Attached { .. },
+                Reply::Done { .. }
+                | Reply::Failed { .. }
+                | Reply::State { .. }
+                | Reply::Attached { .. },
             ) => return Ok(None),
             // The shim has died, and the container with it.
             Err(error) if is_gone(&error) => ExecEvent::Exited(KILLED),

@@ -235,7 +235,7 @@ impl Runtime {
             }
             Ok(Reply::Failed { fault }) => fault,
             Ok(
-                other @ (Reply::Done
+                other @ (Reply::Done { .. }
                 | Reply::Exited { .. }
                 | Reply::Executed { .. }
                 | Reply::Attached { .. }

@@ -369,7 +369,8 @@ impl Exec {
             && self.fault.is_none()
             && let Some(client) = self.client
         {
-            clients.response(client, &Reply::Done);
+            let pid = Some(self.pid);
+            clients.response(client, &Reply::Done { pid });
         }
     }
 

@@ -192,7 +192,7 @@ impl Supervisor {
                 // After an error the process exits, which answers the waiting clients.
                 if self.fault.is_none() && self.phase == Phase::Running {
                     for client in std::mem::take(&mut self.starters) {
-                        self.clients.response(client, &Reply::Done);
+                        self.clients.response(client, &Reply::Done { pid: None });
                     }
                 }
             }
@@ -365,7 +365,7 @@ impl Supervisor {
                     fault: fault.clone(),
                 },
                 // The program ran, even if only briefly.
-                None => Reply::Done,
+                None => Reply::Done { pid: None },
             };
             self.clients.response(client, &reply);
         }
@@ -396,7 +396,7 @@ impl Supervisor {
 
 fn done(result: Result<()>) -> Reply {
     match result {
-        Ok(()) => Reply::Done,
+        Ok(()) => Reply::Done { pid: None },
         Err(fault) => Reply::Failed { fault },
     }
 }

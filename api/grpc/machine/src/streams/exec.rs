@@ -2,14 +2,14 @@
 
 use std::io;
 
-use proto::EXEC_INPUT_BYTES_MAX;
 use proto::containers::exec_request::Request as Part;
 use proto::containers::exec_response::Response as Event;
 use proto::containers::{self as wire, ExecRequest, ExecResponse, ExecResult, StartExec};
+use proto::{EXEC_INPUT_BYTES_MAX, PID_KEY};
 use runtime::spec::{ExecSpec, TerminalSize};
 use runtime::{Container, ExecEvent, ExecProcess};
 use tokio::sync::mpsc;
-use tonic::{Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use super::{ExitCode, Responses, Streams, respond};
 use crate::status;
@@ -25,7 +25,7 @@ impl Streams {
         key: &str,
         mut requests: Streaming<ExecRequest>,
         exit_code: ExitCode,
-    ) -> Result<Responses<ExecResponse>, Status> {
+    ) -> Result<Response<Responses<ExecResponse>>, Status> {
         let first = requests.message().await?.and_then(|it| it.request);
         let Some(Part::Start(start)) = first else {
             let problem = "the first message must start the program";
@@ -33,9 +33,10 @@ impl Streams {
         };
         let container = self.api.for_exec(key).await.map_err(status::of)?;
         let is_detached = start.is_detached;
-        let program = program(start);
-        Ok(respond(&self.connections, |responses| async move {
-            let result = match execute(&container, &program, is_detached).await? {
+        let executed = execute(&container, &program(start), is_detached).await?;
+        let pid = executed.as_ref().ok().and_then(|process| process.pid);
+        let responses = respond(&self.connections, |responses| async move {
+            let result = match executed {
                 Ok(process) => connect(process, requests, &responses, &exit_code).await?,
                 Err(result) => {
                     if !result.error.is_empty() {
@@ -45,7 +46,12 @@ impl Streams {
                 }
             };
             Ok(Some(response(Event::Result(result))))
-        }))
+        });
+        let mut started = Response::new(responses);
+        if let Some(pid) = pid {
+            started.metadata_mut().insert(PID_KEY, pid.into());
+        }
+        Ok(started)
     }
 }
 

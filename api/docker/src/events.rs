@@ -8,6 +8,7 @@ use bytes::Bytes;
 use events::Recorded;
 use futures::{StreamExt as _, stream};
 use serde::Serialize;
+use types::image::Reference;
 use types::{Event, EventFilter, EventKind, EventQuery, Timestamp};
 
 use crate::request::{Query, Request};
@@ -64,22 +65,35 @@ fn query(query: &Query) -> Result<EventQuery, Error> {
     if until.is_some() && since > until {
         return Err(Error::invalid("`since` time cannot be after `until` time"));
     }
-    let mut filters = query.filters()?.as_slice().to_vec();
-    // Docker ignores unknown keys here.
-    filters
-        .retain(|it| !EventFilter::new(vec![it.clone()]).is_err_and(|error| error.given == it.key));
     Ok(EventQuery {
-        filter: EventFilter::new(filters).map_err(|error| Error::invalid(error.to_string()))?,
+        filter: EventFilter::lenient(query.filters()?.as_slice().to_vec()),
         since: since.or(until.map(|_| Timestamp(0))),
         until,
         ..EventQuery::default()
     })
 }
 
+/// Changes the attributes in which `swarmctl events` says more than Docker, or omits an empty value.
+fn in_terms_of_docker(event: &Event) -> Event {
+    let mut event = event.clone();
+    let (attribute, value) = match (event.kind, event.action.as_str()) {
+        (EventKind::Image, "load" | "untag") => ("name", event.id.clone()),
+        (EventKind::Image, "pull" | "push") => match event.id.parse::<Reference>() {
+            Ok(name) => ("name", name.familiar_name()),
+            Err(_) => return event,
+        },
+        (EventKind::Volume, "mount") => ("propagation", String::new()),
+        _ => return event,
+    };
+    event.attributes.insert(attribute.to_owned(), value);
+    event
+}
+
 fn lines(mut events: Vec<Arc<Recorded>>) -> io::Result<Bytes> {
     events.sort_by_key(|event| event.time);
     let mut lines = vec![];
     for event in &events {
+        let event = &in_terms_of_docker(event);
         let (status, id, from) = match event.kind {
             EventKind::Container => (&*event.action, &*event.id, event.attribute("image")),
             EventKind::Image => (&*event.action, &*event.id, ""),
@@ -115,7 +129,6 @@ mod tests {
         for (text, words) in [
             ("since=6&until=5", "cannot be after"),
             ("until=x", "until: "),
-            (r#"filters={"scope":["far"]}"#, "local, swarm"),
         ] {
             assert!(parse(text).unwrap_err().contains(words), "{text}");
         }

@@ -25,9 +25,12 @@ impl Filters {
         let mut filters = vec![];
         for (key, values) in keys {
             let values: Vec<String> = match values {
+                // Docker only reads the booleans of the filters that let a prune delete more.
                 Value::Object(values) => values
                     .into_iter()
-                    .filter(|(_, is_set)| *is_set != Value::Bool(false))
+                    .filter(|(_, is_set)| {
+                        *is_set != Value::Bool(false) || !matches!(&*key, "all" | "dangling")
+                    })
                     .map(|(value, _)| value)
                     .collect(),
                 Value::Array(values) => values
@@ -118,7 +121,7 @@ mod tests {
     #[test]
     fn filters_have_two_forms() {
         for text in [
-            r#"{"name":{"web":true,"old":false},"label":{"a=b":true}}"#,
+            r#"{"name":{"web":true},"label":{"a=b":false},"all":{"true":false}}"#,
             r#"{"name":["web"],"label":["a=b"],"id":null}"#,
         ] {
             let mut filters = Filters::parse(text).unwrap();

@@ -42,7 +42,8 @@ pub(crate) async fn list(request: Request) -> Answer {
 pub(crate) async fn inspect(request: Request) -> Answer {
     let (details, history) = described(&request).await?;
     let comment = history.last().map_or("", |entry| &entry.comment);
-    ok(&wire::details(&details, comment))
+    let origin = request.api.machine.images.origin(details.id);
+    ok(&wire::details(&details, comment, origin))
 }
 
 pub(crate) async fn history(request: Request) -> Answer {

@@ -97,11 +97,8 @@ pub(crate) const CONTAINER_UPDATE: &[Refused] = &[
     ("Ulimits", ONLY_NEW),
 ];
 
-const IN_CHANGES: &str = "use an instruction in the parameter `changes`";
-
 pub(crate) const COMMIT: &[Refused] = &[
-    ("Healthcheck", IN_CHANGES),
-    ("OnBuild", IN_CHANGES),
+    ("OnBuild", "use an instruction in the parameter `changes`"),
     ("Shell", "use the instruction SHELL in a Dockerfile"),
 ];
 

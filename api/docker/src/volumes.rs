@@ -50,7 +50,6 @@ pub(crate) async fn prune(request: Request) -> Answer {
     let filters = filters.checked(selection::volume::PRUNE_KEYS)?;
     let volumes = &request.api.machine.volumes;
     let (removed, bytes) = volumes.prune(volumes.unused(all, &filters).await).await?;
-    let removed = (!removed.is_empty()).then_some(removed);
     ok(&json!({"VolumesDeleted": removed, "SpaceReclaimed": bytes}))
 }
 

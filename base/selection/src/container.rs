@@ -72,6 +72,8 @@ pub struct Container {
     pub network_keys: Vec<String>,
     /// Paths of its mounts in the container, if [`Selection::needs_details`].
     pub mount_targets: Vec<String>,
+    /// IDs and names of the images from which commits have led to its image.
+    pub ancestors: Vec<String>,
 }
 
 impl Container {

@@ -292,6 +292,9 @@ pub struct Container {
     /// Paths of its mounts in the container, with details.
     #[prost(string, repeated, tag = "21")]
     pub mount_targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// IDs and names of the images from which commits have led to its image.
+    #[prost(string, repeated, tag = "22")]
+    pub ancestors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PruneRequest {

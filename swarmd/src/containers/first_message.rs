@@ -60,16 +60,20 @@ fn message_length(read: &[u8]) -> Option<usize> {
     usize::try_from(u32::from_be_bytes(length)).ok()
 }
 
-fn command(message: &[u8]) -> Option<String> {
-    let request = ExecRequest::decode(message).ok()?.request?;
-    let Exec::Start(start) = request else {
+/// The program and the arguments in the first message of `Exec`.
+pub(super) fn arguments(message: &[u8]) -> Option<Vec<String>> {
+    let Exec::Start(start) = ExecRequest::decode(message).ok()?.request? else {
         return None;
     };
+    Some(start.args)
+}
+
+fn command(message: &[u8]) -> Option<String> {
     let word = |word: &String| match word.is_empty() || word.contains(char::is_whitespace) {
         true => format!("{word:?}"),
         false => word.clone(),
     };
-    let words: Vec<String> = start.args.iter().map(word).collect();
+    let words: Vec<String> = arguments(message)?.iter().map(word).collect();
     Some(words.join(" "))
 }
 

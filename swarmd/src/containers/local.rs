@@ -11,12 +11,14 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::Service as _;
 use types::ContainerRequest;
+use types::container_request::shortened;
 use worker::events::Journal;
 use worker_api::containers::{Containers, FoundContainer};
 
+use super::first_message::{arguments, peek};
 use super::is_for_builds;
 use super::response::ResponseBody;
-use super::session::Session;
+use super::session::{DockerExec, Session};
 use crate::audit::hostname;
 
 /// Maximum size of a message of a build. The first one has the Dockerfile.
@@ -51,7 +53,17 @@ impl LocalContainers {
             headers.insert(CONTAINER_KEY, id);
         }
         let exec_id = headers.remove(EXEC_KEY);
-        let exec_id = exec_id.as_ref().and_then(|id| id.to_str().ok());
+        let mut exec = None;
+        if let Some(id) = exec_id.as_ref().and_then(|id| id.to_str().ok()) {
+            let (parts, body) = request.into_parts();
+            let (message, body) = match peek(body).await {
+                Ok(peeked) => peeked,
+                Err(status) => return status.into_http(),
+            };
+            request = http::Request::from_parts(parts, body);
+            let command = shortened(arguments(&message).unwrap_or_default().join(" "));
+            exec = Some(DockerExec { id, command });
+        }
         let exit_code = ExitCode::default();
         request.extensions_mut().insert(exit_code.clone());
         let request = request.map(|body| Body::new(body.map_err(interrupted)));
@@ -59,7 +71,7 @@ impl LocalContainers {
             Some(id) => self.api.event(id, "").await,
             None => None,
         };
-        let session = Session::start(&self.journal, permitted, container, exec_id, exit_code);
+        let session = Session::start(&self.journal, permitted, container, exec, exit_code);
         let response = match is_for_builds(&request) {
             true => BuildsServer::new(self.builds.clone())
                 .max_decoding_message_size(BUILD_MESSAGE_BYTES_MAX)

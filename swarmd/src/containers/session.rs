@@ -15,14 +15,21 @@ pub(super) struct Session {
     exit_code: ExitCode,
 }
 
+/// A program as a client of Docker's API knows it.
+pub(super) struct DockerExec<'a> {
+    pub(super) id: &'a str,
+    /// Its words, without quotes.
+    pub(super) command: String,
+}
+
 impl Session {
     /// Reports the start of a session. `container` is an event of its container without an action. `None`
-    /// for requests that only look at a container. `exec_id` is the ID by which the client knows its program.
+    /// for requests that only look at a container.
     pub(super) fn start(
         journal: &Journal,
         request: &ContainerRequest,
         container: Option<Event>,
-        exec_id: Option<&str>,
+        exec: Option<DockerExec<'_>>,
         exit_code: ExitCode,
     ) -> Option<Self> {
         let (start, end) = request.events()?;
@@ -43,13 +50,15 @@ impl Session {
         let mut ends = vec![action(audit, end)];
         let mut detach = None;
         if let Some(container) = container {
+            let (id, command) = match exec.filter(|exec| is_exec_id(exec.id)) {
+                Some(exec) => (exec.id, exec.command),
+                None => (id.as_str(), request.subject.clone()),
+            };
             let container = match request.method.as_str() {
-                "Exec" => {
-                    container.with("execID", exec_id.filter(|id| is_exec_id(id)).unwrap_or(&id))
-                }
+                "Exec" => container.with("execID", id),
                 _ => container,
             };
-            let (starts, end) = docker_actions(request);
+            let (starts, end) = docker_actions(&request.method, &command);
             for start in starts {
                 journal.report(action(container.clone(), &start));
             }
@@ -93,9 +102,8 @@ fn action(event: Event, action: &str) -> Event {
 }
 
 /// The actions that Docker reports at the start and the end of a request.
-fn docker_actions(request: &ContainerRequest) -> (Vec<String>, Option<&'static str>) {
-    let command = &request.subject;
-    let (starts, end) = match request.method.as_str() {
+fn docker_actions(method: &str, command: &str) -> (Vec<String>, Option<&'static str>) {
+    let (starts, end) = match method {
         "Exec" => {
             let starts = ["exec_create", "exec_start"];
             let starts = starts.map(|start| format!("{start}: {command}"));
@@ -130,7 +138,10 @@ mod tests {
             &journal,
             &request,
             container,
-            Some(&"e".repeat(64)),
+            Some(DockerExec {
+                id: &"e".repeat(64),
+                command: "ls".to_owned(),
+            }),
             ExitCode::default(),
         ));
         let events = events.take().unwrap().events;

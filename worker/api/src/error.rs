@@ -58,8 +58,8 @@ impl From<selection::Error> for Error {
     fn from(error: selection::Error) -> Self {
         use selection::Error as Cause;
         let kind = match error {
-            Cause::NoImage(_) => ErrorKind::NotFound,
-            Cause::Unknown(_) | Cause::Value { .. } | Cause::NoContainer(_) => ErrorKind::Invalid,
+            Cause::NoContainer(_) | Cause::NoImage(_) => ErrorKind::NotFound,
+            Cause::Unknown(_) | Cause::Value { .. } => ErrorKind::Invalid,
         };
         kind.error(error.to_string())
     }

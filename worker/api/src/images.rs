@@ -7,9 +7,10 @@ mod signatures;
 mod users;
 
 use background::blocking;
+use events::Journal;
 pub use image::{
-    Digest, HistoryEntry, ImageDetails, ImageId, ImageSummary, ImportChanges, Loaded, Progress,
-    Removed, decompress,
+    Digest, HistoryEntry, ImageDetails, ImageId, ImageSummary, ImportChanges, Loaded, Origin,
+    Progress, Removed, decompress,
 };
 use image::{ImageStore, Reference};
 use image_transfer::ImagePuller;
@@ -17,7 +18,7 @@ pub use image_transfer::{ChunkReader, chunk_channel};
 use registry::Client;
 use selection::image::{Candidate, Patterns};
 use types::filter::Filters;
-use types::{Labels, Timestamp};
+use types::{Event, EventKind, Labels, Timestamp};
 
 pub use disk::LayerSizes;
 pub use registries::{PulledImage, PushedImage, PushedLayer};
@@ -34,6 +35,7 @@ pub struct Images {
     in_use: InUse,
     puller: ImagePuller,
     registry: Client,
+    events: Journal,
 }
 
 /// An image in a list.
@@ -41,6 +43,7 @@ pub struct Images {
 pub struct ListedImage {
     pub image: ImageSummary,
     pub labels: Labels,
+    pub origin: Origin,
     /// Number of containers that use it.
     pub containers: usize,
 }
@@ -60,6 +63,7 @@ impl Images {
             in_use: images_in_use(parts),
             puller: parts.puller.clone(),
             registry: parts.registry.clone(),
+            events: parts.events.clone(),
         }
     }
 
@@ -80,6 +84,7 @@ impl Images {
             let images = store.list().into_iter().map(|image| ListedImage {
                 // The image may have been removed in the meantime.
                 labels: store.config(&image.id).unwrap_or_default().labels,
+                origin: store.origin(image.id),
                 containers: used.get(&image.id).map_or(0, Vec::len),
                 image,
             });
@@ -136,6 +141,10 @@ impl Images {
         self.with_store(move |store| store.inspect(&key)).await
     }
 
+    pub fn origin(&self, id: ImageId) -> Origin {
+        self.store.origin(id)
+    }
+
     pub async fn history(&self, key: String) -> Result<Vec<HistoryEntry>, Error> {
         self.with_store(move |store| store.history(&key)).await
     }
@@ -166,6 +175,18 @@ impl Images {
     /// Removes the selected unused images: those without a name, or `all`. Returns them and the number of
     /// bytes that became free.
     pub async fn prune(
+        &self,
+        all: bool,
+        is_selected: impl Fn(&ImageId) -> bool + Send + 'static,
+    ) -> Result<(Removed, u64), Error> {
+        let (removed, bytes) = self.remove_unused(all, is_selected).await?;
+        let event = Event::local(Timestamp::now(), EventKind::Image, "prune", "");
+        self.events.report(event.with("reclaimed", bytes));
+        Ok((removed, bytes))
+    }
+
+    /// Like [`Self::prune`], but not at the request of a user.
+    pub async fn remove_unused(
         &self,
         all: bool,
         is_selected: impl Fn(&ImageId) -> bool + Send + 'static,

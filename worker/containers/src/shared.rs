@@ -92,13 +92,20 @@ impl Shared {
 
     /// Reports that a container which has ended no longer uses its volumes.
     pub(crate) fn report_unmounts(&self, task: TaskId) {
-        for name in self.records.get(task).unwrap_or_default().volumes {
-            let driver = self.volumes.get(&name).map(|found| found.volume.driver);
-            let event = Event::local(Timestamp::now(), EventKind::Volume, "unmount", name)
-                .with("container", container_id(task))
-                .with("driver", driver.unwrap_or_default());
-            self.events.report(event);
+        let mut names = self.volumes.owned_by(task);
+        names.extend(self.records.get(task).unwrap_or_default().volumes);
+        for name in names {
+            self.events
+                .report(self.volume_event(task, &name, "unmount"));
         }
+    }
+
+    /// An event of a volume in a container.
+    pub(crate) fn volume_event(&self, task: TaskId, name: &str, action: &str) -> Event {
+        let driver = self.volumes.get(name).map(|found| found.volume.driver);
+        Event::local(Timestamp::now(), EventKind::Volume, action, name)
+            .with("container", container_id(task))
+            .with("driver", driver.unwrap_or_default())
     }
 
     pub(crate) fn node(&self) -> TaskNode<'_> {

@@ -224,6 +224,7 @@ impl ImageStore {
             manifests: Vec::new(),
             names,
             pulled_as: None,
+            parent: None,
         };
         self.dir.commit(Vec::new(), vec![image])?;
         Ok(id)

@@ -41,7 +41,7 @@ impl ImageStore {
         name: Option<Reference>,
         changes: CommitChanges,
     ) -> Result<ImageId, Error> {
-        let names = name.map(taggable).transpose()?;
+        let name = name.map(taggable).transpose()?;
         let parent = changes.parent;
         if !self.dir.state().database.images.contains_key(&parent) {
             return Err(Error::UnknownImage {
@@ -92,10 +92,15 @@ impl ImageStore {
             config,
             document,
             manifests: Vec::new(),
-            names: names.into_iter().collect(),
+            names: name.iter().cloned().collect(),
             pulled_as: None,
+            parent: Some(parent),
         };
         self.dir.commit(layer.into_iter().collect(), vec![image])?;
+        self.report("create", id, id);
+        if let Some(name) = name {
+            self.report("tag", id, name);
+        }
         Ok(id)
     }
 }

@@ -15,6 +15,7 @@ use crate::Error;
 use crate::record::{ImageRecord, LayerRecord};
 use crate::unsynced::Unsynced;
 use oci::{Digest, ImageId};
+use types::Timestamp;
 use types::image::Reference;
 
 /// File name of the database in the store's directory.
@@ -236,7 +237,15 @@ impl Database {
             }
         }
         for name in names {
-            self.names.insert(name.clone(), id);
+            self.tag(id, name.clone());
+        }
+    }
+
+    /// Gives an image a name, which another one may lose.
+    pub(crate) fn tag(&mut self, id: ImageId, name: Reference) {
+        let is_new = self.names.insert(name, id) != Some(id);
+        if is_new && let Some(image) = self.images.get_mut(&id) {
+            image.tagged_at = Some(Timestamp::now());
         }
     }
 

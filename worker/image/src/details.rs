@@ -55,6 +55,15 @@ pub struct ImageDetails {
     pub layers: LayerDigests,
 }
 
+/// How an image came to its store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The image of the container from which it was committed.
+    pub parent: Option<ImageId>,
+    /// Time at which it last received a name; zero if unknown.
+    pub tagged_at: Timestamp,
+}
+
 /// The layers of an image.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]

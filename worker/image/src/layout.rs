@@ -28,6 +28,8 @@ pub(crate) struct NewImage {
     pub(crate) names: Vec<Reference>,
     /// The reference under which a registry or another node has provided it.
     pub(crate) pulled_as: Option<Reference>,
+    /// The image of the container from which it is committed.
+    pub(crate) parent: Option<ImageId>,
 }
 
 impl NewImage {
@@ -293,6 +295,7 @@ pub(crate) fn image_of_manifest(
         manifests: Vec::new(),
         names: Vec::new(),
         pulled_as: None,
+        parent: None,
     })
 }
 
@@ -347,6 +350,7 @@ fn saved_image(
         manifests: Vec::new(),
         names: Vec::new(),
         pulled_as: None,
+        parent: None,
     };
     for tag in &saved.repo_tags {
         add_name(&mut image, tag)?;

@@ -50,7 +50,7 @@ pub use commit::CommitChanges;
 pub use compression::{Decompressed, decompress};
 pub use config::{History, ImageConfig};
 pub use database::Removed;
-pub use details::{ImageDetails, ImageSummary, LayerDigests};
+pub use details::{ImageDetails, ImageSummary, LayerDigests, Origin};
 pub use documents::Documents;
 pub use error::Error;
 pub use export::{HistoryEntry, Upload};

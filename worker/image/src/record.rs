@@ -1,7 +1,7 @@
 //! Records of images, layers and their archives in the database.
 
-use oci::Digest;
 use oci::manifest::Descriptor;
+use oci::{Digest, ImageId};
 use serde::{Deserialize, Serialize};
 use types::Timestamp;
 use types::image::{Reference, ReferenceError};
@@ -26,6 +26,12 @@ pub(crate) struct ImageRecord {
     /// that did not record them.
     #[serde(default)]
     pub(crate) repo_digests: Option<Vec<RepoDigest>>,
+    /// The image of the container from which it was committed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) parent: Option<ImageId>,
+    /// Time at which it last received a name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tagged_at: Option<Timestamp>,
 }
 
 impl ImageRecord {

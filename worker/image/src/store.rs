@@ -14,7 +14,7 @@ use crate::Error;
 use crate::assemble::ReclaimCache;
 use crate::config::{ConfigDocument, History, ImageConfig, RootFs};
 use crate::database::{Database, Removed};
-use crate::details::{ImageDetails, ImageSummary, LayerDigests};
+use crate::details::{ImageDetails, ImageSummary, LayerDigests, Origin};
 use crate::layout::{self, NewImage};
 use crate::options::Options;
 use crate::progress::Progress;
@@ -163,7 +163,7 @@ impl ImageStore {
         changes: ImportChanges,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<ImageId, Error> {
-        let names = name.map(taggable).transpose()?;
+        let name = name.map(taggable).transpose()?;
         let staging = Staging::new(&self.dir.tmp())?;
         let limits = &self.options.limits;
         let layer = staging.unpack_new(reader, IMPORTED, limits, progress)?;
@@ -178,10 +178,14 @@ impl ImageStore {
             config,
             document,
             manifests: Vec::new(),
-            names: names.into_iter().collect(),
+            names: name.iter().cloned().collect(),
             pulled_as: None,
+            parent: None,
         };
         self.dir.commit(vec![layer], vec![image])?;
+        if let Some(name) = name {
+            self.report("tag", id, name);
+        }
         self.report("import", id, id);
         Ok(id)
     }
@@ -239,6 +243,30 @@ impl ImageStore {
                 layers,
             },
         })
+    }
+
+    /// How an image came to this store.
+    pub fn origin(&self, id: ImageId) -> Origin {
+        let state = self.dir.state();
+        let image = state.database.images.get(&id);
+        image.map_or_else(Origin::default, |image| Origin {
+            parent: image.parent,
+            tagged_at: image.tagged_at.unwrap_or_default(),
+        })
+    }
+
+    /// The IDs and names of the images from which commits have led to an image.
+    pub fn ancestors(&self, id: ImageId) -> Vec<String> {
+        let state = self.dir.state();
+        let database = &state.database;
+        let parent = |id: &ImageId| database.images.get(id)?.parent;
+        let mut keys = vec![];
+        // The limit ends a cycle in a damaged file.
+        for id in std::iter::successors(parent(&id), parent).take(database.images.len()) {
+            keys.push(id.to_string());
+            keys.extend(database.names_of(id).iter().map(Reference::to_string));
+        }
+        keys
     }
 
     /// Finds an image by name (`web`, `web:1`, `web@sha256:…`), ID or prefix of an ID.
@@ -314,7 +342,7 @@ impl ImageStore {
         let mut state = self.dir.state();
         let mut database = state.database.clone();
         let id = database.find(name_or_id)?.id();
-        database.names.insert(name.clone(), id);
+        database.tag(id, name.clone());
         self.dir.replace(&mut state, database)?;
         drop(state);
         self.report("tag", id, name);

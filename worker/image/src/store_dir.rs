@@ -151,6 +151,8 @@ impl StoreDir {
                 rebuilt_config: None,
                 signatures: vec![],
                 repo_digests: Some(vec![]),
+                parent: image.parent,
+                tagged_at: None,
             };
             let outermost = record.digests.first().copied();
             database.add(image.id, record, &image.names);

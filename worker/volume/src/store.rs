@@ -165,6 +165,16 @@ impl VolumeStore {
         self.events.report(event.with("driver", &volume.driver));
     }
 
+    /// The names of the anonymous volumes of a task.
+    pub fn owned_by(&self, task: TaskId) -> BTreeSet<String> {
+        let state = self.shared.lock();
+        let owned = state
+            .volumes
+            .values()
+            .filter(|volume| volume.owner == Some(task));
+        owned.map(|volume| volume.name.clone()).collect()
+    }
+
     /// Notifies about changes of [`Self::describe`].
     pub fn watch(&self) -> watch::Receiver<()> {
         self.shared.changed.subscribe()
@@ -305,6 +315,8 @@ impl VolumeStore {
                 Err(error) => return Err(error),
             }
         }
+        let event = Event::local(Timestamp::now(), EventKind::Volume, "prune", "");
+        self.events.report(event.with("reclaimed", reclaimed_bytes));
         Ok((removed, reclaimed_bytes))
     }
 

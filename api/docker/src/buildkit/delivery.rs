@@ -153,7 +153,7 @@ impl Delivery<'_> {
         let cached = Box::pin(self.export_cache(exported.is_ok())).await;
         if !is_kept {
             all.retain(|id| !known.contains(id));
-            let pruned = store.prune(false, move |id| all.contains(id)).await;
+            let pruned = store.remove_unused(false, move |id| all.contains(id)).await;
             pruned.map_err(|error| error.message)?;
         }
         exported.and(cached)?;

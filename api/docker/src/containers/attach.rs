@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tonic::Code;
 use types::logs::LogOptions;
 
+use super::change::here;
 use super::lookup::Target;
 use super::observe::log_parts;
 use super::session::{self, End, Session, Streams};
@@ -134,16 +135,22 @@ pub(crate) async fn resize(mut request: Request) -> Answer {
         .of(target.id, &api.machine.containers);
     size.send_replace(Some(new));
     if described.config.tty && size.receiver_count() == 0 {
-        // Only attached clients reach the terminal.
-        open(
-            &target,
-            StartAttach {
+        if let Ok(containers) = here(&target).await {
+            let key = target.id.as_str();
+            containers.resize(key, new.rows, new.columns).await?;
+        } else {
+            // Only attached clients reach a terminal on another node.
+            let start = StartAttach {
                 terminal: Some(new),
                 ..StartAttach::default()
-            },
-        )
-        .await?;
+            };
+            open(&target, start).await?;
+        }
     }
-    target.report("resize").await;
+    let size = [
+        ("height", new.rows.to_string()),
+        ("width", new.columns.to_string()),
+    ];
+    target.report("resize", &size).await;
     Ok(empty(StatusCode::OK))
 }

@@ -185,18 +185,18 @@ pub(crate) async fn changes(mut request: Request) -> Answer {
                 .map(|it| json!({"Path": it.path, "Kind": it.kind})),
         );
     }
-    ok(&changes)
+    ok(&(!changes.is_empty()).then_some(changes))
 }
 
 pub(crate) async fn export(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
     let parts = here(&target).await?.export(target.id.as_str()).await?;
-    target.report("export").await;
+    target.report("export", &[]).await;
     archive("application/octet-stream", parts).await
 }
 
 pub(crate) async fn commit(mut request: Request) -> Answer {
-    let config: NewContainer = refused::decode(request.object().await?, refused::COMMIT)?;
+    let mut config: NewContainer = refused::decode(request.object().await?, refused::COMMIT)?;
     let query = &request.query;
     let key = query.get("container").to_owned();
     let target = Target::find(Arc::clone(&request.api), request.origin, key).await?;
@@ -211,6 +211,7 @@ pub(crate) async fn commit(mut request: Request) -> Answer {
         },
         author: query.get("author").to_owned(),
         message: query.get("comment").to_owned(),
+        healthcheck: config.healthcheck.take(),
         changes: config
             .into_instructions()
             .into_iter()
@@ -222,7 +223,6 @@ pub(crate) async fn commit(mut request: Request) -> Answer {
         .await?
         .commit(target.id.as_str(), commit)
         .await?;
-    target.report("commit").await;
     Ok(json_response(
         StatusCode::CREATED,
         &json!({"Id": id.to_string()}),

@@ -195,8 +195,8 @@ impl Target {
     }
 
     /// Reports something that has happened to the container, if it is on this machine.
-    pub(super) async fn report(&self, action: &str) {
-        self.containers().report(self.id, action).await;
+    pub(super) async fn report(&self, action: &str, attributes: &[(&str, String)]) {
+        self.containers().report(self.id, action, attributes).await;
     }
 }
 

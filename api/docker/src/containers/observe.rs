@@ -117,7 +117,7 @@ pub(crate) async fn top(mut request: Request) -> Answer {
         .collect();
     let request = target.request(ListProcessesRequest { ps_args });
     let list = target.client().list_processes(request).await?.into_inner();
-    target.report("top").await;
+    target.report("top", &[]).await;
     let processes: Vec<_> = list.processes.into_iter().map(|it| it.values).collect();
     ok(&json!({"Titles": list.titles, "Processes": processes}))
 }

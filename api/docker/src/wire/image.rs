@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use types::image::Reference;
 use types::{Labels, Timestamp};
 use worker_api::images::ListedImage;
-use worker_api::images::{HistoryEntry, ImageDetails, Removed};
+use worker_api::images::{HistoryEntry, ImageDetails, Origin, Removed};
 
-use super::null_if_empty;
+use super::{null_if_empty, time};
 use crate::version::Version;
 
 /// An image in a list.
@@ -15,7 +15,7 @@ use crate::version::Version;
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Summary {
     id: String,
-    parent_id: &'static str,
+    parent_id: String,
     repo_tags: Vec<String>,
     repo_digests: Vec<String>,
     created: u64,
@@ -38,7 +38,7 @@ impl Summary {
         }
         Self {
             id: image.id.to_string(),
-            parent_id: "",
+            parent_id: parent(listed.origin),
             repo_tags,
             repo_digests,
             created: seconds(image.created),
@@ -52,7 +52,7 @@ impl Summary {
 }
 
 /// The description of an image, with the empty fields that older scripts read.
-pub(crate) fn details(details: &ImageDetails, comment: &str) -> Value {
+pub(crate) fn details(details: &ImageDetails, comment: &str, origin: Origin) -> Value {
     let mut image = json!(details);
     let config = json!({
         "User": "", "WorkingDir": "", "Env": null, "Cmd": null, "Entrypoint": null, "Volumes": null,
@@ -60,11 +60,20 @@ pub(crate) fn details(details: &ImageDetails, comment: &str) -> Value {
     });
     add_missing(&mut image["Config"], config);
     let others = json!({
-        "Parent": "", "Comment": comment, "DockerVersion": "", "VirtualSize": details.size_bytes,
-        "GraphDriver": {"Name": "overlayfs", "Data": null}, "Metadata": {},
+        "Parent": parent(origin), "Comment": comment, "DockerVersion": "", "VirtualSize": details.size_bytes,
+        "GraphDriver": {"Name": "overlayfs", "Data": null},
+        "Metadata": {"LastTagTime": Time(origin.tagged_at)},
     });
     add_missing(&mut image, others);
     image
+}
+
+/// A time in Go's form.
+#[derive(Serialize)]
+struct Time(#[serde(serialize_with = "time")] Timestamp);
+
+fn parent(origin: Origin) -> String {
+    origin.parent.map_or_else(String::new, |id| id.to_string())
 }
 
 fn add_missing(object: &mut Value, defaults: Value) {

@@ -45,7 +45,7 @@ pub struct NewContainer {
     stdin_once: bool,
     env: Vec<String>,
     cmd: Option<Words>,
-    healthcheck: Option<Healthcheck>,
+    pub healthcheck: Option<Healthcheck>,
     image: String,
     volumes: BTreeMap<String, IgnoredAny>,
     working_dir: String,

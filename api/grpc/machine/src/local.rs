@@ -184,6 +184,7 @@ impl Rpc for LocalContainersService {
             image: request.image,
             author: request.author,
             message: request.message,
+            healthcheck: None,
             changes: request.changes,
             pause: request.pause,
         };
@@ -263,5 +264,6 @@ fn message(container: Container) -> wire::Container {
         restart_count: container.restart_count,
         network_keys: container.network_keys,
         mount_targets: container.mount_targets,
+        ancestors: container.ancestors,
     }
 }

@@ -8,10 +8,23 @@ use types::network::Protocol;
 use super::Container;
 use crate::{Error, invalid};
 
-/// Keys of the filters.
+/// Keys of the filters. As in Docker, `isolation` only has an effect on Windows.
 const KEYS: &[&str] = &[
-    "ancestor", "before", "exited", "expose", "health", "id", "is-task", "label", "name",
-    "network", "publish", "since", "status", "volume",
+    "ancestor",
+    "before",
+    "exited",
+    "expose",
+    "health",
+    "id",
+    "is-task",
+    "isolation",
+    "label",
+    "name",
+    "network",
+    "publish",
+    "since",
+    "status",
+    "volume",
 ];
 
 /// Names of the states.
@@ -25,11 +38,19 @@ const STATES: &[&str] = &[
     "dead",
 ];
 
+/// The filters that only have these values.
+const CHOICES: [(&str, &[&str]); 3] = [
+    ("status", STATES),
+    ("health", &["none", "starting", "healthy", "unhealthy"]),
+    ("is-task", &["true", "false", "1", "0", "True", "False"]),
+];
+
 /// The containers that a user requests.
 pub struct Selection<'a> {
     filters: Filters<'a>,
-    names: Vec<Regex>,
-    ids: Vec<Regex>,
+    /// As in Docker, an invalid expression matches nothing.
+    names: Vec<Option<Regex>>,
+    ids: Vec<Option<Regex>>,
     /// Whether containers that do not run are listed.
     shows_all: bool,
     count_max: Option<usize>,
@@ -39,19 +60,17 @@ impl<'a> Selection<'a> {
     /// Checks the filters. `all` and `count_max` include containers that do not run.
     pub fn new(filters: &'a [Filter], all: bool, count_max: Option<usize>) -> Result<Self, Error> {
         let filters = Filters::new(filters, KEYS)?;
-        if let Some(text) = filters.values("status").find(|text| !STATES.contains(text)) {
-            return Err(invalid(
-                "status",
-                text,
-                &format!("it must be one of {}", STATES.join(", ")),
-            ));
+        for (key, choices) in CHOICES {
+            if let Some(text) = filters.values(key).find(|text| !choices.contains(text)) {
+                let problem = format!("it must be one of {}", choices.join(", "));
+                return Err(invalid(key, text, &problem));
+            }
         }
         let patterns = |key| {
-            let patterns = filters.values(key).map(|text| {
-                let pattern = Regex::new(text);
-                pattern.map_err(|error| invalid(key, text, &error.to_string()))
-            });
-            patterns.collect::<Result<Vec<_>, _>>()
+            filters
+                .values(key)
+                .map(|text| Regex::new(text).ok())
+                .collect()
         };
         for text in filters.values("exited") {
             let number = text.parse::<i32>();
@@ -65,8 +84,8 @@ impl<'a> Selection<'a> {
                 .ok_or_else(|| invalid(key, text, "it must be PORT[-PORT][/PROTOCOL]"))?;
         }
         Ok(Self {
-            names: patterns("name")?,
-            ids: patterns("id")?,
+            names: patterns("name"),
+            ids: patterns("id"),
             shows_all: all || count_max.is_some() || filters.values("status").next().is_some(),
             count_max,
             filters,
@@ -109,9 +128,9 @@ impl<'a> Selection<'a> {
 
     fn matches(&self, container: &Container) -> bool {
         let filters = &self.filters;
-        let matches = |patterns: &[Regex], texts: &[&str]| {
+        let matches = |patterns: &[Option<Regex>], texts: &[&str]| {
             let is_match = |pattern: &Regex| texts.iter().any(|text| pattern.is_match(text));
-            patterns.is_empty() || patterns.iter().any(is_match)
+            patterns.is_empty() || patterns.iter().flatten().any(is_match)
         };
         let health = match container.health.as_str() {
             "" => "none",
@@ -138,15 +157,20 @@ fn exit_code(container: &Container) -> Option<i32> {
     container.finished.is_set().then_some(container.exit_code)
 }
 
-/// Whether the container has an image with this name or ID.
+/// Whether the container has an image with this name or ID, or one that was committed from it.
 fn is_image(container: &Container, key: &str) -> bool {
     let named = |image: &str| {
         let image = image.parse::<types::image::Reference>().ok()?;
         Some(image.with_default_tag().to_string())
     };
     let id = |text: &str| text.trim_start_matches("sha256:").to_owned();
-    let is_same_name = named(key).is_some_and(|key| named(&container.image) == Some(key));
-    is_same_name || !key.is_empty() && id(&container.image_id).starts_with(&id(key))
+    let has_name = |image: &String| named(key).is_some_and(|key| named(image) == Some(key));
+    let has_id = |image: &String| {
+        !key.is_empty() && image.starts_with("sha256:") && id(image).starts_with(&id(key))
+    };
+    let own = [&container.image, &container.image_id].into_iter();
+    let mut images = own.chain(&container.ancestors);
+    images.any(|image| has_name(image) || has_id(image))
 }
 
 /// Whether the container is on the network with this name, ID or start of an ID.
@@ -297,7 +321,7 @@ mod tests {
             ("status=up", Err("it must be one of created")),
             ("exited=x", Err("it must be an exit code")),
             ("publish=x", Err("it must be PORT")),
-            ("name=(", Err("invalid filter name=(")),
+            ("name=(", Ok("")),
         ] {
             let given = crate::parsed(texts);
             let mut all = containers();

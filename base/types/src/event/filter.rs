@@ -56,6 +56,13 @@ impl EventFilter {
         Ok(Self(filters))
     }
 
+    /// Accepts all filters, as Docker does: an unknown key has no effect, and an unknown value matches nothing.
+    #[must_use]
+    pub fn lenient(mut filters: Vec<Filter>) -> Self {
+        filters.retain(|filter| KEYS.contains(&filter.key.as_str()));
+        Self(filters)
+    }
+
     /// Whether events of this kind are explicitly requested.
     pub fn requests(&self, kind: EventKind) -> bool {
         let mut types = self.0.iter().filter(|filter| filter.is("type"));

@@ -222,6 +222,7 @@ fn listed(message: wire::Container) -> Result<Container, Error> {
         restart_count: message.restart_count,
         network_keys: message.network_keys,
         mount_targets: message.mount_targets,
+        ancestors: message.ancestors,
     })
 }
 

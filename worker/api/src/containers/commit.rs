@@ -5,6 +5,7 @@ use image::{CommitChanges, ImageConfig, ImageId, ImageStore, Reference};
 use local::LocalContainers;
 use runtime::Container;
 use runtime::files::FileRequest;
+use types::container_spec::Healthcheck;
 use types::{ContainerSpec, Timestamp};
 
 use super::Containers;
@@ -17,6 +18,8 @@ pub struct Commit {
     pub image: String,
     pub author: String,
     pub message: String,
+    /// Replaces that of the container.
+    pub healthcheck: Option<Healthcheck>,
     /// Instructions of a Dockerfile that change its settings.
     pub changes: Vec<String>,
     /// Whether a local container is paused in the meantime.
@@ -32,7 +35,7 @@ impl Containers {
         let images = self.executor()?.images().clone();
         let name = (!request.image.is_empty()).then(|| request.image.parse());
         let name = name.transpose();
-        let name = name.map_err(|problem| {
+        let name: Option<Reference> = name.map_err(|problem| {
             ErrorKind::Invalid.error(format!("invalid image name {:?}: {problem}", request.image))
         })?;
         let spec = &found.task.spec.container;
@@ -43,7 +46,10 @@ impl Containers {
         };
         let parent = images.inspect(&parent)?;
         let mut config = settings(parent.config, spec);
+        config.healthcheck = request.healthcheck.or(config.healthcheck);
         config.apply_all(&request.changes)?;
+        let (id, comment) = (found.task.id, request.message.clone());
+        let tagged = name.clone().map(|name| name.with_default_tag().to_string());
         let changes = CommitChanges {
             parent: parent.id,
             created_by: config.cmd.join(" "),
@@ -68,7 +74,14 @@ impl Containers {
             committed
         });
         let committed = committed.await;
-        committed.map_err(|error| ErrorKind::Internal.error(error.to_string()))?
+        let image = committed.map_err(|error| ErrorKind::Internal.error(error.to_string()))??;
+        let attributes = [
+            ("comment", comment),
+            ("imageID", image.to_string()),
+            ("imageRef", tagged.unwrap_or_default()),
+        ];
+        self.report(id, "commit", &attributes).await;
+        Ok(image)
     }
 }
 
@@ -105,14 +118,22 @@ fn settings(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
     if !spec.args.is_empty() {
         config.cmd.clone_from(&spec.args);
     }
+    let mut own = vec![];
     for variable in &spec.env {
         let name = variable.split('=').next().unwrap_or_default();
         let is_other = |other: &String| other.split('=').next() != Some(name);
         config.env.retain(is_other);
+        own.retain(is_other);
         if variable.contains('=') {
-            config.env.push(variable.clone());
+            own.push(variable.clone());
         }
     }
+    config.env = [own, config.env].concat();
+    let check = spec
+        .healthcheck
+        .clone()
+        .filter(|check| !check.test.is_empty());
+    config.healthcheck = check.or(config.healthcheck);
     if !spec.user.is_empty() {
         config.user.clone_from(&spec.user);
     }
@@ -146,7 +167,7 @@ mod tests {
         let config = settings(image.clone(), &spec);
         assert_eq!(config.entrypoint, ["/start"]);
         assert_eq!(config.cmd, ["sh"]);
-        assert_eq!(config.env, ["A=1", "B=4"]);
+        assert_eq!(config.env, ["B=4", "A=1"]);
         assert_eq!((&*config.user, &*config.working_dir), ("web", "/srv"));
         let command = ContainerSpec {
             command: texts(&["/other"]),

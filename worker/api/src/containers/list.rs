@@ -154,6 +154,7 @@ fn container(
     let (spec, status) = (&container.spec, &container.status);
     let health = images.health(container.id, &spec.task.container, container.image);
     let image = images.name(&spec.task.container.image, container.image);
+    let ancestors = images.executor.images().ancestors(container.image);
     let (config, image_bytes) = images.get(container.image);
     let size_bytes = if with_size {
         local.size(container.id)
@@ -199,6 +200,7 @@ fn container(
         restart_count: container.restart_count(),
         network_keys: vec![],
         mount_targets: vec![],
+        ancestors,
     }
 }
 
@@ -246,6 +248,7 @@ fn of_task(task: &Task, images: &mut Images) -> Container {
         networks: networks_of_task(task, &images.executor),
         mounts: mounts(spec),
         is_task: true,
+        ancestors: image.map_or_else(Vec::new, |id| images.executor.images().ancestors(id)),
         ..Container::default()
     }
 }

@@ -117,8 +117,11 @@ impl Containers {
     }
 
     /// Reports something that has happened to a container, if it is on this node.
-    pub async fn report(&self, id: TaskId, action: &str) {
-        if let Some(event) = self.event(id, action).await {
+    pub async fn report(&self, id: TaskId, action: &str, attributes: &[(&str, String)]) {
+        if let Some(mut event) = self.event(id, action).await {
+            for (name, value) in attributes {
+                event = event.with(name, value);
+            }
             self.events.report(event);
         }
     }

@@ -5,6 +5,7 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use local::{PreparedRun, State};
 use runtime::Container;
 use runtime::files::{FileError, FileRequest};
+use runtime::spec::TerminalSize;
 use tokio::sync::oneshot;
 
 use super::Containers;
@@ -59,6 +60,15 @@ impl Containers {
             return Ok(Attachment::Next(self.local()?.next_run(found.id())?));
         }
         self.running(key).await.map(Attachment::Running)
+    }
+
+    /// Changes the size of the terminal of a container to which no client is attached.
+    pub async fn resize(&self, key: &str, rows: u32, columns: u32) -> Result<(), Error> {
+        let [rows, columns] = [rows, columns].map(|count| u16::try_from(count).unwrap_or(u16::MAX));
+        let process = self.running(key).await?.attach(false).await?;
+        // A container that has just exited has no terminal.
+        drop(process.resize(TerminalSize { rows, columns }));
+        Ok(())
     }
 
     /// The files of a container, with its mounts.

@@ -1,5 +1,6 @@
 //! The networks of a container: its interfaces, published ports and names.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use background::blocking;
@@ -8,7 +9,7 @@ use network::Sandbox;
 use network_services::{host_resolv_conf, reachable_resolv_conf};
 use runtime::Container;
 use trace::Span;
-use types::{Event, EventKind, Task, TaskId, Timestamp};
+use types::{Event, EventKind, NetworkId, Task, TaskId, Timestamp};
 
 use super::{Preparation, Resource};
 use crate::container_event::container_id;
@@ -24,8 +25,12 @@ impl Shared {
         task: &Task,
         container: &Container,
     ) -> Result<(), Error> {
+        let before = networks_of(self.networks.sandbox(task.id).as_ref());
         self.networks.adjust(task, container.pid()).await?;
         let (task, sandbox) = (task.clone(), self.networks.sandbox(task.id));
+        let after = networks_of(sandbox.as_ref());
+        report(self, task.id, &(&before - &after), "disconnect");
+        report(self, task.id, &(&after - &before), "connect");
         let path = container.etc_dir().join("resolv.conf");
         let updated = blocking(move || names::update_resolver(&path, &task, sandbox.as_ref()));
         updated.await.map_err(|error| Error::temporary(&error))
@@ -59,25 +64,36 @@ impl Resource for Networks {
         };
         let attached = networks.attach(sandbox, container.pid(), &new.task.spec.container.dns);
         Span::child("attach networks").run(attached).await?;
-        report(&new.shared, sandbox, "connect");
+        report(
+            &new.shared,
+            sandbox.task,
+            &networks_of(Some(sandbox)),
+            "connect",
+        );
         Ok(())
     }
 
     async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
-        let sandbox = shared.networks.sandbox(task);
+        let networks = networks_of(shared.networks.sandbox(task).as_ref());
         shared.networks.release(task).await?;
-        if let Some(sandbox) = sandbox {
-            report(shared, &sandbox, "disconnect");
-        }
+        report(shared, task, &networks, "disconnect");
         Ok(())
     }
 }
 
-/// Reports that a container was connected to its networks, or disconnected.
-fn report(shared: &Shared, sandbox: &Sandbox, action: &str) {
-    for network in sandbox.interfaces.iter().filter_map(|it| it.network) {
+fn networks_of(sandbox: Option<&Sandbox>) -> BTreeSet<NetworkId> {
+    let interfaces = sandbox.into_iter().flat_map(|sandbox| &sandbox.interfaces);
+    interfaces
+        .filter_map(|interface| interface.network)
+        .collect()
+}
+
+/// Reports that a container was connected to networks, or disconnected.
+fn report(shared: &Shared, task: TaskId, networks: &BTreeSet<NetworkId>, action: &str) {
+    for &network in networks {
         let event = Event::local(Timestamp::now(), EventKind::Network, action, network)
-            .with("container", container_id(sandbox.task))
+            .with("container", container_id(task))
+            .with("type", shared.networks.driver(network))
             .with("name", shared.networks.name(network).unwrap_or_default());
         shared.events.report(event);
     }

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use background::blocking;
 use executor::Error;
 use runtime::Container;
-use types::{Event, EventKind, TaskId, Timestamp};
+use types::TaskId;
 
 use super::{Preparation, Resource};
-use crate::container_event::container_id;
 use crate::shared::Shared;
 use crate::turns::Turn;
 
@@ -32,10 +31,10 @@ impl Resource for Volumes {
         new.plan.spec.volumes.extend(attached);
         for request in &new.plan.volumes {
             let volume = request.volume_name(new.task.id);
-            let event = Event::local(Timestamp::now(), EventKind::Volume, "mount", volume)
-                .with("container", container_id(new.task.id))
+            let event = new
+                .shared
+                .volume_event(new.task.id, &volume, "mount")
                 .with("destination", &request.target)
-                .with("driver", &request.options.driver_config.name)
                 .with("read/write", !request.readonly);
             new.shared.events.report(event);
         }

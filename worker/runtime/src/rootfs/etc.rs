@@ -5,6 +5,7 @@ use crate::error::{ErrorContext, Result, Step};
 use crate::selinux;
 use crate::spec::{Namespace, RuntimeSpec};
 use crate::state::ShimConfig;
+use rustix::fs::{Mode, OFlags};
 use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
@@ -32,7 +33,11 @@ pub(super) fn add_markers(root: &ContainerRoot, spec: &RuntimeSpec) {
     if spec.docker_id.is_empty() {
         return;
     }
-    drop(root.ensure(Step::Mount, "/.dockerenv", Leaf::File));
+    let (flags, mode) = (
+        OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC,
+        Mode::from_raw_mode(0o755),
+    );
+    drop(rustix::fs::openat(root, ".dockerenv", flags, mode));
     if let Ok(etc) = root.ensure(Step::Mount, "/etc", Leaf::Directory) {
         let _ = rustix::fs::symlinkat("/proc/mounts", &etc, "mtab");
     }

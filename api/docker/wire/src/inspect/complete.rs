@@ -42,6 +42,9 @@ impl ContainerDocument {
         // Templates for containers of `swarmctl` can rely on all fields.
         if self.requested.contains_key("AttachStdin") {
             omit_blank(&mut document, "/Config/Healthcheck", &[]);
+            if self.config.env.is_empty() {
+                document["Config"]["Env"] = Value::Null;
+            }
         }
         let host = &mut document["HostConfig"];
         self.show_quota(host);

@@ -92,6 +92,17 @@ impl Networks {
         Ok(id)
     }
 
+    /// The driver of a network that a container uses.
+    pub fn driver(&self, id: NetworkId) -> NetworkDriver {
+        let (own, cluster) = (self.network.networks(), self.endpoints());
+        match own.get(&id).or_else(|| cluster.networks.get(&id)) {
+            Some(network) => network.spec.driver,
+            None if id == DEFAULT_BRIDGE => NetworkDriver::Bridge,
+            // The node has already lost this network of the cluster.
+            None => NetworkDriver::Overlay,
+        }
+    }
+
     fn report(&self, action: &str, network: &Network) {
         let event = Event::local(Timestamp::now(), EventKind::Network, action, network.id);
         let event = event.with("name", &network.spec.name);
@@ -214,6 +225,8 @@ impl Networks {
             }
         }
         removed.sort_unstable();
+        let event = Event::local(Timestamp::now(), EventKind::Network, "prune", "");
+        self.events.report(event.with("reclaimed", 0));
         Ok(removed)
     }
 

@@ -36,7 +36,7 @@ const OBJECTS: &[&str] = &[
 #[rustfmt::skip]
 const LISTS: &[(Kind, &str, Option<&str>)] = &[
     (Container, "", Some("new seed web")),
-    (Container, "ancestor=busybox:1", Some("new seed")),
+    (Container, "ancestor=busybox:1", Some("new seed web")),
     (Container, "before=web", Some("seed")),
     (Container, "since=web", Some("new")),
     (Container, "exited=0", Some("seed")),

@@ -1,15 +1,17 @@
 //! Addresses that the node allocates: on its outbound bridge and on node-local networks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::once;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::{IpAddrRange, IpNet, Ipv4AddrRange, Ipv4Net, Ipv6AddrRange, Ipv6Net};
 use serde::{Deserialize, Serialize};
 use types::address_conflict::overlap;
-use types::network::{AddressPool, Network, NetworkDriver};
+use types::network::{AddressPool, Mac, Network, NetworkDriver, endpoint_mac};
 use types::{NetworkId, NodeId};
 
 use crate::Error;
+use crate::request::ChosenAddresses;
 
 /// A subnet of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,9 +28,10 @@ pub(crate) struct LocalSubnet {
 pub(crate) struct LocalSubnets {
     outbound: Vec<LocalSubnet>,
     networks: BTreeMap<NetworkId, Vec<LocalSubnet>>,
-    /// Last allocated address of each subnet, so that addresses are not reused immediately.
+    /// The MAC address with which each address was last used. Other containers keep it in their neighbor
+    /// tables for up to a minute, and would not reach a successor with another one.
     #[serde(skip)]
-    last: BTreeMap<IpNet, IpAddr>,
+    macs: BTreeMap<IpAddr, Mac>,
 }
 
 /// Purpose of a subnet.
@@ -105,31 +108,37 @@ impl LocalSubnets {
         let before = count(self);
         self.networks.retain(|network, _| is_used(Some(*network)));
         self.outbound.retain(|_| is_used(None));
+        let used: Vec<IpNet> = self.all().collect();
+        self.macs
+            .retain(|address, _| used.iter().any(|subnet| subnet.contains(address)));
         before != count(self)
     }
 
-    /// Allocates an address of each family: the chosen one, or a free one that is not in `taken`.
+    /// Allocates an address of each family: the chosen one, or the lowest that is not in `taken`.
     pub(crate) fn allocate(
         &mut self,
         subnets: &[LocalSubnet],
         with_ipv6: bool,
-        chosen: &[IpAddr],
+        chosen: &ChosenAddresses,
         taken: &BTreeSet<IpAddr>,
     ) -> Result<Vec<(LocalSubnet, IpNet)>, Error> {
         let mut given = Vec::new();
+        let mut mac = chosen.mac;
         for is_ipv4 in [true, false] {
             let of_family = subnets
                 .iter()
                 .filter(|one| one.gateway.is_ipv4() == is_ipv4);
             let of_family: Vec<LocalSubnet> = of_family.copied().collect();
-            let (subnet, address) = match chosen.iter().find(|one| one.is_ipv4() == is_ipv4) {
+            let (subnet, address) = match chosen.ips.iter().find(|one| one.is_ipv4() == is_ipv4) {
                 Some(address) => (check_chosen(&of_family, *address, taken)?, *address),
                 None if of_family.is_empty() || !(is_ipv4 || with_ipv6) => continue,
                 None => {
-                    let found = self.next_free(&of_family, taken);
+                    let found = self.lowest_free(&of_family, mac, taken);
                     found.ok_or(Error::Exhausted(subnets[0].subnet))?
                 }
             };
+            self.macs
+                .insert(address, *mac.get_or_insert(endpoint_mac(address)));
             let length = subnet.subnet.prefix_len();
             let address = IpNet::new(address, length).expect("the length is that of its subnet");
             given.push((subnet, address));
@@ -137,20 +146,24 @@ impl LocalSubnets {
         Ok(given)
     }
 
-    /// Returns the next free address of the first subnet that has one.
-    fn next_free(
-        &mut self,
+    /// The lowest free address, if possible one that had no other MAC address before. Without `mac`, that
+    /// follows from the address.
+    fn lowest_free(
+        &self,
         subnets: &[LocalSubnet],
+        mac: Option<Mac>,
         taken: &BTreeSet<IpAddr>,
     ) -> Option<(LocalSubnet, IpAddr)> {
-        let (subnet, address) = subnets.iter().find_map(|subnet| {
-            let last = self.last.get(&subnet.subnet).copied();
-            let is_free = |address: &IpAddr| is_free(subnet, address, taken);
-            let address = next(subnet.range, subnet.subnet, last, is_free)?;
-            Some((*subnet, address))
-        })?;
-        self.last.insert(subnet.subnet, address);
-        Some((subnet, address))
+        let mut free = subnets.iter().flat_map(|subnet| {
+            let free = hosts(subnet).filter(move |address| is_free(subnet, address, taken));
+            free.map(move |address| (*subnet, address))
+        });
+        let keeps_mac = |(_, address): &(LocalSubnet, IpAddr)| {
+            let mac = mac.unwrap_or_else(|| endpoint_mac(*address));
+            self.macs.get(address).is_none_or(|last| *last == mac)
+        };
+        let lowest = free.next()?;
+        Some(once(lowest).chain(free).find(keeps_mac).unwrap_or(lowest))
     }
 }
 
@@ -254,31 +267,16 @@ fn is_host(subnet: &IpNet, address: &IpAddr) -> bool {
     subnet.contains(address) && !is_special
 }
 
-/// Returns the next free address after `last`, wrapping around.
-fn next(
-    range: IpNet,
-    subnet: IpNet,
-    last: Option<IpAddr>,
-    is_free: impl Fn(&IpAddr) -> bool,
-) -> Option<IpAddr> {
+/// The host addresses in the range of a subnet, the lowest first.
+fn hosts(subnet: &LocalSubnet) -> impl Iterator<Item = IpAddr> {
     /// More than the number of containers on a node.
-    const TRIES_MAX: u128 = 1 << 17;
-    let bits = |address: IpAddr| match address {
-        IpAddr::V4(address) => u128::from(address.to_bits()),
-        IpAddr::V6(address) => address.to_bits(),
+    const TRIES_MAX: usize = 1 << 17;
+    let all: IpAddrRange = match subnet.range {
+        IpNet::V4(range) => Ipv4AddrRange::new(range.network(), range.broadcast()).into(),
+        IpNet::V6(range) => Ipv6AddrRange::new(range.network(), range.broadcast()).into(),
     };
-    let (low, high) = (bits(range.network()), bits(range.broadcast()));
-    let start = last
-        .map(bits)
-        .filter(|last| (low..high).contains(last))
-        .map_or(low, |at| at + 1);
-    let to_address = |bits: u128| match range {
-        IpNet::V4(_) => Ipv4Addr::from_bits(bits as u32).into(),
-        IpNet::V6(_) => IpAddr::V6(Ipv6Addr::from_bits(bits)),
-    };
-    let after = (start..=high).chain(low..start).take(TRIES_MAX as usize);
-    let mut after = after.map(to_address);
-    after.find(|address| is_host(&subnet, address) && is_free(address))
+    all.take(TRIES_MAX)
+        .filter(|address| is_host(&subnet.subnet, address))
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ fn addresses_are_allocated_in_order() {
     let mut taken = BTreeSet::from(["10.5.0.3".parse().unwrap()]);
     let mut give = |taken: &BTreeSet<IpAddr>| {
         subnets
-            .allocate(&pool, false, &[], taken)
+            .allocate(&pool, false, &ChosenAddresses::default(), taken)
             .map(|given| given[0].1.to_string())
     };
     for expected in ["10.5.0.2/29", "10.5.0.4/29", "10.5.0.5/29"] {
@@ -64,13 +64,32 @@ fn addresses_are_allocated_in_order() {
         assert_eq!(given, expected);
         taken.insert(given.parse::<IpNet>().unwrap().addr());
     }
-    // A released address is not reused immediately.
     taken.remove(&"10.5.0.2".parse().unwrap());
-    assert_eq!(give(&taken).unwrap(), "10.5.0.6/29");
-    taken.insert("10.5.0.6".parse().unwrap());
     assert_eq!(give(&taken).unwrap(), "10.5.0.2/29");
     taken.insert("10.5.0.2".parse().unwrap());
+    assert_eq!(give(&taken).unwrap(), "10.5.0.6/29");
+    taken.insert("10.5.0.6".parse().unwrap());
     assert!(matches!(give(&taken), Err(Error::Exhausted(_))));
+}
+
+#[test]
+fn address_keeps_its_mac_address_while_others_are_free() {
+    let mut subnets = LocalSubnets::default();
+    let pool = [subnet("10.5.0.0/24", "10.5.0.2/31")];
+    for (mac, expected) in [
+        (None, "10.5.0.2/24"),
+        (Some([2; 6]), "10.5.0.3/24"),
+        (Some([2; 6]), "10.5.0.3/24"),
+        (None, "10.5.0.2/24"),
+        (Some([4; 6]), "10.5.0.2/24"),
+    ] {
+        let chosen = ChosenAddresses {
+            mac,
+            ..ChosenAddresses::default()
+        };
+        let given = subnets.allocate(&pool, false, &chosen, &BTreeSet::new());
+        assert_eq!(given.unwrap()[0].1, net(expected), "{mac:?}");
+    }
 }
 
 #[test]
@@ -84,14 +103,18 @@ fn ranges_and_families() {
     let mut taken = BTreeSet::new();
     let mut all = Vec::new();
     for _ in 0..5 {
-        let given = subnets.allocate(&pool, true, &[], &taken).unwrap();
+        let given = subnets
+            .allocate(&pool, true, &ChosenAddresses::default(), &taken)
+            .unwrap();
         taken.extend(given.iter().map(|(_, address)| address.addr()));
         all.extend(given.iter().map(|(_, address)| address.to_string()));
     }
     // When a subnet is exhausted, the next one of its family is used.
     assert_eq!(all[..2], ["10.5.0.16/24", "fd05::2/64"]);
     assert_eq!(all[8..], ["10.6.0.2/24", "fd05::6/64"]);
-    let only_ipv4 = subnets.allocate(&pool, false, &[], &taken).unwrap();
+    let only_ipv4 = subnets
+        .allocate(&pool, false, &ChosenAddresses::default(), &taken)
+        .unwrap();
     assert_eq!(only_ipv4.len(), 1);
 }
 
@@ -129,7 +152,10 @@ fn chosen_addresses_must_be_free() {
         ("10.5.0.7", "10.5.0.7 is not a host address"),
         ("10.6.0.2", "10.6.0.2 is not a host address"),
     ] {
-        let chosen: Vec<IpAddr> = chosen.split(' ').map(|one| one.parse().unwrap()).collect();
+        let chosen = ChosenAddresses {
+            ips: chosen.split(' ').map(|one| one.parse().unwrap()).collect(),
+            ..ChosenAddresses::default()
+        };
         let given = subnets.allocate(&pool, false, &chosen, &taken);
         let shown = given.map_or_else(
             |error| error.to_string(),

@@ -241,9 +241,9 @@ impl Reservations {
         taken.extend(aux);
         let has_bridge = network.spec.driver == NetworkDriver::Bridge && !network.spec.internal;
         let with_ipv6 = network.spec.ipv6 || (publishes && has_bridge);
-        let chosen = chosen.map_or(&[][..], |it| &it.ips);
+        let chosen = chosen.cloned().unwrap_or_default();
         let subnets_in_use = &mut self.records.subnets;
-        subnets_in_use.allocate(&subnets, with_ipv6, chosen, &taken)
+        subnets_in_use.allocate(&subnets, with_ipv6, &chosen, &taken)
     }
 
     fn give_outbound(
@@ -255,7 +255,7 @@ impl Reservations {
         let subnets = self.records.subnets.outbound().to_vec();
         let taken = self.used_addresses(None);
         let subnets_in_use = &mut self.records.subnets;
-        subnets_in_use.allocate(&subnets, has_ipv6, &[], &taken)
+        subnets_in_use.allocate(&subnets, has_ipv6, &ChosenAddresses::default(), &taken)
     }
 
     fn choose(&mut self, purpose: SubnetPurpose<'_>, view: &NetworkInputs) -> Result<(), Error> {

@@ -320,7 +320,7 @@ pub(crate) async fn connect(mut request: Request) -> Answer {
     let network = key_for_container(&all(&request.api, None)?, &found, &found.wire.name);
     let settings = connection.endpoint_config.unwrap_or_default();
     let links = settings.links.clone();
-    let endpoint = settings.into_endpoint(network)?;
+    let endpoint = settings.into_endpoint(network);
     let connected = request
         .api
         .machine

@@ -253,6 +253,8 @@ impl Project {
                 mac_address: attachment.mac_address.clone(),
                 link_local_ips: attachment.link_local_ips.clone(),
                 driver_options: attachment.driver_options.clone(),
+                // The order of the networks expresses it.
+                gateway_priority: 0,
             }
         });
         endpoints.collect()

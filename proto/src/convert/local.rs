@@ -20,7 +20,7 @@ messages! {
     } + requested: Requested {}
     required PortRange = local::PortRange { port, last }
     required NetworkEndpoint = local::NetworkEndpoint {
-        network, aliases, ips, mac_address, link_local_ips, driver_options,
+        network, aliases, ips, mac_address, link_local_ips, driver_options, gateway_priority,
     }
     required ConnectedContainer = dispatcher::ConnectedContainer { id, name, networks }
     required ContainerAttachments = dispatcher::ContainerAttachments { id, attachments, problem }

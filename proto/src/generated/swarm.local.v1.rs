@@ -92,6 +92,9 @@ pub struct NetworkEndpoint {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// The network with the highest one has the default gateway.
+    #[prost(int64, tag = "7")]
+    pub gateway_priority: i64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestartPolicy {

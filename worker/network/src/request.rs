@@ -56,4 +56,6 @@ pub struct ChosenAddresses {
     /// Additional addresses with prefix length that are only valid on the network.
     pub link_local: Vec<IpNet>,
     pub interface: InterfaceOptions,
+    /// The interface with the highest one has the default gateway.
+    pub gateway_priority: i64,
 }

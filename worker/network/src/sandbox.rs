@@ -302,7 +302,7 @@ fn outbound_interface(
 
 /// A container has one default gateway per address family. User-defined networks with external
 /// access precede the outbound bridge.
-pub(crate) fn keep_first_gateways(interfaces: &mut [Interface]) {
+pub(crate) fn keep_first_gateways<'a>(interfaces: impl IntoIterator<Item = &'a mut Interface>) {
     let (mut has_ipv4, mut has_ipv6) = (false, false);
     for interface in interfaces {
         interface.gateways.retain(|gateway| {

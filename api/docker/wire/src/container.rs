@@ -80,7 +80,7 @@ impl NewContainer {
             self.exposed_ports.keys(),
             syntax::port::exposed,
         )?;
-        let (network_mode, networks) = self.networks()?;
+        let (network_mode, networks) = self.networks();
         let host = &self.host_config;
         host.check()?;
         let endpoints = self.networking_config.endpoints_config.values();
@@ -227,7 +227,7 @@ impl NewContainer {
     }
 
     /// The networks as `swarmctl` has them: a mode, or endpoints with the primary one first.
-    fn networks(&self) -> Result<(NetworkMode, Vec<NetworkEndpoint>), Error> {
+    fn networks(&self) -> (NetworkMode, Vec<NetworkEndpoint>) {
         let named = |network: &str| match network {
             "" | "default" => NetworkMode::Bridge,
             network => NetworkMode::new(network),
@@ -244,7 +244,7 @@ impl NewContainer {
         };
         let mut networks = vec![];
         for (network, settings) in &self.networking_config.endpoints_config {
-            networks.push(settings.clone().into_endpoint(named(network).to_string())?);
+            networks.push(settings.clone().into_endpoint(named(network).to_string()));
         }
         match networks
             .iter()
@@ -263,9 +263,9 @@ impl NewContainer {
         if mode.is_exclusive() || mode == NetworkMode::Bridge && networks == [primary.clone()] {
             // The worker refuses all that remain.
             networks.retain(|endpoint| *endpoint != primary);
-            return Ok((mode, networks));
+            return (mode, networks);
         }
-        Ok((NetworkMode::Listed, networks))
+        (NetworkMode::Listed, networks)
     }
 
     /// The settings in a request to commit a container, as instructions of a Dockerfile.

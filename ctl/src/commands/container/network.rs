@@ -146,11 +146,15 @@ fn endpoint(text: &str) -> Result<NetworkEndpoint, String> {
                         .driver_options
                         .insert(name.to_owned(), setting.to_owned());
                 }
+                "gw-priority" => {
+                    let problem = |_| format!("{key} {value:?} is not a whole number");
+                    endpoint.gateway_priority = value.parse().map_err(problem)?;
+                }
                 "mac-address" => endpoint.mac_address = mac_address(value)?,
                 _ => {
                     return Err(format!(
                         "unexpected key {key:?}: valid keys are name, alias, ip, ip6, link-local-ip, \
-                         mac-address and driver-opt"
+                         mac-address, driver-opt and gw-priority"
                     ));
                 }
             }

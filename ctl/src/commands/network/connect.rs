@@ -35,6 +35,14 @@ pub(crate) struct Connect {
     /// Resolve another container by this name, on a network of this node
     #[arg(long, value_name = "CONTAINER[:ALIAS]")]
     link: Vec<String>,
+    /// The network with the highest priority provides the default gateway
+    #[arg(
+        long,
+        value_name = "NUMBER",
+        default_value_t = 0,
+        allow_negative_numbers = true
+    )]
+    gw_priority: i64,
     /// IPv4 address [default: a free address]
     #[arg(long, value_name = "IPV4")]
     ip: Option<std::net::Ipv4Addr>,
@@ -90,6 +98,7 @@ impl Connect {
                 mac_address: self.mac_address.clone(),
                 link_local_ips: self.link_local_ip.iter().map(ToString::to_string).collect(),
                 driver_options: self.driver_opt.iter().cloned().collect(),
+                gateway_priority: self.gw_priority,
             };
             let local_request = local::ConnectNetworkRequest {
                 container: request.task.clone(),
@@ -103,6 +112,7 @@ impl Connect {
         }
         for (flag, is_unset) in [
             ("driver-opt", self.driver_opt.is_empty()),
+            ("gw-priority", self.gw_priority == 0),
             ("link", self.link.is_empty()),
             ("link-local-ip", self.link_local_ip.is_empty()),
             ("mac-address", self.mac_address.is_empty()),

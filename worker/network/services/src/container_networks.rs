@@ -79,6 +79,7 @@ pub(crate) struct CheckedEndpoint {
     /// With prefix lengths.
     pub(crate) link_local: Vec<IpNet>,
     pub(crate) interface: InterfaceOptions,
+    pub(crate) gateway_priority: i64,
 }
 
 impl CheckedEndpoint {
@@ -241,6 +242,7 @@ fn endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
         mac_address,
         link_local_ips,
         driver_options,
+        gateway_priority,
     } = requested;
     let is_exclusive = ["host", "none"].contains(&network.as_str());
     if is_exclusive || network.is_empty() || network.starts_with("container:") {
@@ -281,6 +283,7 @@ fn endpoint(requested: &NetworkEndpoint) -> Result<CheckedEndpoint> {
             .map(link_local)
             .collect::<Result<_>>()?,
         interface: InterfaceOptions::new(driver_options).map_err(InvalidNetworks)?,
+        gateway_priority: *gateway_priority,
     })
 }
 

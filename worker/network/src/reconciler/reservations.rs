@@ -1,6 +1,7 @@
 //! Reservations of interfaces, addresses and ports for tasks.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -112,12 +113,13 @@ impl Reservations {
                 chosen: request.chosen.get(&network.id),
             })
             .collect();
-        let sandbox = Sandbox {
+        let mut sandbox = Sandbox {
             host_ports,
             name: request.name,
             own_names: Sandbox::zone_of(task).filter(|_| request.has_own_names),
             ..sandbox::plan(task, &planned, &outbound)?
         };
+        self.assign_gateways(&mut sandbox, &request.chosen, view);
         self.records.put(Record {
             sandbox: sandbox.clone(),
             process: None,
@@ -146,7 +148,7 @@ impl Reservations {
             sandbox.own_names = Sandbox::zone_of(sandbox.task);
         }
         if let Some(view) = view {
-            self.restore_gateways(&mut sandbox, view);
+            self.assign_gateways(&mut sandbox, &request.chosen, view);
         }
         let mut replaced = Vec::new();
         for attachment in &request.attachments {
@@ -189,13 +191,18 @@ impl Reservations {
             .interfaces
             .retain(|one| !replaced.contains(&one.name));
         if let Some(view) = view {
-            self.restore_gateways(&mut sandbox, view);
+            self.assign_gateways(&mut sandbox, &request.chosen, view);
         }
         Ok(sandbox)
     }
 
-    /// Assigns the gateways of all interfaces again, because others may have lost the default gateway.
-    fn restore_gateways(&self, sandbox: &mut Sandbox, view: &NetworkInputs) {
+    /// Gives the default gateways to the interfaces with the highest priority that have a way out.
+    fn assign_gateways(
+        &self,
+        sandbox: &mut Sandbox,
+        chosen: &BTreeMap<NetworkId, ChosenAddresses>,
+        view: &NetworkInputs,
+    ) {
         for interface in &mut sandbox.interfaces {
             let subnets = match interface.network {
                 None => self.records.subnets.outbound(),
@@ -215,7 +222,12 @@ impl Reservations {
             let gateways = subnets.iter().filter(is_own).map(|subnet| subnet.gateway);
             interface.gateways = gateways.collect();
         }
-        sandbox::keep_first_gateways(&mut sandbox.interfaces);
+        let mut interfaces: Vec<&mut Interface> = sandbox.interfaces.iter_mut().collect();
+        interfaces.sort_by_key(|interface| {
+            let chosen = interface.network.and_then(|id| chosen.get(&id));
+            Reverse(chosen.map_or(0, |chosen| chosen.gateway_priority))
+        });
+        sandbox::keep_first_gateways(interfaces);
     }
 
     /// Allocates addresses on a node-local network; none on others. Clients of a published port use

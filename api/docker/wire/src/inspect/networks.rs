@@ -50,6 +50,7 @@ impl ContainerDocument {
             settings.requested = some(endpoint.into());
             settings.aliases = some(endpoint.aliases.clone());
             settings.driver_opts = some(endpoint.driver_options.clone());
+            settings.gw_priority = endpoint.gateway_priority;
             if settings.addresses.mac_address.is_empty() {
                 let mac = &mut settings.addresses.mac_address;
                 mac.clone_from(&endpoint.mac_address);

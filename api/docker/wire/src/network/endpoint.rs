@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use types::Labels;
 use types::local::NetworkEndpoint;
 
-use crate::{Error, is_default};
+use crate::is_default;
 
 /// Settings of a container on a network, in requests.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -61,14 +61,10 @@ impl EndpointSettings {
         mac
     }
 
-    pub fn into_endpoint(self, network: String) -> Result<NetworkEndpoint, Error> {
+    pub fn into_endpoint(self, network: String) -> NetworkEndpoint {
         let mac_address = self.requested_mac();
         let ipam = self.ipam.unwrap_or_default();
-        if self.gw_priority != 0 {
-            let problem = "not supported: the default gateway is that of the first network";
-            return Err(Error::field("GwPriority", problem));
-        }
-        Ok(NetworkEndpoint {
+        NetworkEndpoint {
             network,
             aliases: self.aliases,
             ips: ipam
@@ -79,6 +75,7 @@ impl EndpointSettings {
             mac_address,
             link_local_ips: ipam.link_local_ips,
             driver_options: self.driver_opts,
-        })
+            gateway_priority: self.gw_priority,
+        }
     }
 }

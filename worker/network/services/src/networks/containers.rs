@@ -213,6 +213,7 @@ impl Networks {
             request.attachments.push(attachment);
             let mut chosen = ChosenAddresses {
                 interface: endpoint.interface.clone(),
+                gateway_priority: endpoint.gateway_priority,
                 ..ChosenAddresses::default()
             };
             if !is_allocated {
@@ -302,6 +303,9 @@ fn add_settings(endpoint: &mut NetworkEndpoint, added: NetworkEndpoint) {
         .retain(|alias| !added.aliases.contains(alias));
     endpoint.aliases.extend(added.aliases);
     endpoint.driver_options.extend(added.driver_options);
+    if added.gateway_priority != 0 {
+        endpoint.gateway_priority = added.gateway_priority;
+    }
     if !added.ips.is_empty() {
         endpoint.ips = added.ips;
     }

@@ -72,7 +72,7 @@ pub use filter::NAMES_PORT;
 pub use inputs::{DEFAULT_BRIDGE, NetworkInputs};
 pub use interface_options::{InterfaceOptions, is_interface_name};
 pub use listeners::programs_on_node_ports;
-pub use local::next_pool;
+pub use local::{first_host, next_pool};
 pub use message::NAMED_BRIDGE_GROUP;
 pub use mtu::path;
 pub use network::{AttachmentChange, NetworkHandle};

@@ -252,7 +252,8 @@ fn requested_subnet(pool: &AddressPool) -> LocalSubnet {
     }
 }
 
-pub(crate) fn first_host(subnet: IpNet) -> IpAddr {
+/// The gateway of a subnet, unless its user has chosen another one.
+pub fn first_host(subnet: IpNet) -> IpAddr {
     match subnet {
         IpNet::V4(net) => Ipv4Addr::from_bits(net.network().to_bits().saturating_add(1)).into(),
         IpNet::V6(net) => Ipv6Addr::from_bits(net.network().to_bits().saturating_add(1)).into(),

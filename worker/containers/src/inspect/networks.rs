@@ -28,7 +28,8 @@ impl Facts {
             let Some(id) = interface.network else {
                 continue;
             };
-            let addresses = addresses(interface, endpoint_id(self.task.id, id));
+            let gateways = shared.networks.gateways(interface);
+            let addresses = addresses(interface, &gateways, endpoint_id(self.task.id, id));
             let name = shared.networks.name(id);
             if id == DEFAULT_BRIDGE {
                 settings.bridge = addresses.clone();
@@ -64,10 +65,10 @@ impl Facts {
     }
 }
 
-fn addresses(interface: &Interface, endpoint_id: String) -> Addresses {
+fn addresses(interface: &Interface, gateways: &[IpAddr], endpoint_id: String) -> Addresses {
     let text = |address: Option<IpAddr>| address.map_or_else(String::new, |it| it.to_string());
     let gateway = |is_ipv4| {
-        let mut gateways = interface.gateways.iter().copied();
+        let mut gateways = gateways.iter().copied();
         text(gateways.find(|gateway| gateway.is_ipv4() == is_ipv4))
     };
     let prefix_length = |is_ipv4| {

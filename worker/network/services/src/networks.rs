@@ -13,7 +13,8 @@ use executor::{ConnectedContainers, DeadPeers, Error, NetworkStatistics, NodeNet
 use ipnet::IpNet;
 use network::wireguard::Wireguard;
 use network::{
-    AttachmentChange, DEFAULT_BRIDGE, NetworkHandle, NetworkInputs, NetworkRequest, Sandbox,
+    AttachmentChange, DEFAULT_BRIDGE, Interface, NetworkHandle, NetworkInputs, NetworkRequest,
+    Sandbox,
 };
 use tokio::sync::watch;
 use types::container_spec::DnsConfig;
@@ -23,7 +24,7 @@ use types::local::ContainerAttachments;
 use types::network::{NetworkAttachment, NetworkTarget};
 use types::network_check::{NetworkCheck, NetworkDifference};
 use types::node::NodeNetwork;
-use types::{NetworkId, NodeId, Task, TaskId};
+use types::{NetworkId, NodeId, Task, TaskId, Timestamp};
 
 use crate::connections::{Connections, PeerPath};
 use crate::container_networks::ContainerMap;
@@ -48,6 +49,8 @@ pub struct Networks {
     swarm: SwarmAttachments,
     process: Option<DatapathServices>,
     events: Journal,
+    /// Users see it as the creation time of the predefined networks.
+    opened_at: Timestamp,
 }
 
 /// Options of [`Networks`].
@@ -146,6 +149,7 @@ impl Networks {
             swarm: SwarmAttachments::default(),
             process,
             events,
+            opened_at: Timestamp::now(),
         })
     }
 
@@ -275,11 +279,22 @@ impl Networks {
         }
     }
 
-    /// The addresses to which the hostname of a container leads in the container itself.
+    /// The addresses to which the hostname leads in the container itself: those of all its networks, or for
+    /// a task those of the first one.
     pub fn hostname_addresses(&self, sandbox: &Sandbox) -> Vec<IpAddr> {
-        let Some(interface) = sandbox.own_interface() else {
-            return Vec::new();
+        let interfaces: Vec<&Interface> = if self.container(sandbox.task).is_some() {
+            let all = sandbox.interfaces.iter();
+            all.filter(|one| one.network.is_some()).collect()
+        } else {
+            sandbox.own_interface().into_iter().collect()
         };
+        let addresses = interfaces
+            .into_iter()
+            .flat_map(|one| self.named_addresses(one));
+        addresses.collect()
+    }
+
+    fn named_addresses(&self, interface: &Interface) -> Vec<IpAddr> {
         let (own, cluster) = (self.network.networks(), self.endpoints());
         let network = interface.network;
         let network = network.and_then(|id| own.get(&id).or_else(|| cluster.networks.get(&id)));

@@ -56,6 +56,14 @@ impl ContainerDocument {
                 mac.clone_from(&endpoint.mac_address);
             }
         }
+        let mac = spec
+            .networks
+            .first()
+            .map(|first| first.mac_address.as_str());
+        if let Some(mac) = mac.filter(|mac| !mac.is_empty()) {
+            // Older clients only know the MAC address of the first network.
+            self.requested.insert("MacAddress".to_owned(), mac.into());
+        }
         self.add_links(spec);
     }
 
@@ -68,7 +76,6 @@ impl ContainerDocument {
                 format!("/{container}:{}/{alias}", self.name)
             });
             self.host_config.links = links.collect();
-            return;
         }
         for (name, settings) in networks {
             if predefined::id(name).is_none() {

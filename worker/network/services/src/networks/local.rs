@@ -5,12 +5,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use network::{DEFAULT_BRIDGE, NodeOnlyNetworks, RunningSandboxes, Sandbox};
+use network::{DEFAULT_BRIDGE, Interface, NodeOnlyNetworks, RunningSandboxes, Sandbox};
 use selection::prune;
 use types::filter::{Filter, Filters};
 use types::id::OsRandom;
 use types::network::{AddressPool, NetworkDriver};
-use types::{Event, EventKind, Meta, Network, NetworkId, NetworkSpec, TaskId, Timestamp};
+use types::{Event, EventKind, Labels, Meta, Network, NetworkId, NetworkSpec, TaskId, Timestamp};
 
 use super::Networks;
 use crate::container_networks::DEFAULT_BRIDGE_NAMES;
@@ -121,8 +121,12 @@ impl Networks {
             NetworkDriver::None,
         ];
         let next = self.next_pool(&running);
-        let known =
-            drivers.map(|driver| (predefined_network(driver, &running, next.as_ref()), true));
+        let known = drivers.map(|driver| {
+            (
+                predefined_network(driver, &running, next.as_ref(), self.opened_at),
+                true,
+            )
+        });
         let own = networks.into_iter().map(|network| (network, false));
         let all = known.into_iter().chain(own);
         all.map(|(network, is_predefined)| LocalNetwork {
@@ -146,6 +150,25 @@ impl Networks {
             taken.extend(interface.addresses.iter().map(IpNet::trunc));
         }
         network::next_pool(&taken)
+    }
+
+    /// The gateways on the network of an interface, also if the default route uses another one.
+    pub fn gateways(&self, interface: &Interface) -> Vec<IpAddr> {
+        let own = self.network.networks();
+        let network = interface.network.and_then(|id| own.get(&id));
+        let has_way_out = network.map_or(interface.network == Some(DEFAULT_BRIDGE), |network| {
+            !network.spec.internal
+        });
+        if !has_way_out {
+            return interface.gateways.clone();
+        }
+        let gateway = |address: &IpNet| {
+            let mut pools = network.iter().flat_map(|network| &network.spec.pools);
+            let pool = pools.find(|pool| pool.subnet.contains(address));
+            pool.and_then(|pool| pool.gateway)
+                .unwrap_or_else(|| network::first_host(*address))
+        };
+        interface.addresses.iter().map(gateway).collect()
     }
 
     /// The running containers of this node on a network of the swarm.
@@ -275,6 +298,7 @@ fn predefined_network(
     driver: NetworkDriver,
     running: &RunningSandboxes,
     next: Option<&AddressPool>,
+    created_at: Timestamp,
 ) -> Arc<Network> {
     let mut pools: Vec<AddressPool> = Vec::new();
     let interfaces = running.values().flat_map(|sandbox| &sandbox.interfaces);
@@ -283,11 +307,10 @@ fn predefined_network(
         for address in &interface.addresses {
             let subnet = address.trunc();
             if pools.iter().all(|pool| pool.subnet != subnet) {
-                let mut gateways = interface.gateways.iter().copied();
                 pools.push(AddressPool {
                     subnet,
                     range: None,
-                    gateway: gateways.find(|gateway| subnet.contains(gateway)),
+                    gateway: Some(network::first_host(subnet)),
                     aux: [].into(),
                 });
             }
@@ -298,10 +321,19 @@ fn predefined_network(
     }
     Arc::new(Network {
         id: DEFAULT_BRIDGE,
-        meta: Meta::default(),
+        meta: Meta {
+            created_at,
+            updated_at: created_at,
+            ..Meta::default()
+        },
         spec: NetworkSpec {
             name: driver.to_string(),
             driver,
+            options: if driver == NetworkDriver::Bridge {
+                options::of_default_bridge()
+            } else {
+                Labels::new()
+            },
             pools,
             ..NetworkSpec::default()
         },

@@ -3,11 +3,11 @@
 use std::net::Ipv4Addr;
 
 use network::{
-    BRIDGE_NAME_OPTION, INTERFACE_PREFIX_OPTION, ISOLATION_OPTION, MASQUERADE_OPTION,
-    is_bridge_name, is_interface_name,
+    BRIDGE_NAME_OPTION, DEFAULT_BRIDGE, INTERFACE_PREFIX_OPTION, ISOLATION_OPTION, LinkName,
+    MASQUERADE_OPTION, is_bridge_name, is_interface_name,
 };
-use types::NetworkSpec;
 use types::network::NetworkDriver;
+use types::{Labels, NetworkSpec};
 
 /// Option of a bridge network: the address at which its containers publish ports by default.
 pub(crate) const HOST_ADDRESS_OPTION: &str = "com.docker.network.bridge.host_binding_ipv4";
@@ -27,6 +27,21 @@ const BRIDGE_OPTIONS: &[&str] = &[
     GATEWAY_V4_OPTION,
     GATEWAY_V6_OPTION,
 ];
+
+/// The settings of the default bridge, by which clients also recognize it.
+pub(super) fn of_default_bridge() -> Labels {
+    let name = LinkName::bridge(DEFAULT_BRIDGE).to_string();
+    let options = [
+        (DEFAULT_OPTION, "true"),
+        (ISOLATION_OPTION, "true"),
+        (MASQUERADE_OPTION, "true"),
+        (HOST_ADDRESS_OPTION, "0.0.0.0"),
+        (BRIDGE_NAME_OPTION, name.as_str()),
+    ];
+    options
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .into()
+}
 
 /// Rejects unknown options, because a mistyped restriction would have no effect, and invalid values.
 pub(super) fn check(spec: &NetworkSpec) -> Result<(), String> {

@@ -248,7 +248,8 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     };
     let taken = all(&request.api, cluster.as_ref())?
         .iter()
-        .any(|it| it.wire.name == name);
+        // The machine refuses the names of its predefined networks with another status.
+        .any(|other| other.wire.name == name && (is_global || !other.is_predefined));
     if taken {
         return Err(Error::conflict(format!(
             "network with name {name} already exists"

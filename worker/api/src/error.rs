@@ -147,7 +147,7 @@ impl From<LocalNetworkError> for Error {
             Cause::NotFound(_) => ErrorKind::NotFound,
             Cause::Ambiguous(_) | Cause::Invalid(_) => ErrorKind::Invalid,
             Cause::Node(network_services::Error::NameTaken(_)) => ErrorKind::Exists,
-            Cause::Predefined(_) | Cause::Node(_) => ErrorKind::NetworkRefused,
+            Cause::Predefined(_) | Cause::Refused(_) | Cause::Node(_) => ErrorKind::NetworkRefused,
         };
         kind.error(chain(&error))
     }

@@ -8,7 +8,7 @@ use types::local::NetworkEndpoint;
 use types::network::predefined::canonical_key;
 use types::{NetworkId, NetworkSpec};
 
-use crate::{ContainerParts, Error, required};
+use crate::{ContainerParts, Error, ErrorKind, required};
 
 /// The networks of this machine.
 #[derive(Clone)]
@@ -61,11 +61,18 @@ impl Networks {
         endpoint: NetworkEndpoint,
         links: Vec<String>,
     ) -> Result<(), Error> {
-        Ok(self
+        let connected = self
             .parts()?
             .local
             .connect(container, endpoint, links)
-            .await?)
+            .await;
+        connected.map_err(|error| match error {
+            // For example, the address is in use.
+            local::Error::Executor(executor::Error::Fatal(problem)) => {
+                ErrorKind::NetworkRefused.error(problem)
+            }
+            error => error.into(),
+        })
     }
 
     /// With `force`, the container need not exist.

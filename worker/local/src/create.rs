@@ -64,6 +64,7 @@ impl LocalContainers {
         complete(id, &mut spec, &config, inherited);
         self.resolve_sharing(&mut spec).map_err(of_setting)?;
         self.resolve_links(&mut spec)?;
+        self.shared.executor.networks().check_addresses(&spec)?;
         let mut container = LocalContainer::new(id, String::new(), image, spec);
         let mut warnings = warnings(&container.spec);
         let discarded = self.discard_unsupported(&mut container).await?;

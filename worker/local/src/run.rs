@@ -99,6 +99,7 @@ impl LocalContainers {
             let options = self.options(&container).await?;
             let networks = container.networks()?.keeping_ports(is_continued);
             let executor = &self.shared.executor;
+            executor.networks().check_existence(&networks)?;
             executor.networks().set_container(container.id, networks);
             self.launch(entry, self.controller(&container, options)?)
                 .await

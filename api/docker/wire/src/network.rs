@@ -313,8 +313,10 @@ impl NewNetwork {
         };
         let ipam = self.ipam.unwrap_or_default();
         if !matches!(ipam.driver.as_str(), "" | "default") {
-            let problem = format!("{:?} is not supported: use default", ipam.driver);
-            return Err(Error::field("IPAM.Driver", problem));
+            return Err(Error::NotFound(format!(
+                "IPAM.Driver: plugin {:?} not found: use default",
+                ipam.driver
+            )));
         }
         if ipam.options.is_some_and(|options| !options.is_empty()) {
             return Err(Error::field(

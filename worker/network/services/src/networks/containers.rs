@@ -10,7 +10,7 @@ use types::local::{LocalSpec, NetworkEndpoint, NetworkMode};
 use types::network::{NetworkAttachment, Protocol, PublishMode, PublishedPort};
 use types::{NetworkId, TaskId};
 
-use super::local::HOST_ADDRESS_OPTION;
+use super::local::{HOST_ADDRESS_OPTION, find};
 use super::{Networks, refused};
 use crate::container_networks::{ContainerNetworks, Namespace};
 use crate::{InvalidNetworks, LocalNetworkError};
@@ -59,6 +59,11 @@ impl Networks {
         is_running: bool,
     ) -> Result<LocalSpec, LocalNetworkError> {
         let mut spec = listed(spec)?;
+        let added = check(LocalSpec {
+            networks: vec![endpoint.clone()],
+            ..LocalSpec::default()
+        })?;
+        self.check_addresses(&added)?;
         let id = match self.is_of_swarm(&endpoint.network) {
             true => self.swarm_network(&endpoint.network),
             false => Some(self.find_network(&endpoint.network)?),
@@ -69,8 +74,8 @@ impl Networks {
         let known = spec.networks.iter().position(is_same);
         match known {
             Some(_) if is_running => {
-                return Err(LocalNetworkError::Invalid(format!(
-                    "the container is already connected to network {}",
+                return Err(LocalNetworkError::Refused(format!(
+                    "the container is already connected: its endpoint already exists in network {}",
                     endpoint.network
                 )));
             }
@@ -79,6 +84,37 @@ impl Networks {
         }
         spec.network_mode = NetworkMode::Listed;
         check(spec)
+    }
+
+    /// Rejects requested addresses outside of the subnets of their network, if this node has it already.
+    pub fn check_addresses(&self, spec: &LocalSpec) -> Result<(), LocalNetworkError> {
+        for endpoint in &spec.networks {
+            let Ok(network) = find(&self.network.networks(), &endpoint.network) else {
+                continue;
+            };
+            let pools = &network.spec.pools;
+            let is_outside = |ip: &&IpAddr| !pools.iter().any(|pool| pool.subnet.contains(*ip));
+            if let Some(ip) = endpoint.ips.iter().find(is_outside) {
+                let subnets: Vec<String> =
+                    pools.iter().map(|pool| pool.subnet.to_string()).collect();
+                return Err(LocalNetworkError::Invalid(format!(
+                    "{ip} is not a host address of network {}: use one in {}",
+                    network.spec.name,
+                    subnets.join(" or ")
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the networks of a container exist, as far as this node can know it.
+    pub fn check_existence(&self, container: &ContainerNetworks) -> Result<(), LocalNetworkError> {
+        for endpoint in &container.endpoints {
+            if !self.is_of_swarm(&endpoint.network) {
+                self.find_network(&endpoint.network)?;
+            }
+        }
+        Ok(())
     }
 
     /// The spec of a container without this network.

@@ -57,6 +57,9 @@ pub enum LocalNetworkError {
     Predefined(String),
     #[error("{0}")]
     Invalid(String),
+    /// The request is valid, but existing networks or connections exclude it.
+    #[error("{0}")]
+    Refused(String),
     #[error(transparent)]
     Node(#[from] network::Error),
 }
@@ -72,7 +75,10 @@ impl Networks {
         let spec = configured(spec, &self.network.networks())?;
         check(&spec)?;
         if predefined(&spec.name).is_some() {
-            return Err(network::Error::NameTaken(spec.name).into());
+            return Err(LocalNetworkError::Refused(format!(
+                "network with name {} already exists: it is pre-defined",
+                spec.name
+            )));
         }
         let id = NetworkId::generate(&mut OsRandom);
         let now = Timestamp::now();
@@ -213,7 +219,7 @@ impl Networks {
             |other: &&Arc<Network>| other.spec.config_from.as_ref() == Some(&network.spec.name);
         let user = self.network.networks().values().find(is_user).cloned();
         if let Some(user) = user {
-            return Err(LocalNetworkError::Invalid(format!(
+            return Err(LocalNetworkError::Refused(format!(
                 "configuration network {:?} is in use: remove network {} first",
                 network.spec.name, user.spec.name
             )));
@@ -389,10 +395,10 @@ fn check(spec: &NetworkSpec) -> Result<()> {
         ));
     }
     if matches!(spec.driver, NetworkDriver::Host | NetworkDriver::None) && !spec.config_only {
-        return invalid(format!(
+        return Err(LocalNetworkError::Refused(format!(
             "only one network of driver {} exists, with the same name",
             spec.driver
-        ));
+        )));
     }
     if !spec.ipv4 {
         return invalid("IPv4 cannot be disabled: use --ipv6 to add IPv6".to_owned());

@@ -174,7 +174,7 @@ fn complete_pools(
         gateway: None,
         aux: [].into(),
     };
-    if !has(pools, true) {
+    if network.spec.ipv4 && !has(pools, true) {
         pools.insert(0, pool(free_ipv4(&taken)?));
     }
     if network.spec.ipv6 && !has(pools, false) {

@@ -371,6 +371,7 @@ fn configured(mut spec: NetworkSpec, networks: &NodeOnlyNetworks) -> Result<Netw
         config_from: Some(source.spec.name.clone()),
         options: source.spec.options.clone(),
         pools: source.spec.pools.clone(),
+        ipv4: spec.ipv4 && source.spec.ipv4,
         ipv6: source.spec.ipv6,
         internal: spec.internal || source.spec.internal,
         ..spec
@@ -400,8 +401,8 @@ fn check(spec: &NetworkSpec) -> Result<()> {
             spec.driver
         )));
     }
-    if !spec.ipv4 {
-        return invalid("IPv4 cannot be disabled: use --ipv6 to add IPv6".to_owned());
+    if !spec.ipv4 && !spec.ipv6 {
+        return invalid("IPv4 cannot be disabled without IPv6: add --ipv6".to_owned());
     }
     if spec.labels.len().max(spec.options.len()) > LABELS_MAX {
         return invalid(format!("more than {LABELS_MAX} labels or options"));
@@ -417,6 +418,9 @@ fn check(spec: &NetworkSpec) -> Result<()> {
         self::pool(pool)?;
         if matches!(pool.subnet, IpNet::V6(_)) && !spec.ipv6 {
             return invalid(format!("subnet {} requires --ipv6", pool.subnet));
+        }
+        if matches!(pool.subnet, IpNet::V4(_)) && !spec.ipv4 {
+            return invalid(format!("subnet {} requires IPv4", pool.subnet));
         }
         let mut before = spec.pools[..index].iter().map(|other| other.subnet);
         let is_same = |other: &IpNet| types::address_conflict::overlap(other, &pool.subnet);

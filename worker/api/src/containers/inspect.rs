@@ -1,6 +1,7 @@
 //! Descriptions of containers in the format of Docker's API.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use containers::HealthStatus;
 use containers::inspect::{self, ContainerDocument, State};
@@ -65,13 +66,26 @@ impl Containers {
             name,
             ..document
         };
+        let owner = local.as_ref().and_then(|local| self.network_owner(local));
         let mut document = match local {
             Some(local) => describe_local(document, &local, self.executor()?.networks()),
             None => document,
         };
+        if let Some(owner) = owner {
+            document.config.hostname = owner.hostname();
+        }
         document.add_dns_names();
         end_health(&mut document.state);
         Ok(document)
+    }
+
+    /// The container whose network and hostname this one has from its first start on.
+    fn network_owner(&self, container: &LocalContainer) -> Option<Arc<LocalContainer>> {
+        let NetworkMode::Container(key) = &container.spec.network_mode else {
+            return None;
+        };
+        let owner = self.local().ok()?.get(key).ok();
+        owner.filter(|_| container.status.started_at > 0)
     }
 }
 
@@ -96,6 +110,13 @@ fn describe_local(
         let id = predefined::id(name).or_else(|| networks.find_network(name).ok());
         if endpoint.network_id.is_empty() && container.status.started_at > 0 {
             endpoint.network_id = id.map_or_else(String::new, |id| id.to_string());
+        }
+        // The networks `host` and `none` have no interface that would provide it.
+        if let Some(id) = id
+            && container.is_running()
+            && endpoint.addresses.endpoint_id.is_empty()
+        {
+            endpoint.addresses.endpoint_id = super::endpoint_id(container.id, id);
         }
     }
     // The first start writes these files.

@@ -1,7 +1,7 @@
 //! Replaces the values that differ between runs and machines: IDs, times, addresses and paths.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddrV4};
 
 use serde_json::{Map, Value};
 
@@ -183,7 +183,10 @@ fn time_or_address(word: &str) -> Option<String> {
         _ if OWN_ADDRESSES.iter().any(|start| word.starts_with(start)) => return None,
         Ok(IpAddr::V4(_)) => "<ipv4>",
         Ok(IpAddr::V6(address)) if is_chosen(address) => "<ipv6>",
-        _ => return None,
+        _ => {
+            let port = word.parse::<SocketAddrV4>().ok()?.port();
+            return Some(format!("<ipv4>:{port}"));
+        }
     };
     Some(placeholder.to_owned())
 }
@@ -241,6 +244,7 @@ mod tests {
             ),
             ("Subnet", json!("172.18.0.0/16"), json!("<ipv4>/16")),
             ("Subnet", json!("192.0.2.0/24"), json!("192.0.2.0/24")),
+            ("Addr", json!("172.18.0.2:80"), json!("<ipv4>:80")),
             ("Mac", json!("de:ad:00:00:00:01"), json!("<mac>")),
             ("Bind", json!("/n1/work/a:/a"), json!("<dir>/a:/a")),
             ("Source", json!("/n1/state/volumes/v"), json!("<state>")),

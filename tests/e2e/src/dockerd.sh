@@ -36,6 +36,9 @@ export PATH=/run/bin:/usr/sbin:/usr/bin
 busybox umount -l old
 busybox mount --make-rshared /
 
+# The engine ignores routes through a gateway, and would give this subnet of the lab to its bridge.
+busybox ip route del 172.17.0.0/16 || true
+
 # Nodes have no registry, so tasks would wait for a download that fails.
 export DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1
 exec dockerd --host unix:///run/swarm/docker.sock --group root --data-root "$dir/state" \

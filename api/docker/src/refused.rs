@@ -55,8 +55,6 @@ pub(crate) const NO_CHECKPOINTS: &str = "there are no checkpoints of containers"
 pub(crate) const ONLY_AGE_AND_SIZE: &str = "the cache is only pruned by age and size";
 const NO_REAL_TIME: &str =
     "cgroup version 2 has no limits for real-time processes: use the ulimit rtprio";
-const NO_KERNEL_MEMORY: &str = "the limit Memory includes the memory of the kernel";
-const ALWAYS_OOM: &str = "cgroup version 2 cannot disable the OOM killer: set OomScoreAdj to -1000";
 const ONLY_WINDOWS: &str = "it only exists on Windows";
 const ONLY_NEW: &str = "it cannot change: create a new container";
 
@@ -67,8 +65,6 @@ pub(crate) const CONTAINER: &[Refused] = &[
     ),
     ("HostConfig.CpuRealtimePeriod", NO_REAL_TIME),
     ("HostConfig.CpuRealtimeRuntime", NO_REAL_TIME),
-    ("HostConfig.KernelMemoryTCP", NO_KERNEL_MEMORY),
-    ("HostConfig.OomKillDisable", ALWAYS_OOM),
     ("HostConfig.CpuCount", ONLY_WINDOWS),
     ("HostConfig.CpuPercent", ONLY_WINDOWS),
     ("HostConfig.IOMaximumIOps", ONLY_WINDOWS),
@@ -81,15 +77,11 @@ pub(crate) const CONTAINER: &[Refused] = &[
         "HostConfig.Mounts[].ClusterOptions",
         "there are no cluster volumes: use a volume driver",
     ),
-    ("Shell", "use a health check of the form CMD"),
-    ("OnBuild", "it only applies to images: use a Dockerfile"),
 ];
 
 pub(crate) const CONTAINER_UPDATE: &[Refused] = &[
     ("CpuRealtimePeriod", NO_REAL_TIME),
     ("CpuRealtimeRuntime", NO_REAL_TIME),
-    ("KernelMemoryTCP", NO_KERNEL_MEMORY),
-    ("OomKillDisable", ALWAYS_OOM),
     ("CgroupParent", ONLY_NEW),
     ("Devices", ONLY_NEW),
     ("DeviceCgroupRules", ONLY_NEW),
@@ -101,6 +93,27 @@ pub(crate) const COMMIT: &[Refused] = &[
     ("OnBuild", "use an instruction in the parameter `changes`"),
     ("Shell", "use the instruction SHELL in a Dockerfile"),
 ];
+
+/// Resources of a container that Docker discards with cgroup version 2.
+const DISCARDED: &[Refused] = &[
+    (
+        "KernelMemoryTCP",
+        "the limit Memory includes the memory of the kernel",
+    ),
+    (
+        "OomKillDisable",
+        "cgroup version 2 cannot disable the OOM killer: set OomScoreAdj to -1000",
+    ),
+];
+
+/// A warning for each resource without an effect. `prefix` is the path to the resources.
+pub(crate) fn warnings(object: &Map<String, Value>, prefix: &str) -> Vec<String> {
+    let set = DISCARDED
+        .iter()
+        .filter(|(name, _)| is_set(object, &format!("{prefix}{name}")));
+    set.map(|(name, reason)| format!("{name} is discarded: {reason}"))
+        .collect()
+}
 
 /// Converts the object of a request, unless it sets one of these fields.
 pub(crate) fn decode<T: DeserializeOwned>(

@@ -7,8 +7,13 @@ use types::text_file::without_mark;
 
 use super::mount::boolean;
 
+/// The option of containers without a service that leaves no path masked or read-only.
+pub const UNCONFINED_PATHS: &str = "systempaths=unconfined";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecurityOption {
+    /// See [`UNCONFINED_PATHS`]. The privileges do not have it, and [`security_option`] refuses it.
+    UnconfinedPaths,
     NoNewPrivileges(bool),
     WritableCgroups(bool),
     Seccomp(SeccompOptions),
@@ -32,6 +37,7 @@ impl SecurityOption {
     /// Changes the option in a spec.
     pub fn apply(self, privileges: &mut Privileges) {
         match self {
+            Self::UnconfinedPaths => {}
             Self::NoNewPrivileges(given) => privileges.no_new_privileges = given,
             Self::WritableCgroups(given) => privileges.writable_cgroups = given,
             Self::Seccomp(given) => privileges.seccomp = given,
@@ -71,6 +77,9 @@ pub fn security_option(
         ("apparmor", Some("unconfined")) => Ok(SecurityOption::AppArmor(AppArmorMode::Disabled)),
         ("apparmor", _) => Err("apparmor must be default or unconfined".to_owned()),
         ("label", value) => label(value.unwrap_or_default()),
+        ("systempaths", _) => Err(format!(
+            "only `run` and `compose` accept {UNCONFINED_PATHS}"
+        )),
         _ => Err(
             "it must be no-new-privileges, seccomp=FILE, seccomp=unconfined, apparmor=unconfined, \
              label=disable, label=type:TYPE or writable-cgroups=true"

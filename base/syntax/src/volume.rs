@@ -15,7 +15,9 @@ pub fn volume(text: &str) -> Result<Mount, String> {
     let (from, target, options) = match (first.unwrap_or_default(), second, third) {
         (target, None, _) => ("", target, ""),
         // `/data:ro` has no source, but `/srv:/data` has.
-        (target, Some(options), None) if !options.starts_with('/') => ("", target, options),
+        (target, Some(options), None) if target.starts_with('/') && !options.starts_with('/') => {
+            ("", target, options)
+        }
         (from, Some(target), options) => (from, target, options.unwrap_or_default()),
     };
     if text.starts_with(':') {

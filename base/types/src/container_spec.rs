@@ -27,9 +27,11 @@ pub use capability::{Capability, CapabilityError};
 pub use device::{Device, DeviceError, DeviceKind, DeviceRule};
 pub use environment::{Variable, VariableError};
 pub use hosts::{HostAddress, HostAlias};
-pub use kernel_paths::{MASKED_PATHS, READONLY_PATHS};
+pub use kernel_paths::{MASKED_PATHS, READONLY_PATHS, SystemPaths};
 pub use mount::{BindOptions, BindRecursive, Mount, MountKind, Propagation, Relabel};
-pub use path::{MountTarget, PathError, WorkingDirectory, check_bind_source, plain_path};
+pub use path::{
+    MountTarget, PathError, WorkingDirectory, check_bind_source, clean_path, plain_path,
+};
 pub use privileges::{
     AppArmorMode, AppArmorOptions, Privileges, SeccompMode, SeccompOptions, SelinuxContext,
 };

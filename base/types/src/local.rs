@@ -1,16 +1,24 @@
 //! Containers that belong to a single node, as users request them.
 
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::container_spec::SystemPaths;
 use crate::network::{NetworkAttachment, PublishMode, PublishedPort};
 use crate::{Labels, TaskId, TaskSpec};
 
 mod mode;
 
 pub use mode::{HostMode, IpcMode, ModeError, NetworkMode, PidMode};
+
+/// Period of a CPU quota without its own, in microseconds.
+pub const CPU_PERIOD_DEFAULT: u64 = 100_000;
+
+/// The periods that the kernel accepts.
+pub const CPU_PERIODS: RangeInclusive<u64> = 1000..=1_000_000;
 
 /// Fields of Docker's API as a client has written them, by name.
 pub type Requested = serde_json::Map<String, serde_json::Value>;
@@ -56,10 +64,35 @@ pub struct LocalSpec {
     /// attached before the start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdin_once: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub system_paths: Option<SystemPaths>,
+    /// The period in which its limit of the CPU time applies, if it has chosen one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpu_period_us: Option<u64>,
+    /// Runs a health check of the form `CMD-SHELL`; empty for that of the image.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shell: Vec<String>,
+    /// Size of its terminal until a client sets another one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub console_size: Option<ConsoleSize>,
     /// Only for descriptions, which clients compare with their requests. It has no effect, and messages do
     /// not contain it.
     #[serde(skip_serializing_if = "Requested::is_empty")]
     pub requested: Requested,
+}
+
+/// Size of a terminal in characters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsoleSize {
+    pub rows: u16,
+    pub columns: u16,
+}
+
+/// Converts a limit in billionths of a CPU to microseconds per period.
+pub fn cpu_quota_us(nano_cpus: u64, period_us: u64) -> u64 {
+    // The opposite conversion has rounded down.
+    let quota = (u128::from(nano_cpus) * u128::from(period_us)).div_ceil(1_000_000_000);
+    u64::try_from(quota).unwrap_or(u64::MAX)
 }
 
 impl LocalSpec {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use syntax::security::{SecurityOption, UNCONFINED_PATHS, security_option};
 use types::ContainerSpec;
 use types::container_spec::{
     DOMAIN_NAME, Device, DnsConfig, Healthcheck, HostAlias, Privileges, Sysctl, Ulimit,
@@ -12,6 +13,7 @@ use types::text::{Text, Value};
 use crate::environment;
 use crate::fields::{Fields, Item};
 use crate::mounts;
+use crate::source::Dialect;
 
 pub(crate) fn container(fields: &mut Fields) -> ContainerSpec {
     let mut spec = ContainerSpec {
@@ -265,7 +267,12 @@ fn privileges(fields: &mut Fields) -> Privileges {
             let text = item.context.read_text(&path);
             text.map_err(|error| format!("{}: {error}", path.display()))
         };
-        let option = item.parse(|text| syntax::security::security_option(text, read));
+        let option = item.parse(|text| match text {
+            UNCONFINED_PATHS if item.context.input.dialect == Dialect::Compose => {
+                Ok(SecurityOption::UnconfinedPaths)
+            }
+            text => security_option(text, read),
+        });
         if let Some(option) = option {
             option.apply(&mut privileges);
         }

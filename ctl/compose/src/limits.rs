@@ -4,13 +4,11 @@ use std::fmt::Display;
 
 use syntax::amount::nano_cpus;
 use types::container_spec::Device;
+use types::local::CPU_PERIOD_DEFAULT;
 use types::resources::{BlockIoKind, BlockIoLimit, ResourceRequirements};
 
 use crate::container::gpus;
 use crate::fields::{Fields, Item};
-
-/// Period of `cpu_quota` without `cpu_period`, in microseconds.
-const CPU_PERIOD_DEFAULT: u64 = 100_000;
 
 /// The resources in `deploy.resources`, and the devices that they reserve.
 pub(crate) fn of_deploy(fields: &mut Fields) -> (ResourceRequirements, Vec<Device>) {

@@ -4,8 +4,10 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use syntax::security::UNCONFINED_PATHS;
+use types::container_spec::SystemPaths;
 use types::local::{
-    HostMode, IpcMode, LocalSpec, NetworkEndpoint, NetworkMode, PidMode, RestartPolicy,
+    CPU_PERIODS, HostMode, IpcMode, LocalSpec, NetworkEndpoint, NetworkMode, PidMode, RestartPolicy,
 };
 
 use crate::fields::{Fields, Item};
@@ -89,7 +91,13 @@ pub(crate) fn local(fields: &mut Fields, restart: RestartPolicy) -> Local {
         cgroup_parent: fields.text("cgroup_parent"),
         storage_bytes: storage_bytes(fields),
         annotations: fields.labels("annotations"),
+        system_paths: (fields.texts("security_opt").iter())
+            .any(|option| option == UNCONFINED_PATHS)
+            .then(SystemPaths::default),
+        cpu_period_us: (fields.number("cpu_period")).filter(|period| CPU_PERIODS.contains(period)),
         // Compose files have no keys for these.
+        shell: vec![],
+        console_size: None,
         publish_all: false,
         auto_remove: false,
         stdin_once: None,

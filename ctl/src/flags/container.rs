@@ -7,7 +7,7 @@ pub(crate) mod lists;
 
 use clap::Args;
 use syntax::security::{self, SecurityOption};
-use types::container_spec::{Signal, WorkingDirectory};
+use types::container_spec::{Signal, SystemPaths, WorkingDirectory};
 use types::{ContainerSpec, Text};
 
 use crate::flags::edit::set;
@@ -56,7 +56,20 @@ fn security_option(text: &str) -> Result<SecurityOption, String> {
     })
 }
 
+/// Parses an option of a container without a service.
+pub(crate) fn local_security_option(text: &str) -> Result<SecurityOption, String> {
+    match text {
+        security::UNCONFINED_PATHS => Ok(SecurityOption::UnconfinedPaths),
+        text => security_option(text),
+    }
+}
+
 impl ContainerFlags {
+    pub(crate) fn system_paths(&self) -> Option<SystemPaths> {
+        let is_unconfined = self.security_opt.contains(&SecurityOption::UnconfinedPaths);
+        is_unconfined.then(SystemPaths::default)
+    }
+
     /// Whether the container has standard input, and whether it has a terminal.
     pub(crate) fn streams(&self) -> (bool, bool) {
         let (input, terminal) = (self.interactive, self.tty);

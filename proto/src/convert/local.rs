@@ -1,8 +1,9 @@
 //! Conversions of local containers.
 
+use types::container_spec::SystemPaths;
 use types::local::{
-    ConnectedContainer, ContainerAttachments, LocalSpec, NetworkEndpoint, PortRange, Requested,
-    RestartCondition, RestartPolicy,
+    ConnectedContainer, ConsoleSize, ContainerAttachments, LocalSpec, NetworkEndpoint, PortRange,
+    Requested, RestartCondition, RestartPolicy,
 };
 
 use super::message::{enums, messages};
@@ -16,8 +17,11 @@ messages! {
     required LocalSpec = local::ContainerSpec {
         task, network_mode, networks, ports, publish_all, exposed_ports, restart, auto_remove,
         privileged, pid_mode, ipc_mode, uts_mode, volumes_from, links, port_ranges, userns_mode,
-        cgroup_parent, storage_bytes, annotations, cgroupns_mode, stdin_once,
+        cgroup_parent, storage_bytes, annotations, cgroupns_mode, stdin_once, system_paths,
+        cpu_period_us, shell, console_size,
     } + requested: Requested {}
+    required SystemPaths = local::SystemPaths { masked, readonly }
+    required ConsoleSize = local::ConsoleSize { rows, columns }
     required PortRange = local::PortRange { port, last }
     required NetworkEndpoint = local::NetworkEndpoint {
         network, aliases, ips, mac_address, link_local_ips, driver_options, gateway_priority,

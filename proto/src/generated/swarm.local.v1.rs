@@ -63,6 +63,32 @@ pub struct ContainerSpec {
     /// Whether the input ends with that of a client. Unset: only if the client has attached before the start.
     #[prost(bool, optional, tag = "31")]
     pub stdin_once: ::core::option::Option<bool>,
+    /// Instead of the default lists.
+    #[prost(message, optional, tag = "40")]
+    pub system_paths: ::core::option::Option<SystemPaths>,
+    /// The period in which the limit of the CPU time applies.
+    #[prost(uint64, optional, tag = "41")]
+    pub cpu_period_us: ::core::option::Option<u64>,
+    /// For a health check of the form `CMD-SHELL`; empty for that of the image.
+    #[prost(string, repeated, tag = "42")]
+    pub shell: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Until a client sets another one.
+    #[prost(message, optional, tag = "43")]
+    pub console_size: ::core::option::Option<ConsoleSize>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SystemPaths {
+    #[prost(string, repeated, tag = "1")]
+    pub masked: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub readonly: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConsoleSize {
+    #[prost(uint32, tag = "1")]
+    pub rows: u32,
+    #[prost(uint32, tag = "2")]
+    pub columns: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PortRange {
@@ -221,6 +247,9 @@ pub struct UpdateRequest {
     pub cpuset_mems: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint32, optional, tag = "11")]
     pub block_io_weight: ::core::option::Option<u32>,
+    /// The period of `nano_cpus`, which otherwise has the default one.
+    #[prost(uint64, optional, tag = "12")]
+    pub cpu_period_us: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateResponse {}

@@ -308,7 +308,10 @@ impl Inner {
             let record = inner.shared.records.get(inner.id);
             let image = record.and_then(|record| record.image);
             let config = image.and_then(|image| inner.shared.images.config(&image).ok());
-            let config = config.unwrap_or_default();
+            let mut config = config.unwrap_or_default();
+            if let Some(local) = inner.local.as_ref().filter(|local| !local.shell.is_empty()) {
+                config.shell.clone_from(&local.shell);
+            }
             let task = inner.task();
             let check = task.spec.container.healthcheck.as_ref();
             match Probe::new(check, &config) {

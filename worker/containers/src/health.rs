@@ -34,22 +34,30 @@ pub(crate) struct Probe {
     retries: u32,
 }
 
+/// The check of the spec, with the fields of the image's that it does not set.
+pub(crate) fn merged(spec: Option<&Healthcheck>, image: &ImageConfig) -> Option<Healthcheck> {
+    let (Some(own), Some(other)) = (spec, &image.healthcheck) else {
+        return spec.or(image.healthcheck.as_ref()).cloned();
+    };
+    Some(Healthcheck {
+        test: either(own.test.clone(), other.test.clone()),
+        interval: either(own.interval, other.interval),
+        timeout: either(own.timeout, other.timeout),
+        start_period: either(own.start_period, other.start_period),
+        start_interval: either(own.start_interval, other.start_interval),
+        retries: either(own.retries, other.retries),
+    })
+}
+
+fn either<T: Default + PartialEq>(own: T, other: T) -> T {
+    if own == T::default() { other } else { own }
+}
+
 impl Probe {
     /// Combines the check of the spec with that of the image; `None` if there is none.
     pub(crate) fn new(spec: Option<&Healthcheck>, image: &ImageConfig) -> Option<Self> {
-        let (none, empty) = (Healthcheck::default(), Duration::ZERO);
-        let of_image = image.healthcheck.as_ref().unwrap_or(&none);
-        let spec = spec.unwrap_or(&none);
-        let pick = |spec: Duration, of_image: Duration, default| match (spec, of_image) {
-            (spec, _) if spec != empty => spec,
-            (_, of_image) if of_image != empty => of_image,
-            _ => default,
-        };
-        let test = if spec.test.is_empty() {
-            &of_image.test
-        } else {
-            &spec.test
-        };
+        let check = merged(spec, image)?;
+        let test = &check.test;
         let args = match test.split_first().map(|(kind, rest)| (kind.as_str(), rest)) {
             Some(("CMD", args)) if !args.is_empty() => args.to_vec(),
             Some(("CMD-SHELL", words)) if !words.is_empty() => {
@@ -66,18 +74,11 @@ impl Probe {
         };
         Some(Self {
             args,
-            interval: pick(spec.interval, of_image.interval, INTERVAL_DEFAULT),
-            timeout: pick(spec.timeout, of_image.timeout, TIMEOUT_DEFAULT),
-            start_period: pick(spec.start_period, of_image.start_period, empty),
-            start_interval: pick(
-                spec.start_interval,
-                of_image.start_interval,
-                START_INTERVAL_DEFAULT,
-            ),
-            retries: match (spec.retries, of_image.retries) {
-                (0, 0) => RETRIES_DEFAULT,
-                (0, retries) | (retries, _) => retries,
-            },
+            interval: either(check.interval, INTERVAL_DEFAULT),
+            timeout: either(check.timeout, TIMEOUT_DEFAULT),
+            start_period: check.start_period,
+            start_interval: either(check.start_interval, START_INTERVAL_DEFAULT),
+            retries: either(check.retries, RETRIES_DEFAULT),
         })
     }
 

@@ -14,12 +14,12 @@ use network::Sandbox;
 use runtime::spec::{MountSource, Propagation};
 use runtime::state::{ETC_DIR, UPPER_DIR};
 use runtime::{Container, ExitStatus};
-use types::container_spec::plain_path;
+use types::container_spec::{clean_path, plain_path};
 use types::{Task, Timestamp};
 
 pub use docker_wire::inspect::*;
 
-use crate::health::Probe;
+use crate::health::{self, Probe};
 use crate::names;
 use crate::plan::{self, Plan};
 use crate::records::Record;
@@ -183,7 +183,7 @@ impl Facts {
             exposed_ports: keys(&self.image.exposed_ports),
             env: self.plan.spec.env.clone(),
             cmd: some(cmd),
-            healthcheck: (spec.healthcheck.clone()).or_else(|| self.image.healthcheck.clone()),
+            healthcheck: health::merged(spec.healthcheck.as_ref(), &self.image),
             volumes: some(&self.image.volumes).map(|volumes| keys(&volumes)),
             working_dir: match plain_path(&self.plan.spec.cwd) {
                 root if root.is_empty() => self.plan.spec.cwd.clone(),
@@ -208,6 +208,7 @@ impl Facts {
                         Propagation::Slave => "rslave",
                         Propagation::Shared => "rshared",
                     };
+                    let path: PathBuf = path.components().collect();
                     ("bind", path.display().to_string(), propagation)
                 }
                 MountSource::Tmpfs { .. } | MountSource::Filesystem { .. } => {
@@ -217,7 +218,7 @@ impl Facts {
             MountPoint {
                 kind: kind.to_owned(),
                 source,
-                destination: mount.target.clone(),
+                destination: clean_path(&mount.target),
                 is_writable: !mount.readonly,
                 propagation: propagation.to_owned(),
                 ..MountPoint::default()
@@ -231,7 +232,7 @@ impl Facts {
                 kind: "volume".to_owned(),
                 name,
                 source: source.map_or_else(String::new, |path| path.display().to_string()),
-                destination: request.target.clone(),
+                destination: clean_path(&request.target),
                 driver: found
                     .as_ref()
                     .map_or_else(String::new, |it| it.volume.driver.clone()),
@@ -242,7 +243,8 @@ impl Facts {
         let images = plan::images(&self.task.spec.container.mounts).map(|mount| MountPoint {
             kind: "image".to_owned(),
             name: mount.image,
-            destination: mount.target,
+            destination: clean_path(&mount.target),
+            propagation: "rprivate".to_owned(),
             ..MountPoint::default()
         });
         mounts.chain(volumes).chain(images).collect()

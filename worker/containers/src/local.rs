@@ -82,12 +82,12 @@ impl ContainerExecutor {
     ) -> Result<BTreeSet<Unsupported>, Error> {
         let mut spec = RuntimeSpec::default();
         options.apply_to_files(&mut spec);
-        let runtime = self.shared.runtime.clone();
+        let (runtime, cpu_period_us) = (self.shared.runtime.clone(), options.cpu_period_us);
         blocking(move || {
             spec.resources = Resources {
                 // As in Docker, a device must only exist when the container starts.
                 io_limits: plan::io_limits(&task).unwrap_or_default(),
-                ..plan::local_resources(&task.spec.resources)
+                ..plan::local_resources(&task.spec.resources, cpu_period_us)
             };
             if !depend_on_the_node(&spec.resources) {
                 return Ok(BTreeSet::new());
@@ -102,12 +102,12 @@ impl ContainerExecutor {
     }
 
     /// Changes the resource limits of a running container to those of its spec.
-    pub async fn update_local(&self, task: &Task) -> Result<(), Error> {
+    pub async fn update_local(&self, task: &Task, cpu_period_us: Option<u64>) -> Result<(), Error> {
         let found = self.shared.runtime.attach(task.id.as_str()).await;
         if let Some(container) = found.map_err(|error| Error::temporary(&error))? {
             let updated = container.update(Resources {
                 io_limits: plan::io_limits(task)?,
-                ..plan::local_resources(&task.spec.resources)
+                ..plan::local_resources(&task.spec.resources, cpu_period_us)
             });
             updated.await.map_err(|error| Error::fatal(&error))?;
         }

@@ -6,9 +6,9 @@ use image::ImageId;
 use runtime::RuntimeSpec;
 use runtime::spec::{
     CapabilityChanges, HostEntry, MountSource, Namespace, Propagation, Relabel, RuntimeMount,
-    Seccomp,
+    Seccomp, SelinuxContext, TerminalSize,
 };
-use types::container_spec::{AppArmorMode, SeccompMode, plain_path};
+use types::container_spec::{AppArmorMode, SeccompMode, SystemPaths, plain_path};
 use types::{Labels, Task};
 
 use crate::plan;
@@ -43,6 +43,13 @@ pub struct LocalOptions {
     pub shares_cgroups: bool,
     /// See [`RuntimeSpec::stdin_once`].
     pub stdin_once: Option<bool>,
+    /// Whether it has no `/dev/shm`.
+    pub without_shm: bool,
+    pub system_paths: Option<SystemPaths>,
+    pub cpu_period_us: Option<u64>,
+    /// For its health check; empty for that of the image.
+    pub shell: Vec<String>,
+    pub terminal_size: Option<TerminalSize>,
 }
 
 /// The network of a running container, for another one.
@@ -91,6 +98,11 @@ impl LocalOptions {
             shares_hostname: false,
             shares_cgroups: false,
             stdin_once: None,
+            without_shm: false,
+            system_paths: None,
+            cpu_period_us: None,
+            shell: vec![],
+            terminal_size: None,
         }
     }
 
@@ -129,13 +141,22 @@ impl LocalOptions {
     /// Completes the plan of a container. Blocks.
     pub(crate) fn apply(&self, spec: &mut RuntimeSpec, task: &Task) -> Result<(), plan::Error> {
         self.apply_to_files(spec);
-        spec.resources = plan::local_resources(&task.spec.resources);
+        spec.resources = plan::local_resources(&task.spec.resources, self.cpu_period_us);
         spec.annotations.clone_from(&self.annotations);
         self.links.add_variables(&mut spec.env);
         spec.pid = self.pid.clone();
         spec.ipc = self.ipc.clone();
         spec.shares_hostname = self.shares_hostname;
         spec.stdin_once = self.stdin_once;
+        spec.without_shm = self.without_shm;
+        spec.terminal_size = self.terminal_size;
+        if let Some(paths) = &self.system_paths {
+            spec.masked_paths.clone_from(&paths.masked);
+            spec.readonly_paths.clone_from(&paths.readonly);
+        }
+        // The default label would deny the access to these namespaces.
+        let reaches_node = self.pid == Namespace::Host || self.ipc == Namespace::Host;
+        spec.selinux.disable |= reaches_node && spec.selinux == SelinuxContext::default();
         if self.shares_cgroups {
             self.share_cgroups(spec, task);
         }

@@ -15,6 +15,7 @@ use types::container_spec::{
     AppArmorMode, Capability, MountKind, Privileges, SeccompMode, SeccompOptions, Signal, Sysctl,
     Ulimit, Variable, WorkingDirectory,
 };
+use types::local::cpu_quota_us;
 use types::network::{NetworkAttachmentSpec, NetworkTarget};
 use types::resources::ResourceRequirements;
 use types::{ContainerSpec, Labels, Platform, Task, Text};
@@ -299,11 +300,22 @@ fn rlimit(ulimit: &Ulimit) -> Result<Rlimit, Error> {
 }
 
 /// The limits of a container without a service. Its reservation is for the kernel, not for a scheduler.
-pub(crate) fn local_resources(requested: &ResourceRequirements) -> Resources {
-    let reserved = requested.reservations.memory_bytes;
+pub(crate) fn local_resources(
+    requested: &ResourceRequirements,
+    cpu_period_us: Option<u64>,
+) -> Resources {
+    let (reserved, common) = (requested.reservations.memory_bytes, resources(requested));
+    let in_period = |quota| match cpu_period_us {
+        Some(period_us) => CpuQuota {
+            quota_us: cpu_quota_us(requested.limits.nano_cpus, period_us).max(CpuQuota::MIN_US),
+            period_us,
+        },
+        None => quota,
+    };
     Resources {
+        cpu: common.cpu.map(in_period),
         memory_reservation_bytes: (reserved > 0).then_some(reserved),
-        ..resources(requested)
+        ..common
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use background::blocking;
 use containers::container_id;
 use image::{Digest, ImageConfig};
-use types::container_spec::{Mount, MountKind, Signal, plain_path};
+use types::container_spec::{Mount, MountKind, Signal, clean_path, plain_path};
 use types::id::OsRandom;
 use types::image::ImageName;
 use types::local::{HostMode, LocalSpec, NetworkMode, RestartCondition};
@@ -196,6 +196,7 @@ fn with_tag(name: &Text<ImageName>) -> String {
 /// Checks settings that exclude each other, with Docker's texts.
 fn check(spec: &LocalSpec) -> Result<(), Error> {
     check_limits(spec)?;
+    check_values(spec).map_err(Error::Invalid)?;
     let policy = spec.restart;
     let invalid = |problem: &str| Err(Error::Invalid(problem.to_owned()));
     if spec.auto_remove && policy.condition != RestartCondition::No {
@@ -227,12 +228,45 @@ fn check(spec: &LocalSpec) -> Result<(), Error> {
     invalid(&format!("conflicting options: {problem} and {mode}"))
 }
 
+/// Checks the values that only the start would use.
+fn check_values(spec: &LocalSpec) -> Result<(), String> {
+    let container = &spec.task.container;
+    let score = container.oom_score_adj;
+    if !(-1000..=1000).contains(&score) {
+        return Err(format!(
+            "the OOM score adjustment {score} is not from -1000 to 1000"
+        ));
+    }
+    let mut subpaths =
+        (container.mounts.iter()).flat_map(|mount| [&mount.volume.subpath, &mount.image.subpath]);
+    if let Some(path) = subpaths.find(|path| has_parent(path)) {
+        return Err(format!("the subpath {path:?} must not contain \"..\""));
+    }
+    let mut protected =
+        (spec.system_paths.iter()).flat_map(|paths| paths.masked.iter().chain(&paths.readonly));
+    match protected.find(|path| !path.starts_with('/') || path.contains('\0')) {
+        Some(path) => Err(format!(
+            "the masked or read-only path {path:?} must be an absolute path"
+        )),
+        None => Ok(()),
+    }
+}
+
+fn has_parent(path: &str) -> bool {
+    path.split('/').any(|part| part == "..")
+}
+
 /// Adds what the container gets from its image and from other containers, so that it does not change later.
 fn complete(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherited: Vec<Mount>) {
     let TaskSpec { container, .. } = Arc::make_mut(&mut spec.task);
     // As in Docker, an invalid signal of an image has no effect.
     if container.stop_signal.is_empty() && image.stop_signal.parse::<Signal>().is_ok() {
         container.stop_signal = image.stop_signal.as_str().into();
+    }
+    for mount in &mut container.mounts {
+        if mount.target.starts_with('/') && has_parent(&mount.target) {
+            mount.target = clean_path(&mount.target).into();
+        }
     }
     // A volume without a name only requires that there is one at this path.
     container.mounts.retain(|own| {
@@ -247,7 +281,7 @@ fn complete(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherited: Ve
     let mut targets: BTreeSet<String> = targets.collect();
     let declared = image.volumes.iter().map(|target| Mount {
         kind: MountKind::Volume,
-        target: target.as_str().into(),
+        target: clean_path(target).into(),
         ..Mount::default()
     });
     for mount in inherited.into_iter().chain(declared) {

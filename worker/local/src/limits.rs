@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use runtime::Unsupported;
-use types::local::{LocalSpec, Requested, RestartCondition, RestartPolicy};
+use types::local::{CPU_PERIODS, LocalSpec, Requested, RestartCondition, RestartPolicy};
 use types::resources::{BlockIoKind, MEMORY_LIMIT_MIN, ResourceRequirements};
 
 use crate::container::LocalContainer;
@@ -13,12 +13,12 @@ use crate::{Error, LocalContainers};
 
 impl LocalContainers {
     /// Changes the restart policy and the resources of a container, also while it runs. Nothing has changed
-    /// after an error.
+    /// after an error. `change` also receives the period of the CPU time.
     pub async fn update(
         &self,
         key: &str,
         restart: Option<RestartPolicy>,
-        change: impl FnOnce(&mut ResourceRequirements) + Send + 'static,
+        change: impl FnOnce(&mut ResourceRequirements, &mut Option<u64>) + Send + 'static,
     ) -> Result<(), Error> {
         let (this, entry) = (self.clone(), self.entry(key)?);
         let updated = async move {
@@ -32,8 +32,12 @@ impl LocalContainers {
                 }
                 container.spec.restart = restart;
             }
-            change(&mut Arc::make_mut(&mut container.spec.task).resources);
-            if container.spec.task != before.spec.task {
+            let spec = &mut container.spec;
+            change(
+                &mut Arc::make_mut(&mut spec.task).resources,
+                &mut spec.cpu_period_us,
+            );
+            if spec.task != before.spec.task || spec.cpu_period_us != before.spec.cpu_period_us {
                 this.check_update(&before, &mut container).await?;
             }
             this.apply_update(&entry, container).await?;
@@ -78,7 +82,9 @@ impl LocalContainers {
         let changes_cgroup = before.is_running();
         let applied = async {
             if changes_cgroup {
-                executor.update_local(&after.task()).await?;
+                executor
+                    .update_local(&after.task(), after.spec.cpu_period_us)
+                    .await?;
             }
             let update = |present: &mut LocalContainer| {
                 present.spec = after.spec;
@@ -89,7 +95,9 @@ impl LocalContainers {
         let applied = applied.await;
         if applied.is_err()
             && changes_cgroup
-            && let Err(error) = executor.update_local(&before.task()).await
+            && let Err(error) = executor
+                .update_local(&before.task(), before.spec.cpu_period_us)
+                .await
         {
             let name = &before.name;
             tracing::warn!(container = name, %error, "failed to restore the limits of a container");
@@ -128,6 +136,14 @@ fn discard(limit: Unsupported, resources: &mut ResourceRequirements) {
 
 /// Checks limits that no node accepts, with Docker's texts.
 pub(crate) fn check_limits(spec: &LocalSpec) -> Result<(), Error> {
+    if let Some(period) = spec
+        .cpu_period_us
+        .filter(|period| !CPU_PERIODS.contains(period))
+    {
+        return Err(Error::Invalid(format!(
+            "the CPU period {period} is not from 1000 to 1000000"
+        )));
+    }
     let resources = &spec.task.resources;
     let problem = match resources.limits.memory_bytes {
         0 => return Ok(()),

@@ -1,8 +1,8 @@
 //! Namespaces that containers share with the node or with each other.
 
 use containers::{LocalOptions, SharedNetwork};
-use runtime::spec::Namespace;
-use types::local::{HostMode, IpcMode, LocalSpec, NetworkMode, PidMode};
+use runtime::spec::{Namespace, TerminalSize};
+use types::local::{ConsoleSize, HostMode, IpcMode, LocalSpec, NetworkMode, PidMode};
 
 use crate::container::LocalContainer;
 use crate::{Error, LocalContainers};
@@ -32,7 +32,7 @@ impl LocalContainers {
             return Ok(());
         };
         let other = self.entry(key)?.get();
-        if other.spec.ipc_mode == IpcMode::Private {
+        if matches!(other.spec.ipc_mode, IpcMode::Private | IpcMode::None) {
             return Err(Error::Invalid(format!(
                 "container {} has a non-shareable IPC namespace: create it with --ipc shareable",
                 other.name
@@ -61,7 +61,9 @@ impl LocalContainers {
                 PidMode::Container(key) => self.join(key, "pid").await?,
             },
             ipc: match &spec.ipc_mode {
-                IpcMode::Unset | IpcMode::Private | IpcMode::Shareable => Namespace::Own,
+                IpcMode::Unset | IpcMode::Private | IpcMode::None | IpcMode::Shareable => {
+                    Namespace::Own
+                }
                 IpcMode::Host => Namespace::Host,
                 IpcMode::Container(key) => self.join(key, "ipc").await?,
             },
@@ -115,13 +117,17 @@ pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
         annotations,
         cgroupns_mode,
         stdin_once,
+        ipc_mode,
+        system_paths,
+        cpu_period_us,
+        shell,
+        console_size,
         // The plan of the container has these.
         task: _,
         volumes_from: _,
         // These can depend on other containers.
         network_mode: _,
         pid_mode: _,
-        ipc_mode: _,
         // These belong to its networks.
         networks: _,
         ports: _,
@@ -143,6 +149,12 @@ pub(crate) fn own_options(container: &LocalContainer) -> LocalOptions {
         is_privileged: *privileged,
         shares_cgroups: *cgroupns_mode == HostMode::Host,
         stdin_once: *stdin_once,
+        without_shm: *ipc_mode == IpcMode::None,
+        system_paths: system_paths.clone(),
+        cpu_period_us: *cpu_period_us,
+        shell: shell.clone(),
+        terminal_size: console_size
+            .map(|ConsoleSize { rows, columns }| TerminalSize { rows, columns }),
         shares_hostname: *uts_mode == HostMode::Host,
         ..LocalOptions::new(container.image)
     }

@@ -35,7 +35,7 @@ use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::secrets::{ContainerSecrets, MountTarget};
 use crate::selinux::{self, SelinuxLabels};
-use crate::spec::RuntimeSpec;
+use crate::spec::{MountSource, Propagation, RuntimeSpec};
 use crate::state::{ROOTFS_DIR, ShimConfig, UPPER_DIR, WORK_DIR};
 use crate::syscall;
 use crate::user_namespace::{IdRange, UserNamespace, host_id};
@@ -77,13 +77,11 @@ pub(crate) fn enter(
     let (labels, file_label) = (config.selinux.as_ref(), config.file_label());
     // Only these mounts can propagate between the container and the host.
     let mut mounts = open_mounts(spec, labels, config.ids)?;
-    make_private().during(Step::PivotRoot, "make / private")?;
-    let shared_memory = shared_memory::open(&spec.ipc)?;
-    let cgroups = hierarchies.views(&config.cgroup_parent, &config.id)?;
-    let mut etc = open_etc(namespace, spec.readonly_rootfs)?;
+    // As in Docker, volumes receive the later mounts of the host.
+    let following = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
+    mount_change("/", following).during(Step::PivotRoot, "make / a slave")?;
     let host = (!spec.hooks.is_empty()).then(|| hooks::Host::open(config));
     let host = host.transpose()?;
-    let given = private_mounts(private)?;
     let volumes = { spec.volumes.iter() }.filter_map(|volume| volume.data.layers());
     let layers = spec.layers.iter().chain(volumes.flatten());
     if let Some(labels) = labels {
@@ -95,6 +93,11 @@ pub(crate) fn enter(
         overlay::map_owners(namespace, layers)?;
     }
     let volumes = volume::open(&spec.volumes, file_systems, namespace, labels)?;
+    make_private().during(Step::PivotRoot, "make / private")?;
+    let shared_memory = shared_memory::open(&spec.ipc)?;
+    let cgroups = hierarchies.views(&config.cgroup_parent, &config.id)?;
+    let mut etc = open_etc(namespace, spec.readonly_rootfs)?;
+    let given = private_mounts(private)?;
     overlay::mount(&spec.layers, Upper::of(spec), file_label)?;
     pivot()?;
     let root = ContainerRoot::of_current_process().during(Step::PivotRoot, "open /")?;
@@ -176,6 +179,19 @@ pub(crate) fn protect(rootfs: &Rootfs, config: &ShimConfig) -> Result<()> {
     mask::write_protect(&rootfs.root, &spec.readonly_paths)?;
     if spec.readonly_rootfs {
         mask::write_protect_root().during(Step::Mask, "/")?;
+    }
+    let mut sources = spec.mounts.iter().map(|mount| &mount.source);
+    if sources.any(|source| {
+        matches!(
+            source,
+            MountSource::Bind {
+                propagation: Propagation::Shared,
+                ..
+            }
+        )
+    }) {
+        // As in Docker, for runtimes in the container. The root has no peer on the host.
+        mount_change("/", MountPropagationFlags::SHARED).during(Step::Mount, "/")?;
     }
     Ok(())
 }
@@ -276,7 +292,7 @@ fn mount_kernel(
     )?;
     let terminal = match (spec.tty, pts) {
         (false, _) => None,
-        (true, Some(pts)) => Some(Terminal::new(root, &pts)?),
+        (true, Some(pts)) => Some(Terminal::new(root, &pts, spec.terminal_size)?),
         (true, None) => {
             let reason = "it needs the default /dev/pts";
             return Err(RuntimeError::refuse(Step::Stdio, "terminal", reason));
@@ -291,6 +307,7 @@ fn mount_kernel(
             attach(shared, &at).during(Step::Mount, "/dev/shm")?;
         }
         Some(_) => {}
+        None if spec.without_shm => {}
         None => drop(fresh("/dev/shm", &shm)?),
     }
     if let Some(queues) = fresh("/dev/mqueue", &Fresh::new("mqueue", restricted))? {

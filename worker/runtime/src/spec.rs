@@ -97,6 +97,8 @@ pub struct RuntimeSpec {
     pub dns: Option<Dns>,
     /// Size of `/dev/shm` in bytes.
     pub shm_size_bytes: u64,
+    /// Whether it has no `/dev/shm`.
+    pub without_shm: bool,
     /// Paths that appear empty.
     pub masked_paths: Vec<String>,
     /// Read-only paths.
@@ -105,6 +107,8 @@ pub struct RuntimeSpec {
     pub init: bool,
     /// Whether the program runs in a terminal.
     pub tty: bool,
+    /// Initial size of this terminal.
+    pub terminal_size: Option<TerminalSize>,
     /// Whether standard input stays open for attached clients, instead of being the null device.
     pub open_stdin: bool,
     /// Whether this input ends with that of a client. `None` means: if it has attached before the start.
@@ -157,10 +161,12 @@ impl Default for RuntimeSpec {
             extra_hosts: Vec::new(),
             dns: None,
             shm_size_bytes: SHM_SIZE_BYTES,
+            without_shm: false,
             masked_paths: MASKED_PATHS.map(String::from).to_vec(),
             readonly_paths: READONLY_PATHS.map(String::from).to_vec(),
             init: false,
             tty: false,
+            terminal_size: None,
             open_stdin: false,
             stdin_once: None,
             devices: Vec::new(),
@@ -327,12 +333,14 @@ pub struct CpuQuota {
 }
 
 impl CpuQuota {
-    /// Converts billionths of a CPU, the unit of Swarm resources. The minimum is the kernel's
-    /// smallest quota, 1 ms per 100 ms.
+    /// The kernel's smallest quota.
+    pub const MIN_US: u64 = 1000;
+
+    /// Converts billionths of a CPU, the unit of Swarm resources.
     #[must_use]
     pub fn from_nano_cpus(nano_cpus: u64) -> Self {
         Self {
-            quota_us: (nano_cpus / 10_000).max(1000),
+            quota_us: (nano_cpus / 10_000).max(Self::MIN_US),
             period_us: 100_000,
         }
     }

@@ -131,22 +131,25 @@ pub(crate) async fn rename(mut request: Request) -> Answer {
 }
 
 pub(crate) async fn update(mut request: Request) -> Answer {
-    let mut new: HostConfig = refused::decode(request.object().await?, refused::CONTAINER_UPDATE)?;
+    let object = request.object().await?;
+    let warnings = refused::warnings(&object, "");
+    let mut new: HostConfig = refused::decode(object, refused::CONTAINER_UPDATE)?;
     let restart = new.restart()?;
     let target = Target::of(&mut request).await?;
     let (local, key) = (target.containers(), target.own_key()?);
     let before = local.get_local(key)?;
-    let requested = new.continue_from(&before.spec.requested);
+    let requested = new.continue_from(&before.spec);
     let mut resources = before.spec.task.resources.clone();
     new.apply_resources(&mut resources)?;
     control_api::validate::resources(&resources)?;
+    let limits = (resources, new.cpu_period_us());
     local
-        .update(key, restart, |stored| *stored = resources)
+        .update(key, restart, |stored, period| (*stored, *period) = limits)
         .await?;
     if !requested.is_empty() {
         local.note_requested(key, requested).await?;
     }
-    ok(&json!({"Warnings": null}))
+    ok(&json!({"Warnings": (!warnings.is_empty()).then_some(warnings)}))
 }
 
 pub(crate) async fn remove(mut request: Request) -> Answer {

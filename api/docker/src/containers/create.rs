@@ -7,7 +7,6 @@ use serde_json::json;
 use types::local::LocalSpec;
 use types::{Platform, platform};
 
-use super::session::console_size;
 use crate::api::Parts;
 use crate::request::Request;
 use crate::response::{Answer, json as json_response};
@@ -23,7 +22,6 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     }
     let new: NewContainer = refused::decode(object.clone(), refused::CONTAINER)?;
     let requested = new.requested(&object);
-    let size = console_size(new.host_config.console_size).filter(|_| new.tty);
     let keeps_cmd = new.only_clears_entrypoint();
     let mut spec = new.into_spec()?;
     spec.requested = requested;
@@ -38,15 +36,8 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     crate::networks::resolve(&request, &mut spec.networks)?;
     let containers = &api.machine.containers;
     let created = containers.create(request.query.get("name"), spec).await?;
-    if size.is_some()
-        && let Ok(container) = containers.get_local(&created.id)
-    {
-        api.containers
-            .terminals
-            .of(container.id, containers)
-            .send_replace(size);
-    }
-    let answer = json!({"Id": created.id, "Warnings": created.warnings});
+    let warnings = [refused::warnings(&object, "HostConfig."), created.warnings].concat();
+    let answer = json!({"Id": created.id, "Warnings": warnings});
     Ok(json_response(StatusCode::CREATED, &answer))
 }
 
@@ -64,6 +55,10 @@ async fn compare_with_image(
     };
     if keeps_cmd {
         Arc::make_mut(&mut spec.task).container.args = image.config.cmd;
+    }
+    if wanted.split('/').count() > 3 {
+        let problem = format!("{wanted:?} must be OS/ARCHITECTURE[/VARIANT]");
+        return Err(Error::field("platform", problem));
     }
     let mut parts = wanted.split('/');
     let own = Platform::current().architecture;

@@ -3,12 +3,14 @@
 use docker_wire::volume::Usage;
 pub(crate) use docker_wire::volume::{Create, Volume};
 use types::Timestamp;
-use types::volume::DriverConfig;
+use types::volume::{DriverConfig, LOCAL_DRIVER};
 use worker_api::volumes::{NewVolume, VolumeSummary};
 
 pub(crate) fn described(summary: VolumeSummary) -> Volume {
     let volume = summary.volume;
     let mountpoint = summary.mountpoint.unwrap_or_default();
+    // The files of the local driver can be shared, but each node has its own volume.
+    let is_global = volume.is_shared && volume.driver != LOCAL_DRIVER;
     Volume {
         created_at: Timestamp(volume.created_at),
         driver: volume.driver,
@@ -16,7 +18,7 @@ pub(crate) fn described(summary: VolumeSummary) -> Volume {
         mountpoint: mountpoint.display().to_string(),
         name: volume.name,
         options: Some(volume.options).filter(|options| !options.is_empty()),
-        scope: if volume.is_shared { "global" } else { "local" },
+        scope: if is_global { "global" } else { "local" },
         usage_data: None,
         tasks: None,
     }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
-use types::container_spec::{DOMAIN_NAME, DnsConfig, Healthcheck, Mount, MountKind, plain_path};
-use types::local::{HostMode, LocalSpec, NetworkEndpoint, NetworkMode, Requested};
+use types::container_spec::{DOMAIN_NAME, DnsConfig, Healthcheck, Mount, MountKind, clean_path};
+use types::local::{ConsoleSize, HostMode, LocalSpec, NetworkEndpoint, NetworkMode, Requested};
 use types::{ContainerSpec, Labels, TaskSpec};
 
 use crate::Error;
@@ -40,7 +40,7 @@ pub struct NewContainer {
     domainname: String,
     user: String,
     exposed_ports: BTreeMap<String, IgnoredAny>,
-    pub tty: bool,
+    tty: bool,
     open_stdin: bool,
     stdin_once: bool,
     env: Vec<String>,
@@ -53,10 +53,14 @@ pub struct NewContainer {
     network_disabled: bool,
     mac_address: String,
     labels: Labels,
+    shell: Vec<String>,
+    // Only descriptions show these two, as in Docker on Linux.
+    args_escaped: bool,
+    on_build: Option<Vec<String>>,
     stop_signal: String,
     /// In seconds; -1 waits forever.
     stop_timeout: Option<i64>,
-    pub host_config: HostConfig,
+    host_config: HostConfig,
     networking_config: NetworkingConfig,
 }
 
@@ -118,6 +122,12 @@ impl NewContainer {
             cgroup_parent: host.cgroup_parent.clone(),
             storage_bytes: host.storage_bytes()?,
             annotations: host.annotations.clone(),
+            system_paths: host.system_paths(),
+            cpu_period_us: host.cpu_period_us(),
+            shell: self.shell.clone(),
+            console_size: (host.console_size)
+                .filter(|size| *size != [0, 0])
+                .map(|[rows, columns]| ConsoleSize { rows, columns }),
             requested: Requested::new(),
         };
         host.publish(&mut spec)?;
@@ -208,11 +218,11 @@ impl NewContainer {
             // Some clients name the targets of their other mounts here too.
             if mounts
                 .iter()
-                .all(|mount| plain_path(&mount.target) != plain_path(target))
+                .all(|mount| clean_path(&mount.target) != clean_path(target))
             {
                 let mut mount = Mount {
                     kind: MountKind::Volume,
-                    target: target.as_str().into(),
+                    target: clean_path(target).into(),
                     ..Mount::default()
                 };
                 mount

@@ -1,6 +1,8 @@
 //! The settings of a container that an update can change. Zero leaves a setting as it is.
 
-use types::local::{Requested, RestartPolicy};
+use types::local::{
+    CPU_PERIOD_DEFAULT, CPU_PERIODS, LocalSpec, Requested, RestartPolicy, cpu_quota_us,
+};
 use types::resources::{
     BlockIo, BlockIoKind, BlockIoLimit, CpuOptions, Limits, MEMORY_LIMIT_MIN, ResourceRequirements,
 };
@@ -8,9 +10,6 @@ use types::resources::{
 use crate::Error;
 use crate::host_config::{DeviceLimit, HostConfig};
 use crate::is_default;
-
-/// Period of a quota without its own, in microseconds.
-const CPU_PERIOD_DEFAULT: u64 = 100_000;
 
 fn set<T: Default + PartialEq>(stored: &mut T, new: T) {
     if !is_default(&new) {
@@ -75,12 +74,22 @@ impl HostConfig {
         Ok(())
     }
 
-    /// Completes an update with the period of the container. Returns the fields of the update that the
-    /// resources cannot express.
-    pub fn continue_from(&mut self, before: &Requested) -> Requested {
-        if self.cpu_quota != 0 && self.cpu_period == 0 {
-            let period = before.get("CpuPeriod").and_then(serde_json::Value::as_u64);
-            self.cpu_period = period.unwrap_or_default();
+    /// The period of the quota, if the request has one.
+    pub fn cpu_period_us(&self) -> Option<u64> {
+        (self.nano_cpus == 0 && self.cpu_period != 0).then_some(self.cpu_period)
+    }
+
+    /// Completes an update with the period and the quota of the container, unless it replaces them. Returns the
+    /// fields of the update that the resources cannot express.
+    pub fn continue_from(&mut self, before: &LocalSpec) -> Requested {
+        if self.nano_cpus == 0 {
+            if self.cpu_period == 0 {
+                self.cpu_period = before.cpu_period_us.unwrap_or_default();
+            } else if self.cpu_quota == 0 {
+                let period = before.cpu_period_us.unwrap_or(CPU_PERIOD_DEFAULT);
+                let quota = cpu_quota_us(before.task.resources.limits.nano_cpus, period);
+                self.cpu_quota = i64::try_from(quota).unwrap_or(i64::MAX);
+            }
         }
         let mut requested = self.requested_quota();
         if self.pids_limit.is_some_and(|limit| limit <= 0) {
@@ -158,7 +167,7 @@ impl HostConfig {
     pub(crate) fn cpu_time(&self) -> Result<Option<u64>, Error> {
         let period = match self.cpu_period {
             0 => CPU_PERIOD_DEFAULT,
-            period @ 1000..=1_000_000 => period,
+            period if CPU_PERIODS.contains(&period) => period,
             period => {
                 return Err(Error::field(
                     "CpuPeriod",

@@ -69,6 +69,8 @@ pub struct HostConfig {
     pub cpu_shares: u64,
     pub memory: u64,
     pub nano_cpus: u64,
+    pub cpu_period: u64,
+    pub cpu_quota: i64,
     pub blkio_weight: u16,
     pub blkio_weight_device: Vec<DeviceLimit>,
     pub blkio_device_read_bps: Vec<DeviceLimit>,
@@ -87,7 +89,7 @@ pub struct HostConfig {
     /// With the memory. -1 means no limit, as in the fields below.
     pub memory_swap: i64,
     pub memory_swappiness: Option<i64>,
-    /// Never true: the daemon refuses that.
+    /// Never true in answers: the daemon discards it.
     pub oom_kill_disable: Option<bool>,
     pub pids_limit: Option<i64>,
     #[serde(serialize_with = "null_if_empty")]
@@ -117,10 +119,6 @@ pub struct HostConfig {
     pub isolation: String,
     #[serde(skip_serializing)]
     pub device_requests: Vec<DeviceRequest>,
-    #[serde(skip_serializing)]
-    pub cpu_period: u64,
-    #[serde(skip_serializing)]
-    pub cpu_quota: i64,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -1,5 +1,15 @@
 //! Paths of the kernel that only privileged containers can use.
 
+use serde::{Deserialize, Serialize};
+
+/// The protected paths of a container, instead of the lists below. The default protects nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SystemPaths {
+    pub masked: Vec<String>,
+    pub readonly: Vec<String>,
+}
+
 /// Kernel paths that reveal or permit too much about the host: Docker's list, and the power
 /// readings of GHSA-7ww5-4wqc-m92c. `*` stands for each directory in its place.
 pub const MASKED_PATHS: [&str; 14] = [

@@ -105,9 +105,30 @@ pub fn plain_path(path: &str) -> String {
     parts.fold(String::new(), |path, part| path + "/" + part)
 }
 
+/// Makes a path absolute and resolves `..` in its text, as Docker does with the targets of mounts.
+#[must_use]
+pub fn clean_path(path: &str) -> String {
+    let mut parts = vec![];
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => parts.truncate(parts.len().saturating_sub(1)),
+            part => parts.push(part),
+        }
+    }
+    format!("/{}", parts.join("/"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clean_path_stays_below_the_root() {
+        for (path, expected) in [("/a/../../b/", "/b"), ("a/./b", "/a/b"), ("/..", "/")] {
+            assert_eq!(clean_path(path), expected);
+        }
+    }
 
     #[test]
     fn paths_must_be_absolute() {

@@ -44,6 +44,8 @@ pub enum IpcMode {
     Unset,
     /// Its own, which no other container can join.
     Private,
+    /// Private, and without `/dev/shm`.
+    None,
     Shareable,
     Host,
     Container(String),
@@ -135,11 +137,12 @@ impl FromStr for IpcMode {
         match text {
             "" => Ok(Self::Unset),
             "private" => Ok(Self::Private),
+            "none" => Ok(Self::None),
             "shareable" => Ok(Self::Shareable),
             "host" => Ok(Self::Host),
-            text => container(text)
-                .map(Self::Container)
-                .ok_or(ModeError("private, shareable, host or container:CONTAINER")),
+            text => container(text).map(Self::Container).ok_or(ModeError(
+                "private, none, shareable, host or container:CONTAINER",
+            )),
         }
     }
 }
@@ -184,6 +187,7 @@ impl fmt::Display for IpcMode {
         match self {
             Self::Unset => Ok(()),
             Self::Private => f.write_str("private"),
+            Self::None => f.write_str("none"),
             Self::Shareable => f.write_str("shareable"),
             Self::Host => f.write_str("host"),
             Self::Container(key) => write!(f, "{CONTAINER}{key}"),
@@ -240,7 +244,10 @@ mod tests {
                 &["", "bridge", "default", "host", "none", shared, "front"][..],
             ),
             ("pid_mode", &["", "host", shared]),
-            ("ipc_mode", &["", "private", "shareable", "host", shared]),
+            (
+                "ipc_mode",
+                &["", "private", "none", "shareable", "host", shared],
+            ),
             ("uts_mode", &["", "host"]),
             ("userns_mode", &["", "host"]),
         ] {
@@ -264,6 +271,6 @@ mod tests {
     fn errors_name_the_valid_modes() {
         let error = "container:".parse::<PidMode>().unwrap_err();
         assert_eq!(error.to_string(), "it must be host or container:CONTAINER");
-        assert!("none".parse::<IpcMode>().is_err() && "private".parse::<HostMode>().is_err());
+        assert!("own".parse::<IpcMode>().is_err() && "private".parse::<HostMode>().is_err());
     }
 }

@@ -14,14 +14,15 @@ use types::{LogDriver, TaskSpec};
 use super::limits::LimitFlags;
 use super::network::NetworkFlags;
 use crate::error::Error;
-use crate::flags::container::ContainerFlags;
 use crate::flags::container::dns::DnsFlags;
 use crate::flags::container::health::HealthFlags;
 use crate::flags::container::limits::RateFlags;
 use crate::flags::container::lists::ContainerLists;
+use crate::flags::container::{ContainerFlags, local_security_option};
 use crate::flags::parse::restart::restart_policy;
 use crate::flags::parse::tmpfs::tmpfs;
 use crate::flags::parse::{env, key_value};
+use crate::output;
 
 #[derive(Args, Clone, Debug)]
 #[command(
@@ -29,6 +30,7 @@ use crate::flags::parse::{env, key_value};
     disable_help_flag = true,
     mut_arg("host", |flag| flag.long("add-host")),
     mut_arg("cpu_shares", |flag| flag.short('c')),
+    mut_arg("security_opt", |flag| flag.value_parser(local_security_option)),
 )]
 pub(super) struct SpecFlags {
     /// Image, and a command that replaces the image's command
@@ -77,7 +79,7 @@ pub(super) struct SpecFlags {
     )]
     cgroup_parent: String,
     /// Not possible with cgroup version 2
-    #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = oom_kill_disable)]
+    #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     oom_kill_disable: Option<bool>,
     /// Give extended privileges to the container
     #[arg(long)]
@@ -103,7 +105,7 @@ pub(super) struct SpecFlags {
     /// Process namespace: host, or container:CONTAINER
     #[arg(long, value_name = "NAMESPACE")]
     pid: Option<PidMode>,
-    /// IPC namespace: private, shareable, host, or container:CONTAINER
+    /// IPC namespace: private, none, shareable, host, or container:CONTAINER
     #[arg(long, value_name = "NAMESPACE")]
     ipc: Option<IpcMode>,
     /// Namespace of the hostname: host
@@ -149,17 +151,6 @@ fn cgroup_mode() -> impl TypedValueParser<Value = HostMode> {
     PossibleValuesParser::new(["private", "host"]).try_map(|text| HostMode::of_cgroups(&text))
 }
 
-fn oom_kill_disable(text: &str) -> Result<bool, String> {
-    match text {
-        "false" => Ok(false),
-        "true" => Err(
-            "the kernel cannot disable the OOM killer with cgroup version 2: use --oom-score-adj=-1000"
-                .to_owned(),
-        ),
-        _ => Err("it must be true or false".to_owned()),
-    }
-}
-
 impl SpecFlags {
     /// The image as given by the user.
     pub(super) fn image(&self) -> &str {
@@ -185,6 +176,11 @@ impl SpecFlags {
             let problem = "--rm cannot be combined with --restart";
             return Err(Error::Usage(problem.to_owned()));
         }
+        if self.oom_kill_disable == Some(true) {
+            output::note(
+                "warning: cgroup version 2 cannot disable the OOM killer: use --oom-score-adj=-1000",
+            );
+        }
         let mut network = std::mem::take(&mut self.network);
         let (network_mode, networks) = network.take_networks()?;
         let mut spec = LocalSpec {
@@ -204,6 +200,10 @@ impl SpecFlags {
             userns_mode: self.userns.unwrap_or_default(),
             cgroupns_mode: self.cgroupns.unwrap_or_default(),
             stdin_once: None,
+            system_paths: self.container.system_paths(),
+            cpu_period_us: self.limits.cpu_period,
+            shell: vec![],
+            console_size: None,
             cgroup_parent: std::mem::take(&mut self.cgroup_parent),
             storage_bytes: self.storage_opt.unwrap_or_default(),
             annotations: std::mem::take(&mut self.annotation).into_iter().collect(),

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use proto::local::UpdateRequest;
+use types::local::{CPU_PERIOD_DEFAULT, CPU_PERIODS};
 use types::resources::ResourceRequirements;
 
 use crate::error::Error;
@@ -9,9 +10,6 @@ use crate::flags::container::limits::WeightFlags;
 use crate::flags::edit::set;
 use crate::flags::parse::amount::{bytes, nano_cpus};
 use crate::flags::parse::count;
-
-/// Period of `--cpu-quota` without `--cpu-period`, in microseconds.
-const CPU_PERIOD_DEFAULT: u64 = 100_000;
 
 /// Limits that `container run` and `container update` share.
 #[derive(Args, Clone, Debug, Default)]
@@ -24,8 +22,8 @@ pub(super) struct LimitFlags {
     #[arg(long, value_name = "MICROSECONDS", value_parser = limit, allow_hyphen_values = true)]
     cpu_quota: Option<u64>,
     /// Period of --cpu-quota in microseconds [default: 100000]
-    #[arg(long, value_name = "MICROSECONDS", value_parser = clap::value_parser!(u64).range(1000..=1_000_000), requires = "cpu_quota")]
-    cpu_period: Option<u64>,
+    #[arg(long, value_name = "MICROSECONDS", value_parser = clap::value_parser!(u64).range(CPU_PERIODS), requires = "cpu_quota")]
+    pub(super) cpu_period: Option<u64>,
     /// Not possible with cgroup version 2
     #[arg(long, hide = true, value_name = "MICROSECONDS", value_parser = real_time)]
     cpu_rt_period: Option<u64>,
@@ -97,6 +95,7 @@ impl LimitFlags {
     pub(super) fn update(self) -> Result<UpdateRequest, Error> {
         Ok(UpdateRequest {
             nano_cpus: self.nano_cpus(),
+            cpu_period_us: self.cpu_period,
             memory_bytes: self.memory,
             pids: self.pids_limit,
             memory_reservation_bytes: self.memory_reservation,
@@ -172,7 +171,13 @@ mod tests {
             ("", UpdateRequest::default()),
             ("--cpus 1.5", cpus(1_500_000_000)),
             ("--cpu-quota 50000", cpus(500_000_000)),
-            ("--cpu-quota 2000 --cpu-period 1000", cpus(2_000_000_000)),
+            (
+                "--cpu-quota 2000 --cpu-period 1000",
+                UpdateRequest {
+                    cpu_period_us: Some(1000),
+                    ..cpus(2_000_000_000)
+                },
+            ),
             ("-m 64m", memory(Some(64), None)),
             ("-m 64m --memory-swap 64m", memory(Some(64), Some(0))),
             ("-m 64m --memory-swap 96m", memory(Some(64), Some(32 << 20))),

@@ -53,12 +53,12 @@ impl Containers {
         Ok(self.local()?.rename(key, name).await?)
     }
 
-    /// Changes its resources, and its restart policy if there is a new one.
+    /// Changes its resources and its CPU period, and its restart policy if there is a new one.
     pub async fn update(
         &self,
         key: &str,
         restart: Option<RestartPolicy>,
-        change: impl FnOnce(&mut ResourceRequirements) + Send + 'static,
+        change: impl FnOnce(&mut ResourceRequirements, &mut Option<u64>) + Send + 'static,
     ) -> Result<(), Error> {
         Ok(self.local()?.update(key, restart, change).await?)
     }

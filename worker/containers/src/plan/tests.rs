@@ -417,7 +417,7 @@ fn labels_identify_service_and_task() {
 #[test]
 fn volumes_of_spec_replace_those_of_image() {
     let image = ImageConfig {
-        volumes: texts(&["/data/", "/cache", "/tmp"]),
+        volumes: texts(&["/data/", "cache", "/tmp"]),
         ..image()
     };
     let plan = planned(&image, |spec| {
@@ -433,12 +433,12 @@ fn volumes_of_spec_replace_those_of_image() {
     };
     let expected = [request("/data", "db-4"), request("/cache", "")];
     assert_eq!(plan.unwrap().volumes, expected);
-    for volume in ["data", "/", ""] {
+    for volume in ["/..", "/", ""] {
         let image = ImageConfig {
             volumes: texts(&[volume]),
             ..self::image()
         };
         let error = planned(&image, |_| {}).unwrap_err();
-        assert!(error.contains("must be an absolute path"), "{error}");
+        assert!(error.contains("cannot be the root"), "{error}");
     }
 }

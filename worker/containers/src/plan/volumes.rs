@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use types::Task;
-use types::container_spec::{Mount, MountKind, plain_path};
+use types::container_spec::{Mount, MountKind, clean_path, plain_path};
 use volume::VolumeRequest;
 
 use super::Error;
@@ -60,17 +60,17 @@ pub(super) fn plan(
         return Err(invalid(reason));
     }
     for target in declared {
-        // The path can contain `..`, which is resolved in the container.
-        let place = plain_path(target);
-        if place.is_empty() || !target.starts_with('/') {
-            let problem = "must be an absolute path other than \"/\"";
+        // Dockerfiles can have relative paths.
+        let place = clean_path(target);
+        if place == "/" {
+            let problem = "cannot be the root directory";
             return Err(invalid(format!(
                 "the volume {target:?} of the image {problem}"
             )));
         }
-        if targets.insert(place) {
+        if targets.insert(place.clone()) {
             volumes.push(VolumeRequest {
-                target: target.clone(),
+                target: place,
                 ..VolumeRequest::default()
             });
         }

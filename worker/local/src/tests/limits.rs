@@ -9,6 +9,15 @@ use super::{Node, spec, with};
 
 type Change = fn(&mut ResourceRequirements);
 
+fn of_no_disk(new: &mut ResourceRequirements, _: &mut Option<u64>) {
+    new.limits.pids = 30;
+    new.block_io.limits = vec![BlockIoLimit {
+        path: "/dev/null".to_owned(),
+        kind: BlockIoKind::ReadBytes,
+        rate: 1 << 20,
+    }];
+}
+
 #[tokio::test]
 async fn limits_are_applied_or_refused() {
     let Some(node) = Node::new() else { return };
@@ -52,19 +61,14 @@ async fn limits_are_applied_or_refused() {
     for (change, words) in refusals {
         let new = with(spec("true"), |task| change(&mut task.resources));
         let created = local.create("new", new).await.unwrap_err();
-        let updated = local.update("db", None, change).await.unwrap_err();
+        let updated = local
+            .update("db", None, move |new, _| change(new))
+            .await
+            .unwrap_err();
         for refused in [created, updated] {
             assert!(refused.to_string().contains(words), "{refused}");
         }
     }
-    let of_no_disk = |new: &mut ResourceRequirements| {
-        new.limits.pids = 30;
-        new.block_io.limits = vec![BlockIoLimit {
-            path: "/dev/null".to_owned(),
-            kind: BlockIoKind::ReadBytes,
-            rate: 1 << 20,
-        }];
-    };
     let refused = local.update("db", None, of_no_disk).await.unwrap_err();
     assert!(
         refused.to_string().contains("not a block device"),
@@ -73,7 +77,7 @@ async fn limits_are_applied_or_refused() {
     assert_eq!(limits().await, before);
 
     local
-        .update("db", None, |new| new.limits.pids = 0)
+        .update("db", None, |new, _| new.limits.pids = 0)
         .await
         .unwrap();
     let after = limits().await;
@@ -90,7 +94,12 @@ async fn only_shareable_ipc_namespaces_are_shared() {
         ipc_mode: mode.parse().unwrap(),
         ..spec("true")
     };
-    for (mode, is_shareable) in [("", false), ("private", false), ("shareable", true)] {
+    for (mode, is_shareable) in [
+        ("", false),
+        ("private", false),
+        ("none", false),
+        ("shareable", true),
+    ] {
         let owner = node.local().create("", with_ipc(mode)).await.unwrap().name;
         let joining = with_ipc(&format!("container:{owner}"));
         let created = node.local().create("", joining).await;

@@ -32,8 +32,8 @@ const LINKS: [(&str, &str); 6] = [
     ("stdout", "/proc/self/fd/1"),
 ];
 
-/// Mount points for other file systems.
-const DIRECTORIES: [&str; 3] = ["pts", "shm", "mqueue"];
+/// Mount points for other file systems that every container has.
+const DIRECTORIES: [&str; 2] = ["pts", "mqueue"];
 
 /// Creates `/dev` and fills it before it is attached.
 pub(super) fn mount(root: &ContainerRoot, label: Option<&str>) -> Result<()> {

@@ -3,6 +3,7 @@
 use super::mount::{attach, detached_tree};
 use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
+use crate::spec::TerminalSize;
 use crate::syscall;
 use rustix::fs::{Mode, OFlags, fstat, minor, openat};
 use std::os::fd::OwnedFd;
@@ -26,8 +27,16 @@ impl Terminal {
     }
 
     /// Creates the terminal of a new container, and mounts it on `/dev/console`.
-    pub(super) fn new(root: &ContainerRoot, pts: &OwnedFd) -> Result<Self> {
+    pub(super) fn new(
+        root: &ContainerRoot,
+        pts: &OwnedFd,
+        size: Option<TerminalSize>,
+    ) -> Result<Self> {
         let terminal = Self::open(pts).during(Step::Stdio, "terminal")?;
+        if let Some(size) = size {
+            size.set(&terminal.controller)
+                .during(Step::Stdio, "terminal")?;
+        }
         let console = root.ensure(Step::Stdio, "/dev/console", Leaf::File)?;
         let mount = || attach(detached_tree(&terminal.device)?, &console);
         mount().during(Step::Stdio, "/dev/console")?;

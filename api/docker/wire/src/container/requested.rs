@@ -39,13 +39,22 @@ impl NewContainer {
             // It copies a container that `swarmctl` has created.
             keep("Mounts", described);
         }
-        if host.privileged && given("SecurityOpt").is_none() {
-            keep("SecurityOpt", json!(["label=disable"]));
+        let reaches_node = host.privileged || host.pid_mode == "host" || host.ipc_mode == "host";
+        if reaches_node
+            && !host
+                .security_opt
+                .iter()
+                .any(|option| option.starts_with("label"))
+        {
+            let disabled = ["label=disable".to_owned()];
+            keep(
+                "SecurityOpt",
+                json!([&host.security_opt[..], &disabled].concat()),
+            );
         }
         match NetworkMode::new(&host.network_mode) {
             // Descriptions have the ID of the other container.
             NetworkMode::Container(_) => {}
-            _ if self.network_disabled => {}
             NetworkMode::Listed => keep("NetworkMode", json!("bridge")),
             _ if host.network_mode == "default" => keep("NetworkMode", json!("bridge")),
             _ => keep("NetworkMode", json!(host.network_mode)),
@@ -60,6 +69,9 @@ impl NewContainer {
         keep("Volumes", Value::Object(volumes.collect()));
         keep("Domainname", json!(self.domainname));
         keep("NetworkDisabled", json!(self.network_disabled));
+        keep("ArgsEscaped", json!(self.args_escaped));
+        keep("OnBuild", json!(self.on_build));
+        keep("Shell", json!(self.shell));
         keep("MacAddress", json!(self.mac_address));
         requested
     }

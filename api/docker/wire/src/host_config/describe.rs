@@ -4,7 +4,7 @@ use types::container_spec::{
     AppArmorMode, BindRecursive, DOMAIN_NAME, Mount, MountKind, Privileges, Propagation, Relabel,
     SeccompMode,
 };
-use types::local::{IpcMode, LocalSpec, PortRange, RestartCondition};
+use types::local::{IpcMode, LocalSpec, PortRange, RestartCondition, cpu_quota_us};
 use types::network::PublishedPort;
 use types::volume::{ANONYMOUS_LABEL, VolumeOptions};
 use types::{ContainerSpec, LogDriver, TaskSpec};
@@ -121,12 +121,17 @@ impl HostConfig {
             storage_bytes,
             annotations,
             cgroupns_mode,
+            system_paths,
+            cpu_period_us,
             // Tasks have these too.
             task: _,
             ports: _,
             // `Config` has them.
             exposed_ports: _,
             stdin_once: _,
+            // Only requests have these.
+            shell: _,
+            console_size: _,
             // The document adds these.
             network_mode: _,
             networks: _,
@@ -142,6 +147,12 @@ impl HostConfig {
         self.privileged = *privileged;
         if *privileged {
             (self.masked_paths, self.readonly_paths) = (None, None);
+        } else if let Some(paths) = system_paths.clone() {
+            (self.masked_paths, self.readonly_paths) = (Some(paths.masked), Some(paths.readonly));
+        }
+        if let Some(period) = *cpu_period_us {
+            let quota = cpu_quota_us(std::mem::take(&mut self.nano_cpus), period);
+            (self.cpu_period, self.cpu_quota) = (period, i64::try_from(quota).unwrap_or(i64::MAX));
         }
         self.pid_mode = pid_mode.to_string();
         if *ipc_mode != IpcMode::Unset {

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use syntax::security::security_option;
 use types::LogDriver;
 use types::container_spec::{
-    self, Device, MASKED_PATHS, Mount, MountKind, Privileges, READONLY_PATHS,
+    self, Device, MASKED_PATHS, Mount, MountKind, Privileges, READONLY_PATHS, SystemPaths,
 };
 use types::local::{LocalSpec, ModeError};
 
@@ -53,26 +53,28 @@ impl HostConfig {
                 return Err(Error::field(&format!("HostConfig.{field}"), problem));
             }
         }
-        for (field, given, own) in [
-            (
-                "HostConfig.MaskedPaths",
-                &self.masked_paths,
-                &MASKED_PATHS[..],
-            ),
-            (
-                "HostConfig.ReadonlyPaths",
-                &self.readonly_paths,
-                &READONLY_PATHS,
-            ),
-        ] {
-            // Clients that copy a container send the defaults. As in Docker, privileged ones have none.
-            if !self.privileged && given.as_ref().is_some_and(|given| given != own) {
-                let problem =
-                    "not supported: only privileged containers have other paths than the default";
-                return Err(Error::field(field, problem));
-            }
-        }
         Ok(())
+    }
+
+    /// The protected paths, unless they are the defaults, which clients send when they copy a container.
+    pub(crate) fn system_paths(&self) -> Option<SystemPaths> {
+        let defaults = SystemPaths {
+            masked: MASKED_PATHS.map(String::from).to_vec(),
+            readonly: READONLY_PATHS.map(String::from).to_vec(),
+        };
+        let paths = SystemPaths {
+            masked: self
+                .masked_paths
+                .as_ref()
+                .unwrap_or(&defaults.masked)
+                .clone(),
+            readonly: self
+                .readonly_paths
+                .as_ref()
+                .unwrap_or(&defaults.readonly)
+                .clone(),
+        };
+        (paths != defaults).then_some(paths)
     }
 
     pub(crate) fn publish(&self, spec: &mut LocalSpec) -> Result<(), Error> {

@@ -27,8 +27,11 @@ impl ContainerDocument {
             let (part, is_shown) = match name.as_str() {
                 // Those of the image are added to the volumes, and the quota can be outdated.
                 "Volumes" | "CpuPeriod" | "CpuQuota" => continue,
-                name if name == "Domainname" || STREAMS.contains(&name) => ("Config", true),
-                "NetworkDisabled" | "MacAddress" => ("Config", !is_blank(value)),
+                "Domainname" | "OnBuild" => ("Config", true),
+                name if STREAMS.contains(&name) => ("Config", true),
+                "NetworkDisabled" | "MacAddress" | "ArgsEscaped" | "Shell" => {
+                    ("Config", !is_blank(value))
+                }
                 // An update can have set a limit since.
                 name if name == "PidsLimit" || BLOCK_LIMITS.contains(&name) => {
                     ("HostConfig", is_blank(&document["HostConfig"][name]))
@@ -68,7 +71,7 @@ impl ContainerDocument {
             ..HostConfig::default()
         };
         let limit = quota.cpu_time().ok().flatten().unwrap_or(0);
-        if limit == self.host_config.nano_cpus {
+        if limit == self.host_config.nano_cpus && self.host_config.cpu_quota == 0 {
             host["NanoCpus"] = json!(0);
             host["CpuPeriod"] = json!(quota.cpu_period);
             host["CpuQuota"] = json!(quota.cpu_quota);
@@ -80,7 +83,7 @@ fn constant_fields(driver: &str) -> Value {
     json!({
         "HostConfig": {
             "ContainerIDFile": "", "VolumeDriver": "", "ConsoleSize": [0, 0], "Cgroup": "",
-            "Runtime": "runc", "Isolation": "", "CpuPeriod": 0, "CpuQuota": 0,
+            "Runtime": "runc", "Isolation": "",
             "CpuRealtimePeriod": 0, "CpuRealtimeRuntime": 0, "DeviceRequests": null,
             "OomKillDisable": false, "CpuCount": 0, "CpuPercent": 0, "IOMaximumIOps": 0,
             "IOMaximumBandwidth": 0,

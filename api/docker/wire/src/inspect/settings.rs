@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use syntax::duration::GRACE_PERIOD_MAX;
-use types::container_spec::{DOMAIN_NAME, plain_path};
+use types::container_spec::{DOMAIN_NAME, clean_path};
 use types::local::LocalSpec;
 use types::volume::ANONYMOUS_LABEL;
 use types::{ContainerSpec, Text};
@@ -72,20 +72,25 @@ impl ContainerDocument {
         let derived = json!(self.host_config);
         let field = |name: &str| self.requested.get(name).unwrap_or(&derived[name]);
         let tmpfs = field("Tmpfs").as_object().into_iter().flatten();
-        let tmpfs: Vec<String> = tmpfs.map(|(path, _)| plain_path(path)).collect();
+        let tmpfs: Vec<String> = tmpfs.map(|(path, _)| clean_path(path)).collect();
         let mut modes = BTreeMap::new();
         for mount in field("Mounts").as_array().into_iter().flatten() {
-            modes.insert(plain_path(mount["Target"].as_str().unwrap_or_default()), "");
+            modes.insert(clean_path(mount["Target"].as_str().unwrap_or_default()), "");
         }
         for bind in field("Binds").as_array().into_iter().flatten() {
-            let mut parts = bind.as_str().unwrap_or_default().split(':').skip(1);
-            let target = plain_path(parts.next().unwrap_or_default());
-            modes.insert(target, parts.next().unwrap_or_default());
+            let parts: Vec<&str> = bind.as_str().unwrap_or_default().split(':').collect();
+            let (target, mode) = match parts[..] {
+                [_, target, mode] => (target, mode),
+                [_, target] if target.starts_with('/') => (target, ""),
+                [target, mode] => (target, mode),
+                _ => (parts[0], ""),
+            };
+            modes.insert(clean_path(target), mode);
         }
         self.mounts
-            .retain(|mount| !tmpfs.contains(&plain_path(&mount.destination)));
+            .retain(|mount| !tmpfs.contains(&clean_path(&mount.destination)));
         for mount in &mut self.mounts {
-            mount.mode = match modes.get(&plain_path(&mount.destination)) {
+            mount.mode = match modes.get(&clean_path(&mount.destination)) {
                 // All containers can access a volume.
                 Some(&"") if mount.kind == "volume" => "z".to_owned(),
                 Some(mode) => (*mode).to_owned(),

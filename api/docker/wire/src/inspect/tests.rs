@@ -113,11 +113,13 @@ fn updates_replace_the_requested_limits() {
     let mut spec = create(json!({"HostConfig": {"CpuQuota": 5000, "CpuPeriod": 10_000}}));
     for (update, expected) in [
         (json!({"CpuQuota": 2000}), json!([2000, 10_000, 0, null])),
-        (json!({"PidsLimit": -1}), json!([2000, 10_000, 0, 0])),
+        (json!({"CpuPeriod": 3000}), json!([2000, 3000, 0, null])),
+        (json!({"PidsLimit": -1}), json!([2000, 3000, 0, 0])),
         (json!({"NanoCpus": 7, "PidsLimit": 9}), json!([0, 0, 7, 9])),
     ] {
         let mut new: HostConfig = convert(update).unwrap();
-        let requested = new.continue_from(&spec.requested);
+        let requested = new.continue_from(&spec);
+        spec.cpu_period_us = new.cpu_period_us();
         spec.requested.extend(requested);
         let resources = &mut Arc::make_mut(&mut spec.task).resources;
         new.apply_resources(resources).unwrap();

@@ -15,6 +15,8 @@ pub(super) const OF_SERVICES: &[&str] = &[
     "task.networks:",
     "task.force_update:",
     "stdin_once:",
+    "shell:",
+    "console_size:",
     // It is not an option.
     "requested:",
 ];
@@ -70,10 +72,13 @@ pub(super) const OPTIONS: &[(&str, &str, &str)] = &[
         r#"{"HostConfig": {"SecurityOpt": ["seccomp={\"defaultAction\":\"SCMP_ACT_ALLOW\"}"]}}"#),
     ("--security-opt writable-cgroups=true", "security_opt: ['writable-cgroups=true']",
         r#"{"HostConfig": {"SecurityOpt": ["writable-cgroups=true"]}}"#),
+    ("--security-opt systempaths=unconfined", "security_opt: ['systempaths=unconfined']",
+        r#"{"HostConfig": {"MaskedPaths": [], "ReadonlyPaths": []}}"#),
     ("--sysctl net.core.somaxconn=7", "sysctls: {net.core.somaxconn: 7}",
         r#"{"HostConfig": {"Sysctls": {"net.core.somaxconn": "7"}}}"#),
     ("--pid host", "pid: host", r#"{"HostConfig": {"PidMode": "host"}}"#),
     ("--pid container:db", "pid: 'container:db'", r#"{"HostConfig": {"PidMode": "container:db"}}"#),
+    ("--ipc none", "ipc: none", r#"{"HostConfig": {"IpcMode": "none"}}"#),
     ("--ipc shareable", "ipc: shareable", r#"{"HostConfig": {"IpcMode": "shareable"}}"#),
     ("--ipc container:db", "ipc: 'container:db'", r#"{"HostConfig": {"IpcMode": "container:db"}}"#),
     ("--uts host", "uts: host", r#"{"HostConfig": {"UTSMode": "host"}}"#),

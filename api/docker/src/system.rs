@@ -8,6 +8,7 @@ use rustix::system::{sysinfo, uname};
 use selection::container::State;
 use serde_json::{Value, json};
 use types::{NodeRole, Timestamp};
+use worker_api::cdi;
 use worker_api::containers::ListOptions;
 
 use crate::daemon::LocalState;
@@ -85,6 +86,7 @@ pub(crate) async fn info(request: Request) -> Answer {
     let text = |text: &std::ffi::CStr| text.to_string_lossy().into_owned();
     let swarm = swarm_info(&request).await;
     let is_unified = std::fs::exists("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
+    let device = |name: &String| json!({"Source": "cdi", "ID": name});
     let info = Info {
         id: engine_id(&text(names.nodename()), &request.api.state_dir),
         driver: "overlayfs",
@@ -124,6 +126,8 @@ pub(crate) async fn info(request: Request) -> Answer {
         live_restore_enabled: true,
         init_binary: "swarm-shim",
         security_options: vec!["name=seccomp,profile=builtin"],
+        cdi_spec_dirs: cdi::DIRECTORIES.into(),
+        discovered_devices: cdi::names().iter().map(device).collect(),
         ..counts(&request).await
     };
     ok(&info)

@@ -26,6 +26,7 @@ use image_transfer::ImagePuller;
 use local::LocalContainers;
 use volume::VolumeStore;
 
+pub use ::containers::cdi;
 pub use error::{Error, ErrorKind};
 
 /// The operations of users on this machine. Clones share all state.

@@ -53,6 +53,7 @@ pub use local_options::{LinkSettings, LocalOptions, SharedNetwork};
 pub use node_resources::NodeResources;
 pub use options::Options;
 #[doc(hidden)]
+pub use plan::cdi;
 pub use plan::labels as container_labels;
 pub use plan::try_plan;
 pub use plan::whole_command;

@@ -23,7 +23,7 @@ use volume::VolumeRequest;
 
 use template::task::{self, HostnameError, TaskNode, expand};
 
-mod cdi;
+pub mod cdi;
 mod host;
 mod log;
 mod mounts;

@@ -73,6 +73,10 @@ pub struct Info {
     pub runc_commit: Commit,
     pub init_commit: Commit,
     pub security_options: Vec<&'static str>,
+    #[serde(rename = "CDISpecDirs")]
+    pub cdi_spec_dirs: Vec<&'static str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub discovered_devices: Vec<Value>,
     #[serde(serialize_with = "null_if_empty")]
     pub warnings: Vec<String>,
 }

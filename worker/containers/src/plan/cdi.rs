@@ -17,12 +17,24 @@ use super::host::{add_node, device_error, device_node};
 use description::{Description, Edits};
 
 /// Directories with descriptions. Later ones take precedence.
-pub(super) const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
+pub const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 
 /// Whether a name has the form `VENDOR/CLASS=NAME`.
 pub(super) fn is_name(name: &str) -> bool {
     let parts = name.split_once('=');
     parts.is_some_and(|(kind, name)| kind.contains('/') && !name.is_empty())
+}
+
+/// The names of the devices that the files of this node describe. Blocks.
+#[must_use]
+pub fn names() -> BTreeSet<String> {
+    // An invalid file makes all devices unusable, and the start of a container reports it.
+    let descriptions = read(&DIRECTORIES.map(Path::new)).unwrap_or_default();
+    let names = descriptions.iter().flat_map(|description| {
+        let devices = description.devices.iter();
+        devices.map(|device| format!("{}={}", description.kind, device.name))
+    });
+    names.collect()
 }
 
 /// Adds devices to a container. Blocks.

@@ -235,6 +235,7 @@ async fn described_and_permitted_devices_are_available() {
     let path = unfinished.path().with_extension("json");
     unfinished.persist(&path).unwrap();
     let _file = tempfile::TempPath::try_from_path(path).unwrap();
+    assert!(swarm_containers::cdi::names().contains(&format!("{kind}=a")));
     let script = "echo $DESCRIBED; stat -c %t:%T /dev/described; mknod /dev/disk b 7 0
         (: < /dev/disk) && echo read; (: >> /dev/disk) 2> /dev/null || echo protected
         case $(readlink /proc/self/fd/0) in pipe*) echo open;; esac; cd /sys/fs/cgroup

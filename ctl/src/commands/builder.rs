@@ -90,6 +90,9 @@ pub(crate) struct Prune {
     /// Has no effect, because no part of the cache is protected
     #[arg(short = 'a', long = "all", hide = true)]
     _all: bool,
+    /// Has no effect, because each node has one builder
+    #[arg(long = "builder", value_name = "BUILDER", hide = true)]
+    _builder: Option<String>,
 }
 
 impl Prune {

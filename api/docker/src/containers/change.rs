@@ -144,7 +144,9 @@ pub(crate) async fn update(mut request: Request) -> Answer {
     control_api::validate::resources(&resources)?;
     let limits = (resources, new.cpu_period_us());
     local
-        .update(key, restart, |stored, period| (*stored, *period) = limits)
+        .update(key, restart, move |stored, period| {
+            (*stored, *period) = limits
+        })
         .await?;
     if !requested.is_empty() {
         local.note_requested(key, requested).await?;

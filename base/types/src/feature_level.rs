@@ -23,7 +23,7 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 2 | volumes, log drivers, traces, and the container options in [`task_level`] |
 /// | 3 | `host-gateway`, service labels in placeholders, new addresses of running tasks |
 /// | 4 | jobs, stacks, dependencies between services, local containers on networks of the swarm, weights of block devices, trusted keys, `replace_after`, smaller snapshots |
-/// | 5 | copies of images, moves of volumes, requests to the machines of other nodes, histories of deployments |
+/// | 5 | copies of images, moves of volumes, requests to the machines of other nodes |
 pub const FEATURE_LEVEL: u32 = 5;
 
 /// The feature level of a new cluster: the one of the previous release.
@@ -40,9 +40,6 @@ pub const VOLUME_MOVE_LEVEL: u32 = 5;
 
 /// The feature level that nodes need to accept requests for their images, volumes and disks from managers.
 pub const MACHINE_REQUESTS_LEVEL: u32 = 5;
-
-/// The feature level that managers need to store the histories of services and stacks.
-pub const HISTORY_LEVEL: u32 = 5;
 
 /// The feature level that managers need to store jobs.
 pub const JOB_LEVEL: u32 = 4;

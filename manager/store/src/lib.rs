@@ -13,6 +13,7 @@ pub mod codec;
 mod conflict;
 mod cores;
 mod dependencies;
+mod history;
 mod named;
 mod object;
 mod planner;

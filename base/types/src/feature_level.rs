@@ -32,7 +32,7 @@ pub const INITIAL_LEVEL: u32 = 2;
 /// The feature level that managers need to store the labels of a service in its tasks.
 pub const SERVICE_LABELS_LEVEL: u32 = 3;
 
-/// The feature level that managers need to store where the copies of an image are, and nodes to keep them.
+/// The feature level that leaders need to order copies of images, and nodes to keep them.
 pub const IMAGE_COPIES_LEVEL: u32 = 5;
 
 /// The feature level that managers need to store the move of a volume, and nodes to take part in it.

@@ -22,6 +22,7 @@ mod format_version;
 pub mod host_check;
 pub mod id;
 pub mod image;
+pub mod image_copies;
 pub mod local;
 pub mod log_driver;
 pub mod logs;

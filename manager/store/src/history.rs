@@ -1,11 +1,23 @@
 //! The earlier deployments of services and stacks.
 
-use types::image::ImageName;
+use types::image::{ImageName, Reference};
 use types::{Service, Stack, Text};
 
 use crate::State;
 
 impl State {
+    /// Those of [`Self::kept_images`] of which nodes keep copies, see
+    /// [`types::TaskSpec::image_without_registry`]. The current ones come first.
+    pub fn images_without_registry(&self) -> impl Iterator<Item = &Reference> {
+        let current = self.services().map(|service| &service.spec);
+        let previous = self.services().flat_map(|service| &service.previous_spec);
+        let of_stacks = self.stacks().flat_map(|stack| &stack.previous);
+        let specs = current
+            .chain(previous)
+            .chain(of_stacks.flat_map(|objects| &objects.services));
+        specs.filter_map(|spec| spec.task.image_without_registry())
+    }
+
     /// The images of all specs that a service or stack has or can return to, with repetitions.
     pub fn kept_images(&self) -> impl Iterator<Item = &Text<ImageName>> {
         let of_services = self.services().flat_map(|one| self.images_of_service(one));

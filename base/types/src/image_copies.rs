@@ -1,0 +1,119 @@
+//! Copies of images that no registry has. The descriptions of the nodes say where they are.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use crate::feature_level::{IMAGE_COPIES_LEVEL, supports};
+use crate::image::{ImageName, Reference};
+use crate::node::{NodeImage, NodeState};
+use crate::{Node, NodeId, TaskSpec};
+
+/// Number of nodes that keep such an image.
+pub const COPIES: usize = 3;
+
+/// An image that a node must keep.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ImageCopy {
+    /// `REPOSITORY@DIGEST`. A copy has no tag, because it can be older than the image with this tag.
+    pub name: Reference,
+    /// Nodes with the image, if this node lacks it or some of its signatures.
+    pub sources: Vec<(NodeId, IpAddr)>,
+}
+
+impl TaskSpec {
+    /// The image, if it was pinned to a digest without a registry. Only a registry provides platforms.
+    #[must_use]
+    pub fn image_without_registry(&self) -> Option<&Reference> {
+        let Ok(ImageName::Reference(name)) = self.container.image.value() else {
+            return None;
+        };
+        (name.digest().is_some() && self.placement.platforms.is_empty()).then_some(name)
+    }
+}
+
+/// Whether the copies on a node count. All nodes are unknown for a moment after an election.
+#[must_use]
+pub fn is_available(node: &Node) -> bool {
+    match node.status.state {
+        NodeState::Ready => true,
+        NodeState::Unknown => !node.status.is_unreachable,
+        NodeState::Disconnected | NodeState::Down => false,
+    }
+}
+
+/// The nodes that have reported an image, in any state.
+#[derive(Clone, Debug, Default)]
+pub struct Holders<'a>(pub BTreeMap<NodeId, (&'a Node, &'a NodeImage)>);
+
+impl<'a> Holders<'a> {
+    /// The holders of a pinned image.
+    #[must_use]
+    pub fn of(name: &Reference, nodes: impl IntoIterator<Item = &'a Node>) -> Self {
+        let is_wanted = |digest: &String| name.digest() == Some(digest.as_str());
+        let holders = nodes.into_iter().filter_map(|node| {
+            let mut images = node.description.as_ref()?.images.iter();
+            let image = images.find(|image| image.digests.iter().any(is_wanted))?;
+            Some((node.id, (node, image)))
+        });
+        Self(holders.collect())
+    }
+
+    #[must_use]
+    pub fn contains(&self, node: &Node) -> bool {
+        self.0.contains_key(&node.id)
+    }
+
+    pub fn nodes(&self) -> impl Iterator<Item = &'a Node> {
+        self.0.values().map(|(node, _)| *node)
+    }
+
+    /// The holders whose copies count.
+    pub fn available(&self) -> impl Iterator<Item = &'a Node> {
+        self.nodes().filter(|node| is_available(node))
+    }
+
+    /// Whether a node lacks the image, and can get a copy.
+    #[must_use]
+    pub fn can_supply(&self, node: &Node) -> bool {
+        let mut available = self.available();
+        is_available(node)
+            && !self.contains(node)
+            && supports(node, IMAGE_COPIES_LEVEL)
+            && available.any(|holder| has_same_platform(holder, node))
+    }
+}
+
+/// Whether two nodes can use each other's images. A node stores only the layers for its own platform.
+#[must_use]
+pub fn has_same_platform(node: &Node, other: &Node) -> bool {
+    let both = node.description.as_ref().zip(other.description.as_ref());
+    both.is_some_and(|(own, others)| own.platform == others.platform)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Platform;
+
+    #[test]
+    fn pinned_images_without_platforms_have_no_registry() {
+        let digest = format!("sha256:{}", "a".repeat(64));
+        let pinned = format!("web:1@{digest}");
+        for (image, platforms, expected) in [
+            (pinned.as_str(), vec![], true),
+            (
+                pinned.as_str(),
+                vec![Platform::new("linux", "amd64")],
+                false,
+            ),
+            ("web:1", vec![], false),
+            (digest.as_str(), vec![], false),
+        ] {
+            let mut task = TaskSpec::default();
+            task.container.image = image.into();
+            task.placement.platforms = platforms;
+            let found = task.image_without_registry();
+            assert_eq!(found.is_some(), expected, "{image}");
+        }
+    }
+}

@@ -7,6 +7,7 @@ mod check;
 mod cluster;
 mod container;
 mod content;
+mod deployment;
 mod endpoint_table;
 mod event;
 mod field;

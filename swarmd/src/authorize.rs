@@ -86,6 +86,7 @@ pub const RULES: &[Rule] = &[
     ("/swarm.control.v1.Control/DeployStack", CHANGE),
     ("/swarm.control.v1.Control/RollbackStack", CHANGE),
     ("/swarm.control.v1.Control/RemoveStack", CHANGE),
+    ("/swarm.control.v1.Control/ListDeployments", LOOK),
     ("/swarm.control.v1.Control/ListTasks", LOOK),
     ("/swarm.control.v1.Control/GetTask", LOOK),
     ("/swarm.control.v1.Control/LoginRegistry", CHANGE),

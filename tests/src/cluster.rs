@@ -420,6 +420,7 @@ impl Machine {
             version,
             spec: Some(spec),
             rollback: false,
+            rollback_to: None,
             image: None,
         };
         control.update_service(request).await?;

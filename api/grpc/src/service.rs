@@ -2,6 +2,7 @@
 
 use control_api::{
     ControlApi, Error, ImageOptions, ServiceProgress, ServiceView, TaskProgress, UpdateService,
+    UpdateTo,
 };
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
@@ -134,6 +135,9 @@ fn read_update(request: wire::UpdateServiceRequest) -> Result<UpdateService, Err
     } else {
         UpdateService::to(id, version, object("spec", request.spec)?)
     };
+    if let Some(number) = request.rollback_to.filter(|_| request.rollback) {
+        update.to = UpdateTo::Deployment(number);
+    }
     update.image = image_options(request.image);
     Ok(update)
 }

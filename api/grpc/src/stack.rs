@@ -1,9 +1,10 @@
-//! RPCs for stacks.
+//! RPCs for stacks, and for the histories of deployments.
 
 use control_api::{ControlApi, DeployStack, Error, ObjectProblem, ResolveImages};
 use proto::control as wire;
+use proto::control::list_deployments_request::Of;
 
-use crate::convert::object;
+use crate::convert::{object, required};
 
 pub(crate) async fn deploy(
     api: &ControlApi,
@@ -40,8 +41,8 @@ pub(crate) async fn roll_back(
     api: &ControlApi,
     request: wire::RollbackStackRequest,
 ) -> Result<wire::RollbackStackResponse, Error> {
-    let plan = api.roll_back_stack(&request.name, request.dry_run).await?;
-    let plan = Some((&plan).into());
+    let plan = api.roll_back_stack(&request.name, request.to, request.dry_run);
+    let plan = Some((&plan.await?).into());
     Ok(wire::RollbackStackResponse { plan })
 }
 
@@ -52,6 +53,18 @@ pub(crate) async fn remove(
     let plan = api.remove_stack(&request.name, request.wait).await?;
     let plan = Some((&plan).into());
     Ok(wire::RemoveStackResponse { plan })
+}
+
+pub(crate) async fn list_deployments(
+    api: &ControlApi,
+    request: wire::ListDeploymentsRequest,
+) -> Result<wire::ListDeploymentsResponse, Error> {
+    let views = match required("of", request.of)? {
+        Of::Service(key) => api.service_history(&key)?,
+        Of::Stack(name) => api.stack_history(&name)?,
+    };
+    let deployments = views.iter().map(Into::into).collect();
+    Ok(wire::ListDeploymentsResponse { deployments })
 }
 
 fn problem(problem: ObjectProblem) -> wire::ObjectProblem {

@@ -164,6 +164,7 @@ async fn service_is_created_watched_updated_and_removed() {
         version: service.meta.version.index,
         spec: Some((&changed).into()),
         rollback: false,
+        rollback_to: None,
         image: None,
     };
     client.update_service(update.clone()).await.unwrap();
@@ -234,6 +235,7 @@ async fn errors_have_status_codes() {
         version,
         spec: Some(spec.into()),
         rollback,
+        rollback_to: None,
         image: None,
     };
     let renamed = client_of()

@@ -7,7 +7,8 @@
 //!
 //! Hints need no level, because a manager that loses them only behaves as its version always does: the
 //! default of `replace_after`, `is_unreachable` and `name` of a node, `timeout_factor` and `lost_volumes` of the cluster,
-//! the `spelling` of a service, and `credentials` and `removed` of the previous objects of a stack.
+//! the `spelling` of a service, `credentials` and `removed` of the previous objects of a stack, and the
+//! `deployment` and the history of both.
 
 use crate::cluster::REPLACE_AFTER_DEFAULT;
 use crate::container_spec::{HostAddress, Mount, MountKind, Privileges};

@@ -12,6 +12,7 @@ pub mod constraint;
 pub mod container_request;
 pub mod container_spec;
 pub mod dependency;
+pub mod deployment;
 pub mod duration;
 pub mod endpoint_table;
 pub mod escape;

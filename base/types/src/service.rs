@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::dependency::Dependency;
+use crate::deployment::Deployment;
 use crate::network::{Endpoint, EndpointSpec};
 use crate::update::{UpdateConfig, UpdateStatus};
 use crate::{
@@ -44,6 +45,9 @@ pub struct Service {
     /// The last request that created or updated the service, if it is traced.
     #[serde(skip)]
     pub trace: Option<TraceContext>,
+    /// The change that has led to the spec; `None` if an earlier version has stored the service.
+    #[serde(skip)]
+    pub deployment: Option<Deployment>,
 }
 
 impl Service {
@@ -61,7 +65,15 @@ impl Service {
             endpoint: Endpoint::default(),
             registry_auth: SecretBytes::default(),
             trace: None,
+            deployment: None,
         }
+    }
+
+    /// The change that has led to the spec, as far as it is known.
+    #[must_use]
+    pub fn present_deployment(&self) -> Deployment {
+        let recorded = self.deployment.clone();
+        recorded.unwrap_or_else(|| Deployment::unrecorded(self.meta.updated_at))
     }
 
     /// The number of its current run, if it is a job.
@@ -142,6 +154,19 @@ pub struct ServiceSpec {
     pub schedule: Option<Schedule>,
     #[serde(skip)]
     pub spelling: Spelling,
+}
+
+impl ServiceSpec {
+    /// Whether the specs differ at most in the number of tasks. Frequent scaling must not push the deployments out
+    /// of a history.
+    #[must_use]
+    pub fn is_same_deployment(&self, other: &Self) -> bool {
+        let scaled = Self {
+            mode: other.mode,
+            ..self.clone()
+        };
+        scaled == *other
+    }
 }
 
 /// The form in which a client of Docker's API has written a spec, as JSON. Only answers to these clients use it.

@@ -1,6 +1,7 @@
 //! Stacks: the networks, secrets, configs and services of an application, which are deployed
 //! together.
 
+use crate::deployment::Deployment;
 use crate::secret::ContentSpec;
 use crate::{
     Config, Meta, Network, NetworkId, NetworkSpec, Secret, SecretBytes, ServiceId, ServiceSpec,
@@ -45,6 +46,8 @@ pub struct Stack {
     pub previous: Option<StackObjects>,
     /// Networks to remove as soon as no task uses them.
     pub leaving: Vec<NetworkId>,
+    /// The last deployment; `None` if the stack is being removed, or an earlier version has stored it.
+    pub deployment: Option<Deployment>,
 }
 
 /// The objects of a stack at a certain time.

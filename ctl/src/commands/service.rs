@@ -5,6 +5,7 @@ mod devices;
 mod dns;
 mod exec;
 mod flags;
+mod history;
 pub(crate) mod inspect;
 mod local_ports;
 pub(crate) mod logs;
@@ -33,6 +34,7 @@ use crate::error::Error;
 pub(crate) enum Command {
     Create(Box<create::Create>),
     Exec(exec::Exec),
+    History(history::History),
     Inspect(inspect::Inspect),
     Logs(logs::Logs),
     #[command(alias = "list")]
@@ -51,6 +53,7 @@ impl Command {
         match self {
             Self::Create(command) => Box::pin(command.run(host)).await,
             Self::Exec(command) => Box::pin(command.run(host)).await,
+            Self::History(command) => command.run(host).await,
             Self::Inspect(command) => command.run(host).await,
             Self::Logs(command) => command.run(host).await,
             Self::Ls(command) => command.run(host).await,

@@ -3,6 +3,7 @@
 mod config;
 mod deploy;
 mod files;
+mod history;
 mod logs;
 mod ls;
 mod plan;
@@ -29,6 +30,7 @@ pub(crate) enum Command {
     Config(config::Config),
     #[command(alias = "up")]
     Deploy(deploy::Deploy),
+    History(history::History),
     Logs(logs::Logs),
     #[command(alias = "list")]
     Ls(ls::Ls),
@@ -45,6 +47,7 @@ impl Command {
         match self {
             Self::Config(command) => command.run(),
             Self::Deploy(command) => Box::pin(command.run(host)).await,
+            Self::History(command) => command.run(host).await,
             Self::Logs(command) => Box::pin(command.run(host)).await,
             Self::Ls(command) => command.run(host).await,
             Self::Plan(command) => Box::pin(command.run(host)).await,

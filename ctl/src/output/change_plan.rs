@@ -36,7 +36,8 @@ pub(crate) fn print(plan: &ChangePlan, format: Option<&Format>) -> Result<(), Er
     }
 }
 
-fn text(plan: &ChangePlan) -> String {
+/// The warnings, and the objects with their fields.
+pub(crate) fn objects_text(plan: &ChangePlan) -> String {
     let mut page = String::new();
     for warning in &plan.warnings {
         push_line(&mut page, format!("warning: {warning}"));
@@ -44,6 +45,11 @@ fn text(plan: &ChangePlan) -> String {
     for object in &plan.objects {
         push_object(&mut page, object);
     }
+    page
+}
+
+fn text(plan: &ChangePlan) -> String {
+    let mut page = objects_text(plan);
     let count = |effect| plan.tasks.iter().filter(|it| it.effect == effect).count();
     if !plan.tasks.is_empty() {
         let header = ["TASK", "EFFECT", "NODE", "REASON"].map(str::to_owned);

@@ -127,6 +127,7 @@ impl ControlApi {
     }
 
     pub(crate) async fn propose(&self, mut actions: Vec<Action>) -> Result<Version, Error> {
+        self.record_deployments(&self.state(), &mut actions, self.system.now());
         let trace = self.trace();
         for action in &mut actions {
             if let Action::Create(Object::Service(service))

@@ -19,6 +19,7 @@ mod event_access;
 mod events;
 mod feature_level;
 mod filter;
+mod history;
 mod image;
 mod job;
 mod join_token;

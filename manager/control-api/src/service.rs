@@ -1,6 +1,7 @@
 //! Creates, lists and removes services.
 
 pub(crate) mod dependencies;
+mod history;
 mod update;
 mod watch;
 
@@ -188,15 +189,20 @@ fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error> {
     dependencies::check(state, spec)
 }
 
-/// Returns the service without its registry credentials, which never leave the managers.
+/// Returns the service without its registry credentials, which never leave the managers, and without the user of
+/// its deployment, which only the history shows.
 pub(crate) fn redacted(service: &Arc<Service>) -> Arc<Service> {
-    if service.registry_auth.is_empty() {
+    let deployment = service.deployment.as_ref();
+    let has_user = deployment.is_some_and(|deployment| !deployment.user.is_empty());
+    if service.registry_auth.is_empty() && !has_user {
         return service.clone();
     }
-    Arc::new(Service {
-        registry_auth: SecretBytes::default(),
-        ..Service::clone(service)
-    })
+    let mut shown = Service::clone(service);
+    shown.registry_auth = SecretBytes::default();
+    if let Some(deployment) = &mut shown.deployment {
+        deployment.user.clear();
+    }
+    Arc::new(shown)
 }
 
 impl ServiceView {

@@ -10,10 +10,12 @@
 mod contents;
 mod deploy;
 mod draft;
+mod history;
 mod images;
 mod inputs;
 mod previous;
 mod restore;
+mod target;
 mod write;
 
 use std::collections::BTreeMap;
@@ -81,9 +83,21 @@ impl ControlApi {
         Ok(plan)
     }
 
-    /// Restores the objects of a stack before its last deployment or rollback.
-    pub async fn roll_back_stack(&self, name: &str, dry_run: bool) -> Result<ChangePlan, Error> {
-        let changes = self.change_stack(name, dry_run, Recording::Last, restore::plan);
+    /// Restores the objects of the deployment with the number `to`, or else of the latest one that worked, other
+    /// than the present one.
+    pub async fn roll_back_stack(
+        &self,
+        name: &str,
+        to: Option<u64>,
+        dry_run: bool,
+    ) -> Result<ChangePlan, Error> {
+        let state = self.state();
+        if let Some(target) = target::select(&state, name, to)? {
+            self.check_earlier_images(&state, &target.objects).await?;
+        }
+        let changes = self.change_stack(name, dry_run, Recording::Last, |draft| {
+            restore::plan(draft, to)
+        });
         changes.await.map(|(plan, _)| plan)
     }
 

@@ -1,13 +1,17 @@
 //! The stack reaper: a control loop that removes the networks of a stack when no task uses them,
 //! and the stored state of stacks that no longer exist.
 
+use std::collections::BTreeSet;
+
 use store::{Action, Change, Object, ObjectId, Plan, PlanContext, Planner, State};
 use types::stack::{STACK_LABEL, Stack};
-use types::{Labels, NetworkId, Task};
+use types::{NetworkId, Task};
 
 #[derive(Debug, Default)]
 pub struct StackReaper {
     is_dirty: bool,
+    /// Whether a stack can have lost its last object. The search for them reads all services.
+    may_be_empty: bool,
 }
 
 impl Planner for StackReaper {
@@ -21,24 +25,37 @@ impl Planner for StackReaper {
             (Some(_), None) => true,
             (_, _) => false,
         };
+        self.may_be_empty |= match (&change.old, &change.new) {
+            (_, Some(Object::Stack(_))) => true,
+            (Some(old), new) => stack_of(old) != new.as_ref().and_then(stack_of),
+            (None, _) => false,
+        };
     }
 
     fn resync(&mut self, _: &State) {
         self.is_dirty = true;
+        self.may_be_empty = true;
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let mut plan = Plan::default();
         if std::mem::take(&mut self.is_dirty) {
-            let stacks = context.state.stacks();
-            let actions = stacks.map(|stack| actions(context.state, stack));
+            let state = context.state;
+            let used = std::mem::take(&mut self.may_be_empty).then(|| used_names(state));
+            let actions = state.stacks().map(|stack| {
+                let name = stack.name.as_str();
+                let is_empty = used.as_ref().is_some_and(|used| !used.contains(name));
+                actions(state, stack, is_empty)
+            });
             plan.transactions = actions.filter(|actions| !actions.is_empty()).collect();
+            // A rejected transaction must be planned again.
+            self.may_be_empty = !plan.transactions.is_empty();
         }
         plan
     }
 }
 
-fn actions(state: &State, stack: &Stack) -> Vec<Action> {
+fn actions(state: &State, stack: &Stack, is_empty: bool) -> Vec<Action> {
     let is_left = |id: &&NetworkId| state.network(**id).is_some();
     let is_used = |id: &NetworkId| state.check_network_removal(*id).is_err();
     let (leaving, unused): (Vec<NetworkId>, Vec<NetworkId>) = stack
@@ -51,7 +68,8 @@ fn actions(state: &State, stack: &Stack) -> Vec<Action> {
         .into_iter()
         .map(|id| remove(ObjectId::Network(id)))
         .collect();
-    if leaving.is_empty() && (stack.previous.is_none() || !has_objects(state, &stack.name)) {
+    let is_removed = stack.previous.is_none() && stack.deployment.is_none();
+    if leaving.is_empty() && (is_removed || is_empty) {
         actions.push(remove(ObjectId::Stack(stack.id)));
     } else if leaving.len() < stack.leaving.len() {
         actions.push(Action::Update(Object::from(Stack {
@@ -62,13 +80,26 @@ fn actions(state: &State, stack: &Stack) -> Vec<Action> {
     actions
 }
 
-/// Whether any object belongs to the stack.
-fn has_objects(state: &State, name: &str) -> bool {
-    let is_member = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|it| it == name);
-    state.services().any(|it| is_member(&it.spec.labels))
-        || state.networks().any(|it| is_member(&it.spec.labels))
-        || state.secrets().any(|it| is_member(&it.spec.labels))
-        || state.configs().any(|it| is_member(&it.spec.labels))
+/// The names of the stacks to which any object belongs.
+fn used_names(state: &State) -> BTreeSet<&str> {
+    let services = state.services().map(|service| &service.spec.labels);
+    let networks = state.networks().map(|network| &network.spec.labels);
+    let secrets = state.secrets().map(|secret| &secret.spec.labels);
+    let configs = state.configs().map(|config| &config.spec.labels);
+    let all = services.chain(networks).chain(secrets).chain(configs);
+    let names = all.filter_map(|labels| labels.get(STACK_LABEL));
+    names.map(String::as_str).collect()
+}
+
+fn stack_of(object: &Object) -> Option<&String> {
+    let labels = match object {
+        Object::Service(service) => &service.spec.labels,
+        Object::Network(network) => &network.spec.labels,
+        Object::Secret(secret) => &secret.spec.labels,
+        Object::Config(config) => &config.spec.labels,
+        _ => return None,
+    };
+    labels.get(STACK_LABEL)
 }
 
 #[cfg(test)]
@@ -100,6 +131,7 @@ mod tests {
             name: "shop".into(),
             previous,
             leaving: vec![NETWORK],
+            deployment: None,
         };
         let objects: [Object; 2] = [network.into(), stack.into()];
         fixture.apply(at(0), objects.map(Action::Create).into());

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
+use types::deployment::Deployment;
 use types::secret::ContentId;
 use types::task::RestartCondition;
 use types::update::{FailureAction, UpdateConfig, UpdateState, UpdateStatus};
@@ -385,6 +386,7 @@ fn fail(
                 return;
             }
             plan.service = Some(Service {
+                deployment: deployment_after_rollback(view, &previous),
                 spec: previous,
                 previous_spec: None,
                 update_status: Some(UpdateStatus {
@@ -412,6 +414,15 @@ fn fail(
         },
         plan,
     );
+}
+
+/// An automatic rollback is a deployment of its own, so that the history shows the one that failed.
+fn deployment_after_rollback(view: &ServiceContext<'_>, spec: &ServiceSpec) -> Option<Deployment> {
+    let failed = view.service.deployment.as_ref()?;
+    if spec.is_same_deployment(&view.service.spec) {
+        return Some(failed.clone());
+    }
+    Some(failed.reverted(view.now))
 }
 
 /// A secret or config in the spec that was removed in the meantime.

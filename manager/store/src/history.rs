@@ -1,11 +1,31 @@
 //! The earlier deployments of services and stacks.
+//!
+//! A transaction only contains the present deployment. Each manager moves the one before it into the history when it
+//! applies the transaction, so that the size of a write does not depend on the history.
 
+use types::deployment::{DEPLOYMENTS_MAX, Deployment, Outcome};
 use types::image::{ImageName, Reference};
-use types::{Service, Stack, Text};
+use types::secret::ContentId;
+use types::{Service, Stack, Text, Timestamp};
 
-use crate::State;
+use crate::earlier::Earlier;
+use crate::{Object, ObjectId, State};
+
+/// Maximum encoded size of the history of a service.
+const SERVICE_BYTES_MAX: usize = 128 << 10;
+
+/// Maximum encoded size of the history of a stack. Half of it exceeds a transaction.
+const STACK_BYTES_MAX: usize = 4 << 20;
 
 impl State {
+    /// The earlier deployments of a service or stack, oldest first.
+    pub fn history(&self, id: ObjectId) -> &[Earlier] {
+        match self.histories.get(&id) {
+            Some(history) => history,
+            None => &[],
+        }
+    }
+
     /// Those of [`Self::kept_images`] of which nodes keep copies, see
     /// [`types::TaskSpec::image_without_registry`]. The current ones come first.
     pub fn images_without_registry(&self) -> impl Iterator<Item = &Reference> {
@@ -15,7 +35,10 @@ impl State {
         let specs = current
             .chain(previous)
             .chain(of_stacks.flat_map(|objects| &objects.services));
-        specs.filter_map(|spec| spec.task.image_without_registry())
+        let entries = self.histories.values().flat_map(|history| history.iter());
+        let earlier = entries.flat_map(Earlier::images_without_registry);
+        let images = specs.filter_map(|spec| spec.task.image_without_registry());
+        images.chain(earlier)
     }
 
     /// The images of all specs that a service or stack has or can return to, with repetitions.
@@ -30,7 +53,8 @@ impl State {
         service: &'a Service,
     ) -> impl Iterator<Item = &'a Text<ImageName>> {
         let specs = std::iter::once(&service.spec).chain(&service.previous_spec);
-        specs.map(|spec| &spec.task.container.image)
+        let images = specs.map(|spec| &spec.task.container.image);
+        images.chain(self.earlier_images(ObjectId::Service(service.id)))
     }
 
     /// The images of all deployments to which a stack can return. Their services may no longer exist.
@@ -39,6 +63,207 @@ impl State {
         stack: &'a Stack,
     ) -> impl Iterator<Item = &'a Text<ImageName>> {
         let specs = stack.previous.iter().flat_map(|objects| &objects.services);
-        specs.map(|spec| &spec.task.container.image)
+        let images = specs.map(|spec| &spec.task.container.image);
+        images.chain(self.earlier_images(ObjectId::Stack(stack.id)))
+    }
+
+    fn earlier_images(&self, id: ObjectId) -> impl Iterator<Item = &Text<ImageName>> {
+        let history = self.history(id).iter();
+        history.flat_map(Earlier::images)
+    }
+
+    /// The versions of secrets and configs that earlier deployments use, with repetitions.
+    pub fn earlier_contents(&self) -> impl Iterator<Item = (ContentId, u64)> {
+        let all = self.histories.values().flat_map(|history| history.iter());
+        all.flat_map(|earlier| earlier.contents.iter().copied())
+    }
+
+    /// Adds the deployment that this write replaces, if any, to the history.
+    pub(crate) fn extend_history(&mut self, old: Option<&Object>, new: &Object) {
+        let (present, bytes_max) = match new {
+            Object::Service(service) => (&service.deployment, SERVICE_BYTES_MAX),
+            Object::Stack(stack) => (&stack.deployment, STACK_BYTES_MAX),
+            _ => return,
+        };
+        let Some(present) = present else {
+            // The stack is being removed, or an earlier version has written the object. The numbers start again.
+            self.forget_history(new.id());
+            return;
+        };
+        let Some(mut earlier) = replaced(old, new, present) else {
+            return;
+        };
+        if earlier.bytes() > bytes_max / 2 {
+            earlier = Earlier::new(earlier.deployment, earlier.outcome);
+        }
+        let mut history = self.history(new.id()).to_vec();
+        history.push(earlier);
+        shorten(&mut history, bytes_max);
+        self.histories.insert(new.id(), history.into());
+    }
+
+    pub(crate) fn forget_history(&mut self, id: ObjectId) {
+        // A removal can copy parts of the map even if the key is missing.
+        if self.histories.contains_key(&id) {
+            self.histories.remove(&id);
+        }
+    }
+}
+
+/// The deployment of `old`, if `new` has a later one.
+fn replaced(old: Option<&Object>, new: &Object, present: &Deployment) -> Option<Earlier> {
+    let entry = |before: Deployment| {
+        (before.number < present.number).then(|| Earlier::new(before, present.replaced))
+    };
+    if let Some(old) = old.and_then(Object::as_service) {
+        return Some(entry(old.present_deployment())?.with_spec(&old.spec));
+    }
+    let stack = new.as_stack()?;
+    let before = old.and_then(|old| old.as_stack()?.deployment.clone());
+    let earlier = entry(before.unwrap_or_else(|| Deployment::unrecorded(Timestamp::default())))?;
+    Some(match &stack.previous {
+        Some(objects) => earlier.with_objects(objects),
+        None => earlier,
+    })
+}
+
+/// Removes the oldest entries. The latest one that worked remains, however many have failed since.
+fn shorten(history: &mut Vec<Earlier>, bytes_max: usize) {
+    let bytes = |history: &[Earlier]| history.iter().map(Earlier::bytes).sum::<usize>();
+    while history.len() > 2 && (history.len() >= DEPLOYMENTS_MAX || bytes(history) > bytes_max) {
+        let mut outcomes = history.iter().map(|earlier| earlier.outcome);
+        let worked = outcomes.rposition(|outcome| outcome == Outcome::Succeeded);
+        history.remove(usize::from(worked == Some(0)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::{ServiceId, ServiceSpec, Version};
+
+    use super::*;
+    use crate::codec::{decode_snapshot, encode_snapshot};
+    use crate::{Action, Transaction};
+
+    const SERVICE: ServiceId = ServiceId::MAX;
+    const ID: ObjectId = ObjectId::Service(SERVICE);
+
+    fn apply(state: &mut State, action: Action) {
+        let index = state.version().index + 1;
+        let transaction = Transaction {
+            now: Timestamp(index),
+            actions: vec![action],
+        };
+        state.apply(Version { index }, &transaction).unwrap();
+    }
+
+    /// A service after this number of deployments, each with its own image and a variable of this size.
+    fn deployed(count: u64, bytes: usize, outcome: impl Fn(u64) -> Outcome) -> State {
+        let mut state = State::default();
+        for number in 1..=count {
+            let mut spec = ServiceSpec {
+                name: "web".into(),
+                ..ServiceSpec::default()
+            };
+            let container = &mut Arc::make_mut(&mut spec.task).container;
+            container.image = format!("web:{number}").into();
+            container.env = vec![format!("A={}", "x".repeat(bytes))];
+            let mut service = Service::new(SERVICE, spec);
+            service.deployment = Some(Deployment {
+                number,
+                replaced: outcome(number - 1),
+                ..Deployment::default()
+            });
+            let action = match state.service(SERVICE) {
+                Some(stored) => {
+                    service.meta = stored.meta;
+                    Action::Update(service.into())
+                }
+                None => Action::Create(service.into()),
+            };
+            apply(&mut state, action);
+        }
+        state
+    }
+
+    fn numbers(state: &State) -> Vec<u64> {
+        let history = state.history(ID).iter();
+        history.map(|earlier| earlier.deployment.number).collect()
+    }
+
+    #[test]
+    fn history_is_bounded_and_keeps_the_latest_deployment_that_worked() {
+        for (bytes, last_success, expected) in [
+            (1, 14, vec![6, 7, 8, 9, 10, 11, 12, 13, 14]),
+            (1, 2, vec![2, 7, 8, 9, 10, 11, 12, 13, 14]),
+            (40_000, 14, vec![12, 13, 14]),
+            (60_000, 2, vec![2, 14]),
+        ] {
+            let state = deployed(15, bytes, |number| {
+                if number <= last_success {
+                    Outcome::Succeeded
+                } else {
+                    Outcome::Failed
+                }
+            });
+            assert_eq!(numbers(&state), expected, "{bytes} bytes, {last_success}");
+        }
+    }
+
+    #[test]
+    fn large_specs_are_listed_without_their_settings() {
+        let state = deployed(2, SERVICE_BYTES_MAX, |_| Outcome::Succeeded);
+        assert_eq!(numbers(&state), [1]);
+        assert_eq!(state.history(ID)[0].spec(), None);
+    }
+
+    #[test]
+    fn snapshot_restores_histories_with_their_images() {
+        let state = deployed(3, 1, |_| Outcome::Failed);
+        let restored = decode_snapshot(&encode_snapshot(&state)).unwrap();
+        assert_eq!(restored.history(ID), state.history(ID));
+        let images: Vec<_> = restored.kept_images().map(ToString::to_string).collect();
+        assert_eq!(images, ["web:3", "web:1", "web:2"]);
+    }
+
+    #[test]
+    fn images_without_registry_include_those_of_earlier_deployments() {
+        let mut state = deployed(1, 1, |_| Outcome::Succeeded);
+        let pinned = format!("web:2@sha256:{}", "a".repeat(64));
+        for (number, image) in [(2, pinned.as_str()), (3, "web:3")] {
+            let mut service = Service::clone(state.service(SERVICE).unwrap());
+            Arc::make_mut(&mut service.spec.task).container.image = image.into();
+            service.deployment = Some(Deployment {
+                number,
+                ..Deployment::default()
+            });
+            apply(&mut state, Action::Update(service.into()));
+        }
+        assert_eq!(state.images_without_registry().count(), 1);
+    }
+
+    #[test]
+    fn history_ends_with_its_service_or_a_write_of_an_earlier_version() {
+        let state = deployed(3, 1, |_| Outcome::Succeeded);
+        let stored = Service::clone(state.service(SERVICE).unwrap());
+        let unrecorded = Service {
+            deployment: None,
+            ..stored.clone()
+        };
+        let remove = Action::Remove {
+            id: ID,
+            version: None,
+        };
+        for (action, expected) in [
+            (Action::Update(stored.into()), 2),
+            (Action::Update(unrecorded.into()), 0),
+            (remove, 0),
+        ] {
+            let mut state = state.clone();
+            apply(&mut state, action);
+            assert_eq!(state.history(ID).len(), expected);
+        }
     }
 }

@@ -25,7 +25,7 @@ enums! {
 messages! {
     required Service = objects::Service {
         id, meta, spec, spec_version, previous_spec, update_status, endpoint, registry_auth,
-        trace, job_status,
+        trace, job_status, deployment,
     }
     default JobStatus = objects::JobStatus { job_iteration, last_execution, scheduled_at, earlier_runs }
     default JobIteration = objects::JobIteration { index }

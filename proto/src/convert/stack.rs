@@ -10,7 +10,7 @@ use crate::objects::{self, StackConfig, StackSecret};
 
 messages! {
     required StackSpec = objects::StackSpec { name, networks, secrets, configs, services }
-    required Stack = objects::Stack { id, meta, name, previous, leaving }
+    required Stack = objects::Stack { id, meta, name, previous, leaving, deployment }
     default StackObjects = objects::StackObjects {
         networks, secrets, configs, services, credentials, removed,
     }

@@ -272,6 +272,15 @@ fn service_roundtrips() {
                 trace_id: [1; 16],
                 span_id: [2; 8],
             }),
+            deployment: Some(types::deployment::Deployment {
+                number: 4,
+                created_at: Timestamp(3),
+                user: "client ci".into(),
+                restores: Some(2),
+                is_automatic: true,
+                replaced: types::deployment::Outcome::Failed,
+                changes: types::SecretBytes::new(vec![7]),
+            }),
         };
         assert_eq!(
             Service::try_from(objects::Service::from(&service)),

@@ -51,6 +51,7 @@ match path {
     "/swarm.control.v1.Control/DeployStack" => Some(crate::packages::swarm::control::v1::DeployStackRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/RollbackStack" => Some(crate::packages::swarm::control::v1::RollbackStackRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/RemoveStack" => Some(crate::packages::swarm::control::v1::RemoveStackRequest::decode(bytes).map(drop)),
+    "/swarm.control.v1.Control/ListDeployments" => Some(crate::packages::swarm::control::v1::ListDeploymentsRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/ListTasks" => Some(crate::packages::swarm::control::v1::ListTasksRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/GetTask" => Some(crate::packages::swarm::control::v1::GetTaskRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/LoginRegistry" => Some(crate::packages::swarm::control::v1::LoginRegistryRequest::decode(bytes).map(drop)),

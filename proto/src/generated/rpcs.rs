@@ -51,6 +51,7 @@
     "/swarm.control.v1.Control/DeployStack",
     "/swarm.control.v1.Control/RollbackStack",
     "/swarm.control.v1.Control/RemoveStack",
+    "/swarm.control.v1.Control/ListDeployments",
     "/swarm.control.v1.Control/ListTasks",
     "/swarm.control.v1.Control/GetTask",
     "/swarm.control.v1.Control/LoginRegistry",

@@ -416,6 +416,9 @@ pub struct UpdateServiceRequest {
     /// Restore the previous spec, and ignore `spec`.
     #[prost(bool, tag = "4")]
     pub rollback: bool,
+    /// With `rollback`, the number of the deployment to restore. Daemons without ListDeployments ignore it.
+    #[prost(uint64, optional, tag = "5")]
+    pub rollback_to: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "90")]
     pub image: ::core::option::Option<ImageOptions>,
 }
@@ -603,6 +606,9 @@ pub struct RollbackStackRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
     pub dry_run: bool,
+    /// The number of a deployment, or else the latest one that worked. Daemons without ListDeployments ignore it.
+    #[prost(uint64, optional, tag = "3")]
+    pub to: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RollbackStackResponse {
@@ -621,6 +627,47 @@ pub struct RemoveStackRequest {
 pub struct RemoveStackResponse {
     #[prost(message, optional, tag = "1")]
     pub plan: ::core::option::Option<ChangePlan>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListDeploymentsRequest {
+    #[prost(oneof = "list_deployments_request::Of", tags = "1, 2")]
+    pub of: ::core::option::Option<list_deployments_request::Of>,
+}
+/// Nested message and enum types in `ListDeploymentsRequest`.
+pub mod list_deployments_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Of {
+        /// Name, ID or unique ID prefix.
+        #[prost(string, tag = "1")]
+        Service(::prost::alloc::string::String),
+        #[prost(string, tag = "2")]
+        Stack(::prost::alloc::string::String),
+    }
+}
+/// Oldest first. The last one is the present one.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListDeploymentsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub deployments: ::prost::alloc::vec::Vec<DeploymentView>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeploymentView {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub created_at: u64,
+    /// Empty for readers.
+    #[prost(string, tag = "3")]
+    pub user: ::prost::alloc::string::String,
+    /// The number of the deployment to which a rollback returns.
+    #[prost(uint64, optional, tag = "4")]
+    pub restores: ::core::option::Option<u64>,
+    #[prost(bool, tag = "5")]
+    pub is_automatic: bool,
+    #[prost(enumeration = "super::super::objects::v1::DeploymentOutcome", tag = "6")]
+    pub outcome: i32,
+    #[prost(message, optional, tag = "7")]
+    pub changes: ::core::option::Option<ChangePlan>,
 }
 /// The reason why an object was rejected.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1866,7 +1913,7 @@ pub mod control_client {
                 .insert(GrpcMethod::new("swarm.control.v1.Control", "DeployStack"));
             self.inner.unary(req, path, codec).await
         }
-        /// Restores the objects before the last deployment.
+        /// Restores the objects of an earlier deployment.
         pub async fn rollback_stack(
             &mut self,
             request: impl tonic::IntoRequest<super::RollbackStackRequest>,
@@ -1913,6 +1960,31 @@ pub mod control_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("swarm.control.v1.Control", "RemoveStack"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the history of a service or stack.
+        pub async fn list_deployments(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListDeploymentsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListDeploymentsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.control.v1.Control/ListDeployments",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.control.v1.Control", "ListDeployments"));
             self.inner.unary(req, path, codec).await
         }
         pub async fn list_tasks(
@@ -2719,7 +2791,7 @@ pub mod control_server {
             tonic::Response<super::DeployStackResponse>,
             tonic::Status,
         >;
-        /// Restores the objects before the last deployment.
+        /// Restores the objects of an earlier deployment.
         async fn rollback_stack(
             &self,
             request: tonic::Request<super::RollbackStackRequest>,
@@ -2732,6 +2804,14 @@ pub mod control_server {
             request: tonic::Request<super::RemoveStackRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RemoveStackResponse>,
+            tonic::Status,
+        >;
+        /// Returns the history of a service or stack.
+        async fn list_deployments(
+            &self,
+            request: tonic::Request<super::ListDeploymentsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListDeploymentsResponse>,
             tonic::Status,
         >;
         async fn list_tasks(
@@ -4265,6 +4345,51 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveStackSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.control.v1.Control/ListDeployments" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListDeploymentsSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ListDeploymentsRequest>
+                    for ListDeploymentsSvc<T> {
+                        type Response = super::ListDeploymentsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListDeploymentsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::list_deployments(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListDeploymentsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -35,6 +35,30 @@ pub struct Service {
     pub trace: ::prost::alloc::vec::Vec<u8>,
     #[prost(message, optional, tag = "200")]
     pub job_status: ::core::option::Option<JobStatus>,
+    #[prost(message, optional, tag = "260")]
+    pub deployment: ::core::option::Option<Deployment>,
+}
+/// The change that has led to the present settings of a service or stack.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Deployment {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub created_at: u64,
+    /// Only part of the responses that list deployments.
+    #[prost(string, tag = "3")]
+    pub user: ::prost::alloc::string::String,
+    /// The number of the deployment to which a rollback returns.
+    #[prost(uint64, optional, tag = "4")]
+    pub restores: ::core::option::Option<u64>,
+    #[prost(bool, tag = "5")]
+    pub is_automatic: bool,
+    /// The result of the deployment before it.
+    #[prost(enumeration = "DeploymentOutcome", tag = "6")]
+    pub replaced: i32,
+    /// For a stack, an encoded swarm.control.v1.ChangePlan.
+    #[prost(bytes = "vec", tag = "7")]
+    pub changes: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JobStatus {
@@ -1059,6 +1083,8 @@ pub struct Stack {
     /// IDs of networks to remove as soon as no task uses them.
     #[prost(string, repeated, tag = "5")]
     pub leaving: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "6")]
+    pub deployment: ::core::option::Option<Deployment>,
 }
 /// The objects of a stack before its last deployment.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1282,6 +1308,35 @@ pub struct BlockedPath {
     /// Size of the lost packets if smaller ones arrive.
     #[prost(uint32, tag = "4")]
     pub packet_bytes: u32,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DeploymentOutcome {
+    Unfinished = 0,
+    Succeeded = 1,
+    Failed = 2,
+}
+impl DeploymentOutcome {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unfinished => "DEPLOYMENT_OUTCOME_UNFINISHED",
+            Self::Succeeded => "DEPLOYMENT_OUTCOME_SUCCEEDED",
+            Self::Failed => "DEPLOYMENT_OUTCOME_FAILED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DEPLOYMENT_OUTCOME_UNFINISHED" => Some(Self::Unfinished),
+            "DEPLOYMENT_OUTCOME_SUCCEEDED" => Some(Self::Succeeded),
+            "DEPLOYMENT_OUTCOME_FAILED" => Some(Self::Failed),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

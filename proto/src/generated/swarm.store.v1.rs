@@ -210,6 +210,28 @@ pub struct Snapshot {
     /// Feature level of the cluster. Earlier versions cannot decode all objects.
     #[prost(uint32, tag = "4")]
     pub feature_level: u32,
+    #[prost(message, repeated, tag = "260")]
+    pub histories: ::prost::alloc::vec::Vec<History>,
+}
+/// The earlier deployments of a service or stack, oldest first.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct History {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_stack: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub deployments: ::prost::alloc::vec::Vec<EarlierDeployment>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EarlierDeployment {
+    #[prost(message, optional, tag = "1")]
+    pub deployment: ::core::option::Option<super::super::objects::v1::Deployment>,
+    #[prost(enumeration = "super::super::objects::v1::DeploymentOutcome", tag = "2")]
+    pub outcome: i32,
+    /// An encoded ServiceSpec or StackObjects; empty if it was too large.
+    #[prost(bytes = "vec", tag = "3")]
+    pub settings: ::prost::alloc::vec::Vec<u8>,
 }
 /// The address allocated last in a subnet. The search for the next one starts after it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

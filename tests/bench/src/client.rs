@@ -134,6 +134,7 @@ impl Client {
                 version: service.meta.context("a version")?.version,
                 spec,
                 rollback: false,
+                rollback_to: None,
                 image,
             });
             match client.runtime.block_on(update) {

@@ -1,9 +1,11 @@
 //! `swarmctl service rollback`
 
 use clap::Args;
+use proto::control::list_deployments_request::Of;
 
 use super::update_spec::{SpecUpdate, write};
 use super::wait::{Operation, WaitFlags};
+use crate::commands::history::deployments;
 use crate::commands::registry::ImageFlags;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -13,10 +15,14 @@ use crate::output;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl service rollback web
-  swarmctl service rollback web      A second rollback restores the update")]
+  swarmctl service rollback web      A second rollback restores the update
+  swarmctl service rollback --to 3 web")]
 pub(crate) struct Rollback {
     /// Name, ID or unique ID prefix
     service: String,
+    /// Return to this deployment of `service history` instead of the previous spec
+    #[arg(long, value_name = "NUMBER")]
+    to: Option<u64>,
     #[command(flatten)]
     wait: WaitFlags,
 }
@@ -24,13 +30,12 @@ pub(crate) struct Rollback {
 impl Rollback {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
-        let service = write(
-            &connection,
-            &self.service,
-            &SpecUpdate::Previous,
-            ImageFlags::default(),
-        )
-        .await?;
+        if self.to.is_some() {
+            // An earlier daemon would ignore the number.
+            deployments(&connection, Of::Service(self.service.clone())).await?;
+        }
+        let update = self.to.map_or(SpecUpdate::Previous, SpecUpdate::Deployment);
+        let service = write(&connection, &self.service, &update, ImageFlags::default()).await?;
         output::line(&self.service)?;
         self.wait
             .wait(&connection, &service, Operation::Rollback)

@@ -17,6 +17,8 @@ pub(crate) enum SpecUpdate<'a> {
     /// The current spec with a change.
     Change(&'a dyn Fn(&mut ServiceSpec) -> Result<(), Error>),
     Previous,
+    /// The spec of the earlier deployment with this number.
+    Deployment(u64),
 }
 
 /// Updates a service and returns the stored object.
@@ -59,18 +61,20 @@ pub(crate) async fn request(
 ) -> Result<UpdateServiceRequest, Error> {
     let service = read(connection, key).await?;
     let mut spec = service.spec;
-    let rollback = match what {
+    let (rollback, rollback_to) = match what {
         SpecUpdate::Change(change) => {
             change(&mut spec)?;
-            false
+            (false, None)
         }
-        SpecUpdate::Previous => true,
+        SpecUpdate::Previous => (true, None),
+        SpecUpdate::Deployment(number) => (true, Some(*number)),
     };
     Ok(UpdateServiceRequest {
         id: service.id.to_string(),
         version: service.meta.version.index,
         spec: Some((&spec).into()),
         rollback,
+        rollback_to,
         image: Some(image.options(connection, &spec).await?),
     })
 }

@@ -106,7 +106,7 @@ impl WaitFlags {
         let way_back = if objects.all(|object| object.effect == ObjectEffect::Create) {
             format!("remove them with `swarmctl stack rm {stack}`")
         } else {
-            format!("return to the previous deployment with `swarmctl stack rollback {stack}`")
+            format!("return to the last one that worked with `swarmctl stack rollback {stack}`")
         };
         let way_back = Error::Failed(format!("the deployment is incomplete: {way_back}"));
         Err(Error::Several(vec![error, way_back]))

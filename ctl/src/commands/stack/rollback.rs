@@ -2,22 +2,27 @@
 
 use clap::Args;
 use proto::control::RollbackStackRequest;
+use proto::control::list_deployments_request::Of;
 
 use super::progress::WaitFlags;
 use super::report;
+use crate::commands::history::deployments;
 use crate::commands::service::Operation;
 use crate::connection::connect::Host;
 use crate::error::Error;
 
-/// Return a stack to the state before its last deployment
+/// Return a stack to the latest earlier deployment that worked
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl stack rollback shop
-  swarmctl stack rollback --wait shop")]
+  swarmctl stack rollback --wait --to 3 shop")]
 pub(crate) struct Rollback {
     /// Stack name
     #[arg(value_name = "STACK")]
     name: String,
+    /// Return to this deployment of `stack history` instead
+    #[arg(long, value_name = "NUMBER")]
+    to: Option<u64>,
     #[command(flatten)]
     wait: WaitFlags,
 }
@@ -25,9 +30,14 @@ pub(crate) struct Rollback {
 impl Rollback {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
+        if self.to.is_some() {
+            // An earlier daemon would ignore the number.
+            deployments(&connection, Of::Stack(self.name.clone())).await?;
+        }
         let request = RollbackStackRequest {
             name: self.name.clone(),
             dry_run: false,
+            to: self.to,
         };
         let response = connection.control().rollback_stack(request).await?;
         let plan = response.into_inner().plan.unwrap_or_default().try_into()?;

@@ -25,6 +25,8 @@ pub struct UpdateService {
 pub enum UpdateTo {
     Spec(Box<ServiceSpec>),
     Previous,
+    /// The spec of the earlier deployment with this number.
+    Deployment(u64),
 }
 
 impl UpdateService {
@@ -104,6 +106,11 @@ impl ControlApi {
                 let changed = rollback(stored, self.system.now())?;
                 let warnings = validate::warnings(&changed.spec);
                 return Ok((changed, warnings));
+            }
+            UpdateTo::Deployment(number) => {
+                let spec = self.earlier_spec(&state, stored, *number).await?;
+                let warnings = validate::warnings(&spec);
+                return Ok((rolled_back(stored, spec, self.system.now()), warnings));
             }
         };
         let mut spec = ServiceSpec::clone(spec);

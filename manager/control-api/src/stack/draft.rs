@@ -26,7 +26,7 @@ pub(super) fn numbered<'n>(names: impl Iterator<Item = (Kind, &'n String)>) -> N
 /// The effects on the objects of a stack.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    objects: Vec<(ObjectId, ObjectPlan)>,
+    pub(super) objects: Vec<(ObjectId, ObjectPlan)>,
     /// Warnings about valid but unusual settings.
     pub(super) warnings: Vec<String>,
 }
@@ -71,6 +71,8 @@ pub(super) struct Draft<'a> {
     pub(super) replaced: BTreeSet<String>,
     /// Networks that still have tasks.
     pub(super) leaving: Vec<NetworkId>,
+    /// The number of the deployment to which this change returns.
+    pub(super) restores: Option<u64>,
     keeps_previous: bool,
 }
 
@@ -89,6 +91,7 @@ impl<'a> Draft<'a> {
             versions: BTreeMap::new(),
             replaced: BTreeSet::new(),
             leaving: known.map_or_else(Vec::new, |it| it.leaving.clone()),
+            restores: None,
             keeps_previous: true,
             before,
         }
@@ -282,24 +285,33 @@ impl<'a> Draft<'a> {
         if self.actions.is_empty() && leaving == known && self.keeps_previous {
             return Ok((self.changes, vec![]));
         }
-        let previous = self.keeps_previous.then(|| self.previous()).flatten();
+        self.api
+            .record_deployments(&self.before, &mut self.actions, self.now);
+        let (deployment, previous) = if self.keeps_previous {
+            self.record()
+        } else {
+            (None, None)
+        };
+        let is_needed = deployment.is_some() || previous.is_some() || !leaving.is_empty();
         match stored {
-            Some(stored) if previous.is_none() && leaving.is_empty() => {
+            Some(stored) if !is_needed => {
                 let id = ObjectId::Stack(stored.id);
                 self.act(Action::Remove { id, version: None })?;
             }
             Some(stored) => self.act(Action::Update(Object::from(Stack {
                 previous,
                 leaving,
+                deployment,
                 ..Stack::clone(&stored)
             })))?,
-            None if previous.is_some() || !leaving.is_empty() => {
+            None if is_needed => {
                 self.act(Action::Create(Object::from(Stack {
                     id: StackId::generate(&mut self.api.system.random()),
                     meta: types::Meta::default(),
                     name: self.stack.clone(),
                     previous,
                     leaving,
+                    deployment,
                 })))?;
             }
             None => {}

@@ -1,6 +1,7 @@
 //! The objects of a stack before a change, which a rollback restores.
 
 use store::{Action, Kind, Object};
+use types::deployment::Deployment;
 use types::stack::{ServiceCredentials, Stack, StackObjects};
 use types::{Meta, StackId};
 
@@ -8,22 +9,23 @@ use super::draft::{Draft, members};
 use super::write::fits;
 
 impl Draft<'_> {
-    /// The target of a rollback after this change.
-    pub(super) fn previous(&mut self) -> Option<StackObjects> {
+    /// The present deployment after this change, and the objects before it.
+    pub(super) fn record(&mut self) -> (Option<Deployment>, Option<StackObjects>) {
         if let Some(stored) = self.stored()
             && self.only_resumes(stored)
         {
             // Another attempt with the same files must not replace the way back.
-            return stored.previous.clone();
+            return (stored.deployment.clone(), stored.previous.clone());
         }
-        let objects = self.objects_before();
-        if !self.removed_contents_fit(&objects) {
+        let (deployment, objects) = (self.deployment(), self.objects_before());
+        if !self.removed_contents_fit(&deployment, &objects) {
             let warning = "the removed secrets and configs are too large to keep: this change cannot be \
                            rolled back";
             self.changes.warnings.push(warning.to_owned());
-            return None;
+            return (Some(deployment), None);
         }
-        (objects != StackObjects::default()).then_some(objects)
+        let previous = (objects != StackObjects::default()).then_some(objects);
+        (Some(deployment), previous)
     }
 
     /// Whether the changes only resume updates, replace credentials or complete interrupted removals.
@@ -83,7 +85,7 @@ impl Draft<'_> {
     }
 
     /// Whether a transaction can store the data of the secrets and configs that this change removes.
-    fn removed_contents_fit(&self, objects: &StackObjects) -> bool {
+    fn removed_contents_fit(&self, deployment: &Deployment, objects: &StackObjects) -> bool {
         let secrets = objects.secrets.iter().flat_map(|secret| &secret.versions);
         let configs = objects.configs.iter().flat_map(|config| &config.versions);
         let record = || Stack {
@@ -92,6 +94,7 @@ impl Draft<'_> {
             name: self.stack.clone(),
             previous: Some(objects.clone()),
             leaving: self.leaving.clone(),
+            deployment: Some(deployment.clone()),
         };
         secrets
             .chain(configs)

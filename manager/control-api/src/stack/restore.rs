@@ -1,4 +1,4 @@
-//! Plans a rollback to the objects before the last deployment.
+//! Plans a rollback to the objects of an earlier deployment.
 
 use std::sync::Arc;
 
@@ -11,14 +11,15 @@ use types::stack::ServiceCredentials;
 use types::{Meta, Network, SecretBytes, Service, ServiceId, ServiceSpec};
 
 use super::draft::{Draft, numbered};
+use super::target::{lacks_data, select};
 use crate::Error;
 use crate::content::ContentKind;
+use crate::history::check_references;
 use crate::image::seal_credentials;
 use crate::service::{check_change, rolled_back};
 
-pub(super) fn plan(draft: &mut Draft<'_>) -> Result<(), Error> {
-    let stored = draft.stored().cloned();
-    let Some(previous) = stored.as_ref().and_then(|stack| stack.previous.as_ref()) else {
+pub(super) fn plan(draft: &mut Draft<'_>, to: Option<u64>) -> Result<(), Error> {
+    let Some(target) = select(&draft.before, &draft.stack, to)? else {
         return Err(Error::Precondition(match draft.is_empty() {
             true => format!("nothing found in stack: {}", draft.stack),
             false => {
@@ -27,6 +28,9 @@ pub(super) fn plan(draft: &mut Draft<'_>) -> Result<(), Error> {
             }
         }));
     };
+    draft.restores = target.origin;
+    draft.changes.warnings.extend(target.warning);
+    let previous = &target.objects;
     let networks = previous
         .networks
         .iter()
@@ -90,6 +94,13 @@ fn restore_network(draft: &mut Draft<'_>, previous: &Network) -> Result<(), Erro
 fn restore_content<Id: ContentKind>(draft: &mut Draft<'_>, previous: &Content<Id>) {
     draft.attempt(Id::KIND, &previous.spec.name, |draft| {
         let Ok(stored) = Id::find(&draft.state, &previous.id.to_string()) else {
+            let name = &previous.spec.name;
+            if lacks_data(previous) || Id::named(&draft.state, name).is_some() {
+                // The services that need it report the error.
+                let warning = format!("{} {name} was removed, and cannot be restored", Id::KIND);
+                draft.changes.warnings.push(warning);
+                return Ok(());
+            }
             return draft.create(Id::object(Arc::new(Content {
                 meta: Meta::default(),
                 ..previous.clone()
@@ -114,6 +125,7 @@ fn restore_service(
     spec: &ServiceSpec,
     credentials: Option<&ServiceCredentials>,
 ) -> Result<(), Error> {
+    check_references(&draft.state, spec)?;
     let Some(stored) = draft.state.service_by_name(&spec.name).cloned() else {
         let id = ServiceId::generate(&mut draft.api.system.random());
         let status = || JobStatus::new(spec.schedule.as_ref(), draft.now);

@@ -1,5 +1,6 @@
 //! Deployments and removals of stacks.
 
+mod history;
 mod prune;
 mod removal;
 mod rollback;
@@ -274,7 +275,11 @@ async fn occupied_port_names_the_port() {
     assert_eq!(moved[3..], ["~shop_web", "~shop_db"]);
     // And back, in both directions.
     for _ in 0..2 {
-        fixture.api.roll_back_stack("shop", false).await.unwrap();
+        fixture
+            .api
+            .roll_back_stack("shop", None, false)
+            .await
+            .unwrap();
     }
 }
 
@@ -325,7 +330,9 @@ async fn removal_leaves_networks_until_tasks_end() {
     // A deployment uses the network again.
     let again = deploy(&fixture, shop(&fixture, "a", "1")).await;
     assert_eq!(again[0], "=shop_back");
-    assert!(fixture.store.state().stack_by_name("shop").is_none());
+    let stack = fixture.store.state().stack_by_name("shop").cloned();
+    assert!(stack.unwrap().leaving.is_empty());
+    assert_eq!(fixture.api.stack_history("shop").unwrap()[0].number, 1);
     let nothing = fixture.api.remove_stack("other", true).await.unwrap();
     assert!(nothing.objects.is_empty());
 }

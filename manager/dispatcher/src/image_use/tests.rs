@@ -49,6 +49,7 @@ fn service(number: u128, image: &str, previous: Option<&str>) -> Service {
         endpoint: Endpoint::default(),
         registry_auth: SecretBytes::default(),
         trace: None,
+        deployment: None,
     }
 }
 

@@ -275,6 +275,7 @@ fn failure_action_rollback_restores_previous_spec() {
         let mut previous = service.spec.clone();
         previous.labels.insert("was".into(), "before".into());
         service.previous_spec = Some(previous);
+        service.deployment = Some(service.present_deployment());
     });
     let [store::Action::Update(store::Object::Service(service))] = plan[0].as_slice() else {
         panic!("the service is changed: {plan:?}");
@@ -284,6 +285,7 @@ fn failure_action_rollback_restores_previous_spec() {
         "its spec is the previous one"
     );
     assert_eq!(service.previous_spec, None);
+    assert!(service.present_deployment().is_automatic);
     let status = service.update_status.as_ref().unwrap();
     assert_eq!(
         (status.state, status.started_at),

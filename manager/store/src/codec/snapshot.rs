@@ -12,6 +12,7 @@ use proto::store as wire;
 use types::feature_level::{SHARED_SPEC_LEVEL, check_support};
 use types::{ServiceId, Task, TaskSpec, Version};
 
+use super::history::{decode_history, encode_histories};
 use super::{DecodeError, object_from_wire, object_to_wire, parse, parse_id};
 use crate::cores::in_parts;
 use crate::{RestoreError, State};
@@ -40,6 +41,7 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
             .collect(),
         last_allocated: last_allocated.collect(),
         feature_level,
+        histories: encode_histories(state),
     }
     .encode_to_vec();
     let shares_specs = feature_level >= SHARED_SPEC_LEVEL;
@@ -116,6 +118,9 @@ fn decode_state(message: wire::Snapshot, mut objects: &[&[u8]]) -> Result<State,
     }
     if !state.add_tasks(tasks) {
         return Err(DecodeError::Missing("the order of the tasks"));
+    }
+    for history in message.histories {
+        decode_history(&mut state, history).ok_or(DecodeError::Missing("a part of a history"))?;
     }
     for last in message.last_allocated {
         state.allocations.record_allocation(

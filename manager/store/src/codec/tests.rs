@@ -61,6 +61,10 @@ fn stack() -> types::Stack {
             ..Default::default()
         }),
         leaving: vec![types::NetworkId::from_number(5)],
+        deployment: Some(types::deployment::Deployment {
+            number: 2,
+            ..Default::default()
+        }),
     }
 }
 
@@ -179,6 +183,8 @@ fn snapshot_restores_objects_indexes_and_shared_specs() {
     assert!(restored.objects().eq(state.objects()));
     assert!(restored.service_by_name("WEB").is_some());
     assert!(restored.stack_by_name("shop").is_some());
+    let history = restored.history(crate::ObjectId::Stack(stack().id));
+    assert_eq!(history[0].objects(), stack().previous);
     let tasks: Vec<_> = restored
         .tasks_in_slot(ServiceId::from_number(1), 1)
         .collect();

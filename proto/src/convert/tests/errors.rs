@@ -15,6 +15,7 @@ fn errors_name_the_invalid_field() {
         registry_auth: types::SecretBytes::default(),
         endpoint: types::network::Endpoint::default(),
         trace: None,
+        deployment: None,
     };
     let good = objects::Service::from(&service);
     let field = |message: objects::Service| Service::try_from(message).unwrap_err().field;

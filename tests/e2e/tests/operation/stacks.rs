@@ -85,7 +85,15 @@ fn check_way_back(lab: &Lab) {
             assert!(text.contains(part), "{part}: {text}");
         }
     }
+    let (is_success, text) = stack(lab, MIGRATED, "test", "deploy --wait shop");
+    assert!(!is_success, "{text}");
     succeeds("", "rollback --wait shop");
+    let history = succeeds("", "history --format {{.Result}}:{{.Summary}} shop");
+    let lines: Vec<&str> = history.lines().collect();
+    assert!(lines[0].starts_with("succeeded:+shop_"), "{history}");
+    assert!(lines[2].starts_with("failed:~shop_"), "{history}");
+    assert!(lines[3].ends_with(":rollback to 1"), "{history}");
+    assert!(succeeds("", "history --diff 2 shop").contains("STEP=false"));
     let again = succeeds("true", "deploy --wait shop");
     assert!(again.contains("nothing changed"), "{again}");
 }

@@ -102,13 +102,21 @@ async fn repeated_prune_and_rollback_keep_their_target() {
     assert_eq!(counts(&fixture), (1, 39));
     fixture.api.deploy_stack(prune).await.unwrap();
     assert_eq!(counts(&fixture), (1, 1));
-    fixture.api.roll_back_stack("big", false).await.unwrap();
+    fixture
+        .api
+        .roll_back_stack("big", None, false)
+        .await
+        .unwrap();
     assert_eq!(counts(&fixture), (120, 120));
 
     let api = interrupted_after(&fixture, 1);
-    api.roll_back_stack("big", false).await.unwrap_err();
+    api.roll_back_stack("big", None, false).await.unwrap_err();
     assert_eq!(counts(&fixture), (1, 39));
-    fixture.api.roll_back_stack("big", false).await.unwrap();
+    fixture
+        .api
+        .roll_back_stack("big", None, false)
+        .await
+        .unwrap();
     assert_eq!(counts(&fixture), (1, 1));
 }
 

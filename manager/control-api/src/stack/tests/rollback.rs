@@ -8,13 +8,13 @@ use super::*;
 #[tokio::test]
 async fn rollback_restores_changed_and_removed_objects() {
     let fixture = Fixture::new(1, 0).await;
-    let error = fixture.api.roll_back_stack("shop", false).await;
+    let error = fixture.api.roll_back_stack("shop", None, false).await;
     let error = error.unwrap_err().to_string();
     assert_eq!(error, "nothing found in stack: shop");
     deploy(&fixture, shop(&fixture, "a", "1")).await;
     let error = fixture
         .api
-        .roll_back_stack("shop", false)
+        .roll_back_stack("shop", None, false)
         .await
         .unwrap_err();
     assert!(error.to_string().contains("stack rm"), "{error}");
@@ -41,7 +41,11 @@ async fn rollback_restores_changed_and_removed_objects() {
             "-shop_site"
         ]
     );
-    let restored = fixture.api.roll_back_stack("shop", false).await.unwrap();
+    let restored = fixture
+        .api
+        .roll_back_stack("shop", None, false)
+        .await
+        .unwrap();
     let mut restored = shown(restored);
     restored.sort_unstable();
     assert_eq!(
@@ -82,7 +86,11 @@ async fn another_attempt_keeps_the_way_back() {
     fixture.act(Action::Update(paused.into())).await;
     let again = deploy(&fixture, shop(&fixture, "bad", "1")).await;
     assert_eq!(again[4], "~shop_db");
-    fixture.api.roll_back_stack("shop", false).await.unwrap();
+    fixture
+        .api
+        .roll_back_stack("shop", None, false)
+        .await
+        .unwrap();
     assert_eq!(db().spec, good);
 }
 
@@ -94,7 +102,7 @@ async fn rollback_replaces_no_foreign_service() {
     without_web.services.remove(0);
     deploy(&fixture, without_web).await;
     fixture.service("shop_web").await;
-    let error = fixture.api.roll_back_stack("shop", false).await;
+    let error = fixture.api.roll_back_stack("shop", None, false).await;
     let error = error.unwrap_err().to_string();
     assert!(error.contains("does not belong to stack shop"), "{error}");
 }
@@ -136,7 +144,11 @@ async fn rollback_restores_registry_credentials() {
     )
     .await;
     deploy(&[("moved", "b.test"), ("renewed", "a.test")], "new").await;
-    fixture.api.roll_back_stack("shop", false).await.unwrap();
+    fixture
+        .api
+        .roll_back_stack("shop", None, false)
+        .await
+        .unwrap();
     let (state, key) = (
         fixture.store.state(),
         fixture.api.store_key().await.unwrap(),

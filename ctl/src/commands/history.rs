@@ -1,0 +1,211 @@
+//! The parts that `service history` and `stack history` share.
+
+use clap::Args;
+use proto::control::ListDeploymentsRequest;
+use proto::control::list_deployments_request::Of;
+use tonic::Code;
+use types::Timestamp;
+use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
+use types::deployment::{DeploymentView, Outcome};
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output::format::{
+    Column, Format, Row, hidden, json, print_list, print_objects, row, shown,
+};
+use crate::output::{self, change_plan, human};
+
+const COLUMNS: [Column; 6] = [
+    shown("Number", "NUMBER"),
+    shown("CreatedSince", "CREATED"),
+    hidden("CreatedAt", "CREATED AT"),
+    shown("User", "USER"),
+    shown("Result", "RESULT"),
+    shown("Summary", "SUMMARY"),
+];
+
+/// Maximum number of objects or fields in a summary.
+const NAMES_MAX: usize = 4;
+
+const IMAGE_FIELD: &str = "TaskTemplate.ContainerSpec.Image";
+
+#[derive(Args, Debug)]
+pub(crate) struct HistoryFlags {
+    /// Show what the deployment with this number has changed
+    #[arg(long, value_name = "NUMBER")]
+    diff: Option<u64>,
+    /// Format output as table, json or a Go template such as {{.Result}}
+    #[arg(long)]
+    format: Option<Format>,
+}
+
+impl HistoryFlags {
+    pub(crate) async fn run(self, host: &Host, of: Of) -> Result<(), Error> {
+        let is_service = matches!(of, Of::Service(_));
+        let views = deployments(&host.connect().await?, of).await?;
+        let format = self.format.as_ref();
+        let Some(number) = self.diff else {
+            let rows = rows(&views, is_service, Timestamp::now());
+            return print_list(&COLUMNS, rows, format, false);
+        };
+        let Some(view) = views.iter().find(|view| view.number == number) else {
+            let numbers: Vec<String> = views.iter().map(|view| view.number.to_string()).collect();
+            return Err(Error::Failed(format!(
+                "deployment {number} is not in the history: valid numbers are {}",
+                numbers.join(", ")
+            )));
+        };
+        if format.is_some() {
+            return print_objects(&[json(&view.changes)], format);
+        }
+        if view.changes.objects.is_empty() && view.changes.warnings.is_empty() {
+            output::note(format!(
+                "the changes of deployment {number} were not recorded"
+            ));
+        }
+        Ok(output::write(&change_plan::objects_text(&view.changes))?)
+    }
+}
+
+/// The last deployments, oldest first. A daemon that fails here would also ignore the number in a rollback.
+pub(crate) async fn deployments(
+    connection: &Connection,
+    of: Of,
+) -> Result<Vec<DeploymentView>, Error> {
+    let request = ListDeploymentsRequest { of: Some(of) };
+    let response = match connection.control().list_deployments(request).await {
+        // Every role may read histories, but an earlier daemon denies the RPCs that it does not know.
+        Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => {
+            return Err(Error::Failed(format!(
+                "the daemon provides no history ({}): check that it has the version of swarmctl",
+                status.message()
+            )));
+        }
+        response => response?.into_inner(),
+    };
+    let mut views = vec![];
+    for message in response.deployments {
+        views.push(DeploymentView::try_from(message)?);
+    }
+    Ok(views)
+}
+
+fn rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> {
+    let present = views.last().map(|view| view.number);
+    let rows = views.iter().map(|view| {
+        let result = match view.outcome {
+            Outcome::Succeeded => "succeeded",
+            Outcome::Failed => "failed",
+            Outcome::Unfinished if Some(view.number) == present => "in progress",
+            Outcome::Unfinished => "unfinished",
+        };
+        let created_at = Some(view.created_at).filter(|time| time.is_set());
+        let created_at = created_at.map(|time| time.to_string());
+        let values = [
+            view.number.to_string(),
+            human::ago(now, view.created_at),
+            created_at.unwrap_or_default(),
+            view.user.clone(),
+            result.to_owned(),
+            summary(view, is_service),
+        ];
+        row(&COLUMNS, values.map(Into::into))
+    });
+    rows.collect()
+}
+
+fn summary(view: &DeploymentView, is_service: bool) -> String {
+    let objects = &view.changes.objects;
+    match (view.restores, objects.first()) {
+        _ if view.is_automatic => "automatic rollback".to_owned(),
+        (Some(number), _) => format!("rollback to {number}"),
+        (None, Some(service)) if is_service => {
+            // Without the spec before it, all fields look new.
+            let are_changes =
+                service.effect == ObjectEffect::Update && view.changes.warnings.is_empty();
+            let fields = service.fields.iter();
+            let fields = fields.filter(|change| are_changes || change.field == IMAGE_FIELD);
+            listed(fields.map(field_name).collect())
+        }
+        (None, _) => {
+            // Services say most about a stack.
+            let mut objects: Vec<&ObjectPlan> = objects.iter().collect();
+            objects.sort_by_key(|object| object.kind != "service");
+            listed(objects.into_iter().map(object_name).collect())
+        }
+    }
+}
+
+/// The path without its common start, or the new image without its digest.
+fn field_name(change: &FieldChange) -> String {
+    match &change.new {
+        Some(image) if change.field == IMAGE_FIELD => {
+            let name = image
+                .split_once('@')
+                .map_or(image.as_str(), |(name, _)| name);
+            format!("image {name}")
+        }
+        _ => {
+            let path = change.field.trim_start_matches("TaskTemplate.");
+            path.trim_start_matches("ContainerSpec.").to_owned()
+        }
+    }
+}
+
+fn object_name(object: &ObjectPlan) -> String {
+    let sign = match object.effect {
+        ObjectEffect::Create => '+',
+        ObjectEffect::Remove => '-',
+        ObjectEffect::Update | ObjectEffect::Keep => '~',
+    };
+    format!("{sign}{}", object.name)
+}
+
+fn listed(mut names: Vec<String>) -> String {
+    names.dedup();
+    let more = names.len().saturating_sub(NAMES_MAX);
+    names.truncate(NAMES_MAX);
+    if more > 0 {
+        names.push(format!("{more} more"));
+    }
+    names.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn summary_names_fields_objects_and_rollbacks() {
+        let field = |field: &str, new: &str| FieldChange {
+            field: field.to_owned(),
+            old: None,
+            new: Some(new.to_owned()),
+        };
+        let view = |effect: ObjectEffect, restores: Option<u64>| {
+            let mut view = DeploymentView {
+                restores,
+                ..DeploymentView::default()
+            };
+            view.changes.objects.push(ObjectPlan {
+                kind: "service".to_owned(),
+                name: "web".to_owned(),
+                effect,
+                fields: vec![
+                    field(IMAGE_FIELD, "web:2@sha256:5a"),
+                    field("TaskTemplate.ContainerSpec.Env", "A=1"),
+                    field("TaskTemplate.ContainerSpec.Env", "B=1"),
+                ],
+            });
+            view
+        };
+        for (effect, restores, is_service, expected) in [
+            (ObjectEffect::Create, None, true, "image web:2"),
+            (ObjectEffect::Update, None, true, "image web:2, Env"),
+            (ObjectEffect::Create, None, false, "+web"),
+            (ObjectEffect::Update, Some(3), false, "rollback to 3"),
+        ] {
+            assert_eq!(summary(&view(effect, restores), is_service), expected);
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! `swarmctl service history`
+
+use clap::Args;
+use proto::control::list_deployments_request::Of;
+
+use crate::commands::history::HistoryFlags;
+use crate::connection::connect::Host;
+use crate::error::Error;
+
+/// List the last deployments of a service
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl service history web
+  swarmctl service history --diff 3 web")]
+pub(crate) struct History {
+    /// Name, ID or unique ID prefix
+    service: String,
+    #[command(flatten)]
+    flags: HistoryFlags,
+}
+
+impl History {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        self.flags.run(host, Of::Service(self.service)).await
+    }
+}

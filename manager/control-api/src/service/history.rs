@@ -1,0 +1,89 @@
+//! Lists the deployments of a service, and finds the spec of an earlier one.
+
+use store::{Object, ObjectId, State};
+use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
+use types::deployment::DeploymentView;
+use types::{Service, ServiceId, ServiceSpec};
+
+use crate::plan::fields;
+use crate::{ControlApi, Error, history, key};
+
+impl ControlApi {
+    /// Returns the last deployments of a service, oldest first.
+    pub fn service_history(&self, key: &str) -> Result<Vec<DeploymentView>, Error> {
+        let state = self.state();
+        let service = key::service(&state, key)?;
+        let earlier = state.history(ObjectId::Service(service.id)).iter();
+        let earlier = earlier.map(|entry| (entry.deployment.clone(), entry.outcome, entry.spec()));
+        let present = (
+            service.present_deployment(),
+            history::outcome(&state, service, self.system.now()),
+            Some(service.spec.clone()),
+        );
+        let mut views: Vec<DeploymentView> = vec![];
+        let mut before = None;
+        for (deployment, outcome, spec) in earlier.chain([present]) {
+            let number = deployment.number;
+            let follows = views.last().is_some_and(|last| last.number + 1 == number);
+            let old = before.filter(|_| follows);
+            let changes = changes(&state, number, old, spec.clone());
+            views.push(self.deployment_view(&deployment, outcome, changes));
+            before = spec;
+        }
+        Ok(views)
+    }
+
+    /// The spec of an earlier deployment, if all that it needs still exists.
+    pub(super) async fn earlier_spec(
+        &self,
+        state: &State,
+        service: &Service,
+        number: u64,
+    ) -> Result<ServiceSpec, Error> {
+        let entries = state.history(ObjectId::Service(service.id));
+        let earlier = history::find(entries, service.present_deployment().number, number)?;
+        let spec = earlier.spec().ok_or_else(|| history::too_large(earlier))?;
+        history::check_references(state, &spec)?;
+        let is_running = spec.task.container.image == service.spec.task.container.image;
+        // Only the nodes use the credentials of a service.
+        if !is_running && service.registry_auth.is_empty() {
+            self.check_earlier_image(&spec).await?;
+        }
+        Ok(spec)
+    }
+}
+
+/// The differences between the specs of two successive deployments, as far as they are known.
+fn changes(
+    state: &State,
+    number: u64,
+    old: Option<ServiceSpec>,
+    new: Option<ServiceSpec>,
+) -> ChangePlan {
+    let mut plan = ChangePlan::default();
+    let Some(new) = new else {
+        let warning = "its spec was too large to keep";
+        plan.warnings.push(warning.to_owned());
+        return plan;
+    };
+    if old.is_none() && number > 1 {
+        let warning = "the spec before it is no longer known: these are all of its settings";
+        plan.warnings.push(warning.to_owned());
+    }
+    let object = |spec: ServiceSpec| Object::from(Service::new(ServiceId::MIN, spec));
+    let name = new.name.clone();
+    plan.objects.push(ObjectPlan {
+        kind: "service".to_owned(),
+        name,
+        effect: if number == 1 {
+            ObjectEffect::Create
+        } else {
+            ObjectEffect::Update
+        },
+        fields: fields::changes(old.map(object).as_ref(), &object(new), state),
+    });
+    plan
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,156 @@
+//! Histories of services.
+
+use std::sync::Arc;
+
+use store::Action;
+use transport::authorize::Caller;
+use types::deployment::Outcome;
+use types::secret::{ConfigReference, FileTarget, ReferenceTarget};
+use types::service::ServiceMode;
+use types::update::{FailureAction, UpdateState, UpdateStatus};
+use types::{Author, ConfigSpec, TaskState};
+
+use super::*;
+use crate::testing::Fixture;
+use crate::{UpdateService, UpdateTo};
+
+fn web(fixture: &Fixture) -> Service {
+    Service::clone(fixture.store.state().service_by_name("web").unwrap())
+}
+
+async fn change(fixture: &Fixture, edit: impl FnOnce(&mut ServiceSpec)) {
+    let mut service = web(fixture);
+    edit(&mut service.spec);
+    let update = UpdateService::to(service.id, service.meta.version, service.spec);
+    fixture.api.update_service(update).await.unwrap();
+}
+
+async fn set_image(fixture: &Fixture, image: &str) {
+    change(fixture, |spec| {
+        Arc::make_mut(&mut spec.task).container.image = image.into();
+    })
+    .await;
+}
+
+async fn roll_back(fixture: &Fixture, number: u64) -> Result<(), String> {
+    let service = web(fixture);
+    let update = UpdateService {
+        to: UpdateTo::Deployment(number),
+        ..UpdateService::rollback(service.id, service.meta.version)
+    };
+    let changed = fixture.api.update_service(update).await;
+    changed.map(drop).map_err(|error| error.to_string())
+}
+
+#[tokio::test]
+async fn service_returns_to_an_earlier_deployment() {
+    let fixture = Fixture::new(1, 0).await;
+    let first = fixture.service("web").await;
+    fixture.task(1, &first, 1, 1, TaskState::Running).await;
+    set_image(&fixture, "web:2").await;
+    set_image(&fixture, "web:3").await;
+    roll_back(&fixture, 1).await.unwrap();
+    assert_eq!(web(&fixture).spec, first.spec);
+
+    let views = fixture.api.service_history("web").unwrap();
+    let rows = views.iter().map(|view| (view.number, view.restores));
+    let rows: Vec<_> = rows.collect();
+    assert_eq!(rows, [(1, None), (2, None), (3, None), (4, Some(1))]);
+    assert_eq!(views[0].outcome, Outcome::Succeeded);
+    assert_eq!(views[1].outcome, Outcome::Unfinished);
+    let image = &views[2].changes.objects[0].fields[0];
+    let values = (image.old.as_deref(), image.new.as_deref());
+    assert_eq!(values, (Some("web:2"), Some("web:3")));
+}
+
+#[tokio::test]
+async fn scaling_is_not_a_deployment() {
+    let fixture = Fixture::new(1, 0).await;
+    fixture.service("web").await;
+    let scaled = ServiceMode::Replicated { replicas: 5 };
+    change(&fixture, |spec| spec.mode = scaled).await;
+    assert_eq!(fixture.api.service_history("web").unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn rollback_names_valid_numbers_and_removed_objects() {
+    let fixture = Fixture::new(1, 0).await;
+    fixture.service("web").await;
+    let site = ConfigSpec {
+        name: "site".into(),
+        ..ConfigSpec::default()
+    };
+    let site = fixture.api.create_config(site, vec![7]).await.unwrap();
+    let reference = ConfigReference {
+        config_id: site.id,
+        config_name: "site".into(),
+        version: 1,
+        target: ReferenceTarget::File(FileTarget {
+            name: "site".into(),
+            uid: "0".into(),
+            gid: "0".into(),
+            mode: 0o444,
+        }),
+    };
+    for configs in [vec![reference], vec![]] {
+        change(&fixture, |spec| {
+            Arc::make_mut(&mut spec.task).container.configs = configs;
+        })
+        .await;
+    }
+    fixture.api.remove_config("site").await.unwrap();
+    for (number, part) in [
+        (2, "were removed since: config site"),
+        (3, "is the present one: earlier ones are 1, 2"),
+        (9, "is not in the history: earlier ones are 1, 2"),
+    ] {
+        let error = roll_back(&fixture, number).await.unwrap_err();
+        assert!(error.contains(part), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn result_follows_the_update_or_else_the_tasks() {
+    use FailureAction::{Continue, Pause};
+    use TaskState::{Failed, Pending, Running};
+    use UpdateState::{Completed, Paused, Updating};
+
+    for (update, action, task, expected) in [
+        (None, Pause, Running, Outcome::Succeeded),
+        (None, Pause, Pending, Outcome::Unfinished),
+        (None, Pause, Failed, Outcome::Failed),
+        (Some(Updating), Pause, Running, Outcome::Unfinished),
+        (Some(Paused), Pause, Running, Outcome::Failed),
+        (Some(Completed), Pause, Failed, Outcome::Succeeded),
+        (Some(Completed), Continue, Failed, Outcome::Failed),
+    ] {
+        let fixture = Fixture::new(1, 0).await;
+        fixture.service("web").await;
+        let mut service = web(&fixture);
+        service.spec.update_config.failure_action = action;
+        service.update_status = update.map(|state| UpdateStatus {
+            state,
+            ..UpdateStatus::default()
+        });
+        fixture.act(Action::Update(service.into())).await;
+        fixture.task(1, &web(&fixture), 1, 1, task).await;
+        let views = fixture.api.service_history("web").unwrap();
+        assert_eq!(views[0].outcome, expected, "{update:?} {action:?} {task:?}");
+    }
+}
+
+#[tokio::test]
+async fn only_readers_of_the_audit_log_see_users() {
+    let mut fixture = Fixture::new(1, 0).await;
+    fixture.api.author = Some(Arc::new(Author {
+        user: "client ci".into(),
+        ..Author::default()
+    }));
+    fixture.service("web").await;
+    for (caller, user) in [(Caller::Operator, "client ci"), (Caller::Reader, "")] {
+        let api = fixture.api.as_caller(caller);
+        assert_eq!(api.service_history("web").unwrap()[0].user, user);
+        let shown = api.get_service("web").unwrap().service;
+        assert_eq!(shown.present_deployment().user, "");
+    }
+}

@@ -1,0 +1,146 @@
+//! Selects the deployment to which a stack returns, and collects its objects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use store::{Earlier, ObjectId, State};
+use types::deployment::{Deployment, Outcome};
+use types::network::NetworkTarget;
+use types::secret::Content;
+use types::stack::{Stack, StackObjects};
+
+use crate::{ControlApi, Error, history};
+
+/// Maximum number of images that are looked up at once.
+const LOOKUPS_MAX: usize = 16;
+
+/// The goal of a rollback.
+pub(super) struct Target {
+    pub(super) objects: StackObjects,
+    /// The number for [`Deployment::restores`], if it is known.
+    pub(super) origin: Option<u64>,
+    /// Says that later deployments were skipped.
+    pub(super) warning: Option<String>,
+}
+
+/// The deployment with this number, or else the latest one that worked. `None` if there is no earlier one.
+pub(super) fn select(state: &State, name: &str, to: Option<u64>) -> Result<Option<Target>, Error> {
+    let Some(stack) = state.stack_by_name(name) else {
+        return Ok(None);
+    };
+    let entries = state.history(ObjectId::Stack(stack.id));
+    let present = stack.deployment.clone().unwrap_or_default();
+    let earlier = match to {
+        Some(number) => history::find(entries, present.number, number)?,
+        None if entries.is_empty() => return Ok(unrecorded(stack)),
+        None => latest_that_worked(entries, &present).ok_or_else(|| {
+            Error::Precondition(format!(
+                "no other deployment of the stack has worked: select one of `swarmctl stack history \
+                 {name}` with --to"
+            ))
+        })?,
+    };
+    let number = earlier.deployment.number;
+    let mut objects = earlier
+        .objects()
+        .ok_or_else(|| history::too_large(earlier))?;
+    let later = entries
+        .iter()
+        .filter(|other| other.deployment.number > number);
+    for later in later.filter_map(Earlier::objects) {
+        add_removed_data(&mut objects.secrets, &later.secrets);
+        add_removed_data(&mut objects.configs, &later.configs);
+    }
+    use_present_networks(state, &mut objects);
+    let skips = to.is_none() && number + 1 < present.number;
+    Ok(Some(Target {
+        objects,
+        origin: Some(earlier.deployment.origin()),
+        warning: skips
+            .then(|| format!("returning to deployment {number}, and skipping the later ones")),
+    }))
+}
+
+/// The objects before a deployment that a manager without histories has applied.
+fn unrecorded(stack: &Stack) -> Option<Target> {
+    Some(Target {
+        objects: stack.previous.clone()?,
+        origin: None,
+        warning: None,
+    })
+}
+
+/// If none has worked for certain, one without a result is the best choice.
+fn latest_that_worked<'a>(entries: &'a [Earlier], present: &Deployment) -> Option<&'a Earlier> {
+    let latest = |outcome: Outcome| {
+        entries.iter().rfind(|earlier| {
+            earlier.outcome == outcome && earlier.deployment.origin() != present.origin()
+        })
+    };
+    latest(Outcome::Succeeded).or_else(|| latest(Outcome::Unfinished))
+}
+
+/// Only the objects right before its removal contain the data of a secret or config.
+fn add_removed_data<Id: Copy + PartialEq>(contents: &mut [Content<Id>], later: &[Content<Id>]) {
+    for content in contents.iter_mut().filter(|content| lacks_data(content)) {
+        let mut complete = later.iter().filter(|other| !lacks_data(other));
+        if let Some(removed) = complete.find(|other| other.id == content.id) {
+            content.versions.clone_from(&removed.versions);
+        }
+    }
+}
+
+pub(super) fn lacks_data<Id>(content: &Content<Id>) -> bool {
+    let mut versions = content.versions.iter();
+    versions.any(|version| version.data.is_empty())
+}
+
+/// A network that was removed and deployed again has another ID.
+fn use_present_networks(state: &State, objects: &mut StackObjects) {
+    for network in &mut objects.networks {
+        let present = state.network_by_name(&network.spec.name);
+        let present = present.filter(|other| other.id != network.id && other.spec == network.spec);
+        let Some(present) = present else {
+            continue;
+        };
+        for spec in &mut objects.services {
+            for attachment in &mut Arc::make_mut(&mut spec.task).networks {
+                if attachment.target.id() == Some(network.id) {
+                    attachment.target = NetworkTarget::Id(present.id);
+                }
+            }
+        }
+        network.id = present.id;
+    }
+}
+
+impl ControlApi {
+    /// Fails if an image to which these objects return is gone.
+    pub(super) async fn check_earlier_images(
+        &self,
+        state: &State,
+        objects: &StackObjects,
+    ) -> Result<(), Error> {
+        let mut specs = BTreeMap::new();
+        for spec in &objects.services {
+            let image = &spec.task.container.image;
+            let stored = state.service_by_name(&spec.name);
+            let is_running =
+                stored.is_some_and(|service| service.spec.task.container.image == *image);
+            // Only the nodes use the credentials of a service.
+            let mut credentials = objects.credentials.iter();
+            let has_credentials = credentials.any(|kept| kept.service_name == spec.name)
+                || stored.is_some_and(|service| !service.registry_auth.is_empty());
+            if !is_running && !has_credentials {
+                specs.insert(image, spec);
+            }
+        }
+        let mut lookups = vec![];
+        for spec in specs.into_values() {
+            lookups.push(self.check_earlier_image(spec));
+        }
+        let results = futures::stream::iter(lookups).buffer_unordered(LOOKUPS_MAX);
+        results.try_collect::<()>().await
+    }
+}

@@ -1,0 +1,108 @@
+//! Histories of stacks, and rollbacks over several deployments.
+
+use types::Service;
+use types::deployment::Outcome;
+use types::update::{UpdateState, UpdateStatus};
+
+use super::*;
+
+fn service(fixture: &Fixture, name: &str) -> Service {
+    Service::clone(fixture.store.state().service_by_name(name).unwrap())
+}
+
+/// Ends the updates of all services in this state.
+async fn finish(fixture: &Fixture, state: UpdateState) {
+    let before = fixture.store.state();
+    for stored in before.services() {
+        let mut changed = Service::clone(stored);
+        changed.update_status = Some(UpdateStatus {
+            state,
+            ..UpdateStatus::default()
+        });
+        fixture.act(Action::Update(changed.into())).await;
+    }
+}
+
+async fn roll_back(fixture: &Fixture, to: Option<u64>) -> Result<ChangePlan, String> {
+    let plan = fixture.api.roll_back_stack("shop", to, false).await;
+    plan.map_err(|error| error.to_string())
+}
+
+fn outcomes(fixture: &Fixture) -> Vec<(u64, Outcome)> {
+    let views = fixture.api.stack_history("shop").unwrap().into_iter();
+    views.map(|view| (view.number, view.outcome)).collect()
+}
+
+#[tokio::test]
+async fn rollback_skips_any_number_of_failed_deployments() {
+    let fixture = Fixture::new(1, 0).await;
+    deploy(&fixture, shop(&fixture, "good", "1")).await;
+    finish(&fixture, UpdateState::Completed).await;
+    let good = service(&fixture, "shop_db").spec;
+    for attempt in 0..12 {
+        deploy(&fixture, shop(&fixture, &format!("bad{attempt}"), "1")).await;
+        finish(&fixture, UpdateState::Paused).await;
+    }
+    let listed = outcomes(&fixture);
+    assert_eq!(listed.len(), 10);
+    assert_eq!(listed[..2], [(1, Outcome::Succeeded), (5, Outcome::Failed)]);
+    roll_back(&fixture, None).await.unwrap();
+    assert_eq!(service(&fixture, "shop_db").spec, good);
+
+    // The same command again does not bring a failed deployment back.
+    let error = roll_back(&fixture, None).await.unwrap_err();
+    assert!(error.contains("no other deployment"), "{error}");
+    roll_back(&fixture, Some(13)).await.unwrap();
+    assert_ne!(service(&fixture, "shop_db").spec, good);
+}
+
+#[tokio::test]
+async fn automatic_rollback_of_a_service_fails_the_deployment() {
+    let fixture = Fixture::new(1, 0).await;
+    deploy(&fixture, shop(&fixture, "good", "1")).await;
+    finish(&fixture, UpdateState::Completed).await;
+    deploy(&fixture, shop(&fixture, "bad", "1")).await;
+    let mut db = service(&fixture, "shop_db");
+    db.spec = db.previous_spec.take().unwrap();
+    db.deployment = Some(db.present_deployment().reverted(types::Timestamp(1)));
+    fixture.act(Action::Update(db.into())).await;
+    finish(&fixture, UpdateState::RollbackCompleted).await;
+    let expected = [(1, Outcome::Succeeded), (2, Outcome::Failed)];
+    assert_eq!(outcomes(&fixture), expected);
+
+    let views = fixture.api.stack_history("shop").unwrap();
+    let failed = views[1].changes.objects.last().unwrap();
+    assert_eq!((&*failed.name, failed.fields.len()), ("shop_db", 1));
+}
+
+#[tokio::test]
+async fn rollback_restores_objects_that_a_later_deployment_has_pruned() {
+    let fixture = Fixture::new(1, 0).await;
+    deploy(&fixture, shop(&fixture, "a", "1")).await;
+    deploy(&fixture, shop(&fixture, "b", "1")).await;
+    let only = |networks: Vec<NetworkSpec>| StackSpec {
+        name: "shop".into(),
+        networks,
+        services: vec![spec("shop_other")],
+        ..StackSpec::default()
+    };
+    deploy(&fixture, only(vec![])).await;
+    deploy(&fixture, only(shop(&fixture, "a", "1").networks)).await;
+    roll_back(&fixture, Some(1)).await.unwrap();
+    let again = deploy(&fixture, shop(&fixture, "a", "1")).await;
+    assert!(again.iter().all(|word| word.starts_with('=')), "{again:?}");
+}
+
+#[tokio::test]
+async fn secret_of_the_history_can_be_removed_and_is_then_named() {
+    let fixture = Fixture::new(1, 0).await;
+    deploy(&fixture, shop(&fixture, "a", "1")).await;
+    let mut second = shop(&fixture, "a", "1");
+    container(&mut second.services[1]).secrets.clear();
+    deploy(&fixture, second).await;
+    fixture.api.remove_secret("shop_key").await.unwrap();
+    let version = fixture.store.state().version();
+    let error = roll_back(&fixture, Some(1)).await.unwrap_err();
+    assert!(error.contains("removed since: secret shop_key"), "{error}");
+    assert_eq!(fixture.store.state().version(), version);
+}

@@ -1,0 +1,52 @@
+//! The histories of services and stacks in snapshots.
+
+use proto::objects::DeploymentOutcome;
+use proto::store as wire;
+use types::deployment::Deployment;
+use types::{ServiceId, StackId};
+
+use crate::earlier::Earlier;
+use crate::{ObjectId, State};
+
+pub(super) fn encode_histories(state: &State) -> Vec<wire::History> {
+    let histories = state.histories.iter().map(|(id, history)| wire::History {
+        id: id.text().to_owned(),
+        is_stack: matches!(id, ObjectId::Stack(_)),
+        deployments: history.iter().map(encode).collect(),
+    });
+    histories.collect()
+}
+
+fn encode(earlier: &Earlier) -> wire::EarlierDeployment {
+    wire::EarlierDeployment {
+        deployment: Some((&earlier.deployment).into()),
+        outcome: DeploymentOutcome::from(earlier.outcome).into(),
+        settings: earlier.settings.bytes().to_vec(),
+    }
+}
+
+/// Adds a history to the state. Returns `None` if it is invalid.
+pub(super) fn decode_history(state: &mut State, message: wire::History) -> Option<()> {
+    let is_stack = message.is_stack;
+    let id = if is_stack {
+        ObjectId::Stack(message.id.parse::<StackId>().ok()?)
+    } else {
+        ObjectId::Service(message.id.parse::<ServiceId>().ok()?)
+    };
+    let entries = message.deployments.into_iter();
+    let history: Option<Vec<Earlier>> = entries.map(|entry| decode(entry, is_stack)).collect();
+    state.histories.insert(id, history?.into());
+    Some(())
+}
+
+fn decode(message: wire::EarlierDeployment, is_stack: bool) -> Option<Earlier> {
+    let outcome = message.outcome().into();
+    let deployment = Deployment::try_from(message.deployment?).ok()?;
+    let earlier = Earlier::new(deployment, outcome).with_settings(message.settings);
+    let specs = if is_stack {
+        earlier.objects().unwrap_or_default().services
+    } else {
+        Vec::from_iter(earlier.spec())
+    };
+    Some(earlier.used_by(&specs))
+}

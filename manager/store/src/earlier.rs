@@ -1,0 +1,110 @@
+//! A deployment that a later one has replaced.
+
+use std::collections::BTreeSet;
+
+use prost::Message as _;
+use proto::objects;
+use types::deployment::{Deployment, Outcome};
+use types::image::{ImageName, Reference};
+use types::secret::ContentId;
+use types::service::Spelling;
+use types::stack::StackObjects;
+use types::{SecretBytes, ServiceSpec, Text};
+
+/// An entry of a history. Its settings stay encoded until a user needs them, which takes a fraction of the memory.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Earlier {
+    pub deployment: Deployment,
+    pub outcome: Outcome,
+    /// The spec of a service or the objects of a stack; empty if they were too large to keep.
+    pub(crate) settings: SecretBytes,
+    /// The images that the settings use, each with whether it lacks a registry.
+    images: Box<[(Text<ImageName>, bool)]>,
+    /// The versions of secrets and configs that the settings use.
+    pub(crate) contents: Box<[(ContentId, u64)]>,
+}
+
+impl Earlier {
+    /// An entry without settings.
+    pub(crate) fn new(deployment: Deployment, outcome: Outcome) -> Self {
+        Self {
+            deployment,
+            outcome,
+            settings: SecretBytes::default(),
+            images: Box::default(),
+            contents: Box::default(),
+        }
+    }
+
+    /// The spec of a service at the end of this deployment, unless it was too large.
+    pub fn spec(&self) -> Option<ServiceSpec> {
+        let message = objects::ServiceSpec::decode(self.kept()?).ok()?;
+        ServiceSpec::try_from(message).ok()
+    }
+
+    /// The objects of a stack at the end of this deployment, unless they were too large.
+    pub fn objects(&self) -> Option<StackObjects> {
+        let message = objects::StackObjects::decode(self.kept()?).ok()?;
+        StackObjects::try_from(message).ok()
+    }
+
+    pub(crate) fn images(&self) -> impl Iterator<Item = &Text<ImageName>> {
+        self.images.iter().map(|(image, _)| image)
+    }
+
+    pub(crate) fn images_without_registry(&self) -> impl Iterator<Item = &Reference> {
+        let images = self.images.iter();
+        images.filter_map(|(image, lacks_registry)| match image.value() {
+            Ok(ImageName::Reference(name)) if *lacks_registry => Some(name),
+            Ok(_) | Err(_) => None,
+        })
+    }
+
+    fn kept(&self) -> Option<&[u8]> {
+        (!self.settings.is_empty()).then(|| self.settings.bytes())
+    }
+
+    /// The encoded size of all that can be large.
+    pub(crate) fn bytes(&self) -> usize {
+        self.settings.len() + self.deployment.changes.len()
+    }
+
+    pub(crate) fn with_spec(self, spec: &ServiceSpec) -> Self {
+        // The spelling has no effect, and can be larger than the rest.
+        let plain = ServiceSpec {
+            spelling: Spelling::default(),
+            ..spec.clone()
+        };
+        let settings = objects::ServiceSpec::from(&plain).encode_to_vec();
+        self.with_settings(settings).used_by(&[plain])
+    }
+
+    pub(crate) fn with_objects(self, kept: &StackObjects) -> Self {
+        let settings = objects::StackObjects::from(kept).encode_to_vec();
+        self.with_settings(settings).used_by(&kept.services)
+    }
+
+    pub(crate) fn with_settings(self, settings: Vec<u8>) -> Self {
+        Self {
+            settings: SecretBytes::new(settings),
+            ..self
+        }
+    }
+
+    /// Notes the images and versions of the specs in the settings.
+    pub(crate) fn used_by(self, specs: &[ServiceSpec]) -> Self {
+        let mut images = BTreeSet::new();
+        let mut contents = BTreeSet::new();
+        for spec in specs {
+            let container = &spec.task.container;
+            let lacks_registry = spec.task.image_without_registry().is_some();
+            images.insert((container.image.clone(), lacks_registry));
+            contents.extend(container.contents().map(|used| (used.id, used.version)));
+        }
+        Self {
+            images: images.into_iter().collect(),
+            contents: contents.into_iter().collect(),
+            ..self
+        }
+    }
+}

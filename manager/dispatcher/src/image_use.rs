@@ -1,6 +1,6 @@
 //! Decides which images a node can remove when its disk is full.
 //!
-//! A service needs the image of its spec and, for a rollback, that of its previous spec. Both remain on
+//! A service needs the image of its spec and, for a rollback, those of its history. All remain on
 //! the nodes with its tasks. If there are none, one node keeps each image, because no registry may
 //! have it.
 
@@ -10,7 +10,7 @@ use oci::Digest;
 use store::State;
 use types::image::ImageName;
 use types::node::{NodeImage, NodeState};
-use types::{NodeId, Service, Text};
+use types::{NodeId, Text};
 
 /// Positions in `images` of those that the node can remove.
 pub(crate) fn removable(state: &State, node: NodeId, images: &[NodeImage]) -> Vec<u32> {
@@ -29,7 +29,7 @@ pub(crate) fn removable(state: &State, node: NodeId, images: &[NodeImage]) -> Ve
         }
     }
     for service in state.services() {
-        for position in references(service).filter_map(position) {
+        for position in state.images_of_service(service).filter_map(position) {
             let mut tasks = state.tasks_of_service(service.id);
             is_needed[position] = is_needed[position]
                 || tasks.any(|task| task.node_id == Some(node))
@@ -40,13 +40,6 @@ pub(crate) fn removable(state: &State, node: NodeId, images: &[NodeImage]) -> Ve
         .zip(is_needed)
         .filter_map(|(position, is_needed)| (!is_needed).then_some(position))
         .collect()
-}
-
-/// The images of a service, as in its specs.
-fn references(service: &Service) -> impl Iterator<Item = &Text<ImageName>> {
-    let specs = [Some(&service.spec), service.previous_spec.as_ref()];
-    let specs = specs.into_iter().flatten();
-    specs.map(|spec| &spec.task.container.image)
 }
 
 /// The digest or complete name that identifies an image.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use store::{Action, Object, Transaction};
 use types::network::Endpoint;
 use types::{
-    Meta, SecretBytes, ServiceId, ServiceSpec, Task, TaskSpec, TaskState, Timestamp, Version,
+    Meta, SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskSpec, TaskState, Timestamp,
+    Version,
 };
 
 use super::*;

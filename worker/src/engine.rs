@@ -197,6 +197,7 @@ impl Engine {
             parts.local.leave_swarm().await;
         }
         self.use_without_swarm();
+        self.executor.keep_images(vec![]);
         self.executor.retain(&BTreeSet::new()).await
     }
 }

@@ -22,8 +22,8 @@ pub struct Images {
 }
 
 impl Images {
-    /// Opens the image store in a directory, which is created if missing. One of `tasks` writes new
-    /// images to disk.
+    /// Opens the image store in a directory, which is created if missing. `tasks` write new images
+    /// to disk, and download the copies that the managers order.
     pub fn open(
         dir: &Path,
         registries: registry::Options,
@@ -38,8 +38,14 @@ impl Images {
             Ok(())
         });
         let registry = Client::new(registries);
+        let puller = ImagePuller::new(store.clone(), registry.clone(), Some(peers));
+        let disk = dir.to_owned();
+        let copying = puller
+            .clone()
+            .keep_copies(move || host_check::disk::shortage(&disk));
+        tasks.spawn_endless("copying images", copying);
         Ok(Self {
-            puller: ImagePuller::new(store.clone(), registry.clone(), Some(peers)),
+            puller,
             permissions: ImagePermissions::default(),
             store,
             registry,

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use types::NodeId;
 
 use crate::Options;
+use crate::image_copies::Copier;
 use crate::leadership::Leadership;
 use crate::orphans::Orphans;
 use crate::writer::Writer;
@@ -66,14 +67,22 @@ impl Dispatcher {
             monitor.clone(),
         ));
         // The watch starts before the state is read, so that no change is missed.
-        let watch = self.options.store.watch();
+        let (watch, copy_watch) = (options.store.watch(), options.store.watch());
         if shutdown
             .run_until_cancelled(inherit(&leadership))
             .await
             .is_some()
         {
+            // Before the first session, whose node would otherwise release its copies for a moment.
+            let mut copier = Copier::default();
+            copier.plan(&leadership);
             self.set_leadership(Some(leadership.clone()));
-            let leading = lead(&leadership, watch, &monitor);
+            let leading = async {
+                tokio::join!(
+                    lead(&leadership, watch, &monitor),
+                    copier.run(&leadership, copy_watch)
+                )
+            };
             shutdown.run_until_cancelled(leading).await;
         }
         drop(active);

@@ -9,11 +9,17 @@ use std::collections::BTreeMap;
 use oci::Digest;
 use store::State;
 use types::image::ImageName;
+use types::image_copies::ImageCopy;
 use types::node::{NodeImage, NodeState};
 use types::{NodeId, Text};
 
-/// Positions in `images` of those that the node can remove.
-pub(crate) fn removable(state: &State, node: NodeId, images: &[NodeImage]) -> Vec<u32> {
+/// Positions in `images` of those that the node can remove. It must keep its `copies`.
+pub(crate) fn removable(
+    state: &State,
+    node: NodeId,
+    images: &[NodeImage],
+    copies: &[ImageCopy],
+) -> Vec<u32> {
     let mut by_key = BTreeMap::new();
     for (position, image) in images.iter().enumerate() {
         for key in image.digests.iter().chain(&image.names).chain([&image.id]) {
@@ -22,6 +28,11 @@ pub(crate) fn removable(state: &State, node: NodeId, images: &[NodeImage]) -> Ve
     }
     let position = |name: &Text<ImageName>| by_key.get(key(name).as_str()).copied();
     let mut is_needed = vec![false; images.len()];
+    for digest in copies.iter().filter_map(|copy| copy.name.digest()) {
+        if let Some(&position) = by_key.get(digest) {
+            is_needed[position] = true;
+        }
+    }
     for task in state.tasks_on_node(node) {
         let is_active = !task.status.state.is_terminal();
         if let Some(position) = position(&task.spec.container.image).filter(|_| is_active) {

@@ -42,7 +42,8 @@ impl Leadership {
         if !request.unused_images.is_empty() {
             let images = request.unused_images.iter().take(NODE_IMAGES_MAX);
             let images: Vec<NodeImage> = images.cloned().map(Into::into).collect();
-            source.removable_images = image_use::removable(&state, node, &images);
+            let plan = self.copy_plan();
+            source.removable_images = image_use::removable(&state, node, &images, plan.of(node));
             return Some(source);
         }
         let Ok(ImageName::Reference(image)) = task.spec.container.image.value() else {
@@ -75,6 +76,13 @@ impl Leadership {
             None => {
                 let credentials = credentials(&state, task, image, seal_key?);
                 source.credentials = credentials.unwrap_or_default();
+                let plan = self.copy_plan();
+                let digest = task
+                    .spec
+                    .image_without_registry()
+                    .and_then(Reference::digest);
+                let hostnames = digest.and_then(|digest| plan.hostnames.get(digest));
+                source.lost_on = hostnames.into_iter().flatten().cloned().collect();
             }
         }
         Some(source)
@@ -124,7 +132,7 @@ impl Leadership {
     }
 
     /// Allows `reader` to read an image from `holder`. Returns the address of the latter if it is connected.
-    fn permit_reader(
+    pub(crate) fn permit_reader(
         &self,
         state: &State,
         holder: NodeId,

@@ -15,6 +15,7 @@ use types::node::{NodeState, NodeStatus};
 use types::{Node, NodeId, System, Task};
 
 use crate::audiences::Audiences;
+use crate::copy_plan::CopyPlan;
 use crate::endpoints::{self, DirtyRecord};
 use crate::failure_detector::{FailureDetector, NodeLookup};
 use crate::image_sources::ImageSources;
@@ -50,6 +51,7 @@ pub(crate) struct Leadership {
     /// Never locked while `liveness` is locked.
     failure_detector: Mutex<FailureDetector>,
     image_sources: Mutex<ImageSources>,
+    copy_plan: Mutex<Arc<CopyPlan>>,
     audiences: Mutex<Audiences>,
 }
 
@@ -70,6 +72,7 @@ impl Leadership {
             liveness: Mutex::new(Liveness::new()),
             failure_detector: Mutex::default(),
             image_sources: Mutex::default(),
+            copy_plan: Mutex::default(),
             audiences: Mutex::default(),
         }
     }
@@ -88,6 +91,18 @@ impl Leadership {
         self.image_sources
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn copy_plan(&self) -> Arc<CopyPlan> {
+        let plan = self.copy_plan.lock();
+        Arc::clone(&plan.unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(crate) fn set_copy_plan(&self, plan: Arc<CopyPlan>) {
+        *self
+            .copy_plan
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = plan;
     }
 
     pub(crate) fn audiences(&self) -> MutexGuard<'_, Audiences> {

@@ -2,7 +2,7 @@
 //!
 //! | spawned task | module | ends |
 //! |---|---|---|
-//! | forwards commits to sessions, expires nodes, gives up orphaned tasks | [`Dispatcher::run`] | on shutdown |
+//! | forwards commits to sessions, expires nodes, gives up orphaned tasks, plans copies of images | [`Dispatcher::run`] | on shutdown |
 //! | combines statuses into transactions | `writer` | with `run` |
 //! | combines events of nodes | [`event_log::EventWriter`] | with `run` |
 //! | calls a secret driver for a task | `fetch` | with the response or the session |
@@ -17,11 +17,13 @@ mod audiences;
 mod check_networks;
 mod container_requests;
 mod content;
+mod copy_plan;
 mod description;
 mod dispatcher;
 mod endpoints;
 mod failure_detector;
 mod fetch;
+mod image_copies;
 mod image_sources;
 mod image_use;
 mod images;

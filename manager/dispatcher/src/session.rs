@@ -259,8 +259,11 @@ impl Session {
             self.checks.wait_for(self.mailbox.take_checks());
         }
         let state = self.leadership.store.state();
+        let plan = self.leadership.copy_plan();
         if (dirty.node || dirty.all)
-            && let Some(notice) = self.sent_notice.update(&state, self.node)
+            && let Some(notice) = self
+                .sent_notice
+                .update(&state, self.node, plan.of(self.node))
         {
             self.send(manager_message::Message::Node(notice)).await?;
         }

@@ -241,6 +241,9 @@ pub struct ImageSource {
     /// Nodes that have the image, starting with those that have most signatures.
     #[prost(message, repeated, tag = "6")]
     pub holders: ::prost::alloc::vec::Vec<ImageHolder>,
+    /// Hostnames of the nodes that had an image without a registry, if none of them can provide it.
+    #[prost(string, repeated, tag = "7")]
+    pub lost_on: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImageHolder {
@@ -567,6 +570,18 @@ pub struct NodeNotice {
     pub locked: bool,
     #[prost(message, repeated, tag = "90")]
     pub trusted_keys: ::prost::alloc::vec::Vec<super::super::objects::v1::TrustedKey>,
+    /// All images that the node must keep because no registry has them, the most important ones first.
+    #[prost(message, repeated, tag = "91")]
+    pub image_copies: ::prost::alloc::vec::Vec<ImageCopy>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImageCopy {
+    /// `REPOSITORY@DIGEST`.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Nodes with the image, if this node lacks it or some of its signatures.
+    #[prost(message, repeated, tag = "2")]
+    pub sources: ::prost::alloc::vec::Vec<ImageHolder>,
 }
 /// The agent's record of a task, from which it resumes without managers.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,12 +1,14 @@
 //! Requests for sources of images. They wait for the next session if there is none.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use executor::{Contents, ImageSource, ImageSources, SignatureSources};
 use proto::dispatcher as wire;
 use seal::Plain;
 use tokio::sync::{mpsc, oneshot, watch};
+use types::image_copies::ImageCopy;
 use types::node::NodeImage;
 use types::trust::TrustedKey;
 use types::{NodeId, TaskId};
@@ -59,6 +61,24 @@ pub(crate) fn channel(
     (sources, requests)
 }
 
+/// The images that the node must keep, without invalid entries.
+pub(crate) fn copies(copies: &[wire::ImageCopy]) -> Vec<ImageCopy> {
+    let valid = copies.iter().filter_map(|copy| {
+        Some(ImageCopy {
+            name: copy.name.parse().ok()?,
+            sources: holders(&copy.sources),
+        })
+    });
+    valid.collect()
+}
+
+fn holders(holders: &[wire::ImageHolder]) -> Vec<(NodeId, IpAddr)> {
+    let valid = holders
+        .iter()
+        .filter_map(|holder| Some((holder.node_id.parse().ok()?, holder.addr.parse().ok()?)));
+    valid.collect()
+}
+
 #[boxed::future]
 impl ImageSources for SessionSources {
     async fn select(&self, task: TaskId, failed: &BTreeSet<NodeId>) -> ImageSource {
@@ -68,7 +88,10 @@ impl ImageSources for SessionSources {
         };
         match self.request(task, request).await {
             Some(source) => self.source(task, source),
-            None => ImageSource::Registry { credentials: None },
+            None => ImageSource::Registry {
+                credentials: None,
+                lost_on: vec![],
+            },
         }
     }
 
@@ -106,10 +129,8 @@ impl ImageSources for SessionSources {
             ..wire::ImageRequest::default()
         };
         let response = self.request(task, request).await.unwrap_or_default();
-        let nodes = response.holders.iter();
-        let nodes = nodes.filter_map(|it| Some((it.node_id.parse().ok()?, it.addr.parse().ok()?)));
         SignatureSources {
-            nodes: nodes.collect(),
+            nodes: holders(&response.holders),
             credentials: self.credentials(task, &response.credentials),
         }
     }
@@ -145,7 +166,10 @@ impl SessionSources {
             return ImageSource::Node { id, addr };
         }
         let credentials = self.credentials(task, &source.credentials);
-        ImageSource::Registry { credentials }
+        ImageSource::Registry {
+            credentials,
+            lost_on: source.lost_on,
+        }
     }
 
     fn credentials(&self, task: TaskId, sealed: &[u8]) -> Option<Plain> {
@@ -232,7 +256,10 @@ mod tests {
         let source = sources.select(TaskId::from_number(7), &failed);
         assert!(matches!(
             source.await,
-            ImageSource::Registry { credentials: None }
+            ImageSource::Registry {
+                credentials: None,
+                ..
+            }
         ));
         let unused = [NodeImage::default()];
         let removable = sources.removable(TaskId::from_number(7), &unused).await;

@@ -18,7 +18,7 @@ use crate::assignments::Cursor;
 use crate::attaching::Attaching;
 use crate::endpoint_store::EndpointStore;
 use crate::event_outbox::Outbox;
-use crate::images::ImageRequests;
+use crate::images::{self, ImageRequests};
 use crate::leader_discovery::Established;
 use crate::managers::Managers;
 use crate::outbox::Batch;
@@ -349,6 +349,8 @@ impl Session<'_> {
     }
 
     fn notice(&mut self, notice: wire::NodeNotice) {
+        let copies = images::copies(&notice.image_copies);
+        self.context.executor.keep_images(copies);
         let notice = match NodeNotice::try_from(notice) {
             Ok(notice) => notice,
             Err(error) => {

@@ -79,8 +79,9 @@ impl Images {
     pub async fn list(&self) -> Result<ImageList, Error> {
         let in_use = self.in_use.clone();
         self.with_store(move |store| {
-            let used = in_use();
-            let (disk_bytes, reclaimable_bytes) = store.disk_usage(&|id| used.contains_key(id));
+            let (used, kept) = (in_use(), store.kept()?);
+            let (disk_bytes, reclaimable_bytes) =
+                store.disk_usage(&|id| used.contains_key(id) || kept.contains(id));
             let images = store.list().into_iter().map(|image| ListedImage {
                 // The image may have been removed in the meantime.
                 labels: store.config(&image.id).unwrap_or_default().labels,
@@ -193,8 +194,10 @@ impl Images {
     ) -> Result<(Removed, u64), Error> {
         let in_use = self.in_use.clone();
         let pruned = self.with_store(move |store| {
-            let used = in_use();
-            store.prune(all, &|id| used.contains_key(id) || !is_selected(id))
+            let (used, kept) = (in_use(), store.kept()?);
+            store.prune(all, &|id| {
+                used.contains_key(id) || kept.contains(id) || !is_selected(id)
+            })
         });
         pruned.await
     }

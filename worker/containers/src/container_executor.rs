@@ -14,6 +14,7 @@ use runtime::{Container, Runtime, RuntimeOptions};
 use tokio_util::task::TaskTracker;
 use types::container_spec::ContainerSpec;
 use types::host_check::Finding;
+use types::image_copies::ImageCopy;
 use types::logs::LogOptions;
 use types::node::{NODE_IMAGES_MAX, NodeDescription, NodeImage};
 use types::{Event, NodeId, Task, TaskId, Timestamp};
@@ -276,6 +277,12 @@ impl Executor for ContainerExecutor {
         }
     }
 
+    fn keep_images(&self, copies: Vec<ImageCopy>) {
+        if let Some(puller) = &self.shared.puller {
+            puller.keep(copies);
+        }
+    }
+
     async fn statistics(&self) -> Vec<ContainerStatistics> {
         self.shared.statistics().await
     }
@@ -332,9 +339,14 @@ impl Executor for ContainerExecutor {
     }
 }
 
-/// The newest images, for the managers.
-fn node_images(images: &ImageStore) -> Vec<NodeImage> {
-    let images = images.list().into_iter().take(NODE_IMAGES_MAX);
+/// The images for the managers. If there are too many, kept ones come first, and then the newest.
+fn node_images(store: &ImageStore) -> Vec<NodeImage> {
+    let mut images = store.list();
+    if images.len() > NODE_IMAGES_MAX {
+        let kept = store.kept().unwrap_or_default();
+        images.sort_by_key(|image| !kept.contains(&image.id));
+    }
+    let images = images.into_iter().take(NODE_IMAGES_MAX);
     images.map(|image| node_image(&image)).collect()
 }
 

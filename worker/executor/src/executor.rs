@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use types::host_check::Finding;
+use types::image_copies::ImageCopy;
 use types::node::NodeDescription;
 use types::{NodeId, Task, TaskId};
 
@@ -34,6 +35,9 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Allows another node to read an image, given by the digest of its index or manifest.
     fn allow_image(&self, node: NodeId, digest: &str);
+
+    /// Sets the images that the node must keep, and downloads the missing ones in the background.
+    fn keep_images(&self, copies: Vec<ImageCopy>);
 
     /// Resource usage of the containers, with one entry for each slot.
     async fn statistics(&self) -> Vec<ContainerStatistics>;

@@ -15,6 +15,8 @@ pub enum ImageSource {
     Registry {
         /// Credentials as JSON.
         credentials: Option<Plain>,
+        /// Hostnames of the nodes that had the image, if no registry had it.
+        lost_on: Vec<String>,
     },
     /// Another node, which has the image or is downloading it.
     Node { id: NodeId, addr: IpAddr },

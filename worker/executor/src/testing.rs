@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use types::endpoint_table::EndpointTable;
 use types::host_check::{BlockedPath, Finding, HostCheckOrder};
+use types::image_copies::ImageCopy;
 use types::local::ContainerAttachments;
 use types::network_check::NetworkCheck;
 use types::node::{NodeDescription, NodeNetwork};
@@ -45,6 +46,8 @@ impl<T: SimulatedExecutor> Executor for T {
     fn set_image_sources(&self, _: Arc<dyn ImageSources>) {}
 
     fn allow_image(&self, _: NodeId, _: &str) {}
+
+    fn keep_images(&self, _: Vec<ImageCopy>) {}
 
     async fn statistics(&self) -> Vec<ContainerStatistics> {
         vec![]

@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! repositories.json   names, images, signatures and layers; everything else is removed at startup
+//! kept                digests of the images that the managers want on this node
 //! blobs/<hex>         image configurations, manifests and indexes, by digest
 //! layers/<hex>/       a layer, by the digest of its uncompressed archive
 //!   diff/             its files
@@ -26,6 +27,7 @@ mod details;
 mod documents;
 mod error;
 mod export;
+mod kept;
 mod layout;
 mod options;
 mod packing;

@@ -35,6 +35,16 @@ impl ImageStore {
         image.map_or(vec![], |image| image.signatures.clone())
     }
 
+    /// Adds the signatures of another copy of an image. They replace none, because they can be invalid.
+    pub fn merge_signatures(&self, id: &ImageId, signatures: Vec<Signature>) -> Result<(), Error> {
+        for signature in signatures {
+            if self.signed(id).signatures.len() < SIGNATURES_MAX {
+                self.add_signature(id, signature)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Adds a signature, which is removed with the image.
     pub fn add_signature(&self, id: &ImageId, signature: Signature) -> Result<(), Error> {
         let mut state = self.dir.state();

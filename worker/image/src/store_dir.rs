@@ -81,6 +81,11 @@ impl StoreDir {
         self.dir.join(TMP)
     }
 
+    /// The list of images that the managers want on this node.
+    pub(crate) fn kept(&self) -> PathBuf {
+        self.dir.join("kept")
+    }
+
     /// Layers of interrupted pulls.
     pub(crate) fn partial(&self) -> PathBuf {
         self.dir.join("partial")

@@ -118,7 +118,7 @@ fn images_of_tasks_and_rollbacks_are_kept() {
         ),
     ] {
         let state = state(&images, objects);
-        assert_eq!(removable(&state, one, &images), expected, "{why}");
+        assert_eq!(removable(&state, one, &images, &[]), expected, "{why}");
     }
 }
 
@@ -128,7 +128,7 @@ fn one_node_keeps_the_images_of_services_without_tasks() {
     let services = (1..).zip(["a", "b", "c", "d", "e", "f", "g", "h"]);
     let services = services.map(|(number, name)| service(number, &pinned(name), None).into());
     let services: Vec<Object> = services.collect();
-    let of = |state: &State, node| removable(state, NodeId::from_number(node), &images);
+    let of = |state: &State, node| removable(state, NodeId::from_number(node), &images, &[]);
     let shared = state(&images, services.clone());
     let (one, two) = (of(&shared, 1), of(&shared, 2));
     for image in 0..8 {
@@ -137,4 +137,18 @@ fn one_node_keeps_the_images_of_services_without_tasks() {
     assert!(!one.is_empty() && !two.is_empty(), "both nodes keep some");
     let only_here = state(&[], services);
     assert!(of(&only_here, 1).is_empty());
+}
+
+#[test]
+fn copies_are_kept() {
+    let images = ["copy", "other"].map(image);
+    let copy = ImageCopy {
+        name: pinned("copy").parse().unwrap(),
+        sources: vec![],
+    };
+    let state = state(&images, vec![]);
+    assert_eq!(
+        removable(&state, NodeId::from_number(1), &images, &[copy]),
+        [1]
+    );
 }

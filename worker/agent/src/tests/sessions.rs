@@ -315,6 +315,7 @@ async fn notices_are_published_and_name_the_next_managers() {
         root_bundle_pem: "roots".to_owned(),
         locked: true,
         trusted_keys: vec![],
+        image_copies: vec![],
     };
     session.send(manager_message::Message::Node(notice)).await;
     node.until(|node| node.notices.borrow().is_some()).await;

@@ -3,12 +3,14 @@
 mod chunks;
 mod image_sync;
 mod limits;
+mod pull_error;
 mod puller;
 mod signatures;
 mod transfer;
 
 pub use chunks::{ChunkReader, channel as chunk_channel};
 pub use image_sync::sync_images;
-pub use puller::{ImagePuller, OnProgress, PullError, Untrusted, node_image};
+pub use pull_error::PullError;
+pub use puller::{ImagePuller, OnProgress, Untrusted, node_image};
 pub use signatures::RegistrySignatures;
 pub use transfer::{ImagePermissions, ImageTransferService, PeerDialer};

@@ -1,5 +1,6 @@
 //! Downloads the images of tasks: from other nodes if they have them, otherwise from the registry.
 
+mod copies;
 mod documents;
 mod trust;
 
@@ -20,6 +21,7 @@ use registry::{Client, Credentials, Download};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use types::image::{ImageName, Reference};
+use types::image_copies::ImageCopy;
 use types::node::{NODE_IMAGES_MAX, NodeImage};
 use types::{NodeId, Task, TaskId};
 
@@ -27,6 +29,7 @@ use self::documents::documents;
 pub use self::trust::Untrusted;
 use crate::chunks;
 use crate::limits::Limits;
+use crate::pull_error::{LOOKUP_MAX, PullError};
 use crate::transfer::{LayerStream, Peer, PeerDialer};
 
 /// Maximum number of layers of an image that are downloaded at the same time, as in Docker.
@@ -40,8 +43,6 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(45);
 /// Additional time for the first bytes from a registry. Caches can need it to get the layer.
 const CACHE_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Time for finding the current digest of a tag if the node has an image with this name.
-const LOOKUP_MAX: Duration = Duration::from_secs(2);
 /// How long tasks use the image on the node without another lookup after one has failed.
 const LOOKUP_PAUSE: Duration = Duration::from_secs(60);
 
@@ -60,6 +61,8 @@ struct Shared {
     peers: Option<Arc<dyn PeerDialer>>,
     /// `None` until the agent has started.
     sources: watch::Sender<Option<Arc<dyn ImageSources>>>,
+    /// `None` until the managers have sent them.
+    copies: watch::Sender<Option<Vec<ImageCopy>>>,
     /// Tasks of one service start at the same time and need the same image.
     pulls: Limits<Reference>,
     /// Names of images for which the lookup has failed, and of registries that do not respond, with the
@@ -73,52 +76,6 @@ struct Shared {
     downloads: Limits<String>,
 }
 
-/// Error of a download.
-#[derive(Debug, thiserror::Error)]
-pub enum PullError {
-    /// The registry cannot provide the image.
-    #[error(transparent)]
-    Registry(#[from] registry::Error),
-    /// The image is invalid or cannot be stored.
-    #[error("failed to pull {name}")]
-    Image {
-        name: Reference,
-        #[source]
-        source: image::Error,
-    },
-    /// The source sends too little.
-    #[error("the download makes no progress")]
-    Stalled,
-    /// The lookup of a tag takes too long.
-    #[error("the registry did not name the current image within {} s", LOOKUP_MAX.as_secs())]
-    Slow,
-    /// Another node cannot provide the image.
-    #[error("node {node} cannot provide the image: {reason}")]
-    Node { node: NodeId, reason: String },
-}
-
-impl PullError {
-    /// Whether the source sent something else than the layer.
-    fn is_wrong_content(&self) -> bool {
-        match self {
-            Self::Image { source, .. } => !matches!(
-                source,
-                image::Error::Store { .. } | image::Error::NoSpace { .. }
-            ),
-            Self::Registry(_) | Self::Stalled | Self::Slow | Self::Node { .. } => false,
-        }
-    }
-
-    /// Whether other images of the registry are unavailable, too.
-    fn is_of_registry(&self) -> bool {
-        match self {
-            Self::Registry(error) => error.is_unavailable(),
-            Self::Slow => true,
-            Self::Image { .. } | Self::Stalled | Self::Node { .. } => false,
-        }
-    }
-}
-
 impl ImagePuller {
     /// Creates a puller. Without `peers`, it only uses registries.
     #[must_use]
@@ -129,6 +86,7 @@ impl ImagePuller {
                 registry,
                 peers,
                 sources: watch::Sender::default(),
+                copies: watch::Sender::default(),
                 pulls: Limits::new(1),
                 unavailable: Mutex::default(),
                 refusals: Mutex::default(),
@@ -181,7 +139,11 @@ impl ImagePuller {
         };
         let _pull = self.shared.pulls.acquire(name).await;
         let is_here = self.shared.images.find(name).is_some();
-        if is_here && (name.digest().is_some() || self.shared.is_unavailable(name)) {
+        if is_here && name.digest().is_some() {
+            self.tag_copy(name).await;
+            return Ok(());
+        }
+        if is_here && self.shared.is_unavailable(name) {
             return Ok(());
         }
         match self.pull_for(task, name, is_here).await {
@@ -255,7 +217,10 @@ impl ImagePuller {
                         failed.insert(id);
                     }
                 },
-                ImageSource::Registry { credentials } => {
+                ImageSource::Registry {
+                    credentials,
+                    lost_on,
+                } => {
                     let credentials =
                         credentials.and_then(|json| serde_json::from_slice(&json).ok());
                     let credentials = credentials.as_ref();
@@ -269,7 +234,7 @@ impl ImagePuller {
                     if pulled.is_err() {
                         sources.abandon(task.id);
                     }
-                    return pulled;
+                    return pulled.map_err(|error| error.with_lost_copies(name, lost_on));
                 }
             }
         }
@@ -347,6 +312,7 @@ impl ImagePuller {
             name: name.clone(),
             source,
         };
+        let config = Digest::of(&documents.config);
         let (images, tag) = (self.shared.images.clone(), name.clone());
         let pull = blocking(move || images.pull(documents, Some(&tag))).await;
         let pull = Arc::new(pull.map_err(invalid)?);
@@ -362,6 +328,8 @@ impl ImagePuller {
             blocking(move || pull.discard()).await;
         }
         received?;
+        // A task and a copy can receive the same image. The first one moves its layers into the store.
+        let _finish = self.shared.layers.acquire(&config).await;
         let id = blocking(move || pull.finish()).await.map_err(invalid)?;
         self.shared.images.report("pull", name, name);
         Ok(id)

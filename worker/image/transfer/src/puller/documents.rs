@@ -6,7 +6,7 @@ use registry::{Client, Credentials};
 use types::Platform;
 use types::image::Reference;
 
-use super::PullError;
+use crate::pull_error::PullError;
 
 /// Maximum number of nested indexes and manifests. Real images have two.
 const DOCUMENTS_MAX: usize = 4;

@@ -110,7 +110,10 @@ struct FromRegistry;
 #[boxed::future]
 impl ImageSources for FromRegistry {
     async fn select(&self, _: TaskId, _: &BTreeSet<NodeId>) -> ImageSource {
-        ImageSource::Registry { credentials: None }
+        ImageSource::Registry {
+            credentials: None,
+            lost_on: vec![],
+        }
     }
 
     async fn removable(&self, _: TaskId, _: &[NodeImage]) -> Vec<usize> {

@@ -20,7 +20,7 @@ use super::{ImagePuller, LOOKUP_PAUSE};
 use crate::RegistrySignatures;
 
 /// Time limit for the signatures of another node.
-const NODE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for all requests to the registry.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of keys that an error names.
@@ -170,7 +170,7 @@ impl ImagePuller {
         }
     }
 
-    async fn signatures_of_node(
+    pub(super) async fn signatures_of_node(
         &self,
         image: &Reference,
         node: NodeId,

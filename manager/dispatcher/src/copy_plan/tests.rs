@@ -1,0 +1,137 @@
+//! The copies of an image in swarms of different nodes.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use oci::Digest;
+use store::{Action, Object, Transaction};
+use types::node::NodeImage;
+use types::{Platform, Service, Timestamp, Version, testing};
+
+use super::*;
+
+fn digest() -> String {
+    Digest::of(b"web").to_string()
+}
+
+/// A ready worker, except for the properties in `words`.
+fn node(number: u8, words: &str) -> Node {
+    let mut node = testing::node(number.into());
+    node.status.addr = Some(Ipv4Addr::new(192, 0, 2, number).into());
+    let description = node.description.as_mut().unwrap();
+    for word in words.split_whitespace() {
+        match word {
+            "manager" => node.spec.role = NodeRole::Manager,
+            "drained" => node.spec.availability = Availability::Drain,
+            "down" => node.status.state = NodeState::Down,
+            "unknown" => node.status.state = NodeState::Unknown,
+            "old" => description.feature_level = IMAGE_COPIES_LEVEL - 1,
+            "arm" => description.platform = Platform::new("linux", "aarch64"),
+            "has" | "signed" => description.images.push(NodeImage {
+                digests: vec![digest()],
+                signatures: u32::from(word == "signed"),
+                ..NodeImage::default()
+            }),
+            other => panic!("unknown property {other}"),
+        }
+    }
+    node
+}
+
+fn service() -> Service {
+    let mut service = testing::service(1);
+    let task = Arc::make_mut(&mut service.spec.task);
+    task.container.image = format!("web:1@{}", digest()).into();
+    service
+}
+
+/// The nodes have numbers from 1.
+fn state(service: Service, nodes: &[&str]) -> State {
+    let nodes = (1..).zip(nodes).map(|(number, words)| node(number, words));
+    let objects = nodes.map(Object::from).chain([Object::from(service)]);
+    let transaction = Transaction {
+        now: Timestamp::from_secs(1),
+        actions: objects.map(Action::Create).collect(),
+    };
+    let mut state = State::default();
+    state.apply(Version { index: 1 }, &transaction).unwrap();
+    state
+}
+
+/// One character per node: it keeps its copy (`k`), downloads one (`d`), or needs none (`-`).
+fn orders(state: &State, overdue: &BTreeSet<CopyKey>) -> String {
+    let plan = CopyPlan::new(state, &CopyPlan::default(), overdue);
+    let orders = state.nodes().map(|node| match plan.of(node.id).first() {
+        Some(copy) if copy.sources.is_empty() => 'k',
+        Some(_) => 'd',
+        None => '-',
+    });
+    orders.collect()
+}
+
+#[test]
+fn managers_and_enough_workers_keep_an_image() {
+    let cases: [(&[&str], &str); 14] = [
+        (&["manager has"], "k"),
+        (&["manager", "has"], "dk"),
+        (&["manager", "has", "has", ""], "dkk-"),
+        (&["manager", "manager", "manager", "has", ""], "dddk-"),
+        (
+            &["manager has", "manager has", "manager has", "has"],
+            "kkk-",
+        ),
+        (
+            &["manager has", "manager has", "manager has", "manager"],
+            "kkkd",
+        ),
+        (&["manager has", "has", "has down", ""], "kkkd"),
+        (&["manager has", "has", "has drained", ""], "kkkd"),
+        (&["manager has", "has", "has drained", "has"], "kk-k"),
+        (&["manager drained", "has", "has", "has"], "dkkk"),
+        (&["manager has", "has", "has unknown", ""], "kkk-"),
+        (&["manager has", "old", "arm", "drained"], "k--d"),
+        (&["manager", "has down", ""], "-k-"),
+        (&["manager has", "signed", "has"], "dkd"),
+    ];
+    for (nodes, expected) in cases {
+        let found = orders(&state(service(), nodes), &BTreeSet::new());
+        assert_eq!(found, expected, "{nodes:?}");
+    }
+}
+
+#[test]
+fn another_node_replaces_an_overdue_copy() {
+    let state = state(service(), &["manager has", "manager", "has", ""]);
+    assert_eq!(orders(&state, &BTreeSet::new()), "kdk-");
+    let overdue = BTreeSet::from([(NodeId::from_number(2), digest())]);
+    assert_eq!(orders(&state, &overdue), "kdkd");
+}
+
+#[test]
+fn images_of_rollbacks_are_copied() {
+    let mut updated = testing::service(1);
+    updated.previous_spec = Some(service().spec);
+    let state = state(updated, &["manager", "has"]);
+    assert_eq!(orders(&state, &BTreeSet::new()), "dk");
+}
+
+#[test]
+fn images_of_registries_are_not_copied() {
+    let mut service = service();
+    let task = Arc::make_mut(&mut service.spec.task);
+    task.placement.platforms = vec![Platform::new("linux", "amd64")];
+    let state = state(service, &["manager", "has"]);
+    assert_eq!(orders(&state, &BTreeSet::new()), "--");
+}
+
+#[test]
+fn removed_holders_are_remembered() {
+    let none = BTreeSet::new();
+    let before = state(service(), &["manager", "has down"]);
+    let before = CopyPlan::new(&before, &CopyPlan::default(), &none);
+    let after = CopyPlan::new(&state(service(), &["manager"]), &before, &none);
+    assert_eq!(
+        after.hostnames[&digest()],
+        BTreeSet::from(["n2".to_owned()])
+    );
+}

@@ -1,0 +1,98 @@
+//! Keeps the plan for the copies of images current, and lets nodes read from their sources.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use store::{Change, Event, Object, State, Watch};
+use tokio::time::Instant;
+use types::NodeId;
+
+use crate::copy_plan::{CopyKey, CopyPlan};
+use crate::leadership::Leadership;
+
+/// Shortest time between two plans: each one reads all services and nodes.
+const PLAN_INTERVAL_MIN: Duration = Duration::from_millis(200);
+/// Interval between plans without changes while copies are missing.
+const PLAN_INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// Interval for repeating a permission. It expires, and a source loses it in a restart.
+const PERMISSION_INTERVAL: Duration = Duration::from_secs(30);
+/// Time after which another node is added for a copy that has not arrived.
+const OVERDUE_AFTER: Duration = Duration::from_secs(90);
+
+/// The copies that have not arrived.
+#[derive(Default)]
+pub(crate) struct Copier {
+    ordered_at: BTreeMap<CopyKey, Instant>,
+    /// When each source has received the permission.
+    permitted_at: BTreeMap<(CopyKey, NodeId), Instant>,
+}
+
+impl Copier {
+    /// Plans after each change of services, stacks or nodes, until dropped.
+    pub(crate) async fn run(mut self, leadership: &Leadership, mut watch: Watch) {
+        loop {
+            tokio::select! {
+                () = changed(&mut watch) => {}
+                () = tokio::time::sleep(PLAN_INTERVAL_MAX), if !self.ordered_at.is_empty() => {}
+            }
+            // The plan reads the current state.
+            while watch.try_next().is_some() {}
+            self.plan(leadership);
+            tokio::time::sleep(PLAN_INTERVAL_MIN).await;
+        }
+    }
+
+    /// Replaces the plan, and notifies the sessions of nodes whose copies have changed.
+    pub(crate) fn plan(&mut self, leadership: &Leadership) {
+        let (state, previous) = (leadership.store.state(), leadership.copy_plan());
+        let orders = self.ordered_at.iter();
+        let overdue = orders.filter(|(_, since)| since.elapsed() >= OVERDUE_AFTER);
+        let overdue: BTreeSet<CopyKey> = overdue.map(|(key, _)| key.clone()).collect();
+        let plan = Arc::new(CopyPlan::new(&state, &previous, &overdue));
+        leadership.set_copy_plan(Arc::clone(&plan));
+        self.permit(leadership, &state, &plan);
+        for node in plan.copies.keys().chain(previous.copies.keys()) {
+            if plan.of(*node) != previous.of(*node)
+                && let Some(mailbox) = leadership.liveness().session(*node)
+            {
+                mailbox.mark(|dirty| dirty.node = true);
+            }
+        }
+    }
+
+    fn permit(&mut self, leadership: &Leadership, state: &State, plan: &CopyPlan) {
+        let (before, now) = (std::mem::take(self), Instant::now());
+        for (key, copy) in plan.downloads() {
+            let (reader, digest) = &key;
+            for &(source, _) in &copy.sources {
+                let permission = (key.clone(), source);
+                let last = before.permitted_at.get(&permission).copied();
+                let recent = last.filter(|time| time.elapsed() < PERMISSION_INTERVAL);
+                let permit = || leadership.permit_reader(state, source, digest, *reader);
+                if let Some(time) = recent.or_else(|| permit().map(|_| now)) {
+                    self.permitted_at.insert(permission, time);
+                }
+            }
+            let since = before.ordered_at.get(&key).copied();
+            self.ordered_at.insert(key, since.unwrap_or(now));
+        }
+    }
+}
+
+/// Waits for a commit that can change the plan.
+async fn changed(watch: &mut Watch) {
+    loop {
+        match watch.next().await {
+            Event::Commit(commit) if !commit.changes.iter().any(affects_copies) => {}
+            Event::Commit(_) | Event::Resync => return,
+        }
+    }
+}
+
+fn affects_copies(change: &Change) -> bool {
+    matches!(
+        change.new.as_ref().or(change.old.as_ref()),
+        Some(Object::Service(_) | Object::Stack(_) | Object::Node(_))
+    )
+}

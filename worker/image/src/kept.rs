@@ -1,0 +1,65 @@
+//! Images that the managers want on this node, because no registry has them.
+//!
+//! The list is a file, so that it also applies after a restart without managers.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+
+use oci::{Digest, ImageId};
+use types::image::Reference;
+
+use crate::{Error, ImageStore};
+
+impl ImageStore {
+    /// Replaces the list of kept images, which are given by the digest of a manifest or index. They can
+    /// arrive later.
+    pub fn keep(&self, digests: &BTreeSet<Digest>) -> Result<(), Error> {
+        if self.kept_digests().is_ok_and(|kept| kept == *digests) {
+            return Ok(());
+        }
+        let lines: Vec<String> = digests.iter().map(Digest::to_string).collect();
+        let path = self.dir.kept();
+        let written = files::replace(&path, lines.join("\n").as_bytes());
+        written.map_err(|error| Error::store("replace", &path, error))
+    }
+
+    /// The kept images that the store has.
+    pub fn kept(&self) -> Result<BTreeSet<ImageId>, Error> {
+        let digests = self.kept_digests()?;
+        let state = self.dir.state();
+        let images = state.database.images.iter();
+        let kept =
+            images.filter(|(_, image)| image.digests.iter().any(|own| digests.contains(own)));
+        Ok(kept.map(|(id, _)| *id).collect())
+    }
+
+    fn kept_digests(&self) -> Result<BTreeSet<Digest>, Error> {
+        let path = self.dir.kept();
+        let bytes = match std::fs::read(&path) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == ErrorKind::NotFound => vec![],
+            Err(error) => return Err(Error::store("read", &path, error)),
+        };
+        // The next list of the managers replaces a damaged one.
+        let text = String::from_utf8_lossy(&bytes);
+        Ok(text.lines().filter_map(|line| line.parse().ok()).collect())
+    }
+
+    /// Gives a copy the tag of a pinned name, as the download for a task does. An image that has had a
+    /// tag is not changed: it has lost it to a newer one.
+    pub fn tag_copy(&self, name: &Reference) -> Result<(), Error> {
+        let Some(id) = self.find(name).filter(|_| name.tag().is_some()) else {
+            return Ok(());
+        };
+        let is_copy = {
+            let state = self.dir.state();
+            let image = state.database.images.get(&id);
+            image.is_some_and(|image| image.tagged_at.is_none() && image.repo_digests().count() > 0)
+                && state.database.names_of(id).is_empty()
+        };
+        if !is_copy {
+            return Ok(());
+        }
+        self.tag(&id.to_string(), name.clone().without_digest())
+    }
+}

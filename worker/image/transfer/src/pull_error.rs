@@ -1,0 +1,83 @@
+//! Errors of downloads.
+
+use std::time::Duration;
+
+use types::NodeId;
+use types::image::Reference;
+
+/// Time for finding the current digest of a tag if the node has an image with this name.
+pub(crate) const LOOKUP_MAX: Duration = Duration::from_secs(2);
+
+/// Error of a download.
+#[derive(Debug, thiserror::Error)]
+pub enum PullError {
+    /// The registry cannot provide the image.
+    #[error(transparent)]
+    Registry(#[from] registry::Error),
+    /// The image is invalid or cannot be stored.
+    #[error("failed to pull {name}")]
+    Image {
+        name: Reference,
+        #[source]
+        source: image::Error,
+    },
+    /// The source sends too little.
+    #[error("the download makes no progress")]
+    Stalled,
+    /// The lookup of a tag takes too long.
+    #[error("the registry did not name the current image within {} s", LOOKUP_MAX.as_secs())]
+    Slow,
+    /// Another node cannot provide the image.
+    #[error("node {node} cannot provide the image: {reason}")]
+    Node { node: NodeId, reason: String },
+    /// All copies of an image without a registry are gone.
+    #[error(
+        "no node can provide image {name}, which was on {}: start one of them, or build or load the \
+         image and update the service; the registry in its name is no source either",
+        nodes.join(", ")
+    )]
+    Lost {
+        name: String,
+        nodes: Vec<String>,
+        #[source]
+        source: Box<PullError>,
+    },
+}
+
+impl PullError {
+    /// Names the nodes that had an image, if its registry cannot replace them.
+    pub(crate) fn with_lost_copies(self, name: &Reference, nodes: Vec<String>) -> Self {
+        if nodes.is_empty() || !matches!(self, Self::Registry(_)) {
+            return self;
+        }
+        Self::Lost {
+            name: name.to_string(),
+            nodes,
+            source: Box::new(self),
+        }
+    }
+
+    /// Whether the source sent something else than the layer.
+    pub(crate) fn is_wrong_content(&self) -> bool {
+        match self {
+            Self::Image { source, .. } => !matches!(
+                source,
+                image::Error::Store { .. } | image::Error::NoSpace { .. }
+            ),
+            Self::Registry(_)
+            | Self::Stalled
+            | Self::Slow
+            | Self::Node { .. }
+            | Self::Lost { .. } => false,
+        }
+    }
+
+    /// Whether other images of the registry are unavailable, too.
+    pub(crate) fn is_of_registry(&self) -> bool {
+        match self {
+            Self::Registry(error) => error.is_unavailable(),
+            Self::Slow => true,
+            Self::Image { .. } | Self::Stalled | Self::Node { .. } | Self::Lost { .. } => false,
+        }
+    }
+}

@@ -186,7 +186,7 @@ mod tests {
     fn manager_continues_only_on_a_machine_with_its_volumes() {
         let volumes = vec![NodeVolume {
             name: "db".to_owned(),
-            is_shared: false,
+            ..NodeVolume::default()
         }];
         let mut node = types::testing::node(1);
         node.spec.role = NodeRole::Manager;

@@ -218,6 +218,8 @@ pub const RULES: &[Rule] = &[
     ("/swarm.daemon.v1.Volumes/Update", LOCAL),
     ("/swarm.daemon.v1.Volumes/Remove", LOCAL),
     ("/swarm.daemon.v1.Volumes/Prune", LOCAL),
+    ("/swarm.daemon.v1.Volumes/Export", LOCAL),
+    ("/swarm.daemon.v1.Volumes/Import", LOCAL),
 ];
 
 /// Certificate status according to the cluster state in `store`.

@@ -90,6 +90,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
         "swarm-volume",
         &[
             "swarm-types",
+            "swarm-archive",
             "swarm-events",
             "swarm-background",
             "swarm-runtime",

@@ -8,7 +8,7 @@ use oci::printable;
 
 use crate::entry_path::components;
 use crate::reader::{Entry, Kind, TarReader};
-use crate::{Error, Tree};
+use crate::{Error, Tree, xattrs};
 
 /// Size of the buffer in bytes.
 const BUFFER_BYTES: usize = 256 << 10;
@@ -47,8 +47,10 @@ impl<R: Read> Extraction<'_, R> {
         while let Some(mut entry) = self.tar.next_entry()? {
             let is_owned = self.tree.keeps_owners();
             let is_plain = matches!(entry.kind, Kind::File | Kind::Directory);
+            let is_exact = self.tree.is_exact();
             entry.xattrs.retain(|name, _| {
-                is_plain && name.starts_with(b"user.")
+                is_plain && is_exact && xattrs::is_of_file(name)
+                    || is_plain && name.starts_with(b"user.")
                     || is_owned && entry.kind == Kind::File && name == b"security.capability"
             });
             if !is_owned && entry.kind == Kind::File {
@@ -65,13 +67,22 @@ impl<R: Read> Extraction<'_, R> {
             entry: printable(&entry.path),
             reason: error.reason().to_owned(),
         })?;
-        // The directory itself exists and keeps its attributes.
         let Some((&name, parents)) = names.split_last() else {
+            if self.tree.is_exact() && entry.kind == Kind::Directory {
+                return self.tree.root_directory(entry);
+            }
+            // The directory itself exists and keeps its attributes.
             return Ok(());
         };
         self.tree.enter(parents)?;
         if entry.kind != Kind::File {
             return self.tree.create_other(parents, name, entry);
+        }
+        // No other program uses an exact tree before it is complete.
+        if self.tree.is_exact() {
+            let file = self.tree.file(name)?;
+            self.content(&file)?;
+            return self.tree.finish_file(&file, entry);
         }
         let file = self.tree.file(&self.partial)?;
         let written = self

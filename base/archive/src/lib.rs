@@ -12,6 +12,7 @@ mod node;
 mod packer;
 mod reader;
 mod tree;
+mod xattrs;
 
 pub use entry_path::{BadPath, components, confined};
 pub use error::Error;

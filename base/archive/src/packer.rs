@@ -8,6 +8,7 @@ mod header;
 
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Read as _, Seek as _, SeekFrom, Write};
+use std::os::fd::AsFd;
 
 use oci::printable;
 use rustix::fs::{Dir, FileType, Stat, readlinkat};
@@ -18,7 +19,7 @@ use crate::entry_path::DEPTH_MAX;
 use crate::links::Links;
 use crate::node::NAMES_BYTES_MAX;
 use crate::{Descriptors, Ids, Node};
-use attributes::{attributes, is_opaque, record};
+use attributes::{attributes, exact_attributes, is_opaque, record};
 
 /// Size of a tar block in bytes.
 const BLOCK_BYTES: u64 = 512;
@@ -27,6 +28,8 @@ const SMALL_BYTES: u64 = 64 << 10;
 /// Total size of the holes from which a file is written as a sparse one, because some programs cannot
 /// read these.
 const HOLES_BYTES_MIN: u64 = 16 << 20;
+/// The same for an exact archive: one block of most file systems.
+const EXACT_HOLES_BYTES_MIN: u64 = 4096;
 /// Hides a file of lower layers in the archive of a layer.
 const WHITEOUT: &[u8] = b".wh.";
 /// Hides the content of its directory in lower layers.
@@ -43,6 +46,8 @@ pub struct Packer<W: Write> {
     /// Whether whiteouts of overlayfs are converted. The archive of a layer has no sparse files, because
     /// their holes depend on the file system, and its digest must not.
     is_layer: bool,
+    /// Whether all attributes, all holes and the fractions of times are written.
+    is_exact: bool,
     buffer: Vec<u8>,
 }
 
@@ -56,6 +61,7 @@ impl<W: Write> Packer<W> {
             links: Links::default(),
             names_bytes: 0,
             is_layer: false,
+            is_exact: false,
             buffer: Vec::new(),
         }
     }
@@ -68,6 +74,13 @@ impl<W: Write> Packer<W> {
             self.marker(OPAQUE)?;
         }
         self.tree(b".", files)?;
+        self.finish()
+    }
+
+    /// Writes the archive of a directory from which [`Tree::exact`](crate::Tree::exact) restores it.
+    pub fn exact(mut self, directory: &Node) -> io::Result<W> {
+        self.is_exact = true;
+        self.tree(b".", directory)?;
         self.finish()
     }
 
@@ -147,14 +160,21 @@ impl<W: Write> Packer<W> {
         {
             return self.header(path, EntryType::Link, stat, &first, 0);
         }
-        match node.kind() {
+        let kind = node.kind();
+        if !matches!(
+            kind,
+            FileType::RegularFile | FileType::Directory | FileType::Socket | FileType::Unknown
+        ) {
+            self.extended(&self.exact_time(stat))?;
+        }
+        match kind {
             FileType::RegularFile => {
                 let file = node.open_file(&self.descriptors);
                 self.file(path, stat, file.map_err(|e| at(path, e))?)
             }
             FileType::Directory => {
                 let directory = node.open_directory().map_err(|e| at(path, e))?;
-                self.extended(&attributes(&directory, self.ids)?)?;
+                self.extended(&self.records(&directory, stat)?)?;
                 self.header(&child_path(path, b""), EntryType::Directory, stat, b"", 0)
             }
             FileType::Symlink => {
@@ -168,11 +188,35 @@ impl<W: Write> Packer<W> {
         }
     }
 
+    /// The records of the extended header of a file or directory.
+    fn records(&self, file: impl AsFd, stat: &Stat) -> io::Result<Vec<u8>> {
+        if self.is_exact {
+            Ok([exact_attributes(file)?, self.exact_time(stat)].concat())
+        } else {
+            attributes(file, self.ids)
+        }
+    }
+
+    /// The record for a time with a fraction of a second, if the archive needs one.
+    fn exact_time(&self, stat: &Stat) -> Vec<u8> {
+        let (secs, nanos) = (stat.st_mtime, stat.st_mtime_nsec);
+        if self.is_exact && secs >= 0 && nanos > 0 {
+            record(b"mtime", format!("{secs}.{nanos:09}").as_bytes())
+        } else {
+            Vec::new()
+        }
+    }
+
     fn file(&mut self, path: &[u8], stat: &Stat, mut file: File) -> io::Result<()> {
-        let mut records = attributes(&file, self.ids)?;
+        let mut records = self.records(&file, stat)?;
         let size = u64::try_from(stat.st_size).unwrap_or_default();
         let used = u64::try_from(stat.st_blocks).unwrap_or_default() * BLOCK_BYTES;
-        if self.is_layer || size.saturating_sub(used) < HOLES_BYTES_MIN {
+        let holes_min = if self.is_exact {
+            EXACT_HOLES_BYTES_MIN
+        } else {
+            HOLES_BYTES_MIN
+        };
+        if self.is_layer || size.saturating_sub(used) < holes_min {
             self.extended(&records)?;
             self.header(path, EntryType::Regular, stat, b"", size)?;
             self.bytes(&mut file, size)?;
@@ -240,7 +284,7 @@ impl<W: Write> Packer<W> {
 }
 
 /// The path of a file in a directory of the archive.
-fn child_path(directory: &[u8], name: &[u8]) -> Vec<u8> {
+pub(crate) fn child_path(directory: &[u8], name: &[u8]) -> Vec<u8> {
     match directory {
         b"" | b"/" => [directory, name].concat(),
         directory => [directory, b"/", name].concat(),
@@ -248,14 +292,14 @@ fn child_path(directory: &[u8], name: &[u8]) -> Vec<u8> {
 }
 
 /// Whether another program has removed or replaced a file in the meantime.
-fn is_gone(error: &io::Error) -> bool {
+pub(crate) fn is_gone(error: &io::Error) -> bool {
     let gone = [Errno::NOENT, Errno::NOTDIR, Errno::STALE];
     gone.iter()
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
 /// Adds the path to an error.
-fn at(path: &[u8], error: io::Error) -> io::Error {
+pub(crate) fn at(path: &[u8], error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", printable(path)))
 }
 

@@ -44,6 +44,8 @@ pub struct Tree {
     /// The owners of the entries. Without them, everything belongs to the user of this process.
     owners: Option<Ids>,
     replaced: Replaced,
+    /// Whether files and directories have exactly the attributes of their entries.
+    is_exact: bool,
     trashed: u64,
     /// The open directories from the root to the current one, with their names.
     open: Vec<(Vec<u8>, OwnedFd)>,
@@ -90,6 +92,18 @@ impl Tree {
         Ok(tree)
     }
 
+    /// Like [`Tree::new`], for a copy that differs in nothing from its original. The directory itself
+    /// receives its metadata too, and entries inherit no access control lists.
+    pub fn exact(path: &Path, trash: &Path, what: &str) -> Result<Self, Error> {
+        let mut tree = Self::new(path, trash, what)?;
+        tree.is_exact = true;
+        Ok(tree)
+    }
+
+    pub(crate) fn is_exact(&self) -> bool {
+        self.is_exact
+    }
+
     /// Uses an existing directory, which is called `path` in error messages. The file creation mask
     /// must be 0.
     pub fn at(
@@ -106,6 +120,7 @@ impl Tree {
             start: Arc::default(),
             owners,
             replaced,
+            is_exact: false,
             trashed: 0,
             open: Vec::new(),
             directories: BTreeMap::new(),

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::resources::Resources;
-use crate::{Labels, Meta, NodeId, Platform};
+use crate::{Labels, Meta, NodeId, Platform, Timestamp};
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -191,6 +191,9 @@ pub struct NodeVolume {
     pub name: String,
     /// Whether other nodes reach the same data.
     pub is_shared: bool,
+    /// Time at which a user restored it from an archive; not set otherwise.
+    #[serde(skip)]
+    pub imported_at: Timestamp,
 }
 
 /// An image on a node.

@@ -14,7 +14,7 @@ mod rm;
 mod save;
 mod sign;
 mod tag;
-mod upload;
+pub(crate) mod upload;
 mod verify;
 
 use clap::Subcommand;

@@ -1,8 +1,11 @@
 //! `swarmctl volume`: volumes of the local node.
 
 mod create;
+mod export;
+mod import;
 pub(crate) mod inspect;
 mod ls;
+mod progress;
 mod prune;
 mod rm;
 mod update;
@@ -19,6 +22,8 @@ use crate::flags::filter::Filters;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Create(create::Create),
+    Export(export::Export),
+    Import(import::Import),
     Inspect(inspect::Inspect),
     #[command(alias = "list")]
     Ls(ls::Ls),
@@ -32,6 +37,8 @@ impl Command {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         match self {
             Self::Create(command) => command.run(host).await,
+            Self::Export(command) => command.run(host).await,
+            Self::Import(command) => command.run(host).await,
             Self::Inspect(command) => command.run(host).await,
             Self::Ls(command) => command.run(host).await,
             Self::Prune(command) => command.run(host).await,

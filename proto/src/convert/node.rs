@@ -30,7 +30,7 @@ messages! {
     default NodeNetwork = objects::NodeNetwork {
         data_path, wireguard_keys, machine_subnets,
     }
-    default NodeVolume = objects::NodeVolume { name, is_shared }
+    default NodeVolume = objects::NodeVolume { name, is_shared, imported_at }
     default TlsInfo = objects::TlsInfo {
         trust_root_digest, cert_issuer_subject, cert_issuer_public_key,
     }

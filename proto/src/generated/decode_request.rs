@@ -107,6 +107,8 @@ match path {
     "/swarm.daemon.v1.Volumes/Update" => Some(crate::packages::swarm::daemon::v1::UpdateVolumeRequest::decode(bytes).map(drop)),
     "/swarm.daemon.v1.Volumes/Remove" => Some(crate::packages::swarm::daemon::v1::RemoveVolumeRequest::decode(bytes).map(drop)),
     "/swarm.daemon.v1.Volumes/Prune" => Some(crate::packages::swarm::daemon::v1::PruneVolumesRequest::decode(bytes).map(drop)),
+    "/swarm.daemon.v1.Volumes/Export" => Some(crate::packages::swarm::daemon::v1::ExportVolumeRequest::decode(bytes).map(drop)),
+    "/swarm.daemon.v1.Volumes/Import" => Some(crate::packages::swarm::daemon::v1::ImportVolumeRequest::decode(bytes).map(drop)),
     "/swarm.local.v1.LocalContainers/Create" => Some(crate::packages::swarm::local::v1::CreateRequest::decode(bytes).map(drop)),
     "/swarm.local.v1.LocalContainers/Start" => Some(crate::packages::swarm::local::v1::StartRequest::decode(bytes).map(drop)),
     "/swarm.local.v1.LocalContainers/Stop" => Some(crate::packages::swarm::local::v1::StopRequest::decode(bytes).map(drop)),

@@ -107,6 +107,8 @@
     "/swarm.daemon.v1.Volumes/Update",
     "/swarm.daemon.v1.Volumes/Remove",
     "/swarm.daemon.v1.Volumes/Prune",
+    "/swarm.daemon.v1.Volumes/Export",
+    "/swarm.daemon.v1.Volumes/Import",
     "/swarm.local.v1.LocalContainers/Create",
     "/swarm.local.v1.LocalContainers/Start",
     "/swarm.local.v1.LocalContainers/Stop",

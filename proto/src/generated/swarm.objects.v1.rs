@@ -645,6 +645,9 @@ pub struct NodeVolume {
     /// Whether other nodes reach the same data.
     #[prost(bool, tag = "2")]
     pub is_shared: bool,
+    /// Time at which a user restored it from an archive; 0 otherwise.
+    #[prost(uint64, tag = "3")]
+    pub imported_at: u64,
 }
 /// An image on a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

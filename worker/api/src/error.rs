@@ -128,11 +128,14 @@ impl From<volume::Error> for Error {
         use volume::Error as Cause;
         let text = chain(&error);
         let kind = match error {
-            Cause::InvalidName(_) | Cause::InvalidDriver { .. } => ErrorKind::Invalid,
+            _ if error.is_disk_full() => ErrorKind::NoSpace,
+            Cause::InvalidName(_) | Cause::InvalidDriver { .. } | Cause::Archive(_) => {
+                ErrorKind::Invalid
+            }
             Cause::Unknown(_) => ErrorKind::NotFound,
             Cause::Exists { .. } => ErrorKind::Exists,
             Cause::InUse { user, .. } => ErrorKind::VolumeInUse { user },
-            Cause::Busy { .. } => ErrorKind::Conflict,
+            Cause::Busy { .. } | Cause::External(_) | Cause::NotEmpty(_) => ErrorKind::Conflict,
             Cause::Plugin { .. } => ErrorKind::External,
             Cause::File(_) | Cause::Newer(_) => ErrorKind::Internal,
         };

@@ -7,6 +7,7 @@
 //! | spawned task | ends |
 //! |---|---|
 //! | commit of a container | when the image exists, also without its client |
+//! | export of a volume | when its containers continue, also without its client |
 
 pub mod builds;
 pub mod containers;
@@ -70,8 +71,8 @@ impl MachineApi {
             containers: containers::Containers::new(&parts),
             images: images::Images::new(&parts),
             networks: networks::Networks(parts.containers.clone()),
+            volumes: volumes::Volumes::new(&parts),
             builds: builds::Builds(parts.containers),
-            volumes: volumes::Volumes(parts.volumes),
         }
     }
 }

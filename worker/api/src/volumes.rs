@@ -1,33 +1,49 @@
 //! The volumes of this machine.
 
+mod archives;
+
 use background::blocking;
 use selection::volume::Candidate;
+use tokio_util::task::TaskTracker;
 use types::Labels;
 use types::filter::Filters;
 use types::node::NodeVolume;
 use volume::VolumeStore;
 pub use volume::{NewVolume, VolumeSummary};
 
-use crate::Error;
+use crate::{ContainerParts, Error, Parts};
 
 /// The volumes of this machine.
 #[derive(Clone)]
-pub struct Volumes(pub(crate) VolumeStore);
+pub struct Volumes {
+    store: VolumeStore,
+    parts: Option<ContainerParts>,
+    /// Exports, which continue their containers also without their client.
+    exports: TaskTracker,
+}
 
 impl Volumes {
+    pub(crate) fn new(parts: &Parts) -> Self {
+        Self {
+            store: parts.volumes.clone(),
+            parts: parts.containers.clone(),
+            exports: TaskTracker::new(),
+        }
+    }
+
     pub async fn create(&self, new: NewVolume) -> Result<VolumeSummary, Error> {
-        let created = self.0.create(new).await?;
+        let created = self.store.create(new).await?;
         self.get(created.name).await
     }
 
     pub async fn get(&self, name: String) -> Result<VolumeSummary, Error> {
-        let store = self.0.clone();
+        let store = self.store.clone();
         Ok(blocking(move || store.get(&name)).await?)
     }
 
     /// All volumes. `with_sizes` adds the size in bytes of those whose files are on this machine.
     pub async fn list(&self, with_sizes: bool) -> Vec<(VolumeSummary, Option<u64>)> {
-        let store = self.0.clone();
+        let store = self.store.clone();
         blocking(move || {
             let with_size = |summary: VolumeSummary| {
                 let size = with_sizes.then(|| store.size(&summary.volume)).flatten();
@@ -40,7 +56,7 @@ impl Volumes {
 
     /// The volumes that match the filters.
     pub async fn select(&self, filters: &Filters<'_>) -> Vec<VolumeSummary> {
-        let store = self.0.clone();
+        let store = self.store.clone();
         let mut volumes = blocking(move || store.list()).await;
         volumes.retain(|summary| candidate(summary).matches(filters));
         volumes
@@ -48,7 +64,7 @@ impl Volumes {
 
     /// The volumes that determine where tasks can run.
     pub async fn describe(&self) -> Vec<NodeVolume> {
-        let store = self.0.clone();
+        let store = self.store.clone();
         blocking(move || store.describe()).await
     }
 
@@ -58,12 +74,12 @@ impl Volumes {
         removed: Vec<String>,
         added: Labels,
     ) -> Result<VolumeSummary, Error> {
-        let store = self.0.clone();
+        let store = self.store.clone();
         Ok(blocking(move || store.update_labels(&name, &removed, added)).await?)
     }
 
     pub async fn remove(&self, name: &str) -> Result<(), Error> {
-        Ok(self.0.remove(name).await?)
+        Ok(self.store.remove(name).await?)
     }
 
     /// The names of the unused volumes that pruning selects: those without a name of the user, or `all`.
@@ -78,7 +94,7 @@ impl Volumes {
     /// Removes those of the volumes that are still unused. Returns them and the number of bytes that became
     /// free.
     pub async fn prune(&self, names: Vec<String>) -> Result<(Vec<String>, u64), Error> {
-        Ok(self.0.prune(names).await?)
+        Ok(self.store.prune(names).await?)
     }
 }
 

@@ -141,7 +141,14 @@ impl Probe {
         problem: &Problem,
     ) -> HealthState {
         tokio::time::sleep(self.pause(record, record.started.elapsed())).await;
+        // A container cannot respond while the daemon has paused it.
+        if container.is_held() {
+            return HealthState::Unknown;
+        }
         let result = self.run_check(container, log, problem).await;
+        if container.is_held() {
+            return HealthState::Unknown;
+        }
         let state = record.take(self, record.started.elapsed(), result);
         let status = match &state {
             HealthState::Healthy => Some(HealthStatus::Healthy),

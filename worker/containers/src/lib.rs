@@ -43,6 +43,7 @@ mod sockets;
 mod statistics;
 mod turns;
 mod volume_tasks;
+mod volume_users;
 
 pub use container_event::{container_id, endpoint_id};
 pub use container_executor::ContainerExecutor;

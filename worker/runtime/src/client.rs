@@ -6,6 +6,7 @@ mod container;
 mod error;
 mod exec;
 mod files;
+mod hold;
 mod network;
 mod oom;
 mod program;

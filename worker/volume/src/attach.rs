@@ -10,7 +10,7 @@ use runtime::volume::{VolumeData, VolumeMount};
 use types::volume::VolumeOptions;
 use types::{Labels, TaskId};
 
-use crate::store::{Shared, User, VolumeStore, name_for_task};
+use crate::store::{Activity, Shared, User, VolumeStore, name_for_task};
 use crate::volume::{NewVolume, Volume};
 use crate::{Error, local};
 
@@ -65,6 +65,7 @@ impl VolumeStore {
             volumes: volumes.into_iter().collect(),
             has_container: has_run,
             is_local: false,
+            activity: Activity::Unchecked,
         };
         self.shared.lock().users.insert(task, user);
     }
@@ -73,6 +74,24 @@ impl VolumeStore {
     pub fn mark_local(&self, container: TaskId) {
         if let Some(user) = self.shared.lock().users.get_mut(&container) {
             user.is_local = true;
+        }
+    }
+
+    /// The registered containers with volumes that may or may not run.
+    pub fn unchecked_users(&self) -> Vec<TaskId> {
+        let state = self.shared.lock();
+        let is_unchecked =
+            |user: &User| user.activity == Activity::Unchecked && !user.volumes.is_empty();
+        let users = state.users.iter().filter(|(_, user)| is_unchecked(user));
+        users.map(|(task, _)| *task).collect()
+    }
+
+    /// Notes that one of the [`Self::unchecked_users`] does not run, unless it was started in the meantime.
+    pub fn note_idle(&self, task: TaskId) {
+        if let Some(user) = self.shared.lock().users.get_mut(&task)
+            && user.activity == Activity::Unchecked
+        {
+            user.activity = Activity::Idle;
         }
     }
 
@@ -99,6 +118,7 @@ impl VolumeStore {
                 volumes,
                 has_container: false,
                 is_local: state.users.get(&task).is_some_and(|user| user.is_local),
+                activity: Activity::Active,
             };
             state.users.insert(task, user);
         }
@@ -229,6 +249,9 @@ impl VolumeStore {
     /// can mount them. Continues in the background.
     pub fn unmount(&self, task: TaskId) {
         let mut state = self.shared.lock();
+        if let Some(user) = state.users.get_mut(&task) {
+            user.activity = Activity::Idle;
+        }
         for volume in state.volumes.values_mut() {
             // The file still contains the task until the plugin has responded.
             if volume.mounted_for.remove(&task) {

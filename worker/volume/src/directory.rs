@@ -1,5 +1,7 @@
 //! The directory of all volumes. Blocks.
 
+mod imports;
+
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -13,10 +15,13 @@ use crate::{Error, NewVolume};
 
 const METADATA: &str = "volume.json";
 const DATA: &str = "data";
+/// Receives the directories that later entries of a copy replace.
+const REPLACED: &str = "replaced";
 const COPYING: &str = "copying";
 /// Content of the file [`COPYING`] while a program uses the volume.
 const USED: &[u8] = b"used";
 const NEW: &str = ".new";
+const IMPORTS: &str = ".imports";
 const TASKS: &str = ".tasks";
 const TRASH: &str = ".trash";
 
@@ -35,6 +40,7 @@ impl Directory {
             files::create_private_dir(path).map_err(failed_to("create", path))?;
         }
         directory.discard(&directory.0.join(NEW))?;
+        directory.discard(&directory.0.join(IMPORTS))?;
         directory.empty_trash();
         Ok(directory)
     }

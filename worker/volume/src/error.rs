@@ -1,5 +1,7 @@
 //! Errors of volumes.
 
+use std::io::ErrorKind;
+
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The name is invalid.
@@ -37,6 +39,17 @@ pub enum Error {
     /// Another operation must end first.
     #[error("waiting for volume {volume}: {reason}")]
     Busy { volume: String, reason: String },
+    /// The files of the volume are not in the directory of the store.
+    #[error(
+        "volume {0} belongs to a plugin or to another file system: copy its files with their own tools"
+    )]
+    External(String),
+    /// An import would replace files.
+    #[error("volume {0} already has files: use --replace to replace them")]
+    NotEmpty(String),
+    /// An archive is invalid, or its files cannot be created.
+    #[error(transparent)]
+    Archive(#[from] archive::Error),
     /// A volume plugin failed.
     #[error("volume plugin {driver} failed to {operation}: {reason}")]
     Plugin {
@@ -54,6 +67,19 @@ impl Error {
     /// Whether the operation can succeed later without a change.
     pub fn is_temporary(&self) -> bool {
         matches!(self, Self::Busy { .. })
+    }
+
+    /// Whether the disk is full.
+    pub fn is_disk_full(&self) -> bool {
+        let first: &(dyn std::error::Error + 'static) = self;
+        let causes = std::iter::successors(Some(first), |&cause| cause.source());
+        let mut errors = causes.filter_map(|cause| cause.downcast_ref::<std::io::Error>());
+        errors.any(|error| {
+            matches!(
+                error.kind(),
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+            )
+        })
     }
 }
 

@@ -5,6 +5,7 @@
 //! NAME/data/             files of a volume without options
 //! NAME/copying           exists while files of an image are copied to the volume
 //! .tasks/TASK/NAME/      volumes that are removed with their task
+//! .imports/NAME/        a volume that is being restored from an archive
 //! .trash/                removed volumes whose files still exist
 //! ```
 //!
@@ -12,14 +13,17 @@
 //! absent. Containers mount it in their own mount namespace, never on the host. Only plugins mount on
 //! the host.
 
+mod archives;
 mod attach;
 mod directory;
 mod error;
 mod local;
 mod plugin;
+mod reservation;
 mod store;
 mod volume;
 
+pub use archives::{Export, Import};
 pub use attach::VolumeRequest;
 pub use directory::size as directory_size;
 pub use error::Error;

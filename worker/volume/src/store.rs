@@ -16,6 +16,7 @@ use types::{Event, EventKind, Labels, TaskId, Timestamp};
 
 use crate::directory::{self, Directory};
 use crate::plugin::{PluginOptions, Plugins};
+use crate::reservation::{Purpose, Reservation};
 use crate::volume::{NewVolume, Volume, VolumeSummary};
 use crate::{Error, local};
 
@@ -44,8 +45,8 @@ pub(crate) struct State {
     pub(crate) users: BTreeMap<TaskId, User>,
     /// Volumes to which a container that is being created copies the files of its image.
     pub(crate) copying: BTreeMap<String, TaskId>,
-    /// Volumes that plugins are removing.
-    removing: BTreeSet<String>,
+    /// Volumes that an operation needs for itself.
+    pub(crate) reserved: BTreeMap<String, Purpose>,
 }
 
 /// A task that uses volumes.
@@ -57,16 +58,29 @@ pub(crate) struct User {
     pub(crate) has_container: bool,
     /// Whether it is a container without a service.
     pub(crate) is_local: bool,
+    pub(crate) activity: Activity,
+}
+
+/// Whether the program of a container can write to its volumes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// This daemon has not started it. It may run.
+    #[default]
+    Unchecked,
+    /// It runs, or is about to.
+    Active,
+    /// It has to attach its volumes before it runs again.
+    Idle,
 }
 
 impl State {
-    fn users_of(&self, volume: &str) -> impl Iterator<Item = &User> {
+    pub(crate) fn users_of(&self, volume: &str) -> impl Iterator<Item = &User> {
         let users = self.users.values();
         users.filter(move |user| user.volumes.contains(volume))
     }
 
     /// Fails if a task or a local container uses a volume.
-    fn check_unused(&self, volume: &Volume) -> Result<(), Error> {
+    pub(crate) fn check_unused(&self, volume: &Volume) -> Result<(), Error> {
         let (user, is_local) = match (self.users_of(&volume.name).next(), volume.owner) {
             (Some(user), _) => (user.name.clone(), user.is_local),
             // The task of an anonymous volume may be unknown until it is removed.
@@ -85,14 +99,24 @@ impl State {
         volume.ok_or_else(|| Error::Unknown(name.to_owned()))
     }
 
-    /// Fails while a volume is being removed.
-    pub(crate) fn check_present(&self, name: &str) -> Result<(), Error> {
-        match self.removing.contains(name) {
-            false => Ok(()),
-            true => Err(Error::Busy {
+    /// Fails if the program of a container can write to a volume.
+    pub(crate) fn check_idle(&self, name: &str) -> Result<(), Error> {
+        let mut users = self.users_of(name);
+        match users.find(|user| user.activity != Activity::Idle) {
+            Some(user) => Err(Error::InUse {
                 volume: name.to_owned(),
-                reason: "it is being removed".to_owned(),
+                user: user.name.clone(),
+                is_local: user.is_local,
             }),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails while no container may start to use a volume.
+    pub(crate) fn check_present(&self, name: &str) -> Result<(), Error> {
+        match self.reserved.get(name) {
+            Some(purpose) if !purpose.permits_containers() => Err(purpose.busy(name)),
+            Some(_) | None => Ok(()),
         }
     }
 }
@@ -160,7 +184,7 @@ impl VolumeStore {
         self
     }
 
-    fn report(&self, action: &str, volume: &Volume) {
+    pub(crate) fn report(&self, action: &str, volume: &Volume) {
         let event = Event::local(Timestamp::now(), EventKind::Volume, action, &volume.name);
         self.events.report(event.with("driver", &volume.driver));
     }
@@ -196,6 +220,7 @@ impl VolumeStore {
         let describe = |volume: &Volume| NodeVolume {
             name: volume.name.clone(),
             is_shared: volume.is_shared,
+            imported_at: Timestamp(volume.imported_at.unwrap_or_default()),
         };
         volumes.into_iter().map(describe).collect()
     }
@@ -325,17 +350,12 @@ impl VolumeStore {
     /// # Errors
     /// If there is none with this name, a task uses it, or it cannot be removed.
     pub async fn remove(&self, name: &str) -> Result<(), Error> {
-        let volume = {
+        let (volume, removal) = {
             let mut state = self.shared.lock();
-            state.check_present(name)?;
             let volume = state.find(name)?.clone();
             state.check_unused(&volume)?;
-            state.removing.insert(name.to_owned());
-            volume
-        };
-        let removal = Removal {
-            shared: Arc::clone(&self.shared),
-            name: volume.name.clone(),
+            let removal = Reservation::new(&self.shared, &mut state, name, Purpose::Removal)?;
+            (volume, removal)
         };
         if volume.is_of_plugin() {
             self.shared.plugins.remove(&volume.driver, name).await?;
@@ -351,18 +371,6 @@ impl VolumeStore {
             Ok(())
         })
         .await
-    }
-}
-
-/// A removal in progress, which prevents that a task starts to use the volume.
-struct Removal {
-    shared: Arc<Shared>,
-    name: String,
-}
-
-impl Drop for Removal {
-    fn drop(&mut self) {
-        self.shared.lock().removing.remove(&self.name);
     }
 }
 

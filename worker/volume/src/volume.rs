@@ -50,6 +50,9 @@ pub struct Volume {
     pub created_at: u64,
     /// Whether other nodes reach the same data.
     pub is_shared: bool,
+    /// Time at which it was restored from an archive, in nanoseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) imported_at: Option<u64>,
     /// Tasks for which the plugin has mounted it.
     #[serde(default)]
     pub(crate) mounted_for: BTreeSet<TaskId>,
@@ -72,6 +75,7 @@ impl Volume {
             labels: new.labels,
             created_at: Timestamp::now().0,
             is_shared,
+            imported_at: None,
             mounted_for: BTreeSet::new(),
             owner: None,
         }
@@ -90,6 +94,15 @@ impl Volume {
     /// Whether a plugin manages it.
     pub(crate) fn is_of_plugin(&self) -> bool {
         self.driver != LOCAL_DRIVER
+    }
+
+    /// Fails unless its files are in the directory of the store.
+    pub(crate) fn check_directory(&self) -> Result<(), Error> {
+        if self.has_directory() {
+            Ok(())
+        } else {
+            Err(Error::External(self.name.clone()))
+        }
     }
 
     /// Whether its files are in the directory of the store.

@@ -1,12 +1,15 @@
 //! Volume service on the local socket.
 
+mod archives;
+
 use proto::daemon::volumes_server::Volumes as Rpc;
 use proto::daemon::{
-    CreateVolumeRequest, CreateVolumeResponse, InspectVolumeRequest, InspectVolumeResponse,
-    ListVolumesRequest, ListVolumesResponse, PruneVolumesRequest, PruneVolumesResponse,
-    RemoveVolumeRequest, RemoveVolumeResponse, UpdateVolumeRequest, UpdateVolumeResponse, Volume,
+    CreateVolumeRequest, CreateVolumeResponse, ExportVolumeRequest, ImportVolumeRequest,
+    ImportVolumeResponse, InspectVolumeRequest, InspectVolumeResponse, ListVolumesRequest,
+    ListVolumesResponse, PruneVolumesRequest, PruneVolumesResponse, RemoveVolumeRequest,
+    RemoveVolumeResponse, UpdateVolumeRequest, UpdateVolumeResponse, Volume,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 use types::volume::DriverConfig;
 use worker_api::volumes::{NewVolume, VolumeSummary, Volumes};
 
@@ -17,6 +20,25 @@ pub struct VolumesService(pub Volumes);
 
 #[boxed::future]
 impl Rpc for VolumesService {
+    type ExportStream = archives::ExportStream;
+
+    async fn export(
+        &self,
+        request: Request<ExportVolumeRequest>,
+    ) -> Result<Response<Self::ExportStream>, Status> {
+        let request = request.into_inner();
+        self.0.get(request.name.clone()).await.map_err(status::of)?;
+        Ok(Response::new(archives::export(self.0.clone(), request)))
+    }
+
+    async fn import(
+        &self,
+        request: Request<Streaming<ImportVolumeRequest>>,
+    ) -> Result<Response<ImportVolumeResponse>, Status> {
+        archives::import(&self.0, request.into_inner()).await?;
+        Ok(Response::new(ImportVolumeResponse {}))
+    }
+
     async fn create(
         &self,
         request: Request<CreateVolumeRequest>,

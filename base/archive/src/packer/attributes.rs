@@ -3,13 +3,8 @@
 use std::io;
 use std::os::fd::AsFd;
 
-use rustix::fs::{fgetxattr, flistxattr};
-use rustix::io::Errno;
+use crate::{Ids, xattrs};
 
-use crate::Ids;
-
-/// Limit of Linux for the value of an extended attribute, and for all names of a file.
-const XATTR_BYTES_MAX: usize = 64 << 10;
 /// Hides the content of the directory in lower layers (kernel documentation: overlayfs.rst).
 const OPAQUE: &[u8] = b"trusted.overlay.opaque";
 const CAPABILITY: &[u8] = b"security.capability";
@@ -17,24 +12,13 @@ const CAPABILITY: &[u8] = b"security.capability";
 /// The records of an extended header for the attributes of a file. Those of overlayfs and of the node's
 /// security policy do not belong to the file.
 pub(super) fn attributes(file: impl AsFd, ids: Ids) -> io::Result<Vec<u8>> {
-    let mut names = [0; 1024];
-    let mut all_names = Vec::new();
-    let names = match flistxattr(&file, &mut names) {
-        Ok(0) | Err(Errno::OPNOTSUPP) => return Ok(Vec::new()),
-        Ok(length) => &names[..length],
-        Err(Errno::RANGE) => {
-            all_names.resize(XATTR_BYTES_MAX, 0);
-            let length = flistxattr(&file, &mut all_names)?;
-            &all_names[..length]
-        }
-        Err(errno) => return Err(errno.into()),
-    };
     let mut records = Vec::new();
-    for name in names.split(|byte| *byte == 0) {
+    for name in xattrs::names(&file)? {
+        let name = name.as_slice();
         let is_own = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
         if is_own || name == CAPABILITY {
             // Another program may have removed it.
-            let mut value = attribute(&file, name)?.unwrap_or_default();
+            let mut value = xattrs::value(&file, name)?.unwrap_or_default();
             if name == CAPABILITY {
                 value = without_namespace(value, ids);
             }
@@ -46,19 +30,19 @@ pub(super) fn attributes(file: impl AsFd, ids: Ids) -> io::Result<Vec<u8>> {
 
 /// Whether a directory hides the content of lower layers.
 pub(super) fn is_opaque(directory: impl AsFd) -> io::Result<bool> {
-    Ok(attribute(directory, OPAQUE)?.is_some_and(|value| value == b"y"))
+    Ok(xattrs::value(directory, OPAQUE)?.is_some_and(|value| value == b"y"))
 }
 
-fn attribute(file: impl AsFd, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
-    let mut value = vec![0; XATTR_BYTES_MAX];
-    match fgetxattr(file, name, &mut value) {
-        Ok(length) => {
-            value.truncate(length);
-            Ok(Some(value))
-        }
-        Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(None),
-        Err(errno) => Err(errno.into()),
+/// The records for all attributes that belong to a file, including its access control lists.
+pub(super) fn exact_attributes(file: impl AsFd) -> io::Result<Vec<u8>> {
+    let mut records = Vec::new();
+    for (name, value) in xattrs::of_file(file)? {
+        records.extend(record(
+            &[b"SCHILY.xattr.", name.as_slice()].concat(),
+            &value,
+        ));
     }
+    Ok(records)
 }
 
 /// Converts capabilities that are valid for root of a user namespace (version 3) to those for any root

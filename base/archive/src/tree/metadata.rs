@@ -1,15 +1,15 @@
 //! Owners, modes, times and extended attributes.
 
 use std::fs::File;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd as _, AsRawFd, BorrowedFd};
 
 use oci::printable;
 use rustix::fs::{AtFlags, Gid, Mode, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::{NO_FOLLOW, Replaced, Tree};
-use crate::Error;
 use crate::reader::{Entry, Kind, ModifiedAt};
+use crate::{Error, xattrs};
 
 /// Number of user and group IDs, without the one that means "do not change".
 const ALL_IDS: u32 = u32::MAX;
@@ -50,6 +50,7 @@ impl Tree {
     pub fn finish_file(&mut self, file: &File, entry: &Entry) -> Result<(), Error> {
         // The order matters: changing the owner clears setuid bits and capabilities, and every
         // change updates the time.
+        self.remove_other_xattrs(file.as_fd(), entry)?;
         let (uid, gid) = self.owner(entry)?;
         rustix::fs::fchown(file, uid, gid)
             .and_then(|()| rustix::fs::fchmod(file, Mode::from_raw_mode(entry.mode)))
@@ -63,12 +64,27 @@ impl Tree {
     }
 
     pub(super) fn own_directory(&self, fd: BorrowedFd<'_>, entry: &Entry) -> Result<(), Error> {
+        self.remove_other_xattrs(fd, entry)?;
         let (uid, gid) = self.owner(entry)?;
         rustix::fs::fchown(fd, uid, gid)
             .map_err(|e| self.failed("set the owner of a directory in", e))?;
         for (name, value) in &entry.xattrs {
             let set = rustix::fs::fsetxattr(fd, &name[..], value, XattrFlags::empty());
             self.check_xattr(name, set, entry)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the attributes that a file of an exact tree has inherited, or had before.
+    fn remove_other_xattrs(&self, fd: BorrowedFd<'_>, entry: &Entry) -> Result<(), Error> {
+        if !self.is_exact {
+            return Ok(());
+        }
+        let failed = |error: Errno| self.failed("remove an extended attribute in", error);
+        for name in xattrs::names(fd).map_err(failed)? {
+            if xattrs::is_of_file(&name) && !entry.xattrs.contains_key(&name) {
+                rustix::fs::fremovexattr(fd, name.as_slice()).map_err(failed)?;
+            }
         }
         Ok(())
     }

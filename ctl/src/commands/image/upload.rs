@@ -15,7 +15,7 @@ const CHUNK_LEN: usize = 1 << 20;
 const QUEUE_MAX: usize = 4;
 
 /// Messages with the content of a file, and the reader that produces them.
-pub(super) struct Upload<M> {
+pub(crate) struct Upload<M> {
     pub(super) messages: ReceiverStream<M>,
     reader: Reader<M>,
 }
@@ -28,7 +28,7 @@ struct Reader<M> {
 
 impl<M> Upload<M> {
     /// Opens a file, or standard input for `-`.
-    pub(super) async fn open(path: &Path) -> Result<Self, Error> {
+    pub(crate) async fn open(path: &Path) -> Result<Self, Error> {
         let input: Box<dyn AsyncRead + Unpin> = if path == Path::new("-") {
             Box::new(tokio::io::stdin())
         } else {
@@ -53,7 +53,7 @@ impl<M> Upload<M> {
     }
 
     /// Runs the request while the file is read.
-    pub(super) async fn run<T>(
+    pub(crate) async fn run<T>(
         self,
         message: impl Fn(Option<Bytes>) -> M,
         call: impl AsyncFnOnce(ReceiverStream<M>) -> Result<tonic::Response<T>, tonic::Status>,

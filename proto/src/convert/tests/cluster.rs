@@ -31,6 +31,7 @@ fn node_and_cluster_roundtrip() {
             volumes: vec![NodeVolume {
                 name: "db".into(),
                 is_shared: true,
+                imported_at: Timestamp(4),
             }],
             network: Default::default(),
             tls: Some(TlsInfo {

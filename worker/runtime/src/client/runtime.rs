@@ -6,7 +6,7 @@ use super::program::ShimProgram;
 use super::shared::{Shared, blocking};
 use super::statistics::ContainerStatistics;
 use super::trash::Trash;
-use super::{Error, reap, selinux, statistics, user_namespaces};
+use super::{Error, hold, reap, selinux, statistics, user_namespaces};
 use crate::apparmor;
 use crate::cgroup::{Cgroup, Hierarchies, Unsupported, Usage};
 use crate::control::{self, Reply};
@@ -287,8 +287,8 @@ impl Runtime {
         Ok(ids)
     }
 
-    /// Removes incomplete directories of a previous daemon. Must be called before containers are
-    /// created. Blocks.
+    /// Removes incomplete directories of a previous daemon, and continues the containers that it has held.
+    /// Must be called before containers are created. Blocks.
     pub fn remove_unfinished(&self) -> Result<(), Error> {
         let state_dir = &self.shared.state_dir;
         let failed = || failed_to("list containers in", state_dir);
@@ -297,6 +297,8 @@ impl Runtime {
             let is_container = entry.file_name().to_str().is_some_and(is_valid_id);
             if is_container && !entry.path().join(MADE_FILE).exists() {
                 self.shared.trash.discard(&entry.path());
+            } else if is_container {
+                hold::release_left(&self.shared, &entry.file_name().to_string_lossy());
             }
         }
         Ok(())

@@ -21,7 +21,7 @@ async fn cluster() -> Fixture {
         if number == 2 {
             let volume = |name: &str| NodeVolume {
                 name: name.to_owned(),
-                is_shared: false,
+                ..NodeVolume::default()
             };
             description.volumes = ["agent", "db", "off", "old"].map(volume).into();
         }

@@ -37,6 +37,7 @@ impl Bench {
         let volume = |(name, is_shared): &(&str, bool)| NodeVolume {
             name: (*name).to_owned(),
             is_shared: *is_shared,
+            ..NodeVolume::default()
         };
         let volumes = volumes.iter().map(volume).collect();
         self.node_is(node, |node| {
@@ -165,4 +166,25 @@ fn shared_volumes_do_not_restrict_placement() {
     bench.node_is(2, |node| node.status.state = NodeState::Down);
     bench.create(vec![task(1, 1, &with_volume("media", ""))]);
     assert_eq!(bench.node_of(1), Some(3));
+}
+
+#[test]
+fn waiting_task_starts_where_its_volume_is_imported() {
+    for (what, holder, imported_at, expected) in [
+        ("after the loss", NodeState::Down, 1001, Some(3)),
+        ("before the loss", NodeState::Down, 999, None),
+        ("its node may still run it", NodeState::Unknown, 1001, None),
+        ("its node is there", NodeState::Ready, 1001, Some(2)),
+    ] {
+        let (mut bench, spec) = (Bench::new(3), with_volume("db", ""));
+        bench.has_volumes(2, &[("db", false)]);
+        bench.has_volumes(3, &[("db", false)]);
+        bench.node_is(2, |node| node.status.state = holder);
+        bench.node_is(3, |node| {
+            let volumes = &mut node.description.as_mut().unwrap().volumes;
+            volumes[0].imported_at = Timestamp::from_secs(imported_at);
+        });
+        bench.create(vec![ended(2, 1, &spec, 2), task(1, 1, &spec)]);
+        assert_eq!(bench.node_of(1), expected, "{what}");
+    }
 }

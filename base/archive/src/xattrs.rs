@@ -1,0 +1,64 @@
+//! Reads extended attributes, and selects those that an exact copy of a file has.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::AsFd;
+
+use rustix::fs::{fgetxattr, flistxattr};
+use rustix::io::Errno;
+
+/// Limit of Linux for the value of an extended attribute, and for all names of a file.
+pub(crate) const XATTR_BYTES_MAX: usize = 64 << 10;
+
+/// Whether an attribute belongs to the file. Labels of a security policy belong to the node.
+pub(crate) fn is_of_file(name: &[u8]) -> bool {
+    let prefixes: [&[u8]; 3] = [b"user.", b"trusted.", b"system.posix_acl_"];
+    name == b"security.capability" || prefixes.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// The names of all attributes of a file.
+pub(crate) fn names(file: impl AsFd) -> Result<Vec<Vec<u8>>, Errno> {
+    let mut names = [0; 1024];
+    let mut all_names = Vec::new();
+    let names = match flistxattr(&file, &mut names) {
+        Ok(0) | Err(Errno::OPNOTSUPP) => return Ok(Vec::new()),
+        Ok(length) => &names[..length],
+        Err(Errno::RANGE) => {
+            all_names.resize(XATTR_BYTES_MAX, 0);
+            let length = flistxattr(&file, &mut all_names)?;
+            &all_names[..length]
+        }
+        Err(errno) => return Err(errno),
+    };
+    let names = names.split(|byte| *byte == 0);
+    Ok(names
+        .filter(|name| !name.is_empty())
+        .map(<[u8]>::to_vec)
+        .collect())
+}
+
+/// The value of an attribute, if the file has it.
+pub(crate) fn value(file: impl AsFd, name: &[u8]) -> io::Result<Option<Vec<u8>>> {
+    let mut value = vec![0; XATTR_BYTES_MAX];
+    match fgetxattr(file, name, &mut value) {
+        Ok(length) => {
+            value.truncate(length);
+            Ok(Some(value))
+        }
+        Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(None),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
+/// The attributes that belong to a file, with their values.
+pub(crate) fn of_file(file: impl AsFd) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+    let mut attributes = BTreeMap::new();
+    for name in names(&file)? {
+        if is_of_file(&name)
+            && let Some(value) = value(&file, &name)?
+        {
+            attributes.insert(name, value);
+        }
+    }
+    Ok(attributes)
+}

@@ -1,0 +1,81 @@
+//! `swarmctl volume export`
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use proto::daemon::ExportVolumeRequest;
+
+use super::progress::Progress;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::archive::ArchiveOutput;
+
+/// Export the files of a volume as a tar archive
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl volume export db --output db.tar
+  swarmctl volume export --pause=false uploads | gzip > uploads.tar.gz")]
+pub(crate) struct Export {
+    /// Volume name
+    #[arg(value_name = "VOLUME")]
+    name: String,
+    /// Write to a file [default: standard output]
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Pause the containers of the volume during the export, unless you give --pause=false
+    #[arg(long, default_value = "true")]
+    pause: bool,
+}
+
+impl Export {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        // An export that fails must not destroy the archive of an earlier one.
+        let Some(path) = self.output.as_deref().filter(|path| is_replaceable(path)) else {
+            return self.write(host, self.output.clone()).await;
+        };
+        let failed = |source| Error::File {
+            path: path.to_owned(),
+            source,
+        };
+        let mut partial = path.as_os_str().to_owned();
+        partial.push(format!(".{}.partial", std::process::id()));
+        let partial = files::RemoveOnDrop::new(partial.into());
+        // Only its owner may read it, like the volume.
+        files::create(partial.path(), b"").map_err(failed)?;
+        tokio::select! {
+            written = self.write(host, Some(partial.path().to_owned())) => written?,
+            _ = tokio::signal::ctrl_c() => return Err(Error::Interrupted("\ncanceled".to_owned())),
+        }
+        let file = std::fs::File::open(partial.path());
+        file.and_then(|file| file.sync_all()).map_err(failed)?;
+        std::fs::rename(partial.path(), path).map_err(failed)?;
+        let parent = path
+            .parent()
+            .filter(|parent| !parent.as_os_str().is_empty());
+        files::sync_dir(parent.unwrap_or(Path::new("."))).map_err(failed)
+    }
+
+    async fn write(&self, host: &Host, path: Option<PathBuf>) -> Result<(), Error> {
+        let output = ArchiveOutput::new(path)?;
+        let mut volumes = host.connect().await?.volumes()?;
+        let request = ExportVolumeRequest {
+            name: self.name.clone(),
+            no_pause: !self.pause,
+        };
+        let mut chunks = volumes.export(request).await?.into_inner();
+        let (progress, activity) = (Progress::new(), format!("exporting volume {}", self.name));
+        let next = async || -> Result<Option<Vec<u8>>, Error> {
+            let chunk = chunks.message().await?.map(|message| message.chunk);
+            progress.count(&activity, chunk.as_ref().map_or(0, Vec::len));
+            Ok(chunk)
+        };
+        output.write(next).await
+    }
+}
+
+/// Whether a new file can take this name. Devices, pipes and links receive the archive themselves.
+fn is_replaceable(path: &Path) -> bool {
+    path.symlink_metadata()
+        .ok()
+        .is_none_or(|found| found.is_file())
+}

@@ -1,0 +1,58 @@
+//! A line of progress on a terminal.
+
+use std::cell::Cell;
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::output::{self, Stream, human};
+
+/// Minimum time between two lines that count bytes.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+/// Shows nothing unless standard error is a terminal. The line disappears when it is dropped.
+pub(super) struct Progress {
+    is_terminal: bool,
+    is_drawn: Cell<bool>,
+    bytes: Cell<u64>,
+    next_at: Cell<Instant>,
+}
+
+impl Progress {
+    pub(super) fn new() -> Self {
+        Self {
+            is_terminal: std::io::stderr().is_terminal(),
+            is_drawn: Cell::new(false),
+            bytes: Cell::new(0),
+            next_at: Cell::new(Instant::now() + INTERVAL),
+        }
+    }
+
+    /// Adds transferred bytes, and shows their sum behind `activity`.
+    pub(super) fn count(&self, activity: &str, bytes: usize) {
+        self.bytes.set(self.bytes.get() + bytes as u64);
+        if self.next_at.get() <= Instant::now() {
+            self.next_at.set(Instant::now() + INTERVAL);
+            self.show(format!("{activity}: {}", human::size(self.bytes.get())));
+        }
+    }
+
+    /// Replaces the line.
+    pub(super) fn show(&self, line: String) {
+        if self.is_terminal {
+            let width = terminal_size::terminal_size_of(std::io::stderr());
+            let width = width.map_or(usize::MAX, |(width, _)| width.0.into());
+            let drawn = usize::from(self.is_drawn.replace(true));
+            output::redraw(Stream::Stderr, drawn, &[line], width);
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.is_drawn.get() {
+            output::redraw(Stream::Stderr, 1, &[], usize::MAX);
+        }
+    }
+}

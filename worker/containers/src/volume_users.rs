@@ -1,0 +1,50 @@
+//! The containers that use volumes: which of them have ended, and pauses of the others.
+
+use executor::Error;
+use types::TaskId;
+
+use crate::ContainerExecutor;
+
+impl ContainerExecutor {
+    /// Notes in the store of volumes which containers do not run, of those that this daemon has not started.
+    pub async fn note_idle_volume_users(&self) -> Result<(), Error> {
+        let failed = |error: runtime::Error| Error::temporary(&error);
+        for task in self.volumes().unchecked_users() {
+            let found = self.runtime().attach(task.as_str()).await;
+            let is_idle = match found.map_err(failed)? {
+                // A local container has its files before its first start.
+                Some(container) => {
+                    container.exit_status().map_err(failed)?.is_some()
+                        || container.processes().map_err(failed)?.is_empty()
+                }
+                None => true,
+            };
+            if is_idle {
+                self.volumes().note_idle(task);
+            }
+        }
+        Ok(())
+    }
+
+    /// Pauses a container, and returns it unless it has ended. The caller must release it.
+    pub async fn hold(&self, task: TaskId) -> Result<Option<runtime::Container>, Error> {
+        let failed = |error: runtime::Error| Error::temporary(&error);
+        let found = self.runtime().attach(task.as_str()).await;
+        let Some(container) = found.map_err(failed)? else {
+            return Err(Error::Temporary(format!(
+                "container {task} is starting: try again"
+            )));
+        };
+        // It would continue when the first of both ends.
+        if container.is_held() {
+            return Err(Error::Temporary(format!(
+                "container {task} is paused for another export: try again when that has ended"
+            )));
+        }
+        match container.hold().await {
+            Ok(()) => Ok(Some(container)),
+            Err(runtime::Error::Ended(_)) => Ok(None),
+            Err(error) => Err(failed(error)),
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Pauses that the daemon needs for a while, for example to read a volume. They never outlast it.
+
+use files::failed_to;
+
+use super::Error;
+use super::container::Container;
+use super::shared::Shared;
+use crate::cgroup::Cgroup;
+
+/// Exists in the directory of a container while it is held.
+const HELD_FILE: &str = "held";
+
+impl Container {
+    /// Pauses the container until [`Self::release`], or until the next daemon starts.
+    pub async fn hold(&self) -> Result<(), Error> {
+        // Not synced, because no container survives a crash of the machine.
+        let marker = self.dir().join(HELD_FILE);
+        std::fs::write(&marker, b"").map_err(failed_to("create", &marker))?;
+        let paused = self.pause(true).await;
+        if paused.is_err() {
+            // Some processes may have stopped. The first error has the reason.
+            drop(self.release().await);
+        }
+        paused
+    }
+
+    /// Continues a container after [`Self::hold`].
+    pub async fn release(&self) -> Result<(), Error> {
+        match self.pause(false).await {
+            Ok(()) | Err(Error::Ended(_)) => {}
+            Err(error) => return Err(error),
+        }
+        let marker = self.dir().join(HELD_FILE);
+        Ok(files::remove(&marker).map_err(failed_to("remove", &marker))?)
+    }
+
+    /// Whether the daemon has paused the container.
+    pub fn is_held(&self) -> bool {
+        self.dir().join(HELD_FILE).exists()
+    }
+}
+
+/// Continues a container if an earlier daemon has held it. Blocks.
+pub(super) fn release_left(shared: &Shared, id: &str) {
+    let marker = shared.dir(id).join(HELD_FILE);
+    if !marker.exists() {
+        return;
+    }
+    let released = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)
+        .and_then(|cgroup| cgroup.map_or(Ok(()), |cgroup| cgroup.pause(false)));
+    match released {
+        // A marker that stays is removed by the next daemon.
+        Ok(()) => drop(files::remove(&marker)),
+        Err(fault) => {
+            tracing::error!(container = id, %fault, "failed to resume a paused container")
+        }
+    }
+}

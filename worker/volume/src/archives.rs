@@ -1,0 +1,166 @@
+//! Volumes in tar archives.
+
+use std::io::{self, Read, Write};
+
+use archive::{Descriptors, Ids, Node, Packer, TarReader, Tree};
+use files::failed_to;
+use rustix::fs::CWD;
+use types::{TaskId, Timestamp};
+
+use crate::Error;
+use crate::reservation::{Purpose, Reservation};
+use crate::store::{Activity, VolumeStore};
+use crate::volume::{NewVolume, Volume};
+
+/// The archive of an import in error messages.
+const ARCHIVE: &str = "the archive";
+
+/// A volume that cannot be removed or replaced while its archive is written.
+#[derive(Debug)]
+pub struct Export {
+    store: VolumeStore,
+    volume: Volume,
+    containers: Vec<TaskId>,
+    _reservation: Reservation,
+}
+
+/// The name of a volume, which no container can use until its archive is extracted.
+#[derive(Debug)]
+pub struct Import {
+    store: VolumeStore,
+    reservation: Reservation,
+    may_replace: bool,
+}
+
+impl VolumeStore {
+    /// Reserves a volume for an export. With `is_paused`, no further container starts to use it.
+    pub fn begin_export(&self, name: &str, is_paused: bool) -> Result<Export, Error> {
+        let mut state = self.shared.lock();
+        let volume = state.find(name)?.clone();
+        volume.check_directory()?;
+        let users = state.users.iter();
+        let users = users
+            .filter(|(_, user)| user.activity != Activity::Idle && user.volumes.contains(name));
+        let containers = users.map(|(task, _)| *task).collect();
+        let purpose = if is_paused {
+            Purpose::PausedExport
+        } else {
+            Purpose::Export
+        };
+        let reservation = Reservation::new(&self.shared, &mut state, name, purpose)?;
+        Ok(Export {
+            store: self.clone(),
+            volume,
+            containers,
+            _reservation: reservation,
+        })
+    }
+
+    /// Reserves a name for an import. Blocks.
+    ///
+    /// # Errors
+    /// If a container that may run uses the volume, or if it has files and `may_replace` is false.
+    pub fn begin_import(&self, name: &str, may_replace: bool) -> Result<Import, Error> {
+        named(name).check()?;
+        let reservation = {
+            let mut state = self.shared.lock();
+            state.check_idle(name)?;
+            Reservation::new(&self.shared, &mut state, name, Purpose::Import)?
+        };
+        let import = Import {
+            store: self.clone(),
+            reservation,
+            may_replace,
+        };
+        import.existing()?;
+        Ok(import)
+    }
+}
+
+impl Export {
+    /// The containers that can write to the volume.
+    pub fn containers(&self) -> &[TaskId] {
+        &self.containers
+    }
+
+    /// Writes the archive. Blocks.
+    pub fn write(&self, archive: impl Write) -> Result<(), Error> {
+        let data = self.store.shared.directory.data(&self.volume);
+        let write = || -> io::Result<()> {
+            let packer = Packer::new(archive, Descriptors::open()?, Ids::default());
+            packer.exact(&Node::at(CWD, &data)?)?.flush()
+        };
+        write().map_err(failed_to("export", &data))?;
+        self.store.report("export", &self.volume);
+        Ok(())
+    }
+}
+
+impl Import {
+    /// Extracts the archive next to the volume, and then replaces it in one step. Blocks.
+    pub fn read(self, archive: impl Read) -> Result<Volume, Error> {
+        let imported = self.extract(archive).and_then(|()| self.commit());
+        let directory = &self.store.shared.directory;
+        if let Err(error) = directory.end_import(&self.reservation.name) {
+            tracing::warn!(%error, "failed to remove the files that an import has left");
+        }
+        imported
+    }
+
+    fn extract(&self, archive: impl Read) -> Result<(), Error> {
+        let (directory, name) = (&self.store.shared.directory, &self.reservation.name);
+        let (data, replaced) = directory.begin_import(name)?;
+        let mut tar = TarReader::new(archive, ARCHIVE).with_all_holes();
+        archive::extract(&mut tar, Tree::exact(&data, &replaced, ARCHIVE)?, ARCHIVE)?;
+        // A client that fails after the end of the archive has not confirmed it.
+        tar.drain()?;
+        Ok(directory.sync_import(name)?)
+    }
+
+    fn commit(&self) -> Result<Volume, Error> {
+        let (shared, name) = (&self.store.shared, &self.reservation.name);
+        let _writing = shared.begin_write();
+        let existing = self.existing()?;
+        let exists = existing.is_some();
+        let volume = Volume {
+            imported_at: Some(Timestamp::now().0),
+            ..existing.unwrap_or_else(|| Volume::new(named(name), false))
+        };
+        shared.directory.commit_import(&volume, exists)?;
+        shared.lock().volumes.insert(name.clone(), volume.clone());
+        shared.directory.sync()?;
+        shared.notify();
+        if !exists {
+            self.store.report("create", &volume);
+        }
+        self.store.report("import", &volume);
+        Ok(volume)
+    }
+
+    /// The volume that the import replaces, if it may.
+    fn existing(&self) -> Result<Option<Volume>, Error> {
+        let (shared, name) = (&self.store.shared, &self.reservation.name);
+        let state = shared.lock();
+        let Some(volume) = state.volumes.get(name).cloned() else {
+            return Ok(None);
+        };
+        if volume.owner.is_some() {
+            state.check_unused(&volume)?;
+        }
+        drop(state);
+        volume.check_directory()?;
+        let data = shared.directory.data(&volume);
+        let mut entries = std::fs::read_dir(&data).map_err(failed_to("read", &data))?;
+        if !self.may_replace && entries.next().is_some() {
+            return Err(Error::NotEmpty(volume.name));
+        }
+        Ok(Some(volume))
+    }
+}
+
+fn named(name: &str) -> NewVolume {
+    NewVolume {
+        name: name.to_owned(),
+        ..NewVolume::default()
+    }
+}

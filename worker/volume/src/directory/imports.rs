@@ -1,0 +1,61 @@
+//! Directories of volumes that are being imported. Blocks.
+
+use std::io;
+use std::path::PathBuf;
+
+use files::{FileError, failed_to};
+use rustix::fs::{CWD, RenameFlags};
+
+use super::{DATA, Directory, IMPORTS, METADATA, REPLACED, make_dir};
+use crate::volume::Volume;
+
+impl Directory {
+    fn of_import(&self, name: &str) -> PathBuf {
+        self.0.join(IMPORTS).join(name)
+    }
+
+    /// Creates the empty directories for the files of an import, and for those that later entries replace.
+    pub(crate) fn begin_import(&self, name: &str) -> Result<(PathBuf, PathBuf), FileError> {
+        let staged = self.of_import(name);
+        self.discard(&staged)?;
+        let (data, replaced) = (staged.join(DATA), staged.join(REPLACED));
+        let created = files::create_private_dir(&replaced).and_then(|()| make_dir(&data));
+        created.map_err(failed_to("create", &staged))?;
+        Ok((data, replaced))
+    }
+
+    /// Makes the files of an import durable.
+    pub(crate) fn sync_import(&self, name: &str) -> Result<(), FileError> {
+        let staged = self.of_import(name);
+        self.discard(&staged.join(REPLACED))?;
+        let sync = || -> io::Result<()> { Ok(rustix::fs::syncfs(std::fs::File::open(&staged)?)?) };
+        sync().map_err(failed_to("sync", &staged))
+    }
+
+    /// Turns an import into a volume in one step. The directory of an existing one takes its place.
+    pub(crate) fn commit_import(&self, volume: &Volume, exists: bool) -> Result<(), FileError> {
+        let (staged, place) = (self.of_import(&volume.name), self.0.join(&volume.name));
+        let flags = if exists {
+            RenameFlags::EXCHANGE
+        } else {
+            RenameFlags::empty()
+        };
+        let commit = || -> io::Result<()> {
+            files::replace(&staged.join(METADATA), &serde_json::to_vec(volume)?)?;
+            Ok(rustix::fs::renameat_with(CWD, &staged, CWD, &place, flags)?)
+        };
+        commit().map_err(failed_to("create", &place))
+    }
+
+    /// Makes the names of all volumes durable.
+    pub(crate) fn sync(&self) -> Result<(), FileError> {
+        files::sync_dir(&self.0).map_err(failed_to("sync", &self.0))
+    }
+
+    /// Removes the files of a failed import, or those that an import has replaced.
+    pub(crate) fn end_import(&self, name: &str) -> Result<(), FileError> {
+        self.discard(&self.of_import(name))?;
+        self.empty_trash();
+        Ok(())
+    }
+}

@@ -1,0 +1,71 @@
+//! Operations that need a volume for themselves for a while.
+
+use std::sync::Arc;
+
+use crate::Error;
+use crate::store::{Shared, State};
+
+/// The operation that has reserved a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Removal,
+    Import,
+    /// An export for which the containers are paused.
+    PausedExport,
+    Export,
+}
+
+impl Purpose {
+    /// Whether further containers may start to use the volume.
+    pub(crate) fn permits_containers(self) -> bool {
+        match self {
+            Self::Removal | Self::Import | Self::PausedExport => false,
+            Self::Export => true,
+        }
+    }
+
+    /// The error of other operations.
+    pub(crate) fn busy(self, volume: &str) -> Error {
+        let activity = match self {
+            Self::Removal => "removed",
+            Self::Import => "imported",
+            Self::PausedExport | Self::Export => "exported",
+        };
+        Error::Busy {
+            volume: volume.to_owned(),
+            reason: format!("it is being {activity}"),
+        }
+    }
+}
+
+/// Excludes other operations until it is dropped, which locks the state.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) name: String,
+}
+
+impl Reservation {
+    /// Reserves a name in `state`, which is that of `shared`.
+    pub(crate) fn new(
+        shared: &Arc<Shared>,
+        state: &mut State,
+        name: &str,
+        purpose: Purpose,
+    ) -> Result<Self, Error> {
+        if let Some(other) = state.reserved.get(name) {
+            return Err(other.busy(name));
+        }
+        state.reserved.insert(name.to_owned(), purpose);
+        Ok(Self {
+            shared: Arc::clone(shared),
+            name: name.to_owned(),
+        })
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.shared.lock().reserved.remove(&self.name);
+    }
+}

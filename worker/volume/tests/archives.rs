@@ -1,0 +1,170 @@
+//! Volumes in archives: exports, and imports that are complete or have no effect.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs::{File, Permissions};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+use swarm_volume::{Error, NewVolume, PluginOptions, VolumeRequest, VolumeStore};
+use types::TaskId;
+
+fn open(dir: &Path) -> VolumeStore {
+    VolumeStore::open(&dir.join("volumes"), PluginOptions::default()).unwrap()
+}
+
+/// Creates a volume with the file `text`, and returns its directory.
+async fn create(store: &VolumeStore, name: &str, text: &str) -> PathBuf {
+    let new = NewVolume {
+        name: name.to_owned(),
+        ..NewVolume::default()
+    };
+    store.create(new).await.unwrap();
+    let data = data(store, name);
+    std::fs::write(data.join("text"), text).unwrap();
+    data
+}
+
+fn data(store: &VolumeStore, name: &str) -> PathBuf {
+    store.get(name).unwrap().mountpoint.unwrap()
+}
+
+fn text(store: &VolumeStore, name: &str) -> String {
+    std::fs::read_to_string(data(store, name).join("text")).unwrap()
+}
+
+fn export(store: &VolumeStore, name: &str) -> Vec<u8> {
+    let mut archive = vec![];
+    store
+        .begin_export(name, true)
+        .unwrap()
+        .write(&mut archive)
+        .unwrap();
+    archive
+}
+
+fn import(store: &VolumeStore, name: &str, may_replace: bool, archive: &[u8]) -> Result<(), Error> {
+    store
+        .begin_import(name, may_replace)?
+        .read(archive)
+        .map(drop)
+}
+
+#[tokio::test]
+async fn imported_volume_equals_the_exported_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let from = create(&store, "db", "rows").await;
+    std::fs::hard_link(from.join("text"), from.join("same")).unwrap();
+    symlink("/etc/passwd", from.join("link")).unwrap();
+    let sparse = File::create(from.join("sparse")).unwrap();
+    sparse.write_all_at(b"end", 4 << 20).unwrap();
+    std::fs::set_permissions(from.join("text"), Permissions::from_mode(0o4640)).unwrap();
+    std::fs::set_permissions(&from, Permissions::from_mode(0o700)).unwrap();
+    let archive = export(&store, "db");
+    import(&store, "copy", false, &archive).unwrap();
+
+    let to = data(&store, "copy");
+    let describe = |path: PathBuf| {
+        let found = path.symlink_metadata().unwrap();
+        (
+            found.mode(),
+            found.uid(),
+            found.nlink(),
+            found.modified().unwrap(),
+        )
+    };
+    for name in ["", "text", "same", "link", "sparse"] {
+        assert_eq!(
+            describe(to.join(name)),
+            describe(from.join(name)),
+            "{name:?}"
+        );
+    }
+    assert!(to.join("sparse").metadata().unwrap().blocks() < 1024);
+    assert_eq!(export(&store, "copy"), archive);
+}
+
+#[tokio::test]
+async fn import_replaces_files_only_on_request() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    create(&store, "backup", "old").await;
+    let extra = create(&store, "db", "new").await.join("extra");
+    std::fs::write(&extra, "").unwrap();
+    let archive = export(&store, "backup");
+    let refused = import(&store, "db", false, &archive);
+    assert!(matches!(refused, Err(Error::NotEmpty(_))), "{refused:?}");
+    assert_eq!(text(&store, "db"), "new");
+    import(&store, "db", true, &archive).unwrap();
+    assert_eq!(text(&open(dir.path()), "db"), "old");
+    assert!(!extra.exists());
+}
+
+#[tokio::test]
+async fn truncated_archive_changes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    create(&store, "backup", "old").await;
+    create(&store, "db", "new").await;
+    let archive = export(&store, "backup");
+    for length in (0..=archive.len() - 1024).step_by(256) {
+        for name in ["db", "other"] {
+            import(&store, name, true, &archive[..length]).unwrap_err();
+        }
+        assert_eq!(text(&store, "db"), "new", "{length}");
+        assert!(store.get("other").is_err(), "{length}");
+    }
+}
+
+#[tokio::test]
+async fn entries_stay_in_the_volume() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let outside = dir.path().join("outside");
+    std::fs::create_dir(&outside).unwrap();
+    let archive = |path: &[u8]| {
+        let mut builder = tar::Builder::new(vec![]);
+        let header = |kind: tar::EntryType| {
+            let mut header = tar::Header::new_gnu();
+            header.set_entry_type(kind);
+            header.set_mode(0o644);
+            header.set_uid(outside.metadata().unwrap().uid().into());
+            header.set_gid(outside.metadata().unwrap().gid().into());
+            header.set_mtime(0);
+            header.set_size(0);
+            header
+        };
+        let mut link = header(tar::EntryType::Symlink);
+        builder.append_link(&mut link, "link", &outside).unwrap();
+        let mut file = header(tar::EntryType::Regular);
+        file.as_old_mut().name[..path.len()].copy_from_slice(path);
+        file.set_cksum();
+        builder.append(&file, std::io::empty()).unwrap();
+        builder.into_inner().unwrap()
+    };
+    let refused = import(&store, "db", false, &archive(b"../../../../outside/file"));
+    assert!(refused.unwrap_err().to_string().contains("leads out"));
+    import(&store, "db", false, &archive(b"link/file")).unwrap();
+    assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
+}
+
+#[tokio::test]
+async fn containers_and_imports_exclude_each_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let task = TaskId::from_number(1);
+    let requests = [VolumeRequest {
+        target: "/data".to_owned(),
+        name: "db".to_owned(),
+        ..VolumeRequest::default()
+    }];
+    let import = store.begin_import("db", false).unwrap();
+    let waiting = store.attach(task, "db.1", &requests).await.unwrap_err();
+    assert!(waiting.is_temporary(), "{waiting}");
+    drop(import);
+    store.attach(task, "db.1", &requests).await.unwrap();
+    let refused = store.begin_import("db", true);
+    assert!(matches!(refused, Err(Error::InUse { .. })), "{refused:?}");
+    store.unmount(task);
+    store.begin_import("db", true).unwrap();
+}

@@ -130,8 +130,11 @@ enum Command {
         #[command(subcommand)]
         command: manifest::Command,
     },
-    /// Manage the volumes of the local node
+    /// Manage the volumes of a node
     Volume {
+        /// Use this node of the swarm instead of the local one
+        #[arg(long, global = true, value_name = "NODE")]
+        node: Option<String>,
         #[command(subcommand)]
         command: volume::Command,
     },
@@ -140,7 +143,7 @@ enum Command {
         #[command(subcommand)]
         command: registry::Command,
     },
-    /// Manage the disk space of the local node
+    /// Manage the disk space of a node
     System {
         #[command(subcommand)]
         command: system::Command,
@@ -215,7 +218,9 @@ impl Cli {
             Command::Builder { command } => command.run(host).await,
             Command::Search(command) => Box::pin(command.run()).await,
             Command::Manifest { command } => Box::pin(command.run()).await,
-            Command::Volume { command } => command.run(host).await,
+            Command::Volume { node, command } => {
+                Box::pin(command.run(&host.with_node(node.as_deref()))).await
+            }
             Command::Registry { command } => command.run(host).await,
             Command::System { command } => command.run(host).await,
             Command::Login(command) => command.run(host).await,

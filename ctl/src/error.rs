@@ -128,10 +128,12 @@ fn message(status: &tonic::Status) -> String {
                 `swarmctl client create` on a manager"
             .to_owned();
     }
-    // Local users may call everything that the daemon knows, and operators all requests to containers.
+    // Local users may call everything that the daemon knows, and operators all that swarmctl sends to nodes.
     let unknown = [
         "a local user may not call ",
         "a remote operator may not call /swarm.containers.",
+        "a remote operator may not call /swarm.daemon.v1.",
+        "a remote operator may not call /swarm.local.v1.",
     ];
     let operation = |denied| status.message().strip_prefix(denied);
     if let Some(operation) = unknown.into_iter().find_map(operation) {

@@ -6,6 +6,7 @@ pub(crate) mod edit;
 pub(crate) mod filter;
 pub(crate) mod image_changes;
 pub(crate) mod list;
+pub(crate) mod node;
 pub(crate) mod parse;
 pub(crate) mod prune;
 pub(crate) mod secret_input;

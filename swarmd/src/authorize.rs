@@ -26,6 +26,8 @@ const LOOK_OR_FORWARDED: &[Caller] = &[
 const CHANGE: &[Caller] = &[Caller::Local, Caller::Operator];
 /// Write access, and managers that forward requests to the leader.
 const CHANGE_OR_FORWARDED: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Manager];
+/// The objects of a machine: the callers of `exec`, for whom managers forward requests to the node.
+const ANY_NODE: &[Caller] = CHANGE_OR_FORWARDED;
 /// Everyone: a joining machine has no certificate yet.
 const ANYONE: &[Caller] = &Caller::ALL;
 
@@ -181,27 +183,27 @@ pub const RULES: &[Rule] = &[
     ("/swarm.local.v1.LocalContainers/Remove", LOCAL),
     ("/swarm.local.v1.LocalContainers/Rename", LOCAL),
     ("/swarm.local.v1.LocalContainers/Update", LOCAL),
-    ("/swarm.local.v1.LocalContainers/List", LOCAL),
-    ("/swarm.local.v1.LocalContainers/Prune", LOCAL),
-    ("/swarm.local.v1.LocalContainers/Commit", LOCAL),
-    ("/swarm.local.v1.LocalContainers/Export", LOCAL),
+    ("/swarm.local.v1.LocalContainers/List", ANY_NODE),
+    ("/swarm.local.v1.LocalContainers/Prune", ANY_NODE),
+    ("/swarm.local.v1.LocalContainers/Commit", ANY_NODE),
+    ("/swarm.local.v1.LocalContainers/Export", ANY_NODE),
     ("/swarm.local.v1.LocalNetworks/Create", LOCAL),
-    ("/swarm.local.v1.LocalNetworks/List", LOCAL),
+    ("/swarm.local.v1.LocalNetworks/List", ANY_NODE),
     ("/swarm.local.v1.LocalNetworks/Remove", LOCAL),
-    ("/swarm.local.v1.LocalNetworks/Prune", LOCAL),
+    ("/swarm.local.v1.LocalNetworks/Prune", ANY_NODE),
     ("/swarm.local.v1.LocalNetworks/ConnectNetwork", LOCAL),
     ("/swarm.local.v1.LocalNetworks/DisconnectNetwork", LOCAL),
     // Like the requests to containers, they need a permission of the leader on another node.
     ("/swarm.builds.v1.Builds/Build", CHANGE_OR_FORWARDED),
     ("/swarm.builds.v1.Builds/Shell", CHANGE_OR_FORWARDED),
     ("/swarm.builds.v1.Builds/ReadStep", CHANGE_OR_FORWARDED),
-    ("/swarm.builds.v1.Builds/GetUsage", LOCAL),
-    ("/swarm.builds.v1.Builds/Prune", LOCAL),
-    ("/swarm.daemon.v1.Images/Load", LOCAL),
+    ("/swarm.builds.v1.Builds/GetUsage", ANY_NODE),
+    ("/swarm.builds.v1.Builds/Prune", ANY_NODE),
+    ("/swarm.daemon.v1.Images/Load", ANY_NODE),
     ("/swarm.daemon.v1.Images/Import", LOCAL),
-    ("/swarm.daemon.v1.Images/List", LOCAL),
-    ("/swarm.daemon.v1.Images/Inspect", LOCAL),
-    ("/swarm.daemon.v1.Images/Remove", LOCAL),
+    ("/swarm.daemon.v1.Images/List", ANY_NODE),
+    ("/swarm.daemon.v1.Images/Inspect", ANY_NODE),
+    ("/swarm.daemon.v1.Images/Remove", ANY_NODE),
     ("/swarm.daemon.v1.Images/Pull", LOCAL),
     ("/swarm.daemon.v1.Images/Push", LOCAL),
     ("/swarm.daemon.v1.Images/Tag", LOCAL),
@@ -209,17 +211,17 @@ pub const RULES: &[Rule] = &[
     ("/swarm.daemon.v1.Images/GetHistory", LOCAL),
     ("/swarm.daemon.v1.Images/Login", LOCAL),
     ("/swarm.daemon.v1.Images/ListTags", LOCAL),
-    ("/swarm.daemon.v1.Images/Prune", LOCAL),
+    ("/swarm.daemon.v1.Images/Prune", ANY_NODE),
     ("/swarm.daemon.v1.Images/AddSignature", LOCAL),
     ("/swarm.daemon.v1.Images/Verify", LOCAL),
-    ("/swarm.daemon.v1.Volumes/Create", LOCAL),
-    ("/swarm.daemon.v1.Volumes/List", LOCAL),
-    ("/swarm.daemon.v1.Volumes/Inspect", LOCAL),
-    ("/swarm.daemon.v1.Volumes/Update", LOCAL),
-    ("/swarm.daemon.v1.Volumes/Remove", LOCAL),
-    ("/swarm.daemon.v1.Volumes/Prune", LOCAL),
-    ("/swarm.daemon.v1.Volumes/Export", LOCAL),
-    ("/swarm.daemon.v1.Volumes/Import", LOCAL),
+    ("/swarm.daemon.v1.Volumes/Create", ANY_NODE),
+    ("/swarm.daemon.v1.Volumes/List", ANY_NODE),
+    ("/swarm.daemon.v1.Volumes/Inspect", ANY_NODE),
+    ("/swarm.daemon.v1.Volumes/Update", ANY_NODE),
+    ("/swarm.daemon.v1.Volumes/Remove", ANY_NODE),
+    ("/swarm.daemon.v1.Volumes/Prune", ANY_NODE),
+    ("/swarm.daemon.v1.Volumes/Export", ANY_NODE),
+    ("/swarm.daemon.v1.Volumes/Import", ANY_NODE),
 ];
 
 /// Certificate status according to the cluster state in `store`.

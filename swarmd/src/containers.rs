@@ -1,7 +1,7 @@
-//! Requests to containers on any node: the gRPC services `Containers` and `Builds`, whose messages pass
+//! Requests to the containers, builds, images, volumes and networks of any node, whose messages pass
 //! unchanged.
 //!
-//! Users call the [`ContainerRouter`]. If another node has the container, it sends the request there,
+//! Users call the [`ContainerRouter`]. If a header selects another node, it sends the request there,
 //! where the [`PermittedContainers`] receive it. Each request has its own connection between the two
 //! nodes, so that a client that reads slowly delays no other one.
 
@@ -18,10 +18,15 @@ use std::task::{Context, Poll};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use proto::builds::builds_server::SERVICE_NAME as BUILDS;
-use proto::containers::containers_server::SERVICE_NAME;
+use proto::containers::containers_server::SERVICE_NAME as CONTAINERS;
+use proto::daemon::images_server::SERVICE_NAME as IMAGES;
+use proto::daemon::volumes_server::SERVICE_NAME as VOLUMES;
+use proto::local::local_containers_server::SERVICE_NAME as LOCAL_CONTAINERS;
+use proto::local::local_networks_server::SERVICE_NAME as LOCAL_NETWORKS;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
+use tonic::service::Routes;
 use tower::Service;
 
 pub(crate) use first_message::peek;
@@ -37,25 +42,36 @@ pub(crate) trait Respond: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<http::Response<Body>, Status>> + Send;
 }
 
-/// One of the gRPC services.
+/// The gRPC services whose requests can go to another node.
+const SERVICES: [&str; 6] = [
+    CONTAINERS,
+    BUILDS,
+    IMAGES,
+    VOLUMES,
+    LOCAL_CONTAINERS,
+    LOCAL_NETWORKS,
+];
+
+/// Adds all [`SERVICES`] to `routes`.
+pub(crate) fn add_services<R: Respond>(routes: Routes, inner: &R) -> Routes {
+    routes
+        .add_service(Server::<R, 0>(inner.clone()))
+        .add_service(Server::<R, 1>(inner.clone()))
+        .add_service(Server::<R, 2>(inner.clone()))
+        .add_service(Server::<R, 3>(inner.clone()))
+        .add_service(Server::<R, 4>(inner.clone()))
+        .add_service(Server::<R, 5>(inner.clone()))
+}
+
+/// One of the [`SERVICES`].
 #[derive(Clone)]
-pub(crate) struct Server<R, const IS_BUILDS: bool = false>(R);
+struct Server<R, const INDEX: usize>(R);
 
-impl<R> Server<R> {
-    pub(crate) fn containers(inner: R) -> Self {
-        Self(inner)
-    }
-
-    pub(crate) fn builds(inner: R) -> Server<R, true> {
-        Server(inner)
-    }
+impl<R, const INDEX: usize> NamedService for Server<R, INDEX> {
+    const NAME: &'static str = SERVICES[INDEX];
 }
 
-impl<R, const IS_BUILDS: bool> NamedService for Server<R, IS_BUILDS> {
-    const NAME: &'static str = if IS_BUILDS { BUILDS } else { SERVICE_NAME };
-}
-
-impl<R: Respond, const IS_BUILDS: bool> Service<http::Request<Body>> for Server<R, IS_BUILDS> {
+impl<R: Respond, const INDEX: usize> Service<http::Request<Body>> for Server<R, INDEX> {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
@@ -74,13 +90,47 @@ impl<R: Respond, const IS_BUILDS: bool> Service<http::Request<Body>> for Server<
     }
 }
 
-/// Whether a request is for the service `Builds`.
-fn is_for_builds(request: &http::Request<Body>) -> bool {
-    request.uri().path().split('/').nth(1) == Some(BUILDS)
+/// The service of a request, with its package.
+fn service(request: &http::Request<Body>) -> &str {
+    request.uri().path().split('/').nth(1).unwrap_or_default()
 }
 
-/// The RPC of a request, such as `Exec`.
+/// Whether nodes of earlier versions accept a request only on their socket.
+fn is_for_machine(request: &http::Request<Body>) -> bool {
+    match service(request) {
+        CONTAINERS => false,
+        BUILDS => matches!(method(request).as_str(), "GetUsage" | "Prune"),
+        _ => true,
+    }
+}
+
+/// The RPC of a request in permissions, such as `Exec`. Those of the machine include their service, as in
+/// `Volumes/Remove`, because several services have the same methods.
 fn method(request: &http::Request<Body>) -> String {
-    let path = request.uri().path();
-    path.rsplit('/').next().unwrap_or_default().to_owned()
+    let separator = match service(request) {
+        CONTAINERS | BUILDS => '/',
+        _ => '.',
+    };
+    let mut parts = request.uri().path().rsplit(separator);
+    parts.next().unwrap_or_default().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn permissions_distinguish_the_services_of_the_machine() {
+        for (path, expected, is_new) in [
+            ("/swarm.containers.v1.Containers/Exec", "Exec", false),
+            ("/swarm.builds.v1.Builds/Build", "Build", false),
+            ("/swarm.builds.v1.Builds/Prune", "Prune", true),
+            ("/swarm.daemon.v1.Images/Prune", "Images/Prune", true),
+            ("/swarm.daemon.v1.Volumes/Prune", "Volumes/Prune", true),
+        ] {
+            let request = http::Request::post(path).body(Body::empty()).unwrap();
+            assert_eq!(method(&request), expected);
+            assert_eq!(is_for_machine(&request), is_new, "{path}");
+        }
+    }
 }

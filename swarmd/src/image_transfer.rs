@@ -10,6 +10,7 @@ use proto::images::image_transfer_server::ImageTransferServer;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::{Channel, Server};
 use transport::Tls;
 use transport::authorize::Authorize;
@@ -22,7 +23,7 @@ use types::NodeId;
 use types::network::IMAGE_PORT;
 use worker::{Announcement, AnnouncementService, ImageTransferService};
 
-use crate::containers::{PermittedContainers, Server as ContainersServer};
+use crate::containers::{PermittedContainers, add_services};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -131,13 +132,12 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
     let router = Server::builder()
         .max_concurrent_streams(Some(STREAMS_MAX))
         .layer(Authorize::new(rules, tls.clone(), registry)?)
+        .add_routes(add_services(Routes::default(), &services.containers))
         .add_service(ImageTransferServer::with_interceptor(
             services.images,
             caller,
         ))
-        .add_service(AnnouncementService::server(services.announcements))
-        .add_service(ContainersServer::builds(services.containers.clone()))
-        .add_service(ContainersServer::containers(services.containers));
+        .add_service(AnnouncementService::server(services.announcements));
     let incoming = transport::tls::incoming(listener, tls, policy, stop.clone());
     router
         .serve_with_incoming_shutdown(incoming, stop.cancelled_owned())

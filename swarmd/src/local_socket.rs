@@ -7,11 +7,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api_grpc_machine::{ImagesService, LocalContainersService, NetworksService, VolumesService};
 use futures::Stream;
 use proto::daemon::daemon_server::{Daemon as Rpc, DaemonServer};
-use proto::daemon::images_server::ImagesServer;
-use proto::daemon::volumes_server::VolumesServer;
 use proto::daemon::{
     BackupRequest, BackupResponse, ForceNewClusterRequest, ForceNewClusterResponse,
     GetDebugInfoRequest, GetDebugInfoResponse, GetStatusRequest, GetStatusResponse, InitRequest,
@@ -19,10 +16,9 @@ use proto::daemon::{
     RestoreResponse, SetLogFilterRequest, SetLogFilterResponse, UnlockRequest, UnlockResponse,
     backup_response, get_status_response, restore_request,
 };
-use proto::local::local_containers_server::LocalContainersServer;
-use proto::local::local_networks_server::LocalNetworksServer;
 use proto::objects;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 use transport::Tls;
@@ -34,7 +30,7 @@ use types::node::Availability;
 
 use crate::advertise::Addresses;
 use crate::audit::Gate;
-use crate::containers::Server as ContainersServer;
+use crate::containers::add_services;
 use crate::local_status::LocalNodeState;
 use crate::membership::Membership;
 use crate::recovery::ForceNewCluster;
@@ -90,25 +86,13 @@ pub(crate) fn serve(
     )
     .expect("a test holds that no RPC has two rules");
     let layer = Gate::new(policy, &environment.events.audit);
-    let machine = environment.machine.clone();
-    let (images, volumes) = (
-        ImagesService::new(machine.images),
-        VolumesService(machine.volumes),
-    );
-    let local = LocalContainersService(machine.containers);
-    let networks = NetworksService(machine.networks);
     let router = Server::builder()
         .initial_connection_window_size(UNREAD_BYTES_MAX)
         .layer(layer)
+        .add_routes(add_services(Routes::default(), &environment.containers))
         .add_service(DaemonServer::new(DaemonService {
             membership: membership.clone(),
         }))
-        .add_service(ImagesServer::new(images))
-        .add_service(VolumesServer::new(volumes))
-        .add_service(LocalContainersServer::new(local))
-        .add_service(LocalNetworksServer::new(networks))
-        .add_service(ContainersServer::builds(environment.containers.clone()))
-        .add_service(ContainersServer::containers(environment.containers.clone()))
         .add_service(environment.events.clone().into_service())
         .add_service(environment.control.clone());
     let incoming = transport::unix::incoming(listener, Access::of_this_process(gid), stop.clone());
@@ -160,6 +144,7 @@ impl Rpc for DaemonService {
             managers: view.managers,
             pid: std::process::id(),
             platform: types::Platform::current().to_string(),
+            feature_level: types::feature_level::FEATURE_LEVEL,
             state_dir: environment.state_dir.path().display().to_string(),
             wireguard: environment
                 .wireguard

@@ -31,7 +31,7 @@ use transport::tls::{AcceptPolicy, Connections};
 use types::{NodeId, System, Timestamp};
 
 use crate::audit::Gate;
-use crate::containers::{ContainerRouter, Server as ContainersServer};
+use crate::containers::{ContainerRouter, add_services};
 use crate::dialer::RaftDialer;
 use crate::environment::ManagerAccess;
 use crate::events::EventSource;
@@ -195,11 +195,9 @@ impl RunningManager {
             .http2_max_pending_accept_reset_streams(Some(RESETS_MAX))
             .layer(layer)
             .add_routes(ControlService::add_to(
-                self.manager.routes(),
+                add_services(self.manager.routes(), &containers),
                 self.api().clone(),
             ))
-            .add_service(ContainersServer::builds(containers.clone()))
-            .add_service(ContainersServer::containers(containers))
             .add_service(events.into_service());
         let admission = AcceptPolicy {
             connections: connections.clone(),

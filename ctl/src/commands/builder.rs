@@ -11,6 +11,7 @@ use crate::commands::build::Build;
 use crate::commands::version::{self, RELEASE};
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::flags::node::NodeFlag;
 use crate::flags::prune::{PruneFlags, help, print_reclaimed};
 use crate::output;
 use crate::output::format::{Column, Format, print_list, row, shown};
@@ -84,6 +85,8 @@ fn explain(name: &str) {
 pub(crate) struct Prune {
     #[command(flatten)]
     flags: PruneFlags,
+    #[command(flatten)]
+    node: NodeFlag,
     /// Amount of disk space to keep for cache
     #[arg(long, aliases = ["max-used-space", "reserved-space"], value_name = "BYTES", value_parser = types::size::bytes)]
     keep_storage: Vec<u64>,
@@ -113,7 +116,7 @@ impl Prune {
         if !self.flags.confirm("This will remove the build cache.")? {
             return Ok(());
         }
-        let mut builds = host.connect().await?.build_cache()?;
+        let mut builds = self.node.connect(host).await?.build_cache()?;
         if request != PruneRequest::default() {
             let usage = builds.get_usage(GetUsageRequest {}).await?.into_inner();
             if !usage.keeps_parts {

@@ -3,8 +3,8 @@
 use clap::Args;
 use proto::local::CommitRequest;
 
-use crate::commands::container::task::not_here;
-use crate::connection::connect::Host;
+use crate::commands::container::task::on_its_node;
+use crate::connection::connect::{Host, LocalContainers};
 use crate::error::Error;
 use crate::flags::image_changes::ChangeFlags;
 use crate::output;
@@ -15,7 +15,7 @@ use crate::output;
   swarmctl commit db db:seeded
   swarmctl commit --change 'CMD [\"/web\"]' --message 'Fix the configuration' web web:2
 
-Files in volumes are not part of the image.")]
+Files in volumes are not part of the image. The image of a task is stored on its node.")]
 pub(crate) struct Commit {
     /// Name, ID or unique ID prefix
     #[arg(value_name = "CONTAINER")]
@@ -57,9 +57,11 @@ impl Commit {
             changes: self.changes.change,
             pause: self.pause && !self.no_pause,
         };
-        match connection.local_containers()?.commit(request).await {
-            Ok(committed) => Ok(output::line(committed.into_inner().image_id)?),
-            Err(status) => Err(not_here(&connection, &self.container, status.into()).await),
+        let commit = async |mut client: LocalContainers| client.commit(request.clone()).await;
+        let (committed, is_here) = on_its_node(&connection, &self.container, commit).await?;
+        if !is_here {
+            output::note("the image is on the node of the task: see `swarmctl images --all-nodes`");
         }
+        Ok(output::line(committed.into_inner().image_id)?)
     }
 }

@@ -36,7 +36,7 @@ pub(crate) enum Command {
     #[command(flatten)]
     Short(ShortCommand),
     #[command(aliases = ["list", "ps"])]
-    Ls(ls::Ls),
+    Ls(ls::Ps),
     Inspect(inspect::Inspect),
     Prune(prune::Prune),
     Update(update::Update),
@@ -74,7 +74,7 @@ pub(crate) enum ShortCommand {
 pub(crate) enum TopCommand {
     #[command(flatten)]
     Short(ShortCommand),
-    Ps(ls::Ls),
+    Ps(ls::Ps),
 }
 
 impl Command {

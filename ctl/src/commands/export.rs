@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use proto::local::ExportRequest;
 
-use crate::commands::container::task::not_here;
-use crate::connection::connect::Host;
+use crate::commands::container::task::on_its_node;
+use crate::connection::connect::{Host, LocalContainers};
 use crate::error::Error;
 use crate::output::archive::ArchiveOutput;
 
@@ -31,10 +31,9 @@ impl Export {
         let output = ArchiveOutput::new(self.output)?;
         let (connection, key) = (host.connect().await?, self.container);
         let request = ExportRequest { key: key.clone() };
-        let mut chunks = match connection.local_containers()?.export(request).await {
-            Ok(chunks) => chunks.into_inner(),
-            Err(status) => return Err(not_here(&connection, &key, status.into()).await),
-        };
+        let export = async |mut client: LocalContainers| client.export(request.clone()).await;
+        let (response, _) = on_its_node(&connection, &key, export).await?;
+        let mut chunks = response.into_inner();
         output
             .write(async || Ok(chunks.message().await?.map(|it| it.data)))
             .await

@@ -1,4 +1,4 @@
-//! `swarmctl image`: images of the local node.
+//! `swarmctl image`: images of a node.
 
 mod filter;
 mod history;

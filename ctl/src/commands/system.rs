@@ -1,4 +1,4 @@
-//! `swarmctl system`: disk space of the local node.
+//! `swarmctl system`: disk space of a node.
 
 mod df;
 mod prune;

@@ -1,4 +1,4 @@
-//! `swarmctl volume`: volumes of the local node.
+//! `swarmctl volume`: volumes of a node.
 
 mod create;
 mod export;

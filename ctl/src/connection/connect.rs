@@ -8,6 +8,7 @@ use hyper_util::rt::TokioIo;
 use proto::builds::builds_client::BuildsClient;
 use proto::containers::containers_client::ContainersClient;
 use proto::control::control_client::ControlClient;
+use proto::daemon::GetStatusRequest;
 use proto::daemon::daemon_client::DaemonClient;
 use proto::daemon::images_client::ImagesClient;
 use proto::daemon::volumes_client::VolumesClient;
@@ -21,6 +22,7 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
+use types::feature_level::MACHINE_REQUESTS_LEVEL;
 
 use crate::connection::context::{self, Document};
 use crate::connection::daemon_address::DaemonAddress;
@@ -40,6 +42,8 @@ const UNREAD_BYTES_MAX: u32 = 1 << 30;
 pub(crate) struct Host {
     transport: Transport,
     permits_stale: bool,
+    /// The node whose containers, images and volumes the command manages, if the user has selected one.
+    node: Option<String>,
 }
 
 #[derive(Clone)]
@@ -74,6 +78,7 @@ impl Host {
         Self {
             transport,
             permits_stale: false,
+            node: None,
         }
     }
 
@@ -82,6 +87,14 @@ impl Host {
         Self {
             permits_stale,
             ..self
+        }
+    }
+
+    /// Selects the node whose containers, images and volumes the command manages.
+    pub(crate) fn with_node(&self, node: Option<&str>) -> Self {
+        Self {
+            node: node.map(str::to_owned),
+            ..self.clone()
         }
     }
 
@@ -107,10 +120,15 @@ impl Host {
                 }
             },
         };
-        Ok(Connection {
+        let connection = Connection {
             permits_stale: self.permits_stale,
             ..connection?
-        })
+        };
+        let Some(node) = &self.node else {
+            return Ok(connection);
+        };
+        Box::pin(connection.check_reaches_nodes()).await?;
+        Ok(connection.on_node(node))
     }
 }
 
@@ -137,6 +155,18 @@ pub(crate) type Containers = ContainersClient<InterceptedService<Channel, Target
 
 /// A client for the builds of one node.
 pub(crate) type Builds = BuildsClient<InterceptedService<Channel, Target>>;
+
+/// A client for the images of one node.
+pub(crate) type Images = ImagesClient<InterceptedService<Channel, Target>>;
+
+/// A client for the volumes of one node.
+pub(crate) type Volumes = VolumesClient<InterceptedService<Channel, Target>>;
+
+/// A client for the networks of one node.
+pub(crate) type LocalNetworks = LocalNetworksClient<InterceptedService<Channel, Target>>;
+
+/// A client for the containers of one node.
+pub(crate) type LocalContainers = LocalContainersClient<InterceptedService<Channel, Target>>;
 
 /// Selects the container or the node of a request. Without a header, it is the node that receives it.
 #[derive(Clone, Debug)]
@@ -166,6 +196,8 @@ pub(crate) struct Connection {
     /// Name of the context if the server is a remote manager.
     remote: Option<String>,
     permits_stale: bool,
+    /// The selected node. Otherwise, requests concern the machine of the daemon.
+    node: Option<String>,
 }
 
 impl Connection {
@@ -182,6 +214,7 @@ impl Connection {
                         channel,
                         remote: Some(document.name.clone()),
                         permits_stale: false,
+                        node: None,
                     });
                 }
                 Err(error) => problems.push(failure::chain(&error)),
@@ -215,6 +248,7 @@ impl Connection {
             channel,
             remote: None,
             permits_stale: false,
+            node: None,
         })
     }
 
@@ -232,16 +266,45 @@ impl Connection {
         self.remote.is_some()
     }
 
+    /// Fails if the daemon would ignore the selection of a node, and change its own objects instead. Remote
+    /// managers of such a version deny the requests.
+    pub(crate) async fn check_reaches_nodes(&self) -> Result<(), Error> {
+        if self.is_remote() {
+            return Ok(());
+        }
+        let status = self.daemon()?.get_status(GetStatusRequest {}).await?;
+        if status.into_inner().feature_level >= MACHINE_REQUESTS_LEVEL {
+            return Ok(());
+        }
+        let problem = "the daemon has an earlier version, which does not reach the objects of other \
+                       nodes: upgrade it, or run the command on the node";
+        Err(Error::Failed(problem.to_owned()))
+    }
+
+    /// The same connection for the containers, images, volumes and networks of a node, after
+    /// [`Self::check_reaches_nodes`].
+    pub(crate) fn on_node(&self, node: &str) -> Self {
+        Self {
+            node: Some(node.to_owned()),
+            ..self.clone()
+        }
+    }
+
+    /// The selected node.
+    pub(crate) fn node(&self) -> Option<&str> {
+        self.node.as_deref()
+    }
+
     /// Client for the local node.
     pub(crate) fn daemon(&self) -> Result<DaemonClient<Channel>, Error> {
         self.local()?;
         Ok(DaemonClient::new(self.channel.clone()))
     }
 
-    /// Client for the images of the local node.
-    pub(crate) fn images(&self) -> Result<ImagesClient<Channel>, Error> {
-        self.local()?;
-        Ok(ImagesClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX))
+    /// Client for the images of the node.
+    pub(crate) fn images(&self) -> Result<Images, Error> {
+        let client = ImagesClient::with_interceptor(self.channel.clone(), self.machine()?);
+        Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
     /// Client for image builds on a node; `None` for the one that receives the requests.
@@ -252,29 +315,41 @@ impl Connection {
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
-    /// Client for the build cache of the local node.
+    /// Client for the build cache of the node.
     pub(crate) fn build_cache(&self) -> Result<Builds, Error> {
-        self.local()?;
-        self.builds(None)
+        Ok(BuildsClient::with_interceptor(
+            self.channel.clone(),
+            self.machine()?,
+        ))
     }
 
-    /// Client for the volumes of the local node.
-    pub(crate) fn volumes(&self) -> Result<VolumesClient<Channel>, Error> {
-        self.local()?;
-        Ok(VolumesClient::new(self.channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX))
-    }
-
-    /// Client for the networks of the local node.
-    pub(crate) fn local_networks(&self) -> Result<LocalNetworksClient<Channel>, Error> {
-        self.local()?;
-        Ok(LocalNetworksClient::new(self.channel.clone()))
-    }
-
-    /// Client for the containers of the local node that belong to no task.
-    pub(crate) fn local_containers(&self) -> Result<LocalContainersClient<Channel>, Error> {
-        self.local()?;
-        let client = LocalContainersClient::new(self.channel.clone());
+    /// Client for the volumes of the node.
+    pub(crate) fn volumes(&self) -> Result<Volumes, Error> {
+        let client = VolumesClient::with_interceptor(self.channel.clone(), self.machine()?);
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    /// Client for the networks of the node.
+    pub(crate) fn local_networks(&self) -> Result<LocalNetworks, Error> {
+        Ok(LocalNetworksClient::with_interceptor(
+            self.channel.clone(),
+            self.machine()?,
+        ))
+    }
+
+    /// Client for the containers of the node that belong to no task.
+    pub(crate) fn local_containers(&self) -> Result<LocalContainers, Error> {
+        Ok(self.local_containers_at(self.machine()?))
+    }
+
+    /// Client for `commit` and `export` of the container of a task, wherever it runs.
+    pub(crate) fn files_of_task(&self, key: &str) -> Result<LocalContainers, Error> {
+        Ok(self.local_containers_at(Target::new(proto::CONTAINER_KEY, key)?))
+    }
+
+    fn local_containers_at(&self, target: Target) -> LocalContainers {
+        let client = LocalContainersClient::with_interceptor(self.channel.clone(), target);
+        client.max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
     /// Client for events.
@@ -306,7 +381,19 @@ impl Connection {
         client.max_decoding_message_size(RESPONSE_BYTES_MAX)
     }
 
-    /// Requests about a single node must be sent to that node.
+    /// The selected node, or the machine of the daemon. A context has several managers, so it has no default.
+    fn machine(&self) -> Result<Target, Error> {
+        match (&self.node, &self.remote) {
+            (Some(node), _) => Target::new(proto::NODE_KEY, node),
+            (None, None) => Ok(Target(None)),
+            (None, Some(context)) => Err(Error::Usage(format!(
+                "this command manages one node, but context {context} is a remote cluster: use --node \
+                 if the command has it, run it on that node, or use --context default"
+            ))),
+        }
+    }
+
+    /// Requests about the daemon must be sent to its socket.
     fn local(&self) -> Result<(), Error> {
         match &self.remote {
             None => Ok(()),

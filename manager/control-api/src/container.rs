@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use store::{Kind, State};
-use types::feature_level::{CONTAINER_REQUESTS_LEVEL, supports};
+use types::feature_level::{CONTAINER_REQUESTS_LEVEL, MACHINE_REQUESTS_LEVEL, supports};
 use types::node::NodeState;
 use types::{ClientId, ContainerRequest, Node, NodeId, Task, TaskId, task_key};
 
@@ -96,6 +96,20 @@ impl ControlApi {
         let unknown = || Error::Precondition(format!("the address of node {hostname} is unknown"));
         let addr = node.status.addr.ok_or_else(unknown)?;
         Ok(Some(ContainerNode { id, hostname, addr }))
+    }
+
+    /// Fails if a node accepts requests for its images, volumes and disk space only on its own socket.
+    pub fn check_machine_requests(&self, id: NodeId) -> Result<(), Error> {
+        let state = self.state();
+        let missing = || key::not_found(Kind::Node, id.as_str());
+        let node = state.node(id).ok_or_else(missing)?;
+        if supports(node, MACHINE_REQUESTS_LEVEL) {
+            return Ok(());
+        }
+        Err(Error::Precondition(format!(
+            "node {} has an earlier version: upgrade it, or run the command there",
+            node.hostname()
+        )))
     }
 
     /// Requests a permission of the leader to send a request to a node. The leader records the user.

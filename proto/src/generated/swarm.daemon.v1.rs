@@ -38,6 +38,10 @@ pub struct GetStatusResponse {
     /// The platform of the images that the node receives, such as `linux/arm64/v8`.
     #[prost(string, tag = "15")]
     pub platform: ::prost::alloc::string::String,
+    /// The highest feature level of the daemon. Before level 5, it is 0, and the daemon ignores the header
+    /// `swarm-node` in requests for images, volumes, networks and local containers.
+    #[prost(uint32, tag = "16")]
+    pub feature_level: u32,
 }
 /// Nested message and enum types in `GetStatusResponse`.
 pub mod get_status_response {

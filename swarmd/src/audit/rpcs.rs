@@ -171,6 +171,10 @@ where
                 && object.name.is_empty()
             {
                 object.name = name.to_owned();
+            } else if let Some(node) = header(NODE_KEY) {
+                // Objects of different nodes can have the same name.
+                let subject = format!("{} on node {node}", object.subject);
+                object.subject = subject.trim_start().to_owned();
             }
             let record = audit.permit(&origin, method, object);
             let response = inner.call(http::Request::from_parts(head, body)).await?;

@@ -41,7 +41,10 @@ fn workers_and_users_cannot_call_each_others_rpcs() {
         let method = path.strip_prefix("/swarm.control.v1.Control/");
         let is_forwarded = matches!(method, Some("ServiceLogs" | "VerifyNetworks"))
             || path.starts_with("/swarm.containers.")
-            || path.starts_with("/swarm.builds.");
+            || path.starts_with("/swarm.builds.")
+            || path.starts_with("/swarm.local.")
+            || path.starts_with("/swarm.daemon.v1.Images/")
+            || path.starts_with("/swarm.daemon.v1.Volumes/");
         let is_managers = callers.contains(&Caller::Manager);
         assert!(!is_users || !is_managers || is_forwarded, "{path}");
     }

@@ -1,22 +1,30 @@
-//! The containers of this node, for requests that are permitted.
+//! The containers and other objects of this node, for requests that are permitted.
 
-use api_grpc_machine::{BuildsService, ContainersService, ExitCode, status};
+use api_grpc_machine::{
+    BuildsService, ContainersService, ExitCode, ImagesService, LocalContainersService,
+    NetworksService, VolumesService, status,
+};
 use http::HeaderValue;
 use http_body_util::BodyExt as _;
 use proto::builds::builds_server::BuildsServer;
 use proto::containers::containers_server::ContainersServer;
+use proto::daemon::images_server::ImagesServer;
+use proto::daemon::volumes_server::VolumesServer;
+use proto::local::local_containers_server::LocalContainersServer;
+use proto::local::local_networks_server::LocalNetworksServer;
 use proto::{CONTAINER_KEY, EXEC_KEY, NODE_KEY};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
+use tonic::service::Routes;
 use tonic::{Code, Status};
 use tower::Service as _;
 use types::ContainerRequest;
 use types::container_request::shortened;
 use worker::events::Journal;
+use worker_api::MachineApi;
 use worker_api::containers::{Containers, FoundContainer};
 
 use super::first_message::{arguments, peek};
-use super::is_for_builds;
 use super::response::ResponseBody;
 use super::session::{DockerExec, Session};
 use crate::audit::hostname;
@@ -27,13 +35,32 @@ const BUILD_MESSAGE_BYTES_MAX: usize = 9 << 20;
 /// The containers of this node. Records the sessions of users.
 #[derive(Clone)]
 pub(crate) struct LocalContainers {
-    pub(crate) api: Containers,
-    pub(crate) service: ContainersService,
-    pub(crate) builds: BuildsService,
-    pub(crate) journal: Journal,
+    api: Containers,
+    services: Routes,
+    journal: Journal,
 }
 
 impl LocalContainers {
+    pub(super) fn new(machine: &MachineApi, journal: &Journal) -> Self {
+        let containers = ContainersService::new(machine.containers.clone());
+        let builds = BuildsServer::new(BuildsService::new(machine.clone()));
+        let images = ImagesService::new(machine.images.clone());
+        let volumes = VolumesService(machine.volumes.clone());
+        let local = LocalContainersService(machine.containers.clone());
+        let networks = NetworksService(machine.networks.clone());
+        let services = Routes::new(ContainersServer::new(containers))
+            .add_service(builds.max_decoding_message_size(BUILD_MESSAGE_BYTES_MAX))
+            .add_service(ImagesServer::new(images))
+            .add_service(VolumesServer::new(volumes))
+            .add_service(LocalContainersServer::new(local))
+            .add_service(LocalNetworksServer::new(networks));
+        Self {
+            api: machine.containers.clone(),
+            services: services.prepare(),
+            journal: journal.clone(),
+        }
+    }
+
     pub(super) async fn find(&self, key: &str) -> Result<Option<FoundContainer>, Status> {
         self.api.find(key).await.map_err(status::of)
     }
@@ -72,13 +99,8 @@ impl LocalContainers {
             None => None,
         };
         let session = Session::start(&self.journal, permitted, container, exec, exit_code);
-        let response = match is_for_builds(&request) {
-            true => BuildsServer::new(self.builds.clone())
-                .max_decoding_message_size(BUILD_MESSAGE_BYTES_MAX)
-                .call(request),
-            false => ContainersServer::new(self.service.clone()).call(request),
-        };
-        let Ok(response) = response.await;
+        let mut services = self.services.clone();
+        let Ok(response) = services.call(request).await;
         ResponseBody::wrap(response, hostname(), stop, session)
     }
 }

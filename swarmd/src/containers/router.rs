@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api_grpc::status;
-use api_grpc_machine::{BuildsService, ContainersService, TasksOnly};
+use api_grpc_machine::TasksOnly;
 use failure::chain;
 use http::{HeaderMap, HeaderValue};
 use manager::TaskGroup;
@@ -20,7 +20,7 @@ use worker_api::MachineApi;
 
 use super::first_message::subject;
 use super::response::ResponseBody;
-use super::{LocalContainers, Respond, method};
+use super::{LocalContainers, Respond, is_for_machine, method};
 use crate::audit::Audit;
 use crate::control_proxy::ControlProxy;
 use crate::events::EventSource;
@@ -71,12 +71,7 @@ impl ContainerRouter {
         tasks: &TaskGroup,
     ) -> Self {
         Self {
-            containers: LocalContainers {
-                api: machine.containers.clone(),
-                service: ContainersService::new(machine.containers.clone()),
-                builds: BuildsService::new(machine.clone()),
-                journal: events.journal.clone(),
-            },
+            containers: LocalContainers::new(machine, &events.journal),
             audit: events.audit.clone(),
             control: control.clone(),
             nodes: nodes.clone(),
@@ -97,7 +92,7 @@ impl ContainerRouter {
             is_open_to_operators: true,
             ..self.clone()
         };
-        let router = api_docker::Router::new(super::Server::<_>(router));
+        let router = api_docker::Router::new(super::Server::<_, 0>(router));
         api_docker::Containers::new(router, self.stop.clone())
     }
 
@@ -168,6 +163,9 @@ impl ContainerRouter {
         described: ContainerRequest,
         mut request: http::Request<Body>,
     ) -> Result<http::Response<Body>, Status> {
+        if is_for_machine(&request) {
+            api.check_machine_requests(node.id).map_err(status::of)?;
+        }
         let guard = self.forwarded.clone().try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
                 "this manager already has {CONTAINER_REQUESTS_MAX} connections to containers: use \

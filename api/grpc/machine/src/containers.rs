@@ -38,7 +38,7 @@ impl ContainersService {
 }
 
 /// The container that a request selects.
-fn key<T>(request: &Request<T>) -> Result<String, Status> {
+pub(crate) fn key<T>(request: &Request<T>) -> Result<String, Status> {
     let key = request.metadata().get(CONTAINER_KEY);
     let key = key.and_then(|key| key.to_str().ok());
     let missing = || {

@@ -1,4 +1,4 @@
-//! Image service on the local socket.
+//! Service for the images of this node.
 
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;

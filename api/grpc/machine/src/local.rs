@@ -1,6 +1,7 @@
-//! Service for local containers on the local socket.
+//! Service for local containers.
 
 use futures::{StreamExt as _, TryStreamExt as _};
+use proto::CONTAINER_KEY;
 use proto::local as wire;
 use proto::local::local_containers_server::LocalContainers as Rpc;
 use selection::container::{Container, State};
@@ -10,8 +11,8 @@ use types::filter::Filter;
 use types::local::{LocalSpec, RestartPolicy};
 use worker_api::containers::{Commit, Containers, ListOptions, StopOptions};
 
-use crate::status;
 use crate::streams::Responses;
+use crate::{TasksOnly, status};
 
 /// Serves the local containers of this node.
 #[derive(Clone)]
@@ -184,6 +185,7 @@ impl Rpc for LocalContainersService {
         &self,
         request: Request<wire::CommitRequest>,
     ) -> Result<Response<wire::CommitResponse>, Status> {
+        let key = selected(&request, &request.get_ref().key)?;
         let request = request.into_inner();
         let commit = Commit {
             image: request.image,
@@ -193,7 +195,7 @@ impl Rpc for LocalContainersService {
             changes: request.changes,
             pause: request.pause,
         };
-        let image = self.0.commit(&request.key, commit).await;
+        let image = self.0.commit(&key, commit).await;
         let image_id = image.map_err(status::of)?.to_string();
         Ok(Response::new(wire::CommitResponse { image_id }))
     }
@@ -202,14 +204,20 @@ impl Rpc for LocalContainersService {
         &self,
         request: Request<wire::ExportRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
-        let chunks = self
-            .0
-            .export(&request.get_ref().key)
-            .await
-            .map_err(status::of)?;
+        let key = selected(&request, &request.get_ref().key)?;
+        let chunks = self.0.export(&key).await.map_err(status::of)?;
         let responses = chunks.map_ok(|data| wire::ExportResponse { data });
         Ok(Response::new(responses.map_err(status::of).boxed()))
     }
+}
+
+/// The container that the router has found and permitted, or else the one in the message.
+fn selected<T>(request: &Request<T>, in_message: &str) -> Result<String, Status> {
+    let is_local = request.extensions().get::<TasksOnly>().is_none();
+    if is_local && !request.metadata().contains_key(CONTAINER_KEY) {
+        return Ok(in_message.to_owned());
+    }
+    crate::containers::key(request)
 }
 
 fn stop_options(signal: &str, grace: Option<u64>) -> Result<StopOptions, Status> {

@@ -1,4 +1,4 @@
-//! Service on the local socket for the networks of this node.
+//! Service for the networks of this node.
 
 use proto::local as wire;
 use proto::local::local_networks_server::LocalNetworks;

@@ -1,4 +1,4 @@
-//! Volume service on the local socket.
+//! Service for the volumes of this node.
 
 mod archives;
 

@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use proto::local::local_containers_client::LocalContainersClient;
 use tonic::Status;
-use tonic::transport::Channel;
 use types::container_spec::Signal;
 
 use super::task::TaskContainer;
-use crate::connection::connect::Connection;
+use crate::connection::connect::{Connection, LocalContainers};
 use crate::error::Error;
 use crate::output;
 
@@ -33,7 +31,7 @@ pub(super) async fn each<T>(
     connection: &Connection,
     keys: Vec<String>,
     otherwise: Otherwise,
-    request: impl AsyncFn(LocalContainersClient<Channel>, String) -> Result<T, Status>,
+    request: impl AsyncFn(LocalContainers, String) -> Result<T, Status>,
 ) -> Result<(), Error> {
     let results = keys.iter().map(async |key| {
         let local = async { Ok(request(connection.local_containers()?, key.clone()).await?) };

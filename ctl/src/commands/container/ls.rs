@@ -6,10 +6,11 @@ use selection::container::{Container, Selection, State};
 use types::Timestamp;
 
 use super::ports;
-use crate::connection::connect::Host;
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::filter::Filter;
 use crate::flags::list::{ListFlags, help};
+use crate::flags::node::NodesFlags;
 use crate::output::format::{Column, Row, hidden, labels, row, shown, table_only};
 use crate::output::human;
 use crate::output::task_list::{truncate, without_digest};
@@ -42,17 +43,39 @@ const COMMAND_LEN: usize = 20;
 /// Length of a mount in tables.
 const MOUNT_LEN: usize = 15;
 
-/// List containers of this node, with those of tasks
+/// List the containers of a node, with those of tasks
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl container ls --all
+  swarmctl container ls --all-nodes
+  swarmctl container ls --filter status=exited --format '{{.Names}}: {{.Status}}'
+  swarmctl container rm $(swarmctl container ls --all --quiet --filter label=stage=test)")]
+pub(crate) struct Ps {
+    #[command(flatten)]
+    ls: Ls,
+    #[command(flatten)]
+    nodes: NodesFlags,
+}
+
+impl Ps {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let Self { ls, nodes } = self;
+        let selection = ls.selection()?;
+        let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
+            Ok(ls.table(&ls.read(connection, &selection).await?).1)
+        };
+        let print = |columns: &[Column], rows| ls.print(columns, rows);
+        nodes.list(host, ls.table(&[]).0, read, print).await
+    }
+}
+
+/// The flags of lists of containers.
 #[derive(Args, Debug)]
 #[command(mut_args(help(
     "ancestor, before, exited, expose, health, id, is-task, label, name, network, publish, since, \
      status or volume",
     "{{.Names}}"
 )))]
-#[command(after_help = "Examples:
-  swarmctl container ls --all
-  swarmctl container ls --filter status=exited --format '{{.Names}}: {{.Status}}'
-  swarmctl container rm $(swarmctl container ls --all --quiet --filter label=stage=test)")]
 pub(crate) struct Ls {
     /// Show all containers, not just running ones
     #[arg(short, long)]
@@ -90,24 +113,31 @@ impl Ls {
         self
     }
 
-    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let (columns, rows) = self.table(&self.containers(host).await?);
-        self.print(&columns, rows)
-    }
-
     /// The containers that the flags select.
     pub(crate) async fn containers(&self, host: &Host) -> Result<Vec<Container>, Error> {
+        let selection = self.selection()?;
+        self.read(&host.connect().await?, &selection).await
+    }
+
+    fn selection(&self) -> Result<Selection<'_>, Error> {
         let count_max = match self.latest {
             true => Some(1),
             false => usize::try_from(self.last).ok().filter(|last| *last > 0),
         };
-        let selection = Selection::new(&self.list.filters, self.all, count_max)?;
+        Ok(Selection::new(&self.list.filters, self.all, count_max)?)
+    }
+
+    async fn read(
+        &self,
+        connection: &Connection,
+        selection: &Selection<'_>,
+    ) -> Result<Vec<Container>, Error> {
         let request = ListRequest {
             all: selection.needs_all(),
             with_size: self.size,
             with_details: selection.needs_details(),
         };
-        let mut client = host.connect().await?.local_containers()?;
+        let mut client = connection.local_containers()?;
         let messages = client.list(request).await?.into_inner().containers;
         let mut containers = messages
             .into_iter()

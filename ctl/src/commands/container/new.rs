@@ -6,17 +6,15 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use proto::daemon::InspectImageRequest;
-use proto::daemon::images_client::ImagesClient;
 use proto::local::{CreateRequest, CreateResponse};
 use serde_json::Value;
 use tonic::Code;
-use tonic::transport::Channel;
 
 use super::flags::SpecFlags;
 use crate::commands::image;
 use crate::commands::image::platform::PlatformFlag;
 use crate::commands::network::scopes::Scopes;
-use crate::connection::connect::Connection;
+use crate::connection::connect::{Connection, Images};
 use crate::error::Error;
 use crate::flags::content_trust::ContentTrustFlag;
 use crate::output;
@@ -95,7 +93,7 @@ pub(crate) struct Image {
     name: String,
     policy: PullPolicy,
     is_quiet: bool,
-    images: ImagesClient<Channel>,
+    images: Images,
 }
 
 impl Image {

@@ -5,6 +5,7 @@ use proto::local::PruneRequest;
 
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::flags::node::NodeFlag;
 use crate::flags::prune::{PruneFlags, help, print_deleted, print_reclaimed};
 
 /// Remove all stopped containers
@@ -16,6 +17,8 @@ use crate::flags::prune::{PruneFlags, help, print_deleted, print_reclaimed};
 pub(crate) struct Prune {
     #[command(flatten)]
     flags: PruneFlags,
+    #[command(flatten)]
+    node: NodeFlag,
 }
 
 impl Prune {
@@ -25,7 +28,7 @@ impl Prune {
         if !self.flags.confirm(what)? {
             return Ok(());
         }
-        let mut containers = host.connect().await?.local_containers()?;
+        let mut containers = self.node.connect(host).await?.local_containers()?;
         let filters = self.flags.texts();
         let pruned = containers.prune(PruneRequest { filters }).await?;
         let pruned = pruned.into_inner();

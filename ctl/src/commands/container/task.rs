@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 use types::ContainerSpec;
 use types::container_spec::Signal;
 
-use crate::connection::connect::{Connection, Containers};
+use crate::connection::connect::{Connection, Containers, LocalContainers};
 use crate::connection::session::message;
 use crate::error::Error;
 use crate::output::object::described;
@@ -157,6 +157,32 @@ impl TaskContainer {
 /// caller lacks the permission, the older way fails too.
 fn is_unknown_rpc(status: &Status) -> bool {
     matches!(status.code(), Code::PermissionDenied | Code::Unimplemented)
+}
+
+/// Sends a request about the files of a container to this node, and then to the node of a task with this key.
+/// Also returns whether the first one was sufficient.
+pub(crate) async fn on_its_node<T>(
+    connection: &Connection,
+    key: &str,
+    request: impl AsyncFn(LocalContainers) -> Result<T, Status>,
+) -> Result<(T, bool), Error> {
+    let mut missing = None;
+    if !connection.is_remote() {
+        match Box::pin(request(connection.local_containers()?)).await {
+            Ok(response) => return Ok((response, true)),
+            Err(status) if status.code() == Code::NotFound => missing = Some(status),
+            Err(status) => return Err(status.into()),
+        }
+    }
+    let response = Box::pin(request(connection.files_of_task(key)?)).await;
+    match (response, missing) {
+        (Ok(response), _) => Ok((response, false)),
+        // A daemon of an earlier version has looked at its own containers again.
+        (Err(status), Some(missing)) if status.code() == Code::NotFound => {
+            Err(Box::pin(not_here(connection, key, missing.into())).await)
+        }
+        (Err(status), _) => Err(status.into()),
+    }
 }
 
 /// Explains why a request to the containers of this node has failed, if another node has the container.

@@ -9,13 +9,15 @@ use super::platform::PlatformFlag;
 use super::upload::Upload;
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::flags::node::NodeFlag;
 use crate::output;
 
 /// Load images from an OCI layout or `docker save` archive
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl image load web.tar
-  docker save web:1 | swarmctl image load")]
+  docker save web:1 | swarmctl image load
+  swarmctl --context prod image load web.tar")]
 pub(crate) struct Load {
     /// Archive file [default: standard input]
     #[arg(value_name = "FILE", conflicts_with = "input")]
@@ -28,6 +30,8 @@ pub(crate) struct Load {
     quiet: bool,
     #[command(flatten)]
     platform: PlatformFlag,
+    #[command(flatten)]
+    node: NodeFlag,
 }
 
 impl Load {
@@ -37,7 +41,11 @@ impl Load {
             .or(self.input)
             .unwrap_or_else(|| PathBuf::from("-"));
         let upload = Upload::open(&path).await?;
-        let connection = host.connect().await?;
+        let mut connection = self.node.connect(host).await?;
+        if connection.is_remote() && connection.node().is_none() {
+            // As for a build, any manager will do: tasks receive the image from the node that has it.
+            connection = connection.on_node("self");
+        }
         self.platform.check_node(&connection).await?;
         let mut images = connection.images()?;
         let message = |chunk: Option<bytes::Bytes>| LoadRequest {

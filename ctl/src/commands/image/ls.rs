@@ -7,10 +7,11 @@ use selection::prune::Selection;
 use types::Timestamp;
 
 use super::filter;
-use crate::connection::connect::Host;
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::filter::Filters;
 use crate::flags::list::{ListFlags, help};
+use crate::flags::node::NodesFlags;
 use crate::output::format::{Column, Row, hidden, row, shown};
 use crate::output::human;
 use crate::output::task_list::truncate;
@@ -38,6 +39,7 @@ const NONE: &str = "<none>";
 )))]
 #[command(after_help = "Examples:
   swarmctl image ls
+  swarmctl image ls --all-nodes web
   swarmctl image ls --format '{{.Repository}}:{{.Tag}}'
   swarmctl image ls --filter 'reference=*/team/web:1.*'
   swarmctl image ls --filter label=team=shop --filter until=24h")]
@@ -56,6 +58,8 @@ pub(crate) struct Ls {
     /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
+    #[command(flatten)]
+    nodes: NodesFlags,
 }
 
 impl Ls {
@@ -67,15 +71,18 @@ impl Ls {
         ];
         let now = Timestamp::now();
         let selection = Selection::new(filters, now)?;
-        let mut images = host.connect().await?.images()?;
-        let mut list = images.list(ListImagesRequest {}).await?.into_inner().images;
-        filter::retain(&mut list, &selection)?;
-        let rows = self.rows(list, &patterns, now);
+        let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
+            let response = connection.images()?.list(ListImagesRequest {}).await?;
+            let mut list = response.into_inner().images;
+            filter::retain(&mut list, &selection)?;
+            Ok(self.rows(list, &patterns, now))
+        };
         let mut columns = COLUMNS;
         if self.digests {
             columns[2] = shown("Digest", "DIGEST");
         }
-        self.list.print(&columns, rows)
+        let print = |columns: &[Column], rows| self.list.print(columns, rows);
+        self.nodes.list(host, columns.into(), read, print).await
     }
 
     fn rows(
@@ -180,6 +187,7 @@ mod tests {
                 },
                 digests: false,
                 no_trunc: false,
+                nodes: NodesFlags::default(),
             };
             let patterns = [Patterns::new(reference).unwrap()];
             let rows = ls.rows(images.clone(), &patterns, Timestamp::from_secs(130));

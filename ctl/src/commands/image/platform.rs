@@ -2,7 +2,9 @@
 //! flag selects nothing: it is a condition.
 
 use clap::Args;
+use proto::control::GetNodeRequest;
 use proto::daemon::GetStatusRequest;
+use types::Node;
 use types::platform::same_architecture;
 
 use super::inspect;
@@ -48,9 +50,7 @@ impl PlatformFlag {
         let Some(wanted) = self.wanted() else {
             return Ok(());
         };
-        let mut daemon = connection.daemon()?;
-        let status = Box::pin(daemon.get_status(GetStatusRequest {})).await?;
-        match status.into_inner().platform.as_str() {
+        match Box::pin(platform_of(connection)).await?.as_str() {
             "" => Err(Error::Failed(
                 "this daemon does not report its platform: upgrade it, or omit --platform"
                     .to_owned(),
@@ -61,6 +61,28 @@ impl PlatformFlag {
             ))),
         }
     }
+}
+
+/// The platform of the selected node, or of the daemon. Empty if it is unknown.
+async fn platform_of(connection: &Connection) -> Result<String, Error> {
+    let Some(key) = connection.node() else {
+        let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
+        return Ok(status.into_inner().platform);
+    };
+    let request = GetNodeRequest {
+        key: key.to_owned(),
+    };
+    let view = connection
+        .control()
+        .get_node(request)
+        .await?
+        .into_inner()
+        .node;
+    let node = Node::try_from(view.and_then(|view| view.node).unwrap_or_default())?;
+    let platform = node
+        .description
+        .map(|description| description.platform.to_string());
+    Ok(platform.unwrap_or_default())
 }
 
 /// Compares the parts that both platforms have. A single word is a system or an architecture.

@@ -9,6 +9,7 @@ use super::filter;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::filter::{Filter, Filters};
+use crate::flags::node::NodeFlag;
 use crate::flags::prune::{PruneFlags, help, print_reclaimed, selects_all};
 use crate::output;
 
@@ -24,6 +25,8 @@ pub(crate) struct Prune {
     all: bool,
     #[command(flatten)]
     flags: PruneFlags,
+    #[command(flatten)]
+    node: NodeFlag,
 }
 
 impl Prune {
@@ -40,7 +43,7 @@ impl Prune {
         if !self.flags.confirm(&format!("This will remove {what}."))? {
             return Ok(());
         }
-        let mut images = host.connect().await?.images()?;
+        let mut images = self.node.connect(host).await?.images()?;
         let mut request = PruneImagesRequest { all, ids: vec![] };
         let others = self.flags.filters.iter();
         let others = others.filter(|filter| !filter.is("dangling"));

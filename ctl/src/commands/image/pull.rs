@@ -4,14 +4,12 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 
 use clap::Args;
-use proto::daemon::images_client::ImagesClient;
 use proto::daemon::{ListTagsRequest, PullRequest, PulledImage, pull_response};
-use tonic::transport::Channel;
 use types::image::Reference;
 
 use super::platform::PlatformFlag;
 use crate::commands::registry as credentials;
-use crate::connection::connect::Host;
+use crate::connection::connect::{Host, Images};
 use crate::error::Error;
 use crate::flags::content_trust::ContentTrustFlag;
 use crate::output;
@@ -89,11 +87,7 @@ pub(super) fn user_credentials(image: &Reference) -> Vec<u8> {
 }
 
 /// Downloads the image of a new container, with progress on standard error.
-pub(crate) async fn pull(
-    images: &mut ImagesClient<Channel>,
-    name: &str,
-    is_quiet: bool,
-) -> Result<(), Error> {
+pub(crate) async fn pull(images: &mut Images, name: &str, is_quiet: bool) -> Result<(), Error> {
     let name = reference(name)?.with_default_tag();
     let credentials = user_credentials(&name);
     download(images, &name, &credentials, is_quiet).await?;
@@ -101,7 +95,7 @@ pub(crate) async fn pull(
 }
 
 async fn download(
-    images: &mut ImagesClient<Channel>,
+    images: &mut Images,
     name: &Reference,
     credentials: &[u8],
     is_quiet: bool,

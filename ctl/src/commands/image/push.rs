@@ -3,16 +3,14 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use proto::daemon::images_client::ImagesClient;
 use proto::daemon::{ListImagesRequest, PushRequest, push_response};
 use signature::PrivateKey;
-use tonic::transport::Channel;
 use types::image::Reference;
 
 use super::platform::PlatformFlag;
 use super::pull::{reference, user_credentials};
 use super::sign::sign;
-use crate::connection::connect::Host;
+use crate::connection::connect::{Host, Images};
 use crate::error::Error;
 use crate::flags::content_trust::ContentTrustFlag;
 use crate::flags::signing_keys;
@@ -97,7 +95,7 @@ impl Push {
 
     async fn push(
         &self,
-        images: &mut ImagesClient<Channel>,
+        images: &mut Images,
         image: &Reference,
         credentials: &[u8],
         key: Option<&PrivateKey>,

@@ -6,6 +6,7 @@ use proto::daemon::RemoveImageRequest;
 use super::platform::PlatformFlag;
 use crate::connection::connect::Host;
 use crate::error::Error;
+use crate::flags::node::NodeFlag;
 use crate::output;
 
 /// Remove one or more images
@@ -22,6 +23,8 @@ pub(crate) struct Rm {
     force: bool,
     #[command(flatten)]
     platform: PlatformFlag,
+    #[command(flatten)]
+    node: NodeFlag,
     /// Has no effect, because the parents of an image are never removed with it
     #[arg(long = "no-prune", hide = true)]
     _no_prune: bool,
@@ -29,7 +32,7 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        let connection = host.connect().await?;
+        let connection = self.node.connect(host).await?;
         let mut images = connection.images()?;
         let mut errors = vec![];
         for key in self.images {

@@ -3,14 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use proto::daemon::images_client::ImagesClient;
 use proto::daemon::{AddSignatureRequest, ListImagesRequest};
 use signature::PrivateKey;
-use tonic::transport::Channel;
 use types::image::Reference;
 
 use super::pull::reference;
-use crate::connection::connect::Host;
+use crate::connection::connect::{Host, Images};
 use crate::error::Error;
 use crate::flags::signing_keys;
 use crate::output;
@@ -51,7 +49,7 @@ impl Sign {
 /// Signs a digest of an image, and returns a line for the user. With `credentials`, which can be empty, the
 /// signature is uploaded too.
 pub(super) async fn sign(
-    images: &mut ImagesClient<Channel>,
+    images: &mut Images,
     key: &PrivateKey,
     image: &Reference,
     digest: &str,

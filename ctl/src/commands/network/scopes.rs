@@ -5,16 +5,14 @@ use std::time::Duration;
 use proto::control::{GetNetworkRequest, GetNetworkResponse};
 use proto::daemon::GetStatusRequest;
 use proto::daemon::get_status_response::State;
-use proto::local::local_networks_client::LocalNetworksClient;
 use proto::local::{ListNetworksRequest, LocalNetwork};
 use proto::objects::{self, NodeRole};
 use selection::network::Keys;
 use tonic::Code;
-use tonic::transport::Channel;
 use types::Network;
 use types::network::predefined::canonical_key;
 
-use crate::connection::connect::{Connection, Control, Host};
+use crate::connection::connect::{Connection, Control, Host, LocalNetworks};
 use crate::error::Error;
 
 /// How long a command about this node waits to learn whether the swarm has a network of the same name.
@@ -23,7 +21,7 @@ const SWARM_LOOKUP_MAX: Duration = Duration::from_secs(1);
 /// Clients for the networks that a command can use.
 pub(crate) struct Scopes {
     /// `None` for a remote cluster.
-    local: Option<LocalNetworksClient<Channel>>,
+    local: Option<LocalNetworks>,
     pub(super) swarm: Control,
     /// Whether the node is in a swarm.
     pub(super) has_swarm: bool,
@@ -99,7 +97,7 @@ impl Scopes {
     }
 
     /// Client for the networks of the local node.
-    pub(super) fn local(&mut self) -> Result<&mut LocalNetworksClient<Channel>, Error> {
+    pub(super) fn local(&mut self) -> Result<&mut LocalNetworks, Error> {
         let remote = || {
             Error::Usage(
                 "the context is a remote cluster, which has no local networks: run this command on \

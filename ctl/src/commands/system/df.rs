@@ -1,14 +1,17 @@
 //! `swarmctl system df`
 
 use clap::Args;
-use proto::builds::GetUsageRequest;
-use proto::daemon::{ImageSummary, ListImagesRequest, ListVolumesRequest, Volume};
+use proto::builds::{GetUsageRequest, GetUsageResponse};
+use proto::daemon::{
+    ImageSummary, ListImagesRequest, ListImagesResponse, ListVolumesRequest, Volume,
+};
 use proto::local::{Container, ListRequest};
 use types::escape;
 
 use crate::commands::container::is_running;
-use crate::connection::connect::Host;
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
+use crate::flags::node::NodesFlags;
 use crate::output;
 use crate::output::format::{Column, Format, Row, print_list, row, shown};
 use crate::output::human;
@@ -30,28 +33,79 @@ const ID_LEN: usize = 12;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl system df
+  swarmctl system df --all-nodes
   swarmctl system df --format '{{.Type}} {{.Reclaimable}}'")]
 pub(crate) struct Df {
     /// Format output as table, json or a Go template such as {{.Size}}
     #[arg(long)]
     format: Option<Format>,
     /// Show detailed information on space usage
-    #[arg(short, long, conflicts_with = "format")]
+    #[arg(short, long, conflicts_with_all = ["format", "all_nodes"])]
     verbose: bool,
+    #[command(flatten)]
+    nodes: NodesFlags,
 }
 
 impl Df {
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
-        let connection = host.connect().await?;
-        let request = ListImagesRequest {};
-        let images = connection.images()?.list(request).await?.into_inner();
+        if self.verbose {
+            let connection = self.nodes.one.connect(host).await?;
+            let found = Box::pin(Objects::read(&connection)).await?;
+            output::write(&details(
+                &found.images.images,
+                &found.containers,
+                &found.volumes,
+            ))?;
+            let size = human::size(found.cache.bytes);
+            return Ok(output::line(format!("Build cache usage: {size}"))?);
+        }
+        let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
+            Ok(Objects::read(connection).await?.rows())
+        };
+        let print =
+            |columns: &[Column], rows| print_list(columns, rows, self.format.as_ref(), false);
+        self.nodes.list(host, COLUMNS.into(), read, print).await
+    }
+}
+
+/// Everything that uses disk space on a node.
+struct Objects {
+    images: ListImagesResponse,
+    containers: Vec<Container>,
+    volumes: Vec<Volume>,
+    cache: GetUsageResponse,
+}
+
+impl Objects {
+    async fn read(connection: &Connection) -> Result<Self, Error> {
+        let images = connection.images()?.list(ListImagesRequest {}).await?;
         let request = ListRequest {
             all: true,
             with_size: true,
             with_details: false,
         };
-        let list = connection.local_containers()?.list(request).await?;
-        let containers = list.into_inner().containers;
+        let containers = connection.local_containers()?.list(request).await?;
+        let request = ListVolumesRequest { with_sizes: true };
+        let volumes = connection.volumes()?.list(request).await?;
+        let cache = connection
+            .build_cache()?
+            .get_usage(GetUsageRequest {})
+            .await?;
+        Ok(Self {
+            images: images.into_inner(),
+            containers: containers.into_inner().containers,
+            volumes: volumes.into_inner().volumes,
+            cache: cache.into_inner(),
+        })
+    }
+
+    fn rows(&self) -> Vec<Row> {
+        let Self {
+            images,
+            containers,
+            volumes,
+            cache,
+        } = self;
         let (running, stopped): (Vec<_>, Vec<_>) = containers
             .iter()
             .partition(|container| is_running(container));
@@ -62,27 +116,14 @@ impl Df {
                 .sum()
         };
         let active = images.images.iter().filter(|image| image.in_use).count();
-        let request = ListVolumesRequest { with_sizes: true };
-        let list = connection.volumes()?.list(request).await?;
-        let volumes = list.into_inner().volumes;
         let (used, unused): (Vec<_>, Vec<_>) =
             volumes.iter().partition(|volume| !volume.tasks.is_empty());
         let bytes = |volumes: &[&Volume]| -> u64 {
             volumes.iter().filter_map(|volume| volume.size_bytes).sum()
         };
         let reclaimable = bytes(&unused);
-        let cache = connection
-            .build_cache()?
-            .get_usage(GetUsageRequest {})
-            .await?
-            .into_inner();
-        if self.verbose {
-            output::write(&details(&images.images, &containers, &volumes))?;
-            let size = human::size(cache.bytes);
-            return Ok(output::line(format!("Build cache usage: {size}"))?);
-        }
         let entries = usize::try_from(cache.entries).unwrap_or(usize::MAX);
-        let rows = vec![
+        vec![
             usage(
                 "Images",
                 [images.images.len(), active],
@@ -99,8 +140,7 @@ impl Df {
                 [bytes(&used) + reclaimable, reclaimable],
             ),
             usage("Build Cache", [entries, 0], [cache.bytes, cache.bytes]),
-        ];
-        print_list(&COLUMNS, rows, self.format.as_ref(), false)
+        ]
     }
 }
 

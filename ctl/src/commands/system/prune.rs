@@ -18,6 +18,7 @@ use types::Timestamp;
 use crate::commands::volume;
 use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
+use crate::flags::node::NodeFlag;
 use crate::flags::prune::{PruneFlags, help, print_deleted, print_reclaimed};
 use crate::output;
 use crate::output::human;
@@ -47,6 +48,8 @@ pub(crate) struct Prune {
     keep_named_volumes: bool,
     #[command(flatten)]
     flags: PruneFlags,
+    #[command(flatten)]
+    node: NodeFlag,
 }
 
 impl Prune {
@@ -56,10 +59,10 @@ impl Prune {
 
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
         let selection = Selection::new(self.flags.filters(KEYS)?, Timestamp::now())?;
-        let connection = host.connect().await?;
+        let connection = self.node.connect(host).await?;
         if !self.flags.force {
             let unused = Unused::find(&connection, &self, &selection).await?;
-            let Some(unused) = unused.describe() else {
+            let Some(unused) = unused.describe(self.node.key()) else {
                 return print_reclaimed(0);
             };
             output::note_text(unused);
@@ -219,7 +222,7 @@ impl Unused {
     }
 
     /// The list for the user; `None` if it is empty.
-    fn describe(&self) -> Option<String> {
+    fn describe(&self, node: Option<&str>) -> Option<String> {
         let lines = [
             ("stopped containers", &self.containers),
             ("unused networks", &self.networks),
@@ -237,7 +240,8 @@ impl Unused {
             format!("\n  {what}: {shown}{more}")
         });
         let lines: String = lines.collect();
-        (!lines.is_empty()).then(|| format!("This will remove from this node:{lines}"))
+        let node = node.map_or_else(|| "this node".to_owned(), |node| format!("node {node}"));
+        (!lines.is_empty()).then(|| format!("This will remove from {node}:{lines}"))
     }
 }
 
@@ -355,7 +359,7 @@ mod tests {
             let found = Unused::new(&prune, &selection, &objects);
             let expected =
                 format!("This will remove from this node:\n  stopped containers: {expected}");
-            assert_eq!(found.describe(), Some(expected));
+            assert_eq!(found.describe(None), Some(expected));
         }
     }
 }

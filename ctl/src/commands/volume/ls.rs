@@ -4,10 +4,11 @@ use clap::Args;
 use proto::daemon::{ListVolumesRequest, Volume};
 
 use super::{candidate, scope};
-use crate::connection::connect::Host;
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::filter::Filters;
 use crate::flags::list::{ListFlags, help};
+use crate::flags::node::NodesFlags;
 use crate::output::format::{Column, Format, Row, hidden, labels, row, shown};
 use crate::output::{human, natural};
 
@@ -27,24 +28,30 @@ const COLUMNS: [Column; 7] = [
 #[command(mut_arg("quiet", |it| it.help("Only display volume names")))]
 #[command(after_help = "Examples:
   swarmctl volume ls
+  swarmctl volume ls --all-nodes
   swarmctl volume ls --filter dangling=true --filter label=team=shop
   swarmctl volume ls --format '{{.Name}} {{.Mountpoint}}'")]
 pub(crate) struct Ls {
     #[command(flatten)]
     list: ListFlags,
+    #[command(flatten)]
+    nodes: NodesFlags,
 }
 
 impl Ls {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let filters = Filters::new(&self.list.filters, selection::volume::KEYS)?;
-        let mut volumes = host.connect().await?.volumes()?;
         let is_default = matches!(self.list.format, None | Some(Format::Table(None)));
         // The default table has no sizes.
         let with_sizes = !self.list.quiet && !is_default;
-        let list = volumes.list(ListVolumesRequest { with_sizes }).await?;
-        let selected = select(list.into_inner().volumes, &filters);
-        let rows = selected.iter().map(columns).collect();
-        self.list.print(&COLUMNS, rows)
+        let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
+            let request = ListVolumesRequest { with_sizes };
+            let list = connection.volumes()?.list(request).await?;
+            let selected = select(list.into_inner().volumes, &filters);
+            Ok(selected.iter().map(columns).collect())
+        };
+        let print = |columns: &[Column], rows| self.list.print(columns, rows);
+        self.nodes.list(host, COLUMNS.into(), read, print).await
     }
 }
 

@@ -31,9 +31,9 @@ impl Prune {
         // Docker also has a filter for this.
         let all = selects_all(self.all, &filters, "all", true)?;
         let what = if all {
-            "This will remove all local volumes that no task on this node uses, with their data."
+            "This will remove all local volumes that no task on the node uses, with their data."
         } else {
-            "This will remove all local volumes without a name that no task on this node uses."
+            "This will remove all local volumes without a name that no task on the node uses."
         };
         if !self.flags.confirm(what)? {
             return Ok(());

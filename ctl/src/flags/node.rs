@@ -1,0 +1,121 @@
+//! `--node` and `--all-nodes` of commands for containers, images, volumes and disk space.
+
+use clap::Args;
+use futures::StreamExt as _;
+use proto::control::ListNodesRequest;
+use types::Node;
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output::format::{Column, Row, shown};
+use crate::output::natural;
+
+/// Maximum number of nodes that are queried at the same time.
+const AT_ONCE_MAX: usize = 32;
+
+/// The flag of commands that manage one node.
+#[derive(Args, Debug, Default)]
+pub(crate) struct NodeFlag {
+    /// Use this node of the swarm instead of the local one
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+}
+
+impl NodeFlag {
+    /// The name or ID of the selected node.
+    pub(crate) fn key(&self) -> Option<&str> {
+        self.node.as_deref()
+    }
+
+    pub(crate) async fn connect(&self, host: &Host) -> Result<Connection, Error> {
+        host.with_node(self.key()).connect().await
+    }
+}
+
+/// The flags of lists.
+#[derive(Args, Debug, Default)]
+pub(crate) struct NodesFlags {
+    #[command(flatten)]
+    pub(crate) one: NodeFlag,
+    /// List the objects of all nodes of the swarm
+    #[arg(long, conflicts_with = "node")]
+    all_nodes: bool,
+}
+
+impl NodesFlags {
+    /// Reads the rows of each selected node, and prints them. Nodes that do not respond are errors after the
+    /// list of the others.
+    pub(crate) async fn list(
+        &self,
+        host: &Host,
+        mut columns: Vec<Column>,
+        read: impl AsyncFn(&Connection) -> Result<Vec<Row>, Error>,
+        print: impl FnOnce(&[Column], Vec<Row>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let connection = self.one.connect(host).await?;
+        if !self.all_nodes {
+            let rows = Box::pin(read(&connection)).await?;
+            return print(&columns, rows);
+        }
+        Box::pin(connection.check_reaches_nodes()).await?;
+        let nodes = Box::pin(nodes(&connection)).await?;
+        let results = nodes.iter().map(async |node| {
+            let connection = connection.on_node(node.id.as_str());
+            (node.hostname(), read(&connection).await)
+        });
+        let results = futures::stream::iter(results).buffer_unordered(AT_ONCE_MAX);
+        let (rows, errors) = combine(results.collect().await);
+        columns.insert(0, shown("Node", "NODE"));
+        print(&columns, rows)?;
+        Error::join(errors)
+    }
+}
+
+async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
+    let mut control = connection.control();
+    let list = control.list_nodes(ListNodesRequest::default()).await?;
+    let views = list.into_inner().nodes.into_iter();
+    let nodes = views.filter_map(|view| view.node).map(Node::try_from);
+    Ok(nodes.collect::<Result<Vec<_>, _>>()?)
+}
+
+/// The rows of all nodes in the order of their hostnames, and an error for each missing node.
+fn combine(mut results: Vec<(String, Result<Vec<Row>, Error>)>) -> (Vec<Row>, Vec<Error>) {
+    results.sort_by(|a, b| natural::order(&a.0, &b.0));
+    let (mut rows, mut errors) = (vec![], vec![]);
+    for (hostname, result) in results {
+        match result {
+            Ok(own) => {
+                for mut row in own {
+                    row.insert("Node".to_owned(), hostname.as_str().into());
+                    row.sort_keys();
+                    rows.push(row);
+                }
+            }
+            Err(error) => errors.push(Error::Failed(format!("the list lacks {hostname}: {error}"))),
+        }
+    }
+    (rows, errors)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::format::{list, row};
+
+    #[test]
+    fn missing_nodes_are_named_next_to_the_rows_of_the_others() {
+        let rows = |name: &str| Ok(vec![row(&[shown("Name", "NAME")], [name.into()])]);
+        let down = Err(Error::Failed("node n3 is down".to_owned()));
+        let results = [("n10", rows("db")), ("n3", down), ("n2", rows("web"))];
+        let results = results.map(|(hostname, result)| (hostname.to_owned(), result));
+        let (rows, errors) = combine(results.into());
+        let columns = [shown("Node", "NODE"), shown("Name", "NAME")];
+        assert_eq!(
+            list(&columns, rows, None, false).unwrap(),
+            "NODE      NAME\nn2        web\nn10       db\n"
+        );
+        let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        assert_eq!(errors, ["the list lacks n3: node n3 is down"]);
+    }
+}

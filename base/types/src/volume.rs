@@ -105,6 +105,17 @@ impl DriverConfig {
     }
 }
 
+/// Whether the source of a mount, which can contain placeholders, can result in this name.
+#[must_use]
+pub fn can_name(source: &str, name: &str) -> bool {
+    match source.split_once("{{").zip(source.rsplit_once("}}")) {
+        Some(((start, _), (_, end))) => name
+            .strip_prefix(start)
+            .is_some_and(|rest| rest.ends_with(end)),
+        None => source == name,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

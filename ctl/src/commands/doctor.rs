@@ -1,7 +1,8 @@
-//! `swarmctl doctor`: finds problems of machines, nodes and the connections between them.
+//! `swarmctl doctor`: finds problems of machines, nodes, their connections, and services.
 
 mod cluster;
 mod node;
+mod services;
 
 use std::path::Path;
 
@@ -37,8 +38,8 @@ const COLUMNS: [Column; 5] = [
   swarmctl doctor --format json
   swarmctl -H ssh://root@10.0.0.1 doctor
 
-On a manager, the command checks all nodes and the connections between them. On other machines, it
-checks only the machine itself, which can be done before it joins a swarm.
+On a manager, the command checks all nodes, the connections between them, and all services. On
+other machines, it checks only the machine itself, which can be done before it joins a swarm.
 
 Exit codes: 0 no errors, 1 errors, 2 usage error")]
 pub(crate) struct Doctor {
@@ -47,7 +48,7 @@ pub(crate) struct Doctor {
     format: Option<String>,
 }
 
-/// A finding and the node to which it belongs.
+/// A finding and the node or service to which it belongs.
 type OfNode = (String, Finding);
 
 impl Doctor {

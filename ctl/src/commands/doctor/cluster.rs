@@ -40,7 +40,10 @@ pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>
         let node = Node::try_from(node.unwrap_or_default())?;
         nodes.push((node, leader || reachable));
     }
-    Ok((nodes.len(), findings(&checks, &nodes)))
+    let mut found = findings(&checks, &nodes);
+    let nodes: Vec<Node> = nodes.into_iter().map(|(node, _)| node).collect();
+    found.extend(Box::pin(super::services::check(connection, &nodes)).await?);
+    Ok((nodes.len(), found))
 }
 
 fn findings(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {

@@ -1,0 +1,299 @@
+//! Problems of services and jobs, and of the volumes that they need.
+
+use std::collections::BTreeMap;
+
+use proto::control::{JobView, ListServicesRequest, ListTasksRequest};
+use types::container_spec::MountKind;
+use types::host_check::Finding;
+use types::node::NodeState;
+use types::update::UpdateState;
+use types::volume::can_name;
+use types::{Node, Service, Task, TaskState};
+
+use super::OfNode;
+use crate::connection::connect::{Connection, Control};
+use crate::error::Error;
+use crate::output::natural;
+
+/// Returns the problems of each service under its name, and those of volumes under that of their node.
+pub(super) async fn check(connection: &Connection, nodes: &[Node]) -> Result<Vec<OfNode>, Error> {
+    let mut control = connection.control();
+    let list = control
+        .list_services(ListServicesRequest::default())
+        .await?;
+    let (mut findings, mut services) = (vec![], vec![]);
+    for view in list.into_inner().services {
+        let service = Service::try_from(view.service.unwrap_or_default())?;
+        let counts = [view.running_tasks, view.desired_tasks];
+        let of_tasks = match &view.job {
+            Some(job) => failed_job(&service, job),
+            None if view.running_tasks < view.desired_tasks => {
+                let tasks = tasks(&mut control, &service).await?;
+                tasks.map(|tasks| missing_tasks(&service, counts, &tasks))
+            }
+            None => None,
+        };
+        let own = of_tasks.into_iter().chain(paused_update(&service));
+        findings.extend(own.map(|finding| (service.spec.name.clone(), finding)));
+        services.push(service);
+    }
+    findings.sort_by(|a, b| natural::order(&a.0, &b.0));
+    for node in nodes {
+        let volumes = unreachable_volumes(node, &services).into_iter();
+        findings.extend(volumes.map(|finding| (node.hostname(), finding)));
+    }
+    Ok(findings)
+}
+
+/// The tasks of a service; `None` if it was removed in the meantime.
+async fn tasks(control: &mut Control, service: &Service) -> Result<Option<Vec<Task>>, Error> {
+    let request = ListTasksRequest {
+        services: vec![service.id.to_string()],
+        ..ListTasksRequest::default()
+    };
+    let tasks = match control.list_tasks(request).await {
+        Ok(list) => list.into_inner().tasks.into_iter().map(Task::try_from),
+        Err(status) if status.code() == tonic::Code::NotFound => return Ok(None),
+        Err(status) => return Err(status.into()),
+    };
+    Ok(Some(tasks.collect::<Result<Vec<_>, _>>()?))
+}
+
+/// Tasks that start without an error are only a warning, because every deployment has them.
+fn missing_tasks(service: &Service, [running, desired]: [u64; 2], tasks: &[Task]) -> Finding {
+    let name = &service.spec.name;
+    let count = format!("{running} of {desired} tasks run");
+    let list = format!("see `swarmctl service ps --no-trunc {name}`");
+    let slots = empty_slots(tasks);
+    // While a task waits for its restart, the error is in its predecessor. Earlier ones can be long solved.
+    let mut recent = slots.iter().flat_map(|slot| slot.iter().rev().take(2));
+    if let Some(task) = recent.find(|task| !task.status.err.is_empty()) {
+        let remedy = if task.status.state == TaskState::Failed {
+            format!("see `swarmctl service logs --tail 20 {name}`")
+        } else {
+            list
+        };
+        let problem = format!("{count}: {}: {}", task.name(), task.status.err);
+        return Finding::error("tasks", problem, remedy);
+    }
+    let latest = slots.iter().filter_map(|slot| slot.last());
+    let problem = match latest.max_by_key(|task| task.is_runnable()) {
+        Some(task) => format!(
+            "{count}: {} is {}: {}",
+            task.name(),
+            task.status.state,
+            task.status.message
+        ),
+        None => count,
+    };
+    Finding::warning("tasks", problem.trim_end_matches(": "), list)
+}
+
+/// The tasks of each slot in which none runs, from the oldest to the newest.
+fn empty_slots(tasks: &[Task]) -> Vec<Vec<&Task>> {
+    let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
+    for task in tasks
+        .iter()
+        .filter(|task| task.desired_state < TaskState::Remove)
+    {
+        // The node is the slot of a global service.
+        let node = task.node_id.filter(|_| task.slot == 0);
+        slots.entry((task.slot, node)).or_default().push(task);
+    }
+    let mut slots: Vec<Vec<&Task>> = slots.into_values().collect();
+    slots.retain(|slot| {
+        !slot
+            .iter()
+            .any(|task| task.is_runnable() && task.status.state == TaskState::Running)
+    });
+    for slot in &mut slots {
+        slot.sort_by_key(|task| task.meta.created_at);
+    }
+    slots
+}
+
+fn paused_update(service: &Service) -> Option<Finding> {
+    let (name, status) = (&service.spec.name, service.update_status.as_ref()?);
+    let (what, command) = match status.state {
+        UpdateState::Paused => ("update", format!("rollback {name}")),
+        UpdateState::RollbackPaused => ("rollback", format!("rollback --to NUMBER {name}")),
+        UpdateState::Updating
+        | UpdateState::Completed
+        | UpdateState::RollbackStarted
+        | UpdateState::RollbackCompleted => return None,
+    };
+    let remedy = format!(
+        "see `swarmctl service ps --no-trunc {name}`, then update the service again, or return to earlier \
+         settings with `swarmctl service {command}`"
+    );
+    Some(Finding::error(
+        "update",
+        format!("the {what} is paused ({})", status.message),
+        remedy,
+    ))
+}
+
+/// The user who starts a job without a schedule sees its result.
+fn failed_job(service: &Service, job: &JobView) -> Option<Finding> {
+    let name = &service.spec.name;
+    (job.has_failed && service.spec.schedule.is_some()).then(|| {
+        let remedy = format!(
+            "see `swarmctl service logs --tail 20 {name}`, then repeat it with `swarmctl job run {name}`"
+        );
+        Finding::error("job", "the last run has failed", remedy)
+    })
+}
+
+/// The volumes of services whose data only this node has, if it does not run.
+fn unreachable_volumes(node: &Node, services: &[Service]) -> Vec<Finding> {
+    let state = node.status.state;
+    if matches!(state, NodeState::Ready | NodeState::Unknown) {
+        return vec![];
+    }
+    let volumes = node
+        .description
+        .iter()
+        .flat_map(|description| &description.volumes);
+    let findings = volumes.filter(|volume| !volume.is_shared).filter_map(|volume| {
+        let name = &volume.name;
+        let service = services.iter().find(|service| waits_for(service, name))?;
+        let problem = format!("volume {name} of service {} is on this node, which is {state}", service.spec.name);
+        let remedy = format!(
+            "start the node, or restore a backup with `swarmctl volume import --node NODE {name} FILE`"
+        );
+        Some(Finding::error("volumes", problem, remedy))
+    });
+    findings.collect()
+}
+
+/// Tasks of global services belong to their node, so they never wait for its volumes.
+fn waits_for(service: &Service, volume: &str) -> bool {
+    let mut mounts = service.spec.task.container.mounts.iter();
+    !service.spec.mode.is_global()
+        && mounts.any(|mount| {
+            mount.kind == MountKind::Volume
+                && mount.volume.driver_config.binds_to_node() != Some(false)
+                && can_name(&mount.source, volume)
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::container_spec::Mount;
+    use types::node::NodeVolume;
+    use types::testing::{node, service, task};
+    use types::update::UpdateStatus;
+    use types::{Schedule, Timestamp};
+
+    use super::*;
+
+    #[test]
+    fn missing_tasks_are_explained_by_the_latest_error_of_an_empty_slot() {
+        use TaskState::{Failed, Pending, Preparing, Ready, Running, Shutdown};
+        for (states, is_error, expected) in [
+            (
+                vec![(1, Pending, "no suitable node")],
+                true,
+                "web.1: no suitable node",
+            ),
+            (
+                vec![(1, Failed, "exit 3"), (1, Ready, "")],
+                true,
+                "web.1: exit 3",
+            ),
+            (
+                vec![(1, Failed, "old"), (1, Running, ""), (2, Preparing, "")],
+                false,
+                "web.2 is preparing",
+            ),
+            (
+                vec![(1, Failed, "old"), (1, Shutdown, ""), (1, Preparing, "")],
+                false,
+                "web.1 is preparing",
+            ),
+        ] {
+            let mut tasks = vec![];
+            for (number, (slot, state, err)) in (1_u64..).zip(states) {
+                let mut task = task(number.into());
+                (task.slot, task.meta.created_at) = (slot, Timestamp(number));
+                (task.status.state, task.status.err) = (state, err.to_owned());
+                tasks.push(task);
+            }
+            let found = missing_tasks(&service(1), [1, 2], &tasks);
+            assert_eq!(found.problem, format!("1 of 2 tasks run: {expected}"));
+            assert_eq!(found.is_error, is_error, "{expected}");
+        }
+    }
+
+    #[test]
+    fn only_paused_updates_are_reported() {
+        for (state, expected) in [
+            (UpdateState::Paused, Some("`swarmctl service rollback web`")),
+            (
+                UpdateState::RollbackPaused,
+                Some("`swarmctl service rollback --to NUMBER web`"),
+            ),
+            (UpdateState::Updating, None),
+            (UpdateState::RollbackCompleted, None),
+        ] {
+            let mut web = service(1);
+            web.update_status = Some(UpdateStatus {
+                state,
+                ..UpdateStatus::default()
+            });
+            let has_command =
+                |found: Finding| expected.is_some_and(|text| found.remedy.ends_with(text));
+            assert_eq!(
+                paused_update(&web).map(has_command),
+                expected.map(|_| true),
+                "{state:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_failed_jobs_with_a_schedule_are_reported() {
+        for (has_failed, has_schedule, expected) in [
+            (true, true, true),
+            (true, false, false),
+            (false, true, false),
+        ] {
+            let mut job = service(1);
+            job.spec.schedule = has_schedule.then(Schedule::default);
+            let view = JobView {
+                has_failed,
+                ..JobView::default()
+            };
+            assert_eq!(failed_job(&job, &view).is_some(), expected);
+        }
+    }
+
+    #[test]
+    fn volumes_of_services_are_reported_while_their_node_does_not_run() {
+        let mut db = service(1);
+        Arc::make_mut(&mut db.spec.task).container.mounts = vec![Mount {
+            kind: MountKind::Volume,
+            source: "db-{{.Task.Slot}}".into(),
+            ..Mount::default()
+        }];
+        let volume = |(name, is_shared): (&str, bool)| NodeVolume {
+            name: name.to_owned(),
+            is_shared,
+            ..NodeVolume::default()
+        };
+        let mut node = node(2);
+        let volumes = [("db-1", false), ("db-2", true), ("unused", false)];
+        node.description.as_mut().unwrap().volumes = volumes.map(volume).into();
+        let services = [db];
+        assert!(unreachable_volumes(&node, &services).is_empty());
+        node.status.state = NodeState::Down;
+        let found = unreachable_volumes(&node, &services).into_iter();
+        let problems: Vec<String> = found.map(|finding| finding.problem).collect();
+        assert_eq!(
+            problems,
+            ["volume db-1 of service web is on this node, which is down"]
+        );
+    }
+}

@@ -8,7 +8,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use harness::{Lab, Node, eventually, wait_for};
+use harness::image::ImageRecipe;
+use harness::{Lab, Node, eventually, has_containers, wait_for};
 use swarm_e2e::pages::{Step, steps};
 
 /// Runs the commands of a page.
@@ -214,6 +215,66 @@ fn runbooks_work_as_written() {
     execute_backup(&mut lab);
 }
 
+/// The new machine has neither the built image nor the volume, and no other machine runs.
+#[test]
+fn application_returns_after_the_loss_of_all_machines() {
+    let Some(mut lab) = has_containers().then(swarm_e2e::lab).flatten() else {
+        return;
+    };
+    if Command::new("script").arg("--version").output().is_err() {
+        println!("missing: needs the script program (package bsdutils)");
+        return;
+    }
+    lab.form_swarm(1, 1).unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let context = lab.dir().join("context");
+    std::fs::create_dir(&context).unwrap();
+    std::fs::write(context.join("Dockerfile"), "FROM busybox:1\nCOPY built /\n").unwrap();
+    std::fs::write(context.join("built"), "image\n").unwrap();
+    lab.node(1)
+        .run(&format!("build --tag db:1 {}", context.display()));
+    let manager = lab.node(0);
+    manager.run("node update --availability pause n1");
+    manager.run("service create --name db --volume db:/data db:1");
+    let write = [
+        "exec",
+        "db.1",
+        "/bin/busybox",
+        "sh",
+        "-c",
+        "echo row > /data/rows",
+    ];
+    manager.ctl(&write).unwrap();
+
+    let all = steps("backup.md#If all machines are lost");
+    let (save, restore): (Vec<Step>, Vec<Step>) =
+        all.into_iter().partition(|step| step.machine == 0);
+    let mut runner = Runner::new(&lab);
+    // The first command of the page creates the key.
+    for step in steps("backup.md#Create backups")
+        .iter()
+        .take(1)
+        .chain(&save)
+    {
+        runner.run(step);
+    }
+    lab.node_mut(0).power_off();
+    lab.node_mut(1).power_off();
+    let new = lab.add_node().unwrap();
+    lab.node(new).start_daemon().unwrap();
+    let mut runner = Runner::new(&lab);
+    for step in &restore {
+        runner.run(step);
+    }
+    let files = wait_for("the service", || {
+        let read = lab
+            .node(new)
+            .try_run("exec db.1 /bin/busybox cat /built /data/rows");
+        Ok(read.map_err(|error| error.to_string()))
+    });
+    assert_eq!(files.unwrap(), "image\nrow\n");
+}
+
 fn execute(lab: &Lab, page: &str) {
     let mut runner = Runner::new(lab);
     for step in steps(page) {
@@ -226,8 +287,15 @@ fn execute(lab: &Lab, page: &str) {
 /// were lost.
 fn execute_backup(lab: &mut Lab) {
     let page = "backup.md";
-    let (create, restore): (Vec<Step>, Vec<Step>) =
-        steps(page).into_iter().partition(|step| step.machine == 0);
+    let sections = [
+        "Create backups",
+        "Restore a swarm",
+        "Copy the state directory",
+    ];
+    let all = sections
+        .iter()
+        .flat_map(|section| steps(&format!("{page}#{section}")));
+    let (create, restore): (Vec<Step>, Vec<Step>) = all.partition(|step| step.machine == 0);
     let run = |lab: &Lab, steps: Vec<&Step>| {
         assert!(!steps.is_empty());
         let mut runner = Runner::new(lab);

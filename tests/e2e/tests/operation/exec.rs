@@ -28,7 +28,7 @@ pub(super) fn run(node: &Node, args: &[&str], input: &str) -> (i32, String, Stri
     result(node.ctl_command(args), input)
 }
 
-fn result(mut command: Command, input: &str) -> (i32, String, String) {
+pub(super) fn result(mut command: Command, input: &str) -> (i32, String, String) {
     let finished = Finished::run(&mut command, input);
     (finished.code, finished.output, finished.errors)
 }
@@ -152,7 +152,6 @@ fn check_changes_of_a_task(node: &Node) {
         (&["rm", "-f", "db.1"][..], "managed as service db"),
         (&["pause", "db.1"], "managed as service db"),
         (&["stop", "db"], "managed as service db"),
-        (&["commit", "db.1"], "on another node"),
     ] {
         let (code, _, errors) = run(node, args, "");
         assert!(code == 1 && errors.contains(problem), "{args:?}: {errors}");
@@ -172,7 +171,7 @@ fn check_changes_of_a_task(node: &Node) {
 }
 
 /// Waits until the events that match a filter contain a line with all of these texts.
-fn wait_event(manager: &Node, filter: &str, texts: &[&str]) {
+pub(super) fn wait_event(manager: &Node, filter: &str, texts: &[&str]) {
     let events = [
         "events", "--since", "1h", "--until", "0s", "--filter", filter,
     ];
@@ -184,13 +183,18 @@ fn wait_event(manager: &Node, filter: &str, texts: &[&str]) {
     .unwrap();
 }
 
-/// A command of a remote client with this role, which uses the manager `node`.
-fn remote(lab: &Lab, node: &Node, role: &str) -> impl Fn(&[&str]) -> Command {
-    let (swarmctl, home) = (lab.programs().swarmctl.clone(), lab.dir().join(role));
+/// A command of a remote client with this name and role, which uses the manager `node`.
+pub(super) fn remote(
+    lab: &Lab,
+    node: &Node,
+    name: &str,
+    role: &str,
+) -> impl Fn(&[&str]) -> Command + use<> {
+    let (swarmctl, home) = (lab.programs().swarmctl.clone(), lab.dir().join(name));
     let file = home.with_extension("context");
     let file = file.to_str().unwrap();
     let addr = format!("{}:2377", node.address());
-    let create = ["client", "create", role, "--role", role, "--manager", &addr];
+    let create = ["client", "create", name, "--role", role, "--manager", &addr];
     node.ctl(&[&create[..], &["-o", file]].concat()).unwrap();
     let inside = node.command(&swarmctl).unwrap();
     let command = move |home: &Path, args: &[&str]| {
@@ -198,10 +202,10 @@ fn remote(lab: &Lab, node: &Node, role: &str) -> impl Fn(&[&str]) -> Command {
         command.args(inside.get_args()).args(args).env("HOME", home);
         command
     };
-    let import = command(&home, &["context", "import", role, file]);
+    let import = command(&home, &["context", "import", name, file]);
     assert_eq!(result(import, "").0, 0);
-    let role = role.to_owned();
-    move |args| command(&home, &[&["--context", &role], args].concat())
+    let name = name.to_owned();
+    move |args| command(&home, &[&["--context", &name], args].concat())
 }
 
 #[test]
@@ -260,7 +264,9 @@ fn command_reaches_every_node_through_every_manager() {
         Ok(exec(follower, &fails, "") == expected)
     })
     .unwrap();
+    super::other_nodes::check(&lab);
     check_remote_clients(&lab, &expected);
+    super::other_nodes::check_lost_node(&mut lab);
 }
 
 /// Number of files and connections that the daemon of a node has open.
@@ -300,7 +306,7 @@ fn check_killed_clients(follower: &Node, worker: &Node) {
 fn check_remote_clients(lab: &Lab, expected: &(i32, String, String)) {
     let follower = lab.node(1);
     let fails = ["exec", "web.1", BUSYBOX, "sh", "-c", "echo out; exit 7"];
-    let operator = remote(lab, follower, "operator");
+    let operator = remote(lab, follower, "operator", "operator");
     assert_eq!(result(operator(&fails), ""), *expected);
     let audit = "type=audit";
     wait_event(
@@ -308,7 +314,7 @@ fn check_remote_clients(lab: &Lab, expected: &(i32, String, String)) {
         audit,
         &["exec_start", "user=client operator", "certificate="],
     );
-    let reader = remote(lab, follower, "reader");
+    let reader = remote(lab, follower, "reader", "reader");
     let (code, _, errors) = result(reader(&fails), "");
     assert!(code == 1 && errors.contains("may not call"), "{errors}");
     let refused = ["refuse", "request=Exec", "user=client reader", "name=web.1"];

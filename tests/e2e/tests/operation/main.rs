@@ -16,6 +16,7 @@ mod local;
 mod many_sessions;
 mod monitoring;
 mod options;
+mod other_nodes;
 mod problems;
 mod refusals;
 mod runbooks;

@@ -1,0 +1,120 @@
+//! Commands for the containers, images and volumes of other nodes.
+//!
+//! These checks share the swarm of [`super::exec`]: three managers, and the worker `n4` with the service `web`.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use harness::image::{ImageRecipe, write_archive};
+use harness::{Lab, Node, eventually};
+
+use super::exec::{remote, result, wait_event};
+
+pub(super) fn check(lab: &Lab) {
+    check_volumes(lab.node(1), lab.node(3));
+    check_files_of_a_task(lab);
+    check_remote_clients(lab);
+}
+
+/// A command changes the selected node, and no other one.
+fn check_volumes(manager: &Node, worker: &Node) {
+    manager.run("volume create twin");
+    manager.run("volume create --node n4 twin");
+    let list = "volume ls --all-nodes --filter name=twin --format {{.Node}}";
+    assert_eq!(manager.run(list), "n2\nn4\n");
+    manager.run("volume --node n4 rm twin");
+    assert_eq!(manager.run(list), "n2\n");
+    let removal = ["request=Remove", "name=twin", "on node n4"];
+    wait_event(manager, "type=audit", &removal);
+    worker.run("volume create spare");
+    let pruned = manager.run("system prune --node n4 --force");
+    assert!(pruned.contains("Total reclaimed space"), "{pruned}");
+    let pruned = manager.run("volume prune --node n4 --all --force");
+    assert!(pruned.contains("Deleted: spare"), "{pruned}");
+    assert_eq!(manager.run(list), "n2\n");
+    manager.refuses("volume rm --node n9 twin", "n9 not found");
+    worker.refuses("volume rm --node n2 twin", "not a swarm manager");
+}
+
+fn check_files_of_a_task(lab: &Lab) {
+    let manager = lab.node(1);
+    let names = manager.run("ps --node n4 --format {{.Names}}");
+    assert!(names.starts_with("web.1."), "{names}");
+    manager.run("exec web.1 /bin/busybox touch /changed-file");
+    manager.run("commit web.1 committed:1");
+    let list = "images --all-nodes --format {{.Node}} committed";
+    assert_eq!(manager.run(list), "n4\n");
+    manager.run("rmi --node n4 committed:1");
+    assert_eq!(manager.run(list), "");
+    let archive = lab.dir().join("web.tar");
+    manager.run(&format!("export --output {} web.1", archive.display()));
+    let archive = std::fs::read(archive).unwrap();
+    assert!(String::from_utf8_lossy(&archive).contains("changed-file"));
+}
+
+/// Operators ship images and manage nodes, but reach no files of local containers. Readers do neither.
+fn check_remote_clients(lab: &Lab) {
+    let manager = lab.node(1);
+    let (archive, context) = (lab.dir().join("shipped.tar"), lab.dir().join("context"));
+    let recipe = ImageRecipe {
+        name: "shipped:1",
+        ..ImageRecipe::busybox()
+    };
+    write_archive(&recipe, &archive).unwrap();
+    std::fs::create_dir(&context).unwrap();
+    std::fs::write(
+        context.join("Dockerfile"),
+        "FROM shipped:1\nCOPY Dockerfile /\n",
+    )
+    .unwrap();
+    let (archive, context) = (archive.to_str().unwrap(), context.to_str().unwrap());
+    let (operator, reader) = (
+        remote(lab, manager, "ci", "operator"),
+        remote(lab, manager, "viewer", "reader"),
+    );
+    for args in [
+        &["image", "load", archive][..],
+        &["image", "load", "--node", "n4", archive],
+        &["build", "--tag", "shipped:2", context],
+        &["system", "df", "--node", "n4"],
+        &["commit", "web.1"],
+    ] {
+        let (code, _, errors) = result(reader(args), "");
+        assert!(
+            code == 1 && errors.contains("may not call"),
+            "{args:?}: {errors}"
+        );
+        let (code, _, errors) = result(operator(args), "");
+        assert_eq!(code, 0, "{args:?}: {errors}");
+    }
+    let list = "images --all-nodes --format {{.Node}}={{.Tag}} shipped";
+    assert_eq!(manager.run(list), "n2=2\nn2=1\nn4=1\n");
+    wait_event(manager, "type=audit", &["request=Load", "user=client ci"]);
+    manager.run("create --name private busybox:1");
+    let (code, _, errors) = result(operator(&["commit", "private"]), "");
+    assert!(
+        code == 1 && errors.contains("No such container"),
+        "{errors}"
+    );
+    let (code, _, errors) = result(operator(&["volume", "rm", "twin"]), "");
+    assert!(code == 2 && errors.contains("use --node"), "{errors}");
+}
+
+/// Lists name a node that does not respond, and `doctor` the service that needs it.
+pub(super) fn check_lost_node(lab: &mut Lab) {
+    lab.node(1).run(
+        "service create --name lost --constraint node.hostname==n4 --volume data:/data busybox:1",
+    );
+    eventually("the volume in the description of its node", || {
+        Ok(lab.node(1).try_run("node inspect n4")?.contains("\"data\""))
+    })
+    .unwrap();
+    lab.node_mut(3).power_off();
+    let manager = lab.node(1);
+    let listed = manager.refuses("volume ls --all-nodes", "the list lacks n4");
+    assert!(listed.output.contains("twin"), "{listed:#?}");
+    eventually("the findings about the service", || {
+        let found = manager.finish("doctor", "").output;
+        Ok(found.contains("tasks: 0 of 1 tasks run")
+            && found.contains("n4: error: volumes: volume data of service lost"))
+    })
+    .unwrap();
+}

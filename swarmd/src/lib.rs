@@ -21,6 +21,7 @@ mod address_pools;
 mod advertise;
 mod audit;
 pub mod authorize;
+mod backup_images;
 mod certificate;
 mod containers;
 mod control_proxy;

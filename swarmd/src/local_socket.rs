@@ -7,7 +7,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::Stream;
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use proto::daemon::daemon_server::{Daemon as Rpc, DaemonServer};
 use proto::daemon::{
     BackupRequest, BackupResponse, ForceNewClusterRequest, ForceNewClusterResponse,
@@ -34,7 +35,7 @@ use crate::containers::add_services;
 use crate::local_status::LocalNodeState;
 use crate::membership::Membership;
 use crate::recovery::ForceNewCluster;
-use crate::{Error, Init, Join, authorize, debug_info};
+use crate::{Error, Init, Join, authorize, backup_images, debug_info};
 use failure::chain;
 
 /// Time limit for running requests when the daemon stops.
@@ -269,18 +270,27 @@ impl Rpc for DaemonService {
 
     async fn backup(
         &self,
-        _: Request<BackupRequest>,
+        request: Request<BackupRequest>,
     ) -> Result<Response<Self::BackupStream>, Status> {
         use backup_response::Part;
-        let (header, state) = self.membership.backup().await?;
+        let with_images = request.into_inner().with_images;
+        let backup = self.membership.backup().await?;
+        let (mut header, state) = (backup.header, backup.encoded);
+        let mut archive: BoxStream<'static, Result<Part, Status>> = Box::pin(stream::empty());
+        if with_images {
+            let images = &self.membership.environment.machine.images;
+            let exported = backup_images::export(images, &backup.state, backup.node_id).await?;
+            (header.images, archive) = (Some(exported.0), exported.1);
+        }
         let count = state.len().div_ceil(CHUNK_BYTES);
         let chunks = (0..count).map(move |number| {
             let start = number * CHUNK_BYTES;
             Part::Data(state[start..state.len().min(start + CHUNK_BYTES)].to_vec())
         });
         let parts = std::iter::once(Part::Header(header)).chain(chunks);
-        let responses = parts.map(|part| Ok(BackupResponse { part: Some(part) }));
-        let responses: Self::BackupStream = Box::pin(futures::stream::iter(responses));
+        let parts = stream::iter(parts.map(Ok::<Part, Status>)).chain(archive);
+        let responses = parts.map_ok(|part| BackupResponse { part: Some(part) });
+        let responses: Self::BackupStream = Box::pin(responses);
         Ok(Response::new(responses))
     }
 

@@ -1,19 +1,20 @@
 //! Disaster recovery: a new Raft group after a permanent loss of quorum, backups, and clusters that
 //! are restored from them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use failure::chain;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use manager::RestoredState;
-use manager::store::codec;
+use manager::store::{State, codec};
 use proto::daemon as wire;
 use transport::Tls;
 use transport::identity::Identity;
 use transport::tls::{DialOptions, ExpectRole};
 use types::node::ManagerStatus;
-use types::{Node, NodeRole, System, Timestamp};
+use types::{Node, NodeId, NodeRole, System, Timestamp};
 
 use crate::Error;
 use crate::advertise::Addresses;
@@ -28,6 +29,15 @@ use crate::state_dir::Settings;
 /// Time limit for the start of the manager that replaces the others, and the interval of checks.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const START_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The state of the cluster for a backup.
+pub(crate) struct Backup {
+    pub(crate) header: wire::BackupHeader,
+    pub(crate) encoded: Vec<u8>,
+    pub(crate) state: Arc<State>,
+    /// The manager that has made it.
+    pub(crate) node_id: NodeId,
+}
 /// Time limit for finding managers that still work.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -143,9 +153,9 @@ impl Membership {
         Ok(environment.state_dir.save_settings(settings)?)
     }
 
-    /// The state of the cluster, confirmed by a quorum, with a header that describes it.
+    /// The state of the cluster, confirmed by a quorum.
     #[boxed::future]
-    pub(crate) async fn backup(&self) -> Result<(wire::BackupHeader, Vec<u8>), Error> {
+    pub(crate) async fn backup(&self) -> Result<Backup, Error> {
         let manager = match self.node.lock().await.as_ref() {
             Some(node) if !node.is_over() => node.manager().await,
             Some(_) | None => None,
@@ -158,6 +168,8 @@ impl Membership {
             .map_err(|_| Error::UnconfirmedBackup)?;
         let state = manager.store.state();
         let cluster = state.cluster().ok_or(Error::NoManagerToBackUp)?;
+        let node_id = self.view().borrow().member.as_ref().map(|own| own.node_id);
+        let node_id = node_id.ok_or(Error::NoManagerToBackUp)?;
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let mut header = wire::BackupHeader {
             cluster_id: cluster.id.to_string(),
@@ -169,12 +181,19 @@ impl Membership {
             networks: count(state.networks().count()),
             secrets: count(state.secrets().count()),
             configs: count(state.configs().count()),
+            images: None,
         };
-        let encoded = tokio::task::spawn_blocking(move || codec::encode_snapshot(&state))
+        let shared = Arc::clone(&state);
+        let encoded = tokio::task::spawn_blocking(move || codec::encode_snapshot(&shared))
             .await
             .map_err(|_| Error::Stopping)?;
         header.size_bytes = encoded.len() as u64;
-        Ok((header, encoded))
+        Ok(Backup {
+            header,
+            encoded,
+            state,
+            node_id,
+        })
     }
 
     /// Creates a cluster from the state of a backup, with this machine as its only manager.

@@ -99,9 +99,48 @@ fn parent(path: &Path) -> &Path {
     }
 }
 
-/// Writes a file next to `path` with a unique name, because several threads and processes can
+/// Like [`replace`], for content that arrives in parts. The old content remains if it is dropped.
+pub struct Replacement {
+    path: PathBuf,
+    temporary: PathBuf,
+    file: File,
+}
+
+impl Replacement {
+    pub fn new(path: &Path) -> io::Result<Self> {
+        let (temporary, file) = create_temporary(path)?;
+        let path = path.to_owned();
+        Ok(Self {
+            path,
+            temporary,
+            file,
+        })
+    }
+
+    pub fn append(&mut self, content: &[u8]) -> io::Result<()> {
+        self.file.write_all(content)
+    }
+
+    /// Replaces the file, and returns its size in bytes.
+    pub fn finish(self) -> io::Result<u64> {
+        self.file.sync_all()?;
+        let size = self.file.metadata()?.len();
+        std::fs::rename(&self.temporary, &self.path)?;
+        sync_dir(parent(&self.path))?;
+        Ok(size)
+    }
+}
+
+impl Drop for Replacement {
+    fn drop(&mut self) {
+        // It no longer exists after the replacement.
+        drop(std::fs::remove_file(&self.temporary));
+    }
+}
+
+/// Creates a file next to `path` with a unique name, because several threads and processes can
 /// write the same file.
-fn write_temporary(path: &Path, content: &[u8], is_synced: bool) -> io::Result<PathBuf> {
+fn create_temporary(path: &Path) -> io::Result<(PathBuf, File)> {
     static WRITES: AtomicU64 = AtomicU64::new(0);
     let name = path.file_name().ok_or(ErrorKind::InvalidInput)?;
     let number = WRITES.fetch_add(1, Ordering::Relaxed);
@@ -113,7 +152,12 @@ fn write_temporary(path: &Path, content: &[u8], is_synced: bool) -> io::Result<P
     remove(&temporary)?;
     let mut options = OpenOptions::new();
     let options = options.create_new(true).write(true).mode(FILE_MODE);
-    let mut file = options.open(&temporary)?;
+    let file = options.open(&temporary)?;
+    Ok((temporary, file))
+}
+
+fn write_temporary(path: &Path, content: &[u8], is_synced: bool) -> io::Result<PathBuf> {
+    let (temporary, mut file) = create_temporary(path)?;
     let written = file
         .write_all(content)
         .and_then(|()| if is_synced { file.sync_all() } else { Ok(()) });

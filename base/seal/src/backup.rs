@@ -3,7 +3,7 @@
 //! A file consists of a header in plaintext and the content in chunks of 1 MiB, encrypted with
 //! XChaCha20-Poly1305 in the STREAM construction, which detects missing, repeated and reordered
 //! chunks. Argon2id derives the key from a passphrase or a key file. All chunks authenticate the
-//! header.
+//! header. In format 2, images follow the content.
 //!
 //! | header | bytes |
 //! |---|---|
@@ -17,6 +17,7 @@
 //! | digest of all previous fields, which detects damage | 16 |
 
 mod header;
+mod images;
 
 use std::io::Read;
 
@@ -26,6 +27,7 @@ use chacha20poly1305::aead::stream::{DecryptorBE32, EncryptorBE32};
 use zeroize::Zeroizing;
 
 pub use header::Header;
+pub use images::{ImageDecryptor, ImageEncryptor};
 
 /// Size of a chunk before encryption.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -76,6 +78,27 @@ pub fn encrypt(content: &[u8], cluster_id: &str, secret: &[u8]) -> Result<Vec<u8
     encrypt_with(header::Cost::DEFAULT, content, cluster_id, secret)
 }
 
+/// Like [`encrypt`], but returns the start of a file that continues with images.
+pub fn encrypt_before_images(
+    content: &[u8],
+    cluster_id: &str,
+    secret: &[u8],
+) -> Result<(Vec<u8>, ImageEncryptor), Error> {
+    encrypt_before_images_with(header::Cost::DEFAULT, content, cluster_id, secret)
+}
+
+fn encrypt_before_images_with(
+    cost: header::Cost,
+    content: &[u8],
+    cluster_id: &str,
+    secret: &[u8],
+) -> Result<(Vec<u8>, ImageEncryptor), Error> {
+    let (mut header, keys) = Header::new(cost, content.len() as u64, cluster_id, secret)?;
+    header.has_images = true;
+    let start = encrypt_content(&header, &keys, content)?;
+    Ok((start, ImageEncryptor::new(&header, &keys)))
+}
+
 fn encrypt_with(
     cost: header::Cost,
     content: &[u8],
@@ -83,6 +106,10 @@ fn encrypt_with(
     secret: &[u8],
 ) -> Result<Vec<u8>, Error> {
     let (header, keys) = Header::new(cost, content.len() as u64, cluster_id, secret)?;
+    encrypt_content(&header, &keys, content)
+}
+
+fn encrypt_content(header: &Header, keys: &header::Keys, content: &[u8]) -> Result<Vec<u8>, Error> {
     let encoded = header.encode();
     let mut cipher = EncryptorBE32::<XChaCha20Poly1305>::new(
         keys.cipher.as_slice().into(),
@@ -102,11 +129,28 @@ fn encrypt_with(
     Ok(file)
 }
 
-/// Reads and decrypts a complete file.
+/// A file whose content has been decrypted.
+pub struct Opened<R> {
+    pub header: Header,
+    pub content: Zeroizing<Vec<u8>>,
+    /// They have not been read yet.
+    pub images: Option<ImageDecryptor<R>>,
+}
+
+/// Reads and decrypts a complete file. Its images are only checked.
 ///
 /// # Errors
 /// [`Error`] describes the first problem. No unauthenticated data is returned.
-pub fn decrypt(mut file: impl Read, secret: &[u8]) -> Result<(Header, Zeroizing<Vec<u8>>), Error> {
+pub fn decrypt(file: impl Read, secret: &[u8]) -> Result<(Header, Zeroizing<Vec<u8>>), Error> {
+    let opened = open(file, secret)?;
+    if let Some(images) = opened.images {
+        images.verify()?;
+    }
+    Ok((opened.header, opened.content))
+}
+
+/// Like [`decrypt`], but stops before the images.
+pub fn open<R: Read>(mut file: R, secret: &[u8]) -> Result<Opened<R>, Error> {
     let header = Header::read(&mut file)?;
     let keys = header.keys(secret)?;
     let encoded = header.encode();
@@ -119,8 +163,8 @@ pub fn decrypt(mut file: impl Read, secret: &[u8]) -> Result<(Header, Zeroizing<
     let encrypted_bytes = size + chunks * TAG_BYTES;
     let mut encrypted = Vec::new();
     // One more byte detects additional data.
-    let limit = encrypted_bytes as u64 + 1;
-    file.take(limit).read_to_end(&mut encrypted)?;
+    let limit = encrypted_bytes as u64 + u64::from(!header.has_images);
+    file.by_ref().take(limit).read_to_end(&mut encrypted)?;
     if encrypted.len() < encrypted_bytes {
         return Err(Error::Truncated {
             found: (encoded.len() + encrypted.len()) as u64,
@@ -144,7 +188,14 @@ pub fn decrypt(mut file: impl Read, secret: &[u8]) -> Result<(Header, Zeroizing<
     }
     let last = cipher.decrypt_last(payload(last)).map_err(damaged)?;
     content.extend_from_slice(&Zeroizing::new(last));
-    Ok((header, content))
+    let images = header
+        .has_images
+        .then(|| ImageDecryptor::new(file, &header, &keys));
+    Ok(Opened {
+        header,
+        content,
+        images,
+    })
 }
 
 #[cfg(test)]
@@ -233,6 +284,52 @@ mod tests {
         let longer = [&*file, b"x"].concat();
         let error = decrypt(&*longer, b"secret").unwrap_err();
         assert!(matches!(error, Error::Damaged(_)), "{error}");
+    }
+
+    fn with_images(images: &[u8]) -> Vec<u8> {
+        let started = encrypt_before_images_with(FAST, b"content", "cluster", b"secret");
+        let (mut file, mut encryptor) = started.unwrap();
+        for part in images.chunks(700_000) {
+            file.extend(encryptor.push(part).unwrap());
+        }
+        file.extend(encryptor.finish().unwrap());
+        file
+    }
+
+    #[test]
+    fn images_of_all_sizes_roundtrip() {
+        for size in [0, 1, CHUNK_BYTES, 2 * CHUNK_BYTES + 1] {
+            let images: Vec<u8> = (0..size).map(|i| u8::try_from(i % 251).unwrap()).collect();
+            let file = with_images(&images);
+            let opened = open(&*file, b"secret").unwrap();
+            assert_eq!(*opened.content, b"content");
+            let (mut decryptor, mut read) = (opened.images.unwrap(), Vec::new());
+            while let Some(chunk) = decryptor.next_chunk().unwrap() {
+                read.extend(chunk);
+            }
+            assert!(read == images, "{size}");
+        }
+    }
+
+    #[test]
+    fn damaged_images_are_detected() {
+        let file = with_images(&vec![7; CHUNK_BYTES + 10]);
+        decrypt(&*file, b"secret").unwrap();
+        let last = file.len() - 10 - TAG_BYTES;
+        let mut changed = file.clone();
+        changed[last - 1] ^= 1;
+        let longer = [&*file, b"x"].concat();
+        let first = last - CHUNK_BYTES - TAG_BYTES;
+        let truncated = [first, last, file.len() - 1].map(|length| file[..length].to_vec());
+        for damaged in truncated.into_iter().chain([changed, longer]) {
+            let error = decrypt(&*damaged, b"secret").unwrap_err();
+            assert!(error.to_string().contains("its images"), "{error}");
+        }
+    }
+
+    #[test]
+    fn files_without_images_keep_the_first_format() {
+        assert_eq!((encrypted(b"content")[8], with_images(b"")[8]), (1, 2));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! `swarmctl backup`: writes the state of the swarm to encrypted files.
 
 mod file;
+mod images;
 pub(crate) mod restore;
 mod verify;
 
@@ -8,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use proto::daemon::{BackupHeader, BackupRequest, backup_response};
+use proto::daemon::{BackupHeader, BackupRequest, BackupResponse, backup_response};
+use tonic::Streaming;
 use types::Timestamp;
 use types::duration;
 use zeroize::Zeroizing;
@@ -31,13 +33,13 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
     subcommand_negates_reqs = true,
     after_help = "Examples:
   swarmctl backup swarm.backup                                 Prompt for a passphrase
-  swarmctl backup --key-file /root/backup.key /backups/swarm.backup
+  swarmctl backup --key-file /root/backup.key --images /backups/swarm.backup
   swarmctl backup --key-file /root/backup.key --every 24h --keep 7 /backups/swarm.backup
   swarmctl backup verify swarm.backup
 
 The backup contains all services, networks, secrets, configs, nodes, join tokens and keys, but no
-images and no data of containers. The passphrase cannot be an option, because other processes can
-read command-line arguments."
+data of containers. The passphrase cannot be an option, because other processes can read
+command-line arguments."
 )]
 pub(crate) struct Backup {
     #[command(subcommand)]
@@ -65,6 +67,9 @@ struct Create {
     /// Number of backups to keep; older ones are deleted [default: all]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
+    /// Include the images of services and rollbacks that no registry has
+    #[arg(long)]
+    images: bool,
 }
 
 impl Backup {
@@ -106,18 +111,31 @@ impl Create {
             true => file::with_time(file, Timestamp::now()),
             false => file.to_owned(),
         };
-        let (header, state) = download(host).await?;
+        let (header, state, parts) = download(host, self.images).await?;
         file::check_replaced(&path, &header.cluster_id)?;
         let content = file::encode(&header, &state);
         drop(state);
-        let encrypted = seal::backup::encrypt(&content, &header.cluster_id, key);
-        let encrypted = encrypted.map_err(|error| file::unusable(&path, &error))?;
-        let written = files::replace(&path, &encrypted);
-        written.map_err(|source| Error::File {
-            path: path.clone(),
-            source,
-        })?;
-        let size = human::size(encrypted.len() as u64);
+        let size = if self.images {
+            Box::pin(images::write(
+                &path,
+                &content,
+                &header.cluster_id,
+                key,
+                parts,
+            ))
+            .await?
+        } else {
+            let encrypted = seal::backup::encrypt(&content, &header.cluster_id, key);
+            let encrypted = encrypted.map_err(|error| file::unusable(&path, &error))?;
+            let written = files::replace(&path, &encrypted);
+            written.map_err(|source| Error::File {
+                path: path.clone(),
+                source,
+            })?;
+            encrypted.len() as u64
+        };
+        let size = human::size(size);
+        images::warn_of_missing(&header);
         output::line(format!("{}: {size}, {}", path.display(), summary(&header)))?;
         match self.keep {
             Some(keep) => file::delete_old(file, &path, &header.cluster_id, keep),
@@ -126,30 +144,41 @@ impl Create {
     }
 }
 
-/// Requests the state of the swarm.
-async fn download(host: &Host) -> Result<(BackupHeader, Zeroizing<Vec<u8>>), Error> {
+/// Requests the state of the swarm. The images follow in the stream.
+async fn download(
+    host: &Host,
+    with_images: bool,
+) -> Result<(BackupHeader, Zeroizing<Vec<u8>>, Streaming<BackupResponse>), Error> {
     use backup_response::Part;
-    let incomplete = || Error::Failed("the daemon sent an incomplete backup".to_owned());
     let mut daemon = host.connect().await?.daemon()?;
-    let mut parts = daemon.backup(BackupRequest {}).await?.into_inner();
-    let first = parts.message().await?.and_then(|it| it.part);
+    let request = BackupRequest { with_images };
+    let mut parts = daemon.backup(request).await?.into_inner();
+    let first = parts.message().await?.and_then(|response| response.part);
     let Some(Part::Header(header)) = first else {
-        return Err(incomplete());
+        return Err(file::incomplete());
     };
+    if with_images && header.images.is_none() {
+        let problem = "this daemon cannot back up images: upgrade it, or omit --images";
+        return Err(Error::Failed(problem.to_owned()));
+    }
     let mut state = Zeroizing::new(Vec::new());
-    while let Some(Part::Data(data)) = parts.message().await?.and_then(|it| it.part) {
+    while (state.len() as u64) < header.size_bytes
+        && let Some(Part::Data(data)) = parts.message().await?.and_then(|response| response.part)
+    {
         state.extend_from_slice(&data);
     }
-    match state.len() as u64 == header.size_bytes {
-        true => Ok((header, state)),
-        false => Err(incomplete()),
+    if state.len() as u64 != header.size_bytes {
+        return Err(file::incomplete());
     }
+    Ok((header, state, parts))
 }
 
 /// The content of a backup in one line.
 fn summary(header: &BackupHeader) -> String {
+    let images = header.images.as_ref();
+    let images = images.map_or_else(String::new, |images| format!("{} images, ", images.count));
     format!(
-        "swarm {} with {} services, {} networks, {} secrets, {} configs and {} nodes",
+        "swarm {} with {} services, {images}{} networks, {} secrets, {} configs and {} nodes",
         header.cluster_id,
         header.services,
         header.networks,

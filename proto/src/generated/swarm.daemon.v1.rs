@@ -206,10 +206,14 @@ pub struct LostManager {
     pub is_reachable: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BackupRequest {}
+pub struct BackupRequest {
+    /// Include the images of services that no registry has.
+    #[prost(bool, tag = "1")]
+    pub with_images: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupResponse {
-    #[prost(oneof = "backup_response::Part", tags = "1, 2")]
+    #[prost(oneof = "backup_response::Part", tags = "1, 2, 3, 4")]
     pub part: ::core::option::Option<backup_response::Part>,
 }
 /// Nested message and enum types in `BackupResponse`.
@@ -220,6 +224,12 @@ pub mod backup_response {
         Header(super::BackupHeader),
         #[prost(bytes, tag = "2")]
         Data(::prost::alloc::vec::Vec<u8>),
+        /// After the data, if the header has images: an archive for `Images.Load`.
+        #[prost(bytes, tag = "3")]
+        ImageData(::prost::alloc::vec::Vec<u8>),
+        /// The archive is complete.
+        #[prost(bool, tag = "4")]
+        ImageEnd(bool),
     }
 }
 /// Also stored in backup files.
@@ -244,6 +254,17 @@ pub struct BackupHeader {
     pub secrets: u32,
     #[prost(uint32, tag = "9")]
     pub configs: u32,
+    /// Only if they were requested.
+    #[prost(message, optional, tag = "10")]
+    pub images: ::core::option::Option<BackupImages>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupImages {
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
+    /// Images of services that are not included, because the manager cannot get them.
+    #[prost(string, repeated, tag = "2")]
+    pub missing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreRequest {

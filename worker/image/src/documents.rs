@@ -1,7 +1,9 @@
 //! The documents that describe an image, as nodes and registries exchange them.
 
 use oci::Digest;
+use oci::manifest::{Document, Manifest};
 
+use crate::Error;
 use crate::config::ConfigDocument;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,4 +24,35 @@ impl Documents {
     pub(crate) fn digests(&self) -> impl Iterator<Item = Digest> + '_ {
         self.manifests.iter().map(|document| Digest::of(document))
     }
+}
+
+/// Checks that each document refers to the next one, and returns the manifest.
+pub(crate) fn manifest(documents: &Documents) -> Result<Manifest, Error> {
+    let unrelated = |what: &str| Error::Inconsistent {
+        what: what.to_owned(),
+        reason: "the document above does not refer to it".to_owned(),
+    };
+    let mut expected: Option<Vec<Digest>> = None;
+    for (position, bytes) in documents.manifests.iter().enumerate() {
+        let digest = Digest::of(bytes);
+        if expected.is_some_and(|expected| !expected.contains(&digest)) {
+            return Err(unrelated("the manifest"));
+        }
+        match Document::parse(bytes, "", &format!("the manifest {digest}"))? {
+            Document::Index(index) => {
+                expected = Some(index.manifests.iter().map(|entry| entry.digest).collect());
+            }
+            Document::Manifest(manifest) => {
+                // The image would get the digests of further documents, and with them their signatures.
+                if position + 1 < documents.manifests.len() {
+                    return Err(unrelated("the last document"));
+                }
+                if manifest.config.digest != Digest::of(&documents.config) {
+                    return Err(unrelated("the configuration"));
+                }
+                return Ok(manifest);
+            }
+        }
+    }
+    Err(Error::NoImages)
 }

@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 use types::image::Reference;
 
 use crate::database::Found;
+use crate::exact_archive::{self, Entry};
+use crate::record::RepoDigest;
 use crate::{Error, ImageStore};
 
 /// An image for a registry.
@@ -125,6 +127,41 @@ impl ImageStore {
         self.write_archive(names_or_ids, true, writer)
     }
 
+    /// Writes an archive from which [`ImageStore::load`] restores images with the digests in their names,
+    /// and with their signatures. They have no tags there.
+    pub fn save_exact(&self, pinned: &[Reference], writer: impl Write) -> Result<(), Error> {
+        let mut archive = Archive {
+            tar: tar::Builder::new(writer),
+            written: BTreeSet::new(),
+        };
+        let mut entries = Vec::new();
+        for name in pinned {
+            let digest: Digest = name.digest().unwrap_or_default().parse()?;
+            let mut blobs = self.upload(&name.canonical())?.blobs;
+            // The last one is the configuration.
+            blobs.pop();
+            for (descriptor, path) in &blobs {
+                archive.file(descriptor.digest, path)?;
+            }
+            let documents = self.stored_documents(digest)?;
+            let manifests = documents
+                .manifests
+                .iter()
+                .map(|bytes| archive.document(bytes));
+            let manifests: Vec<Digest> = manifests.collect::<Result<_, _>>()?;
+            entries.push(Entry {
+                name: RepoDigest(name.clone()),
+                manifests,
+                config: archive.document(&documents.config)?,
+                layers: blobs.iter().map(|(layer, _)| layer.digest).collect(),
+                signatures: self.signatures_of_manifest(digest),
+            });
+        }
+        let list = serde_json::to_vec(&entries).expect("texts and lists become JSON");
+        archive.bytes(exact_archive::LIST, &list)?;
+        archive.finish()
+    }
+
     fn write_archive(
         &self,
         names_or_ids: &[String],
@@ -164,11 +201,7 @@ impl ImageStore {
         archive.bytes("index.json", index.to_string().as_bytes())?;
         archive.bytes("manifest.json", Value::from(saved).to_string().as_bytes())?;
         archive.bytes("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#)?;
-        let finished = archive
-            .tar
-            .into_inner()
-            .and_then(|mut writer| writer.flush());
-        finished.map_err(unwritten)?;
+        archive.finish()?;
         for id in names_or_ids.iter().filter_map(|key| self.resolve(key).ok()) {
             self.report("save", id, id);
         }
@@ -235,6 +268,18 @@ impl<W: Write> Archive<W> {
         let mut header = header(size.len());
         let appended = self.tar.append_data(&mut header, blob_path(digest), file);
         appended.map_err(unwritten)
+    }
+
+    /// Adds a document as a blob, and returns its digest.
+    fn document(&mut self, bytes: &[u8]) -> Result<Digest, Error> {
+        let digest = Digest::of(bytes);
+        self.bytes(&blob_path(digest), bytes)?;
+        Ok(digest)
+    }
+
+    fn finish(self) -> Result<(), Error> {
+        let finished = self.tar.into_inner().and_then(|mut writer| writer.flush());
+        finished.map_err(unwritten)
     }
 
     fn bytes(&mut self, path: &str, bytes: &[u8]) -> Result<(), Error> {

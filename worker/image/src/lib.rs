@@ -26,6 +26,7 @@ mod database;
 mod details;
 mod documents;
 mod error;
+mod exact_archive;
 mod export;
 mod kept;
 mod layout;

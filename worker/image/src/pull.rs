@@ -13,7 +13,7 @@ use oci::manifest::{Descriptor, Document, Manifest};
 use oci::{Digest, ImageId};
 use types::image::Reference;
 
-use crate::documents::Documents;
+use crate::documents::{Documents, manifest};
 use crate::layout::{self, NewImage};
 use crate::progress::Progress;
 use crate::receiving::LayerReader;
@@ -233,35 +233,4 @@ impl Drop for Pull {
     fn drop(&mut self) {
         self.store.dir.receiving.end_image(&self.documents);
     }
-}
-
-/// Checks that each document refers to the next one, and returns the manifest.
-fn manifest(documents: &Documents) -> Result<Manifest, Error> {
-    let unrelated = |what: &str| Error::Inconsistent {
-        what: what.to_owned(),
-        reason: "the document above does not refer to it".to_owned(),
-    };
-    let mut expected: Option<Vec<Digest>> = None;
-    for (position, bytes) in documents.manifests.iter().enumerate() {
-        let digest = Digest::of(bytes);
-        if expected.is_some_and(|expected| !expected.contains(&digest)) {
-            return Err(unrelated("the manifest"));
-        }
-        match Document::parse(bytes, "", &format!("the manifest {digest}"))? {
-            Document::Index(index) => {
-                expected = Some(index.manifests.iter().map(|entry| entry.digest).collect());
-            }
-            Document::Manifest(manifest) => {
-                // The image would get the digests of further documents, and with them their signatures.
-                if position + 1 < documents.manifests.len() {
-                    return Err(unrelated("the last document"));
-                }
-                if manifest.config.digest != Digest::of(&documents.config) {
-                    return Err(unrelated("the configuration"));
-                }
-                return Ok(manifest);
-            }
-        }
-    }
-    Err(Error::NoImages)
 }

@@ -15,7 +15,8 @@ use crate::assemble::ReclaimCache;
 use crate::config::{ConfigDocument, History, ImageConfig, RootFs};
 use crate::database::{Database, Removed};
 use crate::details::{ImageDetails, ImageSummary, LayerDigests, Origin};
-use crate::layout::{self, NewImage};
+use crate::exact_archive::{self, Content};
+use crate::layout::NewImage;
 use crate::options::Options;
 use crate::progress::Progress;
 use crate::spool::Spool;
@@ -107,8 +108,8 @@ impl ImageStore {
         }
     }
 
-    /// Loads all images of an archive: an OCI image layout or the output of `docker save`,
-    /// uncompressed or compressed with gzip, zstd, xz or bzip2.
+    /// Loads all images of an archive: an OCI image layout, or the output of `docker save` or
+    /// [`ImageStore::save_exact`], uncompressed or compressed with gzip, zstd, xz or bzip2.
     ///
     /// # Errors
     /// If the archive is damaged or malicious, contains no image for this platform, or the file
@@ -121,7 +122,8 @@ impl ImageStore {
         let limits = &self.options.limits;
         let staging = Staging::new(&self.dir.tmp())?;
         let spool = Spool::receive(reader, &staging.spool(), limits, progress)?;
-        let images = layout::images(&spool, &self.options, progress)?;
+        let Content { images, signatures } =
+            exact_archive::content(&spool, &self.options, progress)?;
         let mut pins = Pins::new(self.dir.clone());
         let mut staged: BTreeMap<Digest, StagedLayer> = BTreeMap::new();
         for layer in images.iter().flat_map(|image| &image.layers) {
@@ -139,6 +141,9 @@ impl ImageStore {
         let images: Vec<NewImage> = images.into_iter().map(|it| it.image).collect();
         let names: Vec<_> = images.iter().map(|it| (it.id, it.names.clone())).collect();
         self.dir.commit(staged.into_values().collect(), images)?;
+        for (id, signatures) in signatures {
+            self.merge_signatures(&id, signatures)?;
+        }
         let loaded = loaded(&self.dir.state().database, names);
         for image in &loaded {
             let name = image

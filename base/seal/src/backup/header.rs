@@ -10,7 +10,10 @@ use zeroize::Zeroizing;
 use super::Error;
 
 const MAGIC: &[u8; 8] = b"SWARMBAK";
-const FORMAT: u8 = 1;
+/// The format of files with images.
+const FORMAT: u8 = 2;
+/// The format of other files, which earlier releases can read.
+const FORMAT_WITHOUT_IMAGES: u8 = 1;
 const DIGEST_BYTES: usize = 16;
 /// Size of all fields before the cluster ID.
 const FIXED_BYTES: usize = 8 + 1 + 4 + 4 + 16 + 19 + 8 + 1;
@@ -38,6 +41,8 @@ impl Cost {
 pub struct Header {
     /// The cluster from which the backup is.
     pub cluster_id: String,
+    /// Whether images follow the content.
+    pub(crate) has_images: bool,
     pub(crate) content_bytes: u64,
     pub(crate) cost: Cost,
     pub(crate) nonce: [u8; 19],
@@ -62,6 +67,7 @@ impl Header {
     ) -> Result<(Self, Keys), Error> {
         let mut header = Self {
             cluster_id: cluster_id.chars().take(63).collect(),
+            has_images: false,
             content_bytes,
             cost,
             nonce: [0; 19],
@@ -108,6 +114,7 @@ impl Header {
         }
         let mut fields = Fields(&fields[9..]);
         let header = Self {
+            has_images: bytes[8] > FORMAT_WITHOUT_IMAGES,
             cost: Cost {
                 memory_kib: u32::from_be_bytes(fields.next()),
                 passes: u32::from_be_bytes(fields.next()),
@@ -141,7 +148,11 @@ impl Header {
         let id = self.cluster_id.as_bytes();
         let mut bytes = Vec::with_capacity(FIXED_BYTES + id.len() + 2 * DIGEST_BYTES);
         bytes.extend_from_slice(MAGIC);
-        bytes.push(FORMAT);
+        bytes.push(if self.has_images {
+            FORMAT
+        } else {
+            FORMAT_WITHOUT_IMAGES
+        });
         bytes.extend_from_slice(&self.cost.memory_kib.to_be_bytes());
         bytes.extend_from_slice(&self.cost.passes.to_be_bytes());
         bytes.extend_from_slice(&self.salt);

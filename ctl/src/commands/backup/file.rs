@@ -2,12 +2,13 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
 use proto::daemon::BackupHeader;
 use proto::store::{Object, Snapshot, object};
-use seal::backup::Header;
+use seal::backup::{Header, ImageDecryptor, Opened};
 use types::{FEATURE_LEVEL, Timestamp};
 use zeroize::Zeroizing;
 
@@ -25,17 +26,38 @@ pub(super) fn encode(header: &BackupHeader, state: &[u8]) -> Zeroizing<Vec<u8>> 
     content
 }
 
-/// Reads and decrypts a complete backup. [`check`] and the daemon check the state.
-pub(super) fn read(path: &Path, key: &[u8]) -> Result<(BackupHeader, Zeroizing<Vec<u8>>), Error> {
-    let file = open(path)?;
-    let decrypted = seal::backup::decrypt(std::io::BufReader::new(file), key);
-    let (_, content) = decrypted.map_err(|error| unusable(path, &error))?;
+/// The part of a file with its images.
+pub(super) type Images = ImageDecryptor<BufReader<File>>;
+
+/// The content of a file.
+pub(super) struct Content {
+    pub(super) header: BackupHeader,
+    pub(super) state: Zeroizing<Vec<u8>>,
+    /// They have not been read yet.
+    pub(super) images: Option<Images>,
+}
+
+/// Reads and decrypts a backup. [`check`] and the daemon check the state.
+pub(super) fn read(path: &Path, key: &[u8]) -> Result<Content, Error> {
+    let opened = seal::backup::open(BufReader::new(open(path)?), key);
+    let Opened {
+        content, images, ..
+    } = opened.map_err(|error| unusable(path, &error))?;
     let mut state = &**content;
     let header = BackupHeader::decode_length_delimited(&mut state).map_err(|_| invalid(path))?;
     if state.len() as u64 != header.size_bytes {
         return Err(invalid(path));
     }
-    Ok((header, Zeroizing::new(state.to_vec())))
+    let state = Zeroizing::new(state.to_vec());
+    Ok(Content {
+        header,
+        state,
+        images,
+    })
+}
+
+pub(super) fn incomplete() -> Error {
+    Error::Failed("the daemon sent an incomplete backup".to_owned())
 }
 
 /// Fails if an object of the state is unreadable, the cluster object is missing, or the state is of a

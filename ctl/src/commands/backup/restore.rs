@@ -6,7 +6,7 @@ use clap::Args;
 use proto::daemon::get_status_response::State;
 use proto::daemon::{GetStatusRequest, RestoreOptions, RestoreRequest, restore_request};
 
-use super::{file, summary};
+use super::{file, images, summary};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::secret_input;
@@ -42,12 +42,16 @@ pub(crate) struct Restore {
         default_value = "0.0.0.0:2377"
     )]
     listen_addr: String,
+    /// Do not load the images of the backup
+    #[arg(long)]
+    no_images: bool,
 }
 
 impl Restore {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         use restore_request::Part;
-        let mut daemon = host.connect().await?.daemon()?;
+        let connection = host.connect().await?;
+        let mut daemon = connection.daemon()?;
         let status = daemon.get_status(GetStatusRequest {}).await?.into_inner();
         if status.state() != State::Inactive {
             return Err(Error::Failed(format!(
@@ -56,7 +60,18 @@ impl Restore {
             )));
         }
         let key = secret_input::backup_key(self.key_file.as_deref(), false)?;
-        let (header, state) = file::read(&self.file, &key)?;
+        let file::Content {
+            mut header,
+            state,
+            images: archive,
+        } = file::read(&self.file, &key)?;
+        // Images come first: tasks need them at once, and a failure leaves the command repeatable.
+        if let Some(archive) = archive.filter(|_| !self.no_images) {
+            Box::pin(images::load(&connection, &self.file, archive)).await?;
+            images::warn_of_missing(&header);
+        } else {
+            header.images = None;
+        }
         let options = RestoreOptions {
             listen_addr: self.listen_addr,
             advertise_addr: self.advertise_addr.unwrap_or_default(),

@@ -6,7 +6,7 @@ use clap::Args;
 use proto::daemon::GetStatusRequest;
 use types::Timestamp;
 
-use super::{file, summary};
+use super::{file, images, summary};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::secret_input;
@@ -31,8 +31,18 @@ pub(super) struct Verify {
 impl Verify {
     pub(super) async fn run(self, host: &Host) -> Result<(), Error> {
         let key = secret_input::backup_key(self.key_file.as_deref(), false)?;
-        let (header, state) = file::read(&self.file, &key)?;
+        let file::Content {
+            header,
+            state,
+            images: archive,
+        } = file::read(&self.file, &key)?;
         file::check(&self.file, &state)?;
+        if let Some(archive) = archive {
+            archive
+                .verify()
+                .map_err(|error| file::unusable(&self.file, &error))?;
+        }
+        images::warn_of_missing(&header);
         if let Some(own) = own_cluster(host).await
             && own != header.cluster_id
         {

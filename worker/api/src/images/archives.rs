@@ -24,6 +24,16 @@ impl Images {
         on_thread(move || Ok(store.save(&keys, archive)?))
     }
 
+    /// Starts to write an archive that keeps the digests and signatures of pinned images.
+    pub fn save_exact<W: Write + Send + 'static>(
+        &self,
+        pinned: Vec<Reference>,
+        archive: W,
+    ) -> impl Future<Output = Result<(), Error>> + use<W> {
+        let store = self.store.clone();
+        on_thread(move || Ok(store.save_exact(&pinned, archive)?))
+    }
+
     /// Starts to load the images of an archive. Also returns `IMAGE: REASON` for each one that it skips.
     pub fn load<R: Read + Send + 'static>(
         &self,

@@ -1,5 +1,6 @@
 //! Images that arrive layer by layer, from a registry or another node.
 
+use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::time::Duration;
 
@@ -198,4 +199,79 @@ fn the_longest_unused_images_are_removed_first() {
             .unused_for(Duration::from_secs(24 * 3600))
             .is_empty()
     );
+}
+
+/// Receives the image as from another node, which has its layers in other archives. Returns its pinned
+/// name.
+fn copy(remote: &Remote, fixture: &Fixture) -> image::Reference {
+    let digest = Digest::of(&remote.documents.manifests[0]);
+    let name: image::Reference = format!("web@{digest}").parse().unwrap();
+    let pull = fixture
+        .store
+        .pull(remote.documents.clone(), Some(&name))
+        .unwrap();
+    for layer in pull.missing() {
+        let mut plain = Vec::new();
+        let mut archive = image::decompress(remote.bytes(&layer)).unwrap();
+        archive.read_to_end(&mut plain).unwrap();
+        pull.receive(&layer, false, &plain[..], &mut |_| {})
+            .unwrap();
+    }
+    pull.finish().unwrap();
+    name
+}
+
+#[test]
+fn exact_archives_keep_digests_and_signatures() {
+    let (remote, old, new) = (Remote::new(), Fixture::new(), Fixture::new());
+    let name = copy(&remote, &old);
+    let id = old.store.find(&name).unwrap();
+    let signature = types::trust::Signature::default();
+    old.store.add_signature(&id, signature).unwrap();
+    let mut archive = Vec::new();
+    old.store
+        .save_exact(std::slice::from_ref(&name), &mut archive)
+        .unwrap();
+    new.load(&archive).unwrap();
+    assert_eq!(new.store.find(&name), Some(id));
+    assert_eq!(new.store.signed(&id), old.store.signed(&id));
+    assert!(new.store.layers(&id).unwrap()[0].join("bin/web").exists());
+}
+
+#[test]
+fn copies_get_the_tag_of_a_task_only_once() {
+    let (remote, fixture) = (Remote::new(), Fixture::new());
+    let name = copy(&remote, &fixture);
+    let pinned = format!("web:1@{}", name.digest().unwrap()).parse().unwrap();
+    assert!(fixture.store.resolve("web:1").is_err());
+    fixture.store.tag_copy(&pinned).unwrap();
+    assert_eq!(
+        fixture.store.resolve("web:1").ok(),
+        fixture.store.find(&name)
+    );
+
+    let files = Tar::new().file("newer", "program").build();
+    let (tag, changes) = ("web:1".parse().ok(), image::ImportChanges::default());
+    let newer = fixture
+        .store
+        .import(&files[..], tag, changes, &mut |_| {})
+        .unwrap();
+    fixture.store.tag_copy(&pinned).unwrap();
+    assert_eq!(fixture.store.resolve("web:1").unwrap(), newer);
+}
+
+#[test]
+fn kept_images_are_known_after_a_restart() {
+    let (remote, fixture) = (Remote::new(), Fixture::new());
+    let digest = Digest::of(&remote.documents.manifests[0]);
+    fixture.store.keep(&BTreeSet::from([digest])).unwrap();
+    let name = copy(&remote, &fixture);
+    let Fixture { store, dir } = fixture;
+    drop(store);
+    let store =
+        image::ImageStore::open(&dir.path().join("store"), image::Options::default()).unwrap();
+    let kept: Vec<_> = store.kept().unwrap().into_iter().collect();
+    assert_eq!(kept, [store.find(&name).unwrap()]);
+    store.keep(&BTreeSet::new()).unwrap();
+    assert!(store.kept().unwrap().is_empty());
 }

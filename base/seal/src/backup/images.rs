@@ -1,0 +1,124 @@
+//! The images at the end of a backup file, which need not fit into memory.
+//!
+//! They are a second stream with the same key and other nonces. Its size is not known in advance: the
+//! first chunk that is not full is the last one.
+
+use std::io::Read;
+
+use chacha20poly1305::XChaCha20Poly1305;
+use chacha20poly1305::aead::Payload;
+use chacha20poly1305::aead::stream::{DecryptorBE32, EncryptorBE32};
+
+use super::header::{Header, Keys};
+use super::{CHUNK_BYTES, Error, TAG_BYTES};
+
+/// Encrypts the images of a file.
+pub struct ImageEncryptor {
+    cipher: EncryptorBE32<XChaCha20Poly1305>,
+    header: Vec<u8>,
+    /// The start of the next chunk.
+    pending: Vec<u8>,
+}
+
+impl ImageEncryptor {
+    pub(super) fn new(header: &Header, keys: &Keys) -> Self {
+        let nonce = nonce(header);
+        Self {
+            cipher: EncryptorBE32::<XChaCha20Poly1305>::new(
+                keys.cipher.as_slice().into(),
+                nonce.as_slice().into(),
+            ),
+            header: header.encode(),
+            pending: Vec::new(),
+        }
+    }
+
+    /// Adds data, and returns the next bytes of the file.
+    pub fn push(&mut self, data: &[u8]) -> Result<Vec<u8>, Error> {
+        self.pending.extend_from_slice(data);
+        let mut encrypted = Vec::new();
+        while self.pending.len() >= CHUNK_BYTES {
+            let payload = Payload {
+                msg: &self.pending[..CHUNK_BYTES],
+                aad: &self.header,
+            };
+            let chunk = self.cipher.encrypt_next(payload);
+            encrypted.extend(chunk.map_err(|_| too_large())?);
+            self.pending.drain(..CHUNK_BYTES);
+        }
+        Ok(encrypted)
+    }
+
+    /// Returns the last bytes of the file.
+    pub fn finish(self) -> Result<Vec<u8>, Error> {
+        let payload = Payload {
+            msg: &self.pending,
+            aad: &self.header,
+        };
+        self.cipher.encrypt_last(payload).map_err(|_| too_large())
+    }
+}
+
+/// Reads the images of a file.
+pub struct ImageDecryptor<R> {
+    file: R,
+    /// `None` after the last chunk.
+    cipher: Option<DecryptorBE32<XChaCha20Poly1305>>,
+    header: Vec<u8>,
+}
+
+impl<R: Read> ImageDecryptor<R> {
+    pub(super) fn new(file: R, header: &Header, keys: &Keys) -> Self {
+        let nonce = nonce(header);
+        Self {
+            file,
+            cipher: Some(DecryptorBE32::<XChaCha20Poly1305>::new(
+                keys.cipher.as_slice().into(),
+                nonce.as_slice().into(),
+            )),
+            header: header.encode(),
+        }
+    }
+
+    /// The next authenticated chunk; `None` after the last one or an error.
+    pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        let Some(mut cipher) = self.cipher.take() else {
+            return Ok(None);
+        };
+        let full = CHUNK_BYTES + TAG_BYTES;
+        let mut encrypted = Vec::with_capacity(full);
+        self.file
+            .by_ref()
+            .take(full as u64)
+            .read_to_end(&mut encrypted)?;
+        let payload = Payload {
+            msg: &encrypted,
+            aad: &self.header,
+        };
+        let damaged = || Error::Damaged("its images are incomplete or have changed");
+        if encrypted.len() < full {
+            return cipher
+                .decrypt_last(payload)
+                .map(Some)
+                .map_err(|_| damaged());
+        }
+        let chunk = cipher.decrypt_next(payload).map_err(|_| damaged())?;
+        self.cipher = Some(cipher);
+        Ok(Some(chunk))
+    }
+
+    /// Checks all remaining chunks.
+    pub fn verify(mut self) -> Result<(), Error> {
+        while self.next_chunk()?.is_some() {}
+        Ok(())
+    }
+}
+
+/// A prefix for the nonces that differs from that of the content. Each file has its own key.
+fn nonce(header: &Header) -> [u8; 19] {
+    header.nonce.map(|byte| !byte)
+}
+
+fn too_large() -> Error {
+    Error::Key("the images are too large".to_owned())
+}

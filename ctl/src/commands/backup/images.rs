@@ -1,0 +1,94 @@
+//! The images of a backup, on their way between the daemon and the file.
+
+use std::path::Path;
+
+use proto::daemon::backup_response::Part;
+use proto::daemon::{BackupHeader, BackupResponse, LoadRequest};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+
+use super::file::{self, Images};
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output;
+
+/// Maximum number of chunks that wait for the daemon.
+const QUEUE_MAX: usize = 4;
+
+/// Writes a file with `content` and the images in `parts`. Returns its size in bytes.
+pub(super) async fn write(
+    path: &Path,
+    content: &[u8],
+    cluster_id: &str,
+    key: &[u8],
+    mut parts: Streaming<BackupResponse>,
+) -> Result<u64, Error> {
+    let unusable = |error: seal::backup::Error| file::unusable(path, &error);
+    let unwritten = |source: std::io::Error| Error::File {
+        path: path.to_owned(),
+        source,
+    };
+    let started = seal::backup::encrypt_before_images(content, cluster_id, key);
+    let (start, mut encryptor) = started.map_err(unusable)?;
+    let mut new = files::Replacement::new(path).map_err(unwritten)?;
+    new.append(&start).map_err(unwritten)?;
+    loop {
+        match parts.message().await?.and_then(|response| response.part) {
+            Some(Part::ImageData(data)) => {
+                let encrypted = encryptor.push(&data).map_err(unusable)?;
+                new.append(&encrypted).map_err(unwritten)?;
+            }
+            Some(Part::ImageEnd(_)) => break,
+            Some(Part::Header(_) | Part::Data(_)) | None => return Err(file::incomplete()),
+        }
+    }
+    let end = encryptor.finish().map_err(unusable)?;
+    new.append(&end).map_err(unwritten)?;
+    new.finish().map_err(unwritten)
+}
+
+/// Loads the images of a file. The daemon adds none of them unless all have arrived.
+pub(super) async fn load(
+    connection: &Connection,
+    path: &Path,
+    mut images: Images,
+) -> Result<(), Error> {
+    let (sender, receiver) = mpsc::channel(QUEUE_MAX);
+    let sending = async move {
+        while let Some(chunk) = images
+            .next_chunk()
+            .map_err(|error| file::unusable(path, &error))?
+        {
+            // The request has failed, and reports the reason.
+            if sender.send(LoadRequest { chunk }).await.is_err() {
+                break;
+            }
+        }
+        Ok::<(), Error>(())
+    };
+    let mut client = connection.images()?;
+    let loading = async {
+        let loaded = client.load(ReceiverStream::new(receiver)).await;
+        Ok::<_, Error>(loaded?.into_inner())
+    };
+    let ((), loaded) = tokio::try_join!(sending, loading).map_err(|error| {
+        Error::Failed(format!(
+            "failed to restore the images: {error}; restore only the state with --no-images"
+        ))
+    })?;
+    for warning in loaded.warnings {
+        output::note(format!("warning: {warning}"));
+    }
+    Ok(())
+}
+
+/// Names the images that a backup should contain, but does not.
+pub(super) fn warn_of_missing(header: &BackupHeader) {
+    for image in header.images.iter().flat_map(|images| &images.missing) {
+        output::note(format!(
+            "warning: the backup lacks image {image}: no running node with the platform of the manager \
+             had it"
+        ));
+    }
+}

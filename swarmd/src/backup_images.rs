@@ -1,0 +1,98 @@
+//! The images of a backup: those of services and their rollbacks that no registry has.
+
+use std::collections::BTreeSet;
+use std::io::{self, BufWriter, Write};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use manager::store::State;
+use proto::daemon::BackupImages;
+use proto::daemon::backup_response::Part;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tonic::Status;
+use types::NodeId;
+use types::image::Reference;
+use types::image_copies::{Holders, has_same_platform};
+use worker_api::images::Images;
+
+/// Time limit for copies that are on their way to this manager, and the interval of checks.
+const COPY_TIMEOUT: Duration = Duration::from_secs(60);
+const COPY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Size of a chunk of the archive in bytes.
+const CHUNK_BYTES: usize = 256 << 10;
+/// Maximum number of chunks that wait for the client.
+const CHUNKS_MAX: usize = 16;
+
+/// Describes the images of `state`, and returns their archive. Waits for those that the manager `own` is
+/// about to receive.
+pub(crate) async fn export(
+    images: &Images,
+    state: &State,
+    own: NodeId,
+) -> Result<(BackupImages, BoxStream<'static, Result<Part, Status>>), Status> {
+    let mut digests = BTreeSet::new();
+    let needed: Vec<&Reference> = state
+        .images_without_registry()
+        .filter(|name| digests.insert(name.digest().map(str::to_owned)))
+        .collect();
+    let deadline = Instant::now() + COPY_TIMEOUT;
+    let (mut included, mut missing) = (vec![], vec![]);
+    for name in needed {
+        while images.find(name).is_none() && has_source(state, name, own) {
+            if Instant::now() >= deadline {
+                return Err(Status::unavailable(format!(
+                    "image {name} has not been copied to this manager: try again, or look for the \
+                     reason with `swarmctl doctor`"
+                )));
+            }
+            tokio::time::sleep(COPY_CHECK_INTERVAL).await;
+        }
+        match images.find(name) {
+            Some(_) => included.push(name.clone()),
+            None => missing.push(name.to_string()),
+        }
+    }
+    let count = u32::try_from(included.len()).unwrap_or(u32::MAX);
+    Ok((BackupImages { count, missing }, archive(images, included)))
+}
+
+/// Whether another node can provide the image to this one.
+fn has_source(state: &State, name: &Reference, own: NodeId) -> bool {
+    let Some(own) = state.node(own) else {
+        return false;
+    };
+    let holders = Holders::of(name, state.nodes().map(|node| &**node));
+    let mut available = holders.available();
+    available.any(|holder| holder.id != own.id && has_same_platform(holder, own))
+}
+
+/// Writes the archive on a thread, which ends when the stream is dropped.
+fn archive(images: &Images, names: Vec<Reference>) -> BoxStream<'static, Result<Part, Status>> {
+    let (sender, mut receiver) = mpsc::channel(CHUNKS_MAX);
+    let writer = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender));
+    let saved = images.save_exact(names, writer);
+    let end = async move {
+        let saved = saved.await.map_err(api_grpc_machine::status::of);
+        saved.map(|()| Part::ImageEnd(true))
+    };
+    let chunks = stream::poll_fn(move |context| receiver.poll_recv(context));
+    let parts = chunks.map(|chunk| Ok(Part::ImageData(chunk)));
+    parts.chain(stream::once(end)).boxed()
+}
+
+struct ChunkWriter(mpsc::Sender<Vec<u8>>);
+
+impl Write for ChunkWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let length = bytes.len().min(CHUNK_BYTES);
+        let sent = self.0.blocking_send(bytes[..length].to_vec());
+        sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(length)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,98 @@
+//! Archives that restore images with their digests and signatures, for backups.
+//!
+//! An OCI layout cannot do this: its manifests must list the archives of the layers, and a node can have a
+//! layer in another archive than the manifest to which a service is pinned.
+
+use oci::{Digest, ImageId};
+use serde::{Deserialize, Serialize};
+use types::trust::Signature;
+
+use crate::Error;
+use crate::documents::{Documents, manifest};
+use crate::layout::{self, ArchivedImage, ArchivedLayer};
+use crate::options::Options;
+use crate::progress::Progress;
+use crate::record::RepoDigest;
+use crate::spool::Spool;
+
+/// Path of the list of all [`Entry`]s. The other files are blobs, as in an OCI layout.
+pub(crate) const LIST: &str = "swarm-images.json";
+/// Maximum number of indexes and manifests of an image. Real ones have two.
+const MANIFESTS_MAX: usize = 8;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub(crate) name: RepoDigest,
+    /// The manifest, after the indexes that refer to it.
+    pub(crate) manifests: Vec<Digest>,
+    pub(crate) config: Digest,
+    /// Digests of the archives, starting with the lowest layer.
+    pub(crate) layers: Vec<Digest>,
+    pub(crate) signatures: Vec<Signature>,
+}
+
+/// The images of an archive for this platform.
+#[derive(Default)]
+pub(crate) struct Content {
+    pub(crate) images: Vec<ArchivedImage>,
+    pub(crate) signatures: Vec<(ImageId, Vec<Signature>)>,
+}
+
+/// Finds the images of an archive in this or any other format.
+pub(crate) fn content(
+    spool: &Spool,
+    options: &Options,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Content, Error> {
+    let mut content = Content::default();
+    let Some(list) = spool.by_path(LIST) else {
+        content.images = layout::images(spool, options, progress)?;
+        return Ok(content);
+    };
+    for entry in spool.json::<Vec<Entry>>(list, LIST)? {
+        match image(&entry, spool, options) {
+            Ok(archived) => {
+                content
+                    .signatures
+                    .push((archived.image.id, entry.signatures));
+                content.images.push(archived);
+            }
+            Err(error) if error.is_other_platform() => progress(Progress::Skipped {
+                image: entry.name.0.to_string(),
+                reason: error.to_string(),
+            }),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(content)
+}
+
+/// Checks an image like one from another node.
+fn image(entry: &Entry, spool: &Spool, options: &Options) -> Result<ArchivedImage, Error> {
+    let what = format!("the image {}", entry.name.0);
+    if entry.manifests.len() > MANIFESTS_MAX {
+        let limit = format!("{MANIFESTS_MAX} indexes and manifests");
+        return Err(Error::TooLarge { what, limit });
+    }
+    let read = |digest: &Digest| -> Result<Vec<u8>, Error> {
+        spool.read(spool.by_digest(*digest, "the document")?, "the document")
+    };
+    let documents = Documents {
+        manifests: entry.manifests.iter().map(read).collect::<Result<_, _>>()?,
+        config: read(&entry.config)?,
+    };
+    let manifest = manifest(&documents)?;
+    let mut image = layout::image_of_manifest(&manifest, &what, documents.config, options)?;
+    if image.diff_ids().len() != entry.layers.len() {
+        let reason = "the archive lists another number of layers".to_owned();
+        return Err(Error::Inconsistent { what, reason });
+    }
+    image.manifests = documents.manifests;
+    image.pulled_as = Some(entry.name.0.clone());
+    let mut layers = Vec::new();
+    for (&diff_id, &archive) in image.diff_ids().iter().zip(&entry.layers) {
+        let blob = spool.by_digest(archive, "the layer")?.clone();
+        layers.push(ArchivedLayer { diff_id, blob });
+    }
+    Ok(ArchivedImage { image, layers })
+}

@@ -31,7 +31,7 @@ pub const EXEC_KEY: &str = "swarm-exec";
 /// Metadata key of responses with the PID that an executed program has on its node.
 pub const PID_KEY: &str = "swarm-pid";
 
-/// Metadata key that selects the node of a request about several containers.
+/// Metadata key that selects the node of a request about several containers, or about its images, volumes or networks.
 pub const NODE_KEY: &str = "swarm-node";
 
 /// Metadata key that selects the shell of a failed build (see `builds.proto`).

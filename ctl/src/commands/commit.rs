@@ -54,6 +54,7 @@ impl Commit {
             image: self.image,
             author: self.author,
             message: self.changes.message,
+            healthcheck: None,
             changes: self.changes.change,
             pause: self.pause && !self.no_pause,
         };

@@ -358,6 +358,9 @@ pub struct CommitRequest {
     /// Pause the container meanwhile.
     #[prost(bool, tag = "6")]
     pub pause: bool,
+    /// Replaces that of the container.
+    #[prost(message, optional, tag = "7")]
+    pub healthcheck: ::core::option::Option<super::super::objects::v1::Healthcheck>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommitResponse {
@@ -546,8 +549,8 @@ pub mod local_containers_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Containers without a task. Requests to running ones are in `containers.proto`, and managers forward
-    /// none of these. A key is a name, an ID or a unique ID prefix.
+    /// Containers without a task. Requests to running ones are in `containers.proto`, with the headers for
+    /// which managers forward List, Prune, and Commit and Export of tasks. A key is a name, an ID or a unique ID prefix.
     #[derive(Debug, Clone)]
     pub struct LocalContainersClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -997,8 +1000,8 @@ pub mod local_containers_server {
             request: tonic::Request<super::ExportRequest>,
         ) -> std::result::Result<tonic::Response<Self::ExportStream>, tonic::Status>;
     }
-    /// Containers without a task. Requests to running ones are in `containers.proto`, and managers forward
-    /// none of these. A key is a name, an ID or a unique ID prefix.
+    /// Containers without a task. Requests to running ones are in `containers.proto`, with the headers for
+    /// which managers forward List, Prune, and Commit and Export of tasks. A key is a name, an ID or a unique ID prefix.
     #[derive(Debug)]
     pub struct LocalContainersServer<T> {
         inner: Arc<T>,

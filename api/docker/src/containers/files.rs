@@ -15,6 +15,7 @@ use proto::containers::write_files_request::Part;
 use proto::containers::{
     GetFileRequest, ListChangesRequest, ReadFilesRequest, WriteFilesOptions, WriteFilesRequest,
 };
+use proto::local::{CommitRequest, ExportRequest};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -190,7 +191,14 @@ pub(crate) async fn changes(mut request: Request) -> Answer {
 
 pub(crate) async fn export(mut request: Request) -> Answer {
     let target = Target::of(&mut request).await?;
-    let parts = here(&target).await?.export(target.id.as_str()).await?;
+    let Ok(containers) = here(&target).await else {
+        let request = target.request(ExportRequest {
+            key: target.id.to_string(),
+        });
+        let parts = target.files_client().export(request).await?.into_inner();
+        return archive("application/octet-stream", parts.map_ok(|part| part.data)).await;
+    };
+    let parts = containers.export(target.id.as_str()).await?;
     target.report("export", &[]).await;
     archive("application/octet-stream", parts).await
 }
@@ -219,14 +227,29 @@ pub(crate) async fn commit(mut request: Request) -> Answer {
             .collect(),
         pause: query.get("pause").is_empty() || query.flag("pause"),
     };
-    let id = here(&target)
-        .await?
-        .commit(target.id.as_str(), commit)
-        .await?;
-    Ok(json_response(
-        StatusCode::CREATED,
-        &json!({"Id": id.to_string()}),
-    ))
+    let id = match here(&target).await {
+        Ok(containers) => containers
+            .commit(target.id.as_str(), commit)
+            .await?
+            .to_string(),
+        Err(_) => commit_on_its_node(&target, commit).await?,
+    };
+    Ok(json_response(StatusCode::CREATED, &json!({"Id": id})))
+}
+
+/// Returns the ID of the image, which stays on the node of the task.
+async fn commit_on_its_node(target: &Target, commit: Commit) -> Result<String, Error> {
+    let request = target.request(CommitRequest {
+        key: target.id.to_string(),
+        healthcheck: commit.healthcheck.as_ref().map(Into::into),
+        image: commit.image,
+        author: commit.author,
+        message: commit.message,
+        changes: commit.changes,
+        pause: commit.pause,
+    });
+    let response = target.files_client().commit(request).await?;
+    Ok(response.into_inner().image_id)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use control_api::ControlApi;
 use proto::CONTAINER_KEY;
 use proto::containers::InspectRequest;
 use proto::containers::containers_client::ContainersClient;
+use proto::local::local_containers_client::LocalContainersClient;
 use serde::Deserialize;
 use tonic::metadata::MetadataValue;
 use transport::authorize::{Caller, Origin};
@@ -169,6 +170,12 @@ impl Target {
 
     pub(super) fn client(&self) -> ContainersClient<Router> {
         let client = ContainersClient::new(self.api.containers.router.clone());
+        client.max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// A client for `Commit` and `Export` on another node.
+    pub(super) fn files_client(&self) -> LocalContainersClient<Router> {
+        let client = LocalContainersClient::new(self.api.containers.router.clone());
         client.max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 

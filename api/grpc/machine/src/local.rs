@@ -6,7 +6,7 @@ use proto::local as wire;
 use proto::local::local_containers_server::LocalContainers as Rpc;
 use selection::container::{Container, State};
 use tonic::{Request, Response, Status};
-use types::container_spec::Signal;
+use types::container_spec::{Healthcheck, Signal};
 use types::filter::Filter;
 use types::local::{LocalSpec, RestartPolicy};
 use worker_api::containers::{Commit, Containers, ListOptions, StopOptions};
@@ -187,11 +187,12 @@ impl Rpc for LocalContainersService {
     ) -> Result<Response<wire::CommitResponse>, Status> {
         let key = selected(&request, &request.get_ref().key)?;
         let request = request.into_inner();
+        let healthcheck = request.healthcheck.map(Healthcheck::try_from).transpose();
         let commit = Commit {
             image: request.image,
             author: request.author,
             message: request.message,
-            healthcheck: None,
+            healthcheck: healthcheck.map_err(status::invalid)?,
             changes: request.changes,
             pause: request.pause,
         };

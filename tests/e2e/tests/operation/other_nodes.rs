@@ -103,8 +103,11 @@ pub(super) fn check_lost_node(lab: &mut Lab) {
     lab.node(1).run(
         "service create --name lost --constraint node.hostname==n4 --volume data:/data busybox:1",
     );
-    eventually("the volume in the description of its node", || {
-        Ok(lab.node(1).try_run("node inspect n4")?.contains("\"data\""))
+    // A new session starts with a description that contains the volume.
+    lab.node(3).stop_daemon(15).unwrap();
+    lab.node(3).start_daemon().unwrap();
+    eventually("the new session", || {
+        Ok(lab.node(1).try_run("volume ls --node n4")?.contains("data"))
     })
     .unwrap();
     lab.node_mut(3).power_off();

@@ -1,6 +1,7 @@
 //! `swarmctl doctor`: finds problems of machines, nodes, their connections, and services.
 
 mod cluster;
+mod images;
 mod node;
 mod services;
 

@@ -10,7 +10,7 @@ use types::update::UpdateState;
 use types::volume::can_name;
 use types::{Node, Service, Task, TaskState};
 
-use super::OfNode;
+use super::{OfNode, images};
 use crate::connection::connect::{Connection, Control};
 use crate::error::Error;
 use crate::output::natural;
@@ -34,6 +34,7 @@ pub(super) async fn check(connection: &Connection, nodes: &[Node]) -> Result<Vec
             None => None,
         };
         let own = of_tasks.into_iter().chain(paused_update(&service));
+        let own = own.chain(images::few_copies(&service, nodes));
         findings.extend(own.map(|finding| (service.spec.name.clone(), finding)));
         services.push(service);
     }

@@ -1,0 +1,85 @@
+//! Images of services that have too few copies.
+
+use types::host_check::Finding;
+use types::image_copies::Holders;
+use types::{Node, Service};
+
+/// The problem of a service whose image no registry has. A swarm of one node cannot have a second copy.
+pub(super) fn few_copies(service: &Service, nodes: &[Node]) -> Option<Finding> {
+    let image = service.spec.task.image_without_registry()?;
+    let holders = Holders::of(image, nodes);
+    let (tag, name) = (image.clone().without_digest(), &service.spec.name);
+    let available: Vec<&Node> = holders.available().collect();
+    match available[..] {
+        [] if holders.0.is_empty() => None,
+        [] => {
+            let hostnames: Vec<String> = holders.nodes().map(Node::hostname).collect();
+            let problem = format!(
+                "image {tag} is in no registry, and on no running node: it was on {}",
+                hostnames.join(", ")
+            );
+            let remedy = format!(
+                "start one of them, or build or load the image and run `swarmctl service update \
+                 --image {tag} {name}`"
+            );
+            Some(Finding::error("images", problem, remedy))
+        }
+        [only] if nodes.len() > 1 => {
+            let problem = format!(
+                "image {tag} is in no registry, and only on {}",
+                only.hostname()
+            );
+            let remedy = if nodes.iter().any(|node| holders.can_supply(node)) {
+                "wait for the next copy; if it does not arrive, see `journalctl -u swarmd` on a manager \
+                 and the other nodes"
+            } else {
+                "start, upgrade or add a node with the same platform, or save the image with \
+                 `swarmctl backup --images FILE`"
+            };
+            Some(Finding::warning("images", problem, remedy))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::node::{NodeImage, NodeState};
+    use types::testing;
+
+    use super::*;
+
+    #[test]
+    fn images_with_one_copy_or_none_are_reported() {
+        let digest = format!("sha256:{}", "a".repeat(64));
+        let mut service = testing::service(1);
+        Arc::make_mut(&mut service.spec.task).container.image = format!("web:1@{digest}").into();
+        let holder = |number: u128, state: NodeState| {
+            let mut node = testing::node(number);
+            node.status.state = state;
+            node.description.as_mut().unwrap().images.push(NodeImage {
+                digests: vec![digest.clone()],
+                ..NodeImage::default()
+            });
+            node
+        };
+        let (ready, down) = (NodeState::Ready, NodeState::Down);
+        for (nodes, expected) in [
+            (vec![holder(1, ready)], None),
+            (vec![holder(1, ready), holder(2, ready)], None),
+            (
+                vec![holder(1, ready), holder(2, down)],
+                Some("image web:1 is in no registry, and only on n1"),
+            ),
+            (
+                vec![testing::node(1), holder(2, down), holder(3, down)],
+                Some("image web:1 is in no registry, and on no running node: it was on n2, n3"),
+            ),
+        ] {
+            let problem = few_copies(&service, &nodes).map(|finding| finding.problem);
+            assert_eq!(problem.as_deref(), expected);
+        }
+    }
+}

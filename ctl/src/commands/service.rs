@@ -6,6 +6,7 @@ mod dns;
 mod exec;
 mod flags;
 mod history;
+pub(crate) mod image_copies;
 pub(crate) mod inspect;
 mod local_ports;
 pub(crate) mod logs;

@@ -10,6 +10,7 @@ use proto::control::WatchServiceRequest;
 use tokio::time::Instant;
 use types::Service;
 
+use super::image_copies;
 use super::progress::{Convergence, Progress, Slot, SlotState};
 use crate::connection::connect::Connection;
 use crate::error::Error;
@@ -51,8 +52,8 @@ pub(crate) enum Operation {
 }
 
 impl WaitFlags {
-    /// Waits until all tasks run the current spec and stay stable for the monitor period. Returns
-    /// immediately if `--detach` is set.
+    /// Waits until all tasks run the current spec and stay stable for the monitor period, and until an
+    /// image without a registry has a second copy. Returns immediately if `--detach` is set.
     pub(crate) async fn wait(
         self,
         connection: &Connection,
@@ -61,11 +62,17 @@ impl WaitFlags {
     ) -> Result<(), Error> {
         // A job with a schedule runs later.
         let is_later = service.spec.schedule.is_some() && operation != Operation::JobRun;
-        if self.detach || is_later {
+        if self.detach {
             return Ok(());
         }
         let mut display = ProgressOutput::new(self.quiet);
-        let watch = watch(connection, service, operation, &mut display);
+        let watch = async {
+            if !is_later {
+                Box::pin(watch(connection, service, operation, &mut display)).await?;
+            }
+            let images = Vec::from_iter(service.spec.task.image_without_registry().cloned());
+            Box::pin(image_copies::wait(connection, images, self.quiet)).await
+        };
         let check = format!("service ps {}", service.spec.name);
         tokio::select! {
             result = self.timeout.limit(watch, &check) => result,

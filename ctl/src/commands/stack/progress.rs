@@ -12,9 +12,9 @@ use types::{ChangePlan, Service};
 
 use super::rm::DetachFlags;
 use super::{is_service, services};
-use crate::commands::service::Operation;
 use crate::commands::service::progress::Progress;
 use crate::commands::service::wait::{Display, ProgressOutput, watch};
+use crate::commands::service::{Operation, image_copies};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 
@@ -66,9 +66,10 @@ impl WaitFlags {
         let effects: BTreeMap<&str, ObjectEffect> = services_of_plan
             .map(|object| (object.name.as_str(), object.effect))
             .collect();
-        let mut pending = vec![];
+        let (mut pending, mut images) = (vec![], vec![]);
         for view in services(connection, stack, vec![]).await? {
             let service = Service::try_from(view.service.unwrap_or_default())?;
+            images.extend(service.spec.task.image_without_registry().cloned());
             match effects.get(service.spec.name.as_str()) {
                 // It runs later.
                 _ if service.spec.schedule.is_some() => {}
@@ -100,7 +101,7 @@ impl WaitFlags {
         // The first failure ends it, because services that depend on that one would wait forever.
         let watches: FuturesUnordered<_> = watches.collect();
         let Err(error) = watches.try_collect::<()>().await else {
-            return Ok(());
+            return Box::pin(image_copies::wait(connection, images, self.quiet)).await;
         };
         let mut objects = plan.objects.iter();
         let way_back = if objects.all(|object| object.effect == ObjectEffect::Create) {

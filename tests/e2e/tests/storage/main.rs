@@ -6,6 +6,7 @@ mod builds;
 mod debugging;
 mod deletion;
 mod dockerfiles;
+mod image_copies;
 mod images;
 mod node_commands;
 mod pulls;

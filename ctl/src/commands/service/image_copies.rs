@@ -1,0 +1,100 @@
+//! Waits until the images of services survive the loss of a node.
+
+use std::time::Duration;
+
+use proto::control::ListNodesRequest;
+use tokio::time::Instant;
+use types::Node;
+use types::feature_level::{IMAGE_COPIES_LEVEL, unsupporting_manager};
+use types::image::Reference;
+use types::image_copies::Holders;
+
+use crate::connection::connect::Connection;
+use crate::error::Error;
+use crate::output;
+
+/// Time after which the command ends with a warning. The services run, so it has not failed.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+/// Interval between checks, doubled from the first to the second value.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Waits for a second copy of images that no registry has.
+pub(crate) async fn wait(
+    connection: &Connection,
+    mut images: Vec<Reference>,
+    is_quiet: bool,
+) -> Result<(), Error> {
+    images.sort_unstable();
+    images.dedup();
+    let (deadline, mut pause) = (Instant::now() + WAIT_MAX, PAUSE_MIN);
+    while !images.is_empty() {
+        let nodes = nodes(connection).await?;
+        images.retain(|image| awaits_second_copy(image, &nodes));
+        if images.is_empty() || Instant::now() >= deadline {
+            break;
+        }
+        if pause == PAUSE_MIN && !is_quiet {
+            output::note("verify: Waiting for a second copy of images that no registry has...");
+        }
+        tokio::time::sleep(pause).await;
+        pause = PAUSE_MAX.min(pause * 2);
+    }
+    for image in images {
+        output::note(format!(
+            "warning: image {image} is still on only one node: `swarmctl doctor` reports it until it is copied"
+        ));
+    }
+    Ok(())
+}
+
+async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
+    let mut control = connection.control();
+    let list = control.list_nodes(ListNodesRequest::default()).await?;
+    let views = list.into_inner().nodes.into_iter();
+    let nodes = views.map(|view| Node::try_from(view.node.unwrap_or_default()));
+    Ok(nodes.collect::<Result<Vec<_>, _>>()?)
+}
+
+/// Whether an image has one copy, and the leader will order another one.
+fn awaits_second_copy(image: &Reference, nodes: &[Node]) -> bool {
+    let holders = Holders::of(image, nodes);
+    holders.available().count() == 1
+        && unsupporting_manager(nodes, IMAGE_COPIES_LEVEL).is_none()
+        && nodes.iter().any(|node| holders.can_supply(node))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::node::{NodeImage, NodeState};
+    use types::{NodeRole, testing};
+
+    use super::*;
+
+    #[test]
+    fn commands_wait_only_for_copies_that_can_arrive() {
+        let digest = format!("sha256:{}", "a".repeat(64));
+        let name: Reference = format!("web:1@{digest}").parse().unwrap();
+        let holder = |number: u128| {
+            let mut node = testing::node(number);
+            node.description.as_mut().unwrap().images.push(NodeImage {
+                digests: vec![digest.clone()],
+                ..NodeImage::default()
+            });
+            node
+        };
+        let (other, mut down, mut old) = (testing::node(2), testing::node(3), testing::node(4));
+        down.status.state = NodeState::Down;
+        old.spec.role = NodeRole::Manager;
+        old.description.as_mut().unwrap().feature_level = IMAGE_COPIES_LEVEL - 1;
+        for (nodes, expected, why) in [
+            (vec![holder(1), other.clone()], true, "one copy"),
+            (vec![holder(1), holder(5), other.clone()], false, "two"),
+            (vec![other.clone()], false, "none"),
+            (vec![holder(1), down], false, "no other node runs"),
+            (vec![holder(1), other, old], false, "the leader can be old"),
+        ] {
+            assert_eq!(awaits_second_copy(&name, &nodes), expected, "{why}");
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! An image that no registry has survives the loss of nodes.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use harness::image::WEB_PORT;
+use harness::{Lab, Node, eventually, wait_for};
+
+/// Builds `localhost/web:1`, and returns its ID. No registry listens at this name.
+fn build(lab: &Lab, node: usize, version: &str) -> String {
+    let (context, id) = (lab.dir().join("context"), lab.dir().join("id"));
+    std::fs::create_dir_all(&context).unwrap();
+    std::fs::copy(&lab.programs().web, context.join("web")).unwrap();
+    let text = format!(
+        "FROM scratch\nCOPY web /\nENV PORT={WEB_PORT} VERSION={version}\nENTRYPOINT [\"/web\"]\n"
+    );
+    std::fs::write(context.join("Dockerfile"), text).unwrap();
+    let (file, path) = (id.display(), context.display());
+    lab.node(node)
+        .run(&format!("build -t localhost/web:1 --iidfile {file} {path}"));
+    std::fs::read_to_string(&id).unwrap().trim().to_owned()
+}
+
+/// Creates the service `web`, and waits for its task and the second copy of its image.
+fn create(manager: &Node, options: &str) {
+    manager.run(&format!(
+        "service create --name web --network host --update-monitor 0s --restart-delay 0s {options} \
+         localhost/web:1"
+    ));
+}
+
+fn has_image(node: &Node, id: &str) -> bool {
+    node.try_run(&format!("image inspect {id}")).is_ok()
+}
+
+/// Waits until this number of running nodes have an image.
+fn wait_copies(lab: &Lab, id: &str, count: usize) {
+    wait_for(&format!("{count} copies of {id}"), || {
+        let holders = lab
+            .nodes()
+            .iter()
+            .filter(|node| node.is_on() && has_image(node, id));
+        let holders: Vec<&str> = holders.map(Node::name).collect();
+        Ok((holders.len() >= count)
+            .then_some(())
+            .ok_or_else(|| holders.join(", ")))
+    })
+    .unwrap();
+}
+
+/// Waits until a running node serves this version.
+fn wait_version(lab: &Lab, version: &str) {
+    let expected = format!("version {version}");
+    wait_for(&expected, || {
+        let running = lab.nodes().iter().filter(|node| node.is_on());
+        let pages = running.filter_map(|node| lab.fetch(node.address(), WEB_PORT, "/").ok());
+        let pages: String = pages.collect();
+        Ok(pages.contains(&expected).then_some(()).ok_or(pages))
+    })
+    .unwrap();
+}
+
+#[test]
+fn built_service_runs_again_after_its_node_loses_power() {
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    lab.form_swarm(1, 3).unwrap();
+    let first = build(&lab, 3, "1");
+    let constraint = format!("node.hostname=={}", lab.node(3).name());
+    create(lab.node(0), &format!("--constraint {constraint}"));
+    let mut others = lab.nodes()[..3].iter();
+    assert!(
+        others.any(|node| has_image(node, &first)),
+        "the command waits for the second copy"
+    );
+    wait_copies(&lab, &first, 3);
+    assert!(has_image(lab.node(0), &first), "managers come first");
+    lab.node(0).run("image prune --all --force");
+    assert!(has_image(lab.node(0), &first), "prune keeps the copy");
+
+    // The copy on the manager has no tag, so the name means the new image.
+    let second = build(&lab, 3, "2");
+    eventually("the new image to be reported and copied", || {
+        lab.node(0)
+            .try_run("service update --image localhost/web:1 web")?;
+        Ok(has_image(lab.node(0), &second))
+    })
+    .unwrap();
+    wait_version(&lab, "2");
+    lab.node(0).run(&format!(
+        "service update --detach --constraint-rm {constraint} web"
+    ));
+    lab.node_mut(3).power_off();
+    wait_version(&lab, "2");
+    for id in [&first, &second] {
+        wait_copies(&lab, id, 3);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    /// Restores a backup on a new machine, after all others are lost.
+    fn restore(lab: &mut Lab, arguments: &str) -> usize {
+        for index in 0..lab.nodes().len() {
+            if lab.node(index).is_on() {
+                lab.node_mut(index).power_off();
+            }
+        }
+        let new = lab.add_node().unwrap();
+        let node = lab.node(new);
+        node.start_daemon().unwrap();
+        let address = node.address();
+        node.run(&format!("restore --advertise-addr {address} {arguments}"));
+        new
+    }
+
+    #[test]
+    fn backup_restores_built_images_and_lost_ones_are_named() {
+        let Some(mut lab) = swarm_e2e::lab() else {
+            return;
+        };
+        lab.form_swarm(1, 1).unwrap();
+        build(&lab, 1, "1");
+        create(lab.node(0), "");
+        let (key, file) = (lab.dir().join("key"), lab.dir().join("backup"));
+        std::fs::write(&key, "correct horse").unwrap();
+        let arguments = format!("--key-file {} {}", key.display(), file.display());
+        lab.node(0).run(&format!("backup --images {arguments}"));
+        let verified = lab.node(0).run(&format!("backup verify {arguments}"));
+        assert!(verified.contains("1 images"), "{verified}");
+
+        let new = restore(&mut lab, &format!("--no-images {arguments}"));
+        let error = wait_for("the image to be reported as lost", || {
+            let tasks = lab
+                .node(new)
+                .try_run("service ps --no-trunc --format {{.Error}} web")?;
+            let is_reported = tasks.contains("no node can provide image localhost/web:1");
+            Ok(if is_reported { Ok(tasks) } else { Err(tasks) })
+        })
+        .unwrap();
+        assert!(error.contains(lab.node(1).name()), "{error}");
+
+        restore(&mut lab, &arguments);
+        wait_version(&lab, "1");
+    }
+}

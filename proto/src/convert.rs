@@ -21,6 +21,7 @@ mod stack;
 mod task;
 #[cfg(test)]
 mod tests;
+mod volume_move;
 
 pub use event::{decode_event, encode_event};
 pub use task::{decode_task_with_spec, encode_task_without_spec};

@@ -105,3 +105,5 @@ pub use packages::swarm::objects::v1 as objects;
 pub use packages::swarm::raft::v1 as raft;
 /// Transactions and snapshots of the store.
 pub use packages::swarm::store::v1 as store;
+/// Transfers of volumes between nodes.
+pub use packages::swarm::volumes::v1 as volumes;

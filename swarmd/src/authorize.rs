@@ -45,6 +45,8 @@ pub const RULES: &[Rule] = &[
     // Each node may only read the images of its tasks.
     ("/swarm.images.v1.ImageTransfer/GetImage", NODES),
     ("/swarm.images.v1.ImageTransfer/GetLayer", NODES),
+    // Only the target of a move may read its volumes.
+    ("/swarm.volumes.v1.VolumeTransfer/ReadVolumes", NODES),
     ("/swarm.node.v1.Node/AnnounceManagers", MANAGERS),
     ("/swarm.raft.v1.Raft/AppendEntries", MANAGERS),
     ("/swarm.raft.v1.Raft/Heartbeat", MANAGERS),
@@ -76,6 +78,9 @@ pub const RULES: &[Rule] = &[
     ("/swarm.control.v1.Control/PlanNode", CHANGE),
     ("/swarm.control.v1.Control/RemoveNode", CHANGE),
     ("/swarm.control.v1.Control/AbandonVolumes", CHANGE),
+    ("/swarm.control.v1.Control/MoveVolume", CHANGE),
+    ("/swarm.control.v1.Control/GetVolumeMove", LOOK),
+    ("/swarm.control.v1.Control/ListNeededVolumes", LOOK),
     ("/swarm.control.v1.Control/CreateService", CHANGE),
     ("/swarm.control.v1.Control/ListServices", LOOK),
     ("/swarm.control.v1.Control/GetService", LOOK),

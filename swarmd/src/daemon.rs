@@ -56,7 +56,7 @@ impl Daemon {
         let image_service = images.service_for_nodes();
         let registry = wireguard.is_some().then(|| images.registry().clone());
         let records = Files::in_dir(state_dir.task_records());
-        let machine = engine.api(&images, volumes, records, journal);
+        let machine = engine.api(&images, volumes.clone(), records, journal);
         let view = watch::Sender::new(LocalNodeStatus::default());
         let control = ControlProxy::new(view.subscribe());
         let events = EventSource::start(&control, outgoing, &tasks);
@@ -66,6 +66,7 @@ impl Daemon {
             state_dir,
             files,
             engine,
+            volumes,
             machine,
             events,
             control,

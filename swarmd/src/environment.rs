@@ -29,6 +29,7 @@ pub(crate) struct Environment {
     pub(crate) state_dir: StateDir,
     pub(crate) files: NodeFiles,
     pub(crate) engine: Engine,
+    pub(crate) volumes: worker::VolumeStore,
     pub(crate) machine: MachineApi,
     pub(crate) control: ControlProxy,
     /// Containers of all nodes.

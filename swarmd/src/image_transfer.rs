@@ -1,5 +1,5 @@
-//! Connections between nodes over mutual TLS, for transfers of images, announcements of managers and
-//! requests to containers: the listener of this node, and connections to others.
+//! Connections between nodes over mutual TLS, for transfers of images and volumes, announcements of managers
+//! and requests to containers: the listener of this node, and connections to others.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use proto::images::image_transfer_server::ImageTransferServer;
+use proto::volumes::volume_transfer_server::VolumeTransferServer;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -21,7 +22,7 @@ use transport::tls::{
 };
 use types::NodeId;
 use types::network::IMAGE_PORT;
-use worker::{Announcement, AnnouncementService, ImageTransferService};
+use worker::{Announcement, AnnouncementService, ImageTransferService, VolumeMoves};
 
 use crate::containers::{PermittedContainers, add_services};
 
@@ -40,6 +41,7 @@ const OUTPUT_BYTES_MAX: u32 = 512 << 10;
 /// The services for other nodes.
 pub(crate) struct Services {
     pub(crate) images: ImageTransferService,
+    pub(crate) volumes: VolumeMoves,
     pub(crate) announcements: watch::Sender<Announcement>,
     pub(crate) containers: PermittedContainers,
 }
@@ -135,6 +137,10 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
         .add_routes(add_services(Routes::default(), &services.containers))
         .add_service(ImageTransferServer::with_interceptor(
             services.images,
+            caller,
+        ))
+        .add_service(VolumeTransferServer::with_interceptor(
+            services.volumes,
             caller,
         ))
         .add_service(AnnouncementService::server(services.announcements));

@@ -154,6 +154,9 @@ impl Engine {
     /// Configures the networks of a machine that is in no swarm.
     fn use_without_swarm(&self) {
         self.networks.set_endpoints(Arc::default());
+        if let Some(parts) = &self.containers {
+            parts.executor.volumes().set_moves(&BTreeSet::new());
+        }
         let node = machine_node(&std::fs::read_to_string(MACHINE_ID).unwrap_or_default());
         let node = node.unwrap_or_else(|| NodeId::generate(&mut OsRandom));
         self.networks

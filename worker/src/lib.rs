@@ -8,7 +8,7 @@
 //! | spawned task | module | ends |
 //! |---|---|---|
 //! | agent: session with the leader, task runners | `worker` | [`Worker::stop`] |
-//! | tasks of front ends, such as a listener | [`Worker::tasks`] | [`Worker::stop`] |
+//! | tasks of front ends, such as a listener and [`VolumeMoves::run`] | [`Worker::tasks`] | [`Worker::stop`] |
 //! | networks: kernel state, DNS, gossip, encryption | `engine` | with the daemon |
 //! | writing images to disk | `images` | with the daemon |
 //!
@@ -18,6 +18,7 @@
 mod engine;
 mod error;
 mod images;
+mod moves;
 mod worker;
 
 pub use agent::{
@@ -32,6 +33,7 @@ pub use executor::{ContainerStatistics, Error as ExecutorError, NetworkStatistic
 pub use host_check;
 pub use image_transfer::{ImageTransferService, PeerDialer};
 pub use images::Images;
+pub use moves::VolumeMoves;
 pub use network_services::{KeyTiming, NAMED_BRIDGE_GROUP, Wireguard, machine_subnets};
 pub use registry;
 pub use runtime::ProgramSource;

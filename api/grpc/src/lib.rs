@@ -14,6 +14,7 @@ mod node;
 mod service;
 mod stack;
 pub mod status;
+mod volume_move;
 
 use std::pin::Pin;
 
@@ -165,6 +166,9 @@ control_service! {
         plan_node(PlanNodeRequest) -> PlanNodeResponse = node::plan;
         remove_node(RemoveNodeRequest) -> RemoveNodeResponse = node::remove;
         abandon_volumes(AbandonVolumesRequest) -> AbandonVolumesResponse = node::abandon_volumes;
+        move_volume(MoveVolumeRequest) -> MoveVolumeResponse = volume_move::start;
+        get_volume_move(GetVolumeMoveRequest) -> GetVolumeMoveResponse = volume_move::get;
+        list_needed_volumes(ListNeededVolumesRequest) -> ListNeededVolumesResponse = volume_move::list_needed;
 
         create_service(CreateServiceRequest) -> CreateServiceResponse = service::create;
         list_services(ListServicesRequest) -> ListServicesResponse = service::list;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::Access;
 use crate::network::DATA_PATH_PORT_DEFAULT;
 use crate::trust::TrustedKey;
+use crate::volume_move::VolumeMove;
 use crate::{ClusterId, Labels, Meta, NodeId, SecretBytes, Timestamp};
 
 /// Settings and secrets of the cluster.
@@ -41,6 +42,8 @@ pub struct Cluster {
     pub timeout_factor: u32,
     /// Volumes of removed nodes that no user has given up yet.
     pub lost_volumes: Vec<LostVolume>,
+    /// Moves of volumes in the order of their starts, as long as a node, a task or a client needs them.
+    pub volume_moves: Vec<VolumeMove>,
 }
 
 /// A volume of a service whose node was removed. Tasks wait for it, so that none starts on an empty one.

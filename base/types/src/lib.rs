@@ -52,6 +52,7 @@ pub mod trace;
 pub mod trust;
 pub mod update;
 pub mod volume;
+pub mod volume_move;
 
 pub use activity::Activity;
 pub use change_plan::ChangePlan;

@@ -6,6 +6,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::resources::Resources;
+use crate::volume_move::MoveReport;
 use crate::{Labels, Meta, NodeId, Platform, Timestamp};
 
 /// A node of the cluster.
@@ -169,6 +170,9 @@ pub struct NodeDescription {
     /// Volumes on the node, at most [`NODE_VOLUMES_MAX`]. They determine where tasks can run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<NodeVolume>,
+    /// Progress of the moves in which it takes part.
+    #[serde(skip)]
+    pub volume_moves: Vec<MoveReport>,
     /// Highest feature level that the daemon supports; 0 from the first releases.
     pub feature_level: u32,
     /// Whether `service logs` cannot read the logs of the default log driver.

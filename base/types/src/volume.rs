@@ -18,6 +18,11 @@ const NETWORK_FILE_SYSTEMS: [&str; 8] = [
     "afs", "ceph", "cifs", "lustre", "nfs", "nfs3", "nfs4", "smb3",
 ];
 
+/// Separates the name of an old copy from the ID of its move.
+const OLD_COPY_INFIX: &str = ".moved-";
+/// Length of the ID of a move in the name of an old copy.
+const ID_DIGITS: usize = 16;
+
 /// Whether a volume can have this name.
 #[must_use]
 pub fn is_valid_volume_name(name: &str) -> bool {
@@ -26,6 +31,27 @@ pub fn is_valid_volume_name(name: &str) -> bool {
     first.is_some_and(|byte| byte.is_ascii_alphanumeric())
         && name.len() <= VOLUME_NAME_BYTES_MAX
         && name.bytes().all(fits)
+}
+
+/// The name under which the source keeps its copy after a move.
+#[must_use]
+pub fn old_copy_name(volume: &str, id: u64) -> String {
+    let room = VOLUME_NAME_BYTES_MAX - OLD_COPY_INFIX.len() - ID_DIGITS;
+    let start = &volume[..volume.floor_char_boundary(room)];
+    // Long names with the same start must stay different.
+    let cut = volume[start.len()..].bytes();
+    let id = cut.fold(id, |id, byte| {
+        id.wrapping_mul(257).wrapping_add(byte.into())
+    });
+    format!("{start}{OLD_COPY_INFIX}{id:016x}")
+}
+
+/// Whether a name has the form of [`old_copy_name`].
+#[must_use]
+pub fn is_old_copy_name(name: &str) -> bool {
+    name.rsplit_once(OLD_COPY_INFIX).is_some_and(|(_, id)| {
+        id.len() == ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
 }
 
 /// Options of a mount of the type `volume`.
@@ -111,7 +137,7 @@ pub fn can_name(source: &str, name: &str) -> bool {
     match source.split_once("{{").zip(source.rsplit_once("}}")) {
         Some(((start, _), (_, end))) => name
             .strip_prefix(start)
-            .is_some_and(|rest| rest.ends_with(end)),
+            .is_some_and(|rest| rest.ends_with(end) && !is_old_copy_name(name)),
         None => source == name,
     }
 }
@@ -147,6 +173,18 @@ mod tests {
         ] {
             assert_eq!(is_valid_volume_name(name), expected, "{name:?}");
         }
+    }
+
+    #[test]
+    fn old_copies_have_valid_and_different_names() {
+        assert_eq!(old_copy_name("db", 0xa1), "db.moved-00000000000000a1");
+        let long = ["a", "b"].map(|end| old_copy_name(&("x".repeat(254) + end), 1));
+        assert_ne!(long[0], long[1]);
+        assert!(
+            long.iter()
+                .all(|name| is_valid_volume_name(name) && is_old_copy_name(name))
+        );
+        assert!(!is_old_copy_name("db.moved-1"));
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod export;
 mod import;
 pub(crate) mod inspect;
 mod ls;
+pub(crate) mod mv;
 mod progress;
 mod prune;
 mod rm;
@@ -27,6 +28,8 @@ pub(crate) enum Command {
     Inspect(inspect::Inspect),
     #[command(alias = "list")]
     Ls(ls::Ls),
+    #[command(alias = "mv")]
+    Move(mv::Move),
     Prune(prune::Prune),
     #[command(alias = "remove")]
     Rm(rm::Rm),
@@ -41,6 +44,7 @@ impl Command {
             Self::Import(command) => command.run(host).await,
             Self::Inspect(command) => command.run(host).await,
             Self::Ls(command) => command.run(host).await,
+            Self::Move(command) => command.run(host).await,
             Self::Prune(command) => command.run(host).await,
             Self::Rm(command) => command.run(host).await,
             Self::Update(command) => command.run(host).await,

@@ -38,6 +38,7 @@ mod stack;
 mod status;
 mod task;
 pub mod validate;
+mod volume_move;
 
 pub use api::ControlApi;
 pub use client::{ClientView, IssuedClient, NewClient};
@@ -66,6 +67,7 @@ pub use service::{
 pub use stack::{DeployStack, ResolveImages};
 pub use status::{MembershipStatus, RaftMember};
 pub use validate::Invalid;
+pub use volume_move::VolumeMoveView;
 
 #[cfg(test)]
 mod testing;

@@ -12,6 +12,7 @@ use tokio_util::task::TaskTracker;
 use tonic::Status;
 use types::cluster::ClusterSpec;
 use types::node::{NodeState, NodeStatus};
+use types::volume_move::VolumeMove;
 use types::{Node, NodeId, System, Task};
 
 use crate::audiences::Audiences;
@@ -163,6 +164,7 @@ impl Leadership {
                 (Some(Object::Node(node)), None) => self.remove(node),
                 (None, Some(Object::Node(node))) => self.add(node, now),
                 (Some(Object::Cluster(old)), Some(Object::Cluster(new))) => {
+                    self.mark_moves(&old.volume_moves, &new.volume_moves);
                     if old.root_ca.bundle_pem() != new.root_ca.bundle_pem() || old.spec != new.spec
                     {
                         self.mark_all_nodes();
@@ -285,6 +287,15 @@ impl Leadership {
             self.mark_all_nodes();
         } else if let Some(mailbox) = self.liveness().session(new.id) {
             mailbox.mark(|dirty| dirty.node = true);
+        }
+    }
+
+    /// Notifies the nodes of moves of volumes, including those that have just finished one.
+    fn mark_moves(&self, old: &[VolumeMove], new: &[VolumeMove]) {
+        for node in old.iter().chain(new).flat_map(|moving| &moving.pending) {
+            if let Some(mailbox) = self.liveness().session(*node) {
+                mailbox.mark(|dirty| dirty.node = true);
+            }
         }
     }
 

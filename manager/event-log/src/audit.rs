@@ -23,6 +23,7 @@ pub(crate) fn event(change: &Change, author: &Author, now: Timestamp) -> Event {
         .with("name", name(object))
         .with("changed", fields.join(", "))
         .with("abandoned", abandoned(change).join(", "))
+        .with("moved", moved(change).join(", "))
         .by(author)
 }
 
@@ -37,6 +38,22 @@ fn abandoned(change: &Change) -> Vec<String> {
         .iter()
         .filter(|lost| !new.lost_volumes.contains(lost));
     let names = given_up.map(|lost| format!("{}:{}", lost.hostname, lost.name));
+    names.take(FIELDS_MAX).collect()
+}
+
+/// The volumes whose move a change starts, as `VOLUME:TARGET`.
+fn moved(change: &Change) -> Vec<String> {
+    let (Some(Object::Cluster(old)), Some(Object::Cluster(new))) = (&change.old, &change.new)
+    else {
+        return vec![];
+    };
+    let started = new.volume_moves.iter().skip(old.volume_moves.len());
+    let names = started.flat_map(|moving| {
+        moving
+            .volumes
+            .iter()
+            .map(move |name| format!("{name}:{}", moving.to))
+    });
     names.take(FIELDS_MAX).collect()
 }
 

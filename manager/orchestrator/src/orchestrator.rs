@@ -9,6 +9,7 @@ use store::{
 };
 use types::service::ServiceMode;
 use types::update::UpdateState;
+use types::volume_move::MovePhase;
 use types::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 
 use crate::batch;
@@ -69,7 +70,11 @@ impl Planner for Orchestrator {
                 (_, _) => self.mark_node(node.id),
             },
             Object::Secret(_) | Object::Config(_) | Object::Network(_) | Object::Stack(_) => {}
-            Object::Cluster(_) => {}
+            Object::Cluster(cluster) => {
+                let moves = cluster.volume_moves.iter();
+                let stopping = moves.filter(|moving| moving.phase == MovePhase::Stopping);
+                self.nodes.extend(stopping.map(|moving| moving.from));
+            }
         }
     }
 

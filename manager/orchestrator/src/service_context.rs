@@ -83,9 +83,19 @@ impl<'s> ServiceContext<'s> {
         task.node_id.is_some() && !self.node_of(task).is_some_and(keeps)
     }
 
+    /// True if the volumes of the task are leaving its node.
+    fn has_lost_volumes(&self, task: &Task) -> bool {
+        !task.spec.container.mounts.is_empty()
+            && self
+                .state
+                .volume_moves()
+                .iter()
+                .any(|moving| moving.evicts(task.id))
+    }
+
     /// True if the task can continue to run on its node.
     pub(crate) fn can_continue(&self, task: &Task) -> bool {
-        !has_ended(task) && !self.has_lost_node(task)
+        !has_ended(task) && !self.has_lost_node(task) && !self.has_lost_volumes(task)
     }
 
     /// True if the task still serves on a drained node until its replacement runs. Services whose update

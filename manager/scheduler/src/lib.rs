@@ -4,10 +4,14 @@
 //! [`Scheduler`] keeps the nodes ordered by their load. The cost of a plan depends on the number of
 //! waiting tasks, not on the number of nodes or of all tasks. The scheduler only sets the
 //! state ASSIGNED, and SHUTDOWN for tasks that were canceled before they were assigned.
+//!
+//! [`VolumeMover`] decides which copy of a moving volume is the valid one.
 
 mod failures;
 mod filter;
+mod holders;
 mod load;
+mod moves;
 mod order;
 mod pass;
 mod queue;
@@ -18,5 +22,6 @@ mod volumes;
 #[cfg(test)]
 mod fixture;
 
+pub use moves::{MoveRequest, VolumeMover, movable_volumes, plan_move};
 pub use scheduler::Scheduler;
 pub use volumes::needed_volumes;

@@ -12,7 +12,7 @@ use crate::objects;
 messages! {
     required Cluster = objects::Cluster {
         id, meta, spec, root_ca, revoked, gossip_keys, gossip_keys_at, access, lock, content_key,
-        feature_level, timeout_factor, lost_volumes,
+        feature_level, timeout_factor, lost_volumes, volume_moves,
     }
     required LostVolume = objects::LostVolume { name, node, hostname }
     required ClusterSpec = objects::ClusterSpec {

@@ -23,7 +23,7 @@ messages! {
     required NodeSpec = objects::NodeSpec { name, labels, role, availability }
     default NodeDescription = objects::NodeDescription {
         hostname, platform, resources, engine_version, engine_labels, network, tls, images, volumes,
-        feature_level, has_unreadable_logs,
+        feature_level, has_unreadable_logs, volume_moves,
     }
     default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable }
     default NodeCertificate = objects::NodeCertificate { keys, renew_now }

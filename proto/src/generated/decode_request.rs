@@ -39,6 +39,9 @@ match path {
     "/swarm.control.v1.Control/PlanNode" => Some(crate::packages::swarm::control::v1::PlanNodeRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/RemoveNode" => Some(crate::packages::swarm::control::v1::RemoveNodeRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/AbandonVolumes" => Some(crate::packages::swarm::control::v1::AbandonVolumesRequest::decode(bytes).map(drop)),
+    "/swarm.control.v1.Control/MoveVolume" => Some(crate::packages::swarm::control::v1::MoveVolumeRequest::decode(bytes).map(drop)),
+    "/swarm.control.v1.Control/GetVolumeMove" => Some(crate::packages::swarm::control::v1::GetVolumeMoveRequest::decode(bytes).map(drop)),
+    "/swarm.control.v1.Control/ListNeededVolumes" => Some(crate::packages::swarm::control::v1::ListNeededVolumesRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/CreateService" => Some(crate::packages::swarm::control::v1::CreateServiceRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/ListServices" => Some(crate::packages::swarm::control::v1::ListServicesRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/GetService" => Some(crate::packages::swarm::control::v1::GetServiceRequest::decode(bytes).map(drop)),
@@ -147,5 +150,6 @@ match path {
     "/swarm.raft.v1.Raft/RemoveMember" => Some(crate::packages::swarm::raft::v1::RemoveMemberRequest::decode(bytes).map(drop)),
     "/swarm.raft.v1.Raft/Health" => Some(crate::packages::swarm::raft::v1::HealthRequest::decode(bytes).map(drop)),
     "/swarm.raft.v1.Raft/NotifyRemoved" => Some(crate::packages::swarm::raft::v1::NotifyRemovedRequest::decode(bytes).map(drop)),
+    "/swarm.volumes.v1.VolumeTransfer/ReadVolumes" => Some(crate::packages::swarm::volumes::v1::ReadVolumesRequest::decode(bytes).map(drop)),
     _ => None,
 }

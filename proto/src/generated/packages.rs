@@ -70,4 +70,9 @@ pub mod swarm {
             include!("swarm.store.v1.rs");
         }
     }
+    pub mod volumes {
+        pub mod v1 {
+            include!("swarm.volumes.v1.rs");
+        }
+    }
 }

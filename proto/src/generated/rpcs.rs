@@ -39,6 +39,9 @@
     "/swarm.control.v1.Control/PlanNode",
     "/swarm.control.v1.Control/RemoveNode",
     "/swarm.control.v1.Control/AbandonVolumes",
+    "/swarm.control.v1.Control/MoveVolume",
+    "/swarm.control.v1.Control/GetVolumeMove",
+    "/swarm.control.v1.Control/ListNeededVolumes",
     "/swarm.control.v1.Control/CreateService",
     "/swarm.control.v1.Control/ListServices",
     "/swarm.control.v1.Control/GetService",
@@ -147,4 +150,5 @@
     "/swarm.raft.v1.Raft/RemoveMember",
     "/swarm.raft.v1.Raft/Health",
     "/swarm.raft.v1.Raft/NotifyRemoved",
+    "/swarm.volumes.v1.VolumeTransfer/ReadVolumes",
 ]

@@ -331,6 +331,53 @@ pub struct AbandonVolumesRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AbandonVolumesResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveVolumeRequest {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    /// Key of the source; empty for the only node with this volume.
+    #[prost(string, tag = "2")]
+    pub from: ::prost::alloc::string::String,
+    /// Key of the target; empty for the suitable node with the fewest tasks.
+    #[prost(string, tag = "3")]
+    pub to: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveVolumeResponse {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetVolumeMoveRequest {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetVolumeMoveResponse {
+    #[prost(message, optional, tag = "1")]
+    pub volume_move: ::core::option::Option<super::super::objects::v1::VolumeMove>,
+    /// Hostnames of the nodes.
+    #[prost(string, tag = "2")]
+    pub from: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub to: ::prost::alloc::string::String,
+    /// Progress of the target.
+    #[prost(message, optional, tag = "4")]
+    pub report: ::core::option::Option<super::super::objects::v1::MoveReport>,
+    /// Whether it is decided, and each node has confirmed that or is not connected.
+    #[prost(bool, tag = "5")]
+    pub has_ended: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListNeededVolumesRequest {
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListNeededVolumesResponse {
+    #[prost(string, repeated, tag = "1")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceView {
     #[prost(message, optional, tag = "1")]
@@ -1672,6 +1719,83 @@ pub mod control_client {
                 .insert(GrpcMethod::new("swarm.control.v1.Control", "AbandonVolumes"));
             self.inner.unary(req, path, codec).await
         }
+        /// Starts to move a volume, with those that its tasks need on the same node, or returns the move that already
+        /// does this. It continues without the client.
+        pub async fn move_volume(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MoveVolumeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MoveVolumeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.control.v1.Control/MoveVolume",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.control.v1.Control", "MoveVolume"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn get_volume_move(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetVolumeMoveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetVolumeMoveResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.control.v1.Control/GetVolumeMove",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.control.v1.Control", "GetVolumeMove"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the volumes of a node that services would wait for if it were drained.
+        pub async fn list_needed_volumes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListNeededVolumesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListNeededVolumesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.control.v1.Control/ListNeededVolumes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("swarm.control.v1.Control", "ListNeededVolumes"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn create_service(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateServiceRequest>,
@@ -2706,6 +2830,30 @@ pub mod control_server {
             request: tonic::Request<super::AbandonVolumesRequest>,
         ) -> std::result::Result<
             tonic::Response<super::AbandonVolumesResponse>,
+            tonic::Status,
+        >;
+        /// Starts to move a volume, with those that its tasks need on the same node, or returns the move that already
+        /// does this. It continues without the client.
+        async fn move_volume(
+            &self,
+            request: tonic::Request<super::MoveVolumeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MoveVolumeResponse>,
+            tonic::Status,
+        >;
+        async fn get_volume_move(
+            &self,
+            request: tonic::Request<super::GetVolumeMoveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetVolumeMoveResponse>,
+            tonic::Status,
+        >;
+        /// Returns the volumes of a node that services would wait for if it were drained.
+        async fn list_needed_volumes(
+            &self,
+            request: tonic::Request<super::ListNeededVolumesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListNeededVolumesResponse>,
             tonic::Status,
         >;
         async fn create_service(
@@ -3805,6 +3953,141 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AbandonVolumesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.control.v1.Control/MoveVolume" => {
+                    #[allow(non_camel_case_types)]
+                    struct MoveVolumeSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::MoveVolumeRequest>
+                    for MoveVolumeSvc<T> {
+                        type Response = super::MoveVolumeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MoveVolumeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::move_volume(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = MoveVolumeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.control.v1.Control/GetVolumeMove" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetVolumeMoveSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::GetVolumeMoveRequest>
+                    for GetVolumeMoveSvc<T> {
+                        type Response = super::GetVolumeMoveResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetVolumeMoveRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::get_volume_move(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetVolumeMoveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.control.v1.Control/ListNeededVolumes" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListNeededVolumesSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ListNeededVolumesRequest>
+                    for ListNeededVolumesSvc<T> {
+                        type Response = super::ListNeededVolumesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListNeededVolumesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::list_needed_volumes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListNeededVolumesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

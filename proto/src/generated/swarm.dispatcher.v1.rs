@@ -573,6 +573,26 @@ pub struct NodeNotice {
     /// All images that the node must keep because no registry has them, the most important ones first.
     #[prost(message, repeated, tag = "91")]
     pub image_copies: ::prost::alloc::vec::Vec<ImageCopy>,
+    /// The moves of volumes that the node has not finished.
+    #[prost(message, repeated, tag = "200")]
+    pub volume_moves: ::prost::alloc::vec::Vec<MoveOrder>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveOrder {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// IDs of the nodes.
+    #[prost(string, tag = "3")]
+    pub from: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub to: ::prost::alloc::string::String,
+    #[prost(enumeration = "super::super::objects::v1::MovePhase", tag = "5")]
+    pub phase: i32,
+    /// Address of the source.
+    #[prost(string, tag = "6")]
+    pub addr: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImageCopy {

@@ -633,6 +633,8 @@ pub struct NodeDescription {
     pub feature_level: u32,
     #[prost(message, repeated, tag = "160")]
     pub volumes: ::prost::alloc::vec::Vec<NodeVolume>,
+    #[prost(message, repeated, tag = "200")]
+    pub volume_moves: ::prost::alloc::vec::Vec<MoveReport>,
     /// Whether the logs of the default log driver cannot be read.
     #[prost(bool, tag = "171")]
     pub has_unreadable_logs: bool,
@@ -741,6 +743,49 @@ pub struct Cluster {
     /// Volumes of removed nodes that no user has given up yet.
     #[prost(message, repeated, tag = "172")]
     pub lost_volumes: ::prost::alloc::vec::Vec<LostVolume>,
+    /// In the order of their starts.
+    #[prost(message, repeated, tag = "200")]
+    pub volume_moves: ::prost::alloc::vec::Vec<VolumeMove>,
+}
+/// Volumes that move together. The phase says which copy is valid.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeMove {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// IDs of the nodes.
+    #[prost(string, tag = "3")]
+    pub from: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub to: ::prost::alloc::string::String,
+    #[prost(enumeration = "MovePhase", tag = "5")]
+    pub phase: i32,
+    /// Those of both nodes that have not confirmed the last phase.
+    #[prost(string, repeated, tag = "6")]
+    pub pending: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The tasks that had the volumes on the source.
+    #[prost(string, repeated, tag = "7")]
+    pub tasks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The reason for its cancellation.
+    #[prost(string, tag = "8")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "9")]
+    pub changed_at: u64,
+}
+/// The progress of a node in a move.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MoveReport {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(enumeration = "MoveStep", tag = "2")]
+    pub step: i32,
+    #[prost(uint64, tag = "3")]
+    pub copied_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub total_bytes: u64,
+    #[prost(string, tag = "5")]
+    pub error: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LostVolume {
@@ -1825,6 +1870,73 @@ impl NodeState {
             "NODE_STATE_DOWN" => Some(Self::Down),
             "NODE_STATE_READY" => Some(Self::Ready),
             "NODE_STATE_DISCONNECTED" => Some(Self::Disconnected),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum MovePhase {
+    Copying = 0,
+    Stopping = 1,
+    Switched = 2,
+    Canceled = 3,
+}
+impl MovePhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Copying => "MOVE_PHASE_COPYING",
+            Self::Stopping => "MOVE_PHASE_STOPPING",
+            Self::Switched => "MOVE_PHASE_SWITCHED",
+            Self::Canceled => "MOVE_PHASE_CANCELED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MOVE_PHASE_COPYING" => Some(Self::Copying),
+            "MOVE_PHASE_STOPPING" => Some(Self::Stopping),
+            "MOVE_PHASE_SWITCHED" => Some(Self::Switched),
+            "MOVE_PHASE_CANCELED" => Some(Self::Canceled),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum MoveStep {
+    Copying = 0,
+    CaughtUp = 1,
+    Verified = 2,
+    Failed = 3,
+    Finished = 4,
+}
+impl MoveStep {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Copying => "MOVE_STEP_COPYING",
+            Self::CaughtUp => "MOVE_STEP_CAUGHT_UP",
+            Self::Verified => "MOVE_STEP_VERIFIED",
+            Self::Failed => "MOVE_STEP_FAILED",
+            Self::Finished => "MOVE_STEP_FINISHED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MOVE_STEP_COPYING" => Some(Self::Copying),
+            "MOVE_STEP_CAUGHT_UP" => Some(Self::CaughtUp),
+            "MOVE_STEP_VERIFIED" => Some(Self::Verified),
+            "MOVE_STEP_FAILED" => Some(Self::Failed),
+            "MOVE_STEP_FINISHED" => Some(Self::Finished),
             _ => None,
         }
     }

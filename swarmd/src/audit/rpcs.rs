@@ -53,6 +53,7 @@ const IN_RAFT_LOG: &[&str] = &[
     "Control/DisconnectNetwork",
     "Control/LoginRegistry",
     "Control/LogoutRegistry",
+    "Control/MoveVolume",
     "Control/PruneNetworks",
     "Control/RemoveClient",
     "Control/RemoveConfig",

@@ -8,7 +8,7 @@ use manager::store::{Action as Change, Propose as _};
 use tokio::net::TcpListener;
 use transport::identity::{Identity, RootBundle};
 use types::{Node as NodeObject, NodeRole, System, Timestamp};
-use worker::{ContainerPermissions, Files, Worker};
+use worker::{ContainerPermissions, Files, VolumeMoves, Worker};
 
 use super::actor::NodeActor;
 use super::decide::Action;
@@ -76,8 +76,18 @@ impl NodeActor {
         });
         let transfer = environment.image_transfer.clone();
         let stop = worker.tasks().stopping();
+        let volumes = VolumeMoves::new(
+            identity.node_id(),
+            (&environment.engine, &environment.volumes),
+            self.notices_tx.subscribe(),
+            Arc::new(transfer.clone()),
+        );
+        worker
+            .tasks()
+            .spawn_endless("volume moves", volumes.clone().run());
         let services = Services {
             images: environment.image_service.clone(),
+            volumes,
             announcements: self.announcements.clone(),
             containers: PermittedContainers {
                 containers: environment.containers.local().clone(),

@@ -43,7 +43,9 @@ impl Audit {
                 Action::ServiceEndpoint { .. } | Action::Update(Object::Network(_)) => {
                     planner == "allocator"
                 }
-                Action::Update(Object::Cluster(_)) => planner == "gossip keys",
+                Action::Update(Object::Cluster(_)) => {
+                    matches!(planner, "gossip keys" | "volume mover")
+                }
                 Action::Create(_)
                 | Action::Update(_)
                 | Action::Remove { .. }

@@ -21,7 +21,7 @@ use crate::caller::{as_node, call, join};
 
 /// RPCs that workers may call. A new one fails this test until an attack on it has been added
 /// below.
-const ATTACKED_BELOW: [&str; 7] = [
+const ATTACKED_BELOW: [&str; 8] = [
     "/swarm.ca.v1.Ca/GetRootCertificate",
     "/swarm.ca.v1.Ca/IssueNodeCertificate",
     "/swarm.ca.v1.Ca/ReissueNodeCertificate",
@@ -30,6 +30,8 @@ const ATTACKED_BELOW: [&str; 7] = [
     // Not on this port: `nodes_read_only_permitted_images` in the worker attacks them.
     "/swarm.images.v1.ImageTransfer/GetImage",
     "/swarm.images.v1.ImageTransfer/GetLayer",
+    // Not on this port either: see `only_the_target_of_a_move_reads_its_volumes` in the worker.
+    "/swarm.volumes.v1.VolumeTransfer/ReadVolumes",
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

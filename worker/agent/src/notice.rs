@@ -6,6 +6,7 @@ use proto::ConvertError;
 use proto::dispatcher as wire;
 use types::Node;
 use types::trust::TrustedKey;
+use types::volume_move::MoveOrder;
 
 /// Node object, managers and trusted root CAs.
 #[derive(Clone, Debug, PartialEq)]
@@ -20,6 +21,8 @@ pub struct NodeNotice {
     pub is_locked: bool,
     /// Keys of which the images of tasks need a signature.
     pub trusted_keys: Vec<TrustedKey>,
+    /// The moves of volumes that this node has not finished.
+    pub volume_moves: Vec<MoveOrder>,
 }
 
 impl TryFrom<wire::NodeNotice> for NodeNotice {
@@ -28,12 +31,14 @@ impl TryFrom<wire::NodeNotice> for NodeNotice {
     fn try_from(notice: wire::NodeNotice) -> Result<Self, ConvertError> {
         let node = notice.node.unwrap_or_default();
         let trusted_keys = notice.trusted_keys.into_iter().map(TryInto::try_into);
+        let volume_moves = notice.volume_moves.into_iter().map(TryInto::try_into);
         Ok(Self {
             node: Arc::new(Node::try_from(node)?),
             managers: notice.managers,
             root_bundle_pem: notice.root_bundle_pem,
             is_locked: notice.locked,
             trusted_keys: trusted_keys.collect::<Result<_, _>>()?,
+            volume_moves: volume_moves.collect::<Result<_, _>>()?,
         })
     }
 }

@@ -133,11 +133,14 @@ impl From<volume::Error> for Error {
                 ErrorKind::Invalid
             }
             Cause::Unknown(_) => ErrorKind::NotFound,
-            Cause::Exists { .. } => ErrorKind::Exists,
+            Cause::Exists { .. } | Cause::Occupied(_) => ErrorKind::Exists,
+            Cause::NoSpace { .. } => ErrorKind::NoSpace,
             Cause::InUse { user, .. } => ErrorKind::VolumeInUse { user },
             Cause::Busy { .. } | Cause::External(_) | Cause::NotEmpty(_) => ErrorKind::Conflict,
             Cause::Plugin { .. } => ErrorKind::External,
-            Cause::File(_) | Cause::Newer(_) => ErrorKind::Internal,
+            Cause::File(_) | Cause::Newer(_) | Cause::Differs(_) | Cause::Transfer(_) => {
+                ErrorKind::Internal
+            }
         };
         kind.error(text)
     }

@@ -198,6 +198,7 @@ impl Executor for ContainerExecutor {
                 shared.resources.numbers(),
             )?;
             description.images = node_images(&shared.images);
+            description.volume_moves = shared.volumes.describe_moves();
             description.volumes = shared.volumes.describe();
             description.has_unreadable_logs = !shared.log_driver.keeps_logs();
             Ok(description)

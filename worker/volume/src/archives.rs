@@ -38,6 +38,10 @@ impl VolumeStore {
         let mut state = self.shared.lock();
         let volume = state.find(name)?.clone();
         volume.check_directory()?;
+        // The copy on the source of a move is complete.
+        if volume.fence.is_some_and(|fence| fence.is_incoming) {
+            volume.check_unfenced()?;
+        }
         let users = state.users.iter();
         let users = users
             .filter(|(_, user)| user.activity != Activity::Idle && user.volumes.contains(name));
@@ -149,6 +153,7 @@ impl Import {
         }
         drop(state);
         volume.check_directory()?;
+        volume.check_unfenced()?;
         let data = shared.directory.data(&volume);
         let mut entries = std::fs::read_dir(&data).map_err(failed_to("read", &data))?;
         if !self.may_replace && entries.next().is_some() {

@@ -106,6 +106,7 @@ impl VolumeStore {
         name: &str,
         requests: &[VolumeRequest],
     ) -> Result<Vec<VolumeMount>, Error> {
+        self.wait_for_arrival(requests).await;
         {
             let mut state = self.shared.lock();
             let volumes = requests.iter().map(|request| request.volume_name(task));

@@ -1,6 +1,7 @@
 //! The directory of all volumes. Blocks.
 
 mod imports;
+mod moves;
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
@@ -20,6 +21,7 @@ const REPLACED: &str = "replaced";
 const COPYING: &str = "copying";
 /// Content of the file [`COPYING`] while a program uses the volume.
 const USED: &[u8] = b"used";
+const MOVING: &str = "moving";
 const NEW: &str = ".new";
 const IMPORTS: &str = ".imports";
 const TASKS: &str = ".tasks";
@@ -61,7 +63,9 @@ impl Directory {
         let mut volumes = vec![];
         for name in names(&self.0)? {
             if !name.starts_with('.') {
-                volumes.extend(self.read_volume(name)?);
+                let fence = self.read_fence(&name);
+                let volume = self.read_volume(name)?;
+                volumes.extend(volume.map(|volume| Volume { fence, ..volume }));
             }
         }
         let tasks = self.0.join(TASKS);
@@ -112,6 +116,9 @@ impl Directory {
                 make_dir(&new.join(DATA))?;
             }
             files::replace(&new.join(METADATA), &serde_json::to_vec(volume)?)?;
+            if let Some(fence) = &volume.fence {
+                files::replace(&new.join(MOVING), &serde_json::to_vec(fence)?)?;
+            }
             std::fs::rename(&new, &place)?;
             files::sync_dir(&self.0)
         };

@@ -50,6 +50,20 @@ pub enum Error {
     /// An archive is invalid, or its files cannot be created.
     #[error(transparent)]
     Archive(#[from] archive::Error),
+    /// The target of a move has a volume with the same name.
+    #[error("volume {0} already exists on the target: remove it first")]
+    Occupied(String),
+    /// The target of a move has too little space.
+    #[error("the volumes need {needed_mib} MiB, but the target has only {free_mib} MiB free")]
+    NoSpace { needed_mib: u64, free_mib: u64 },
+    /// The verification of a move failed.
+    #[error(
+        "the copy of volume {0} differs from the original: does a program of the node write to it?"
+    )]
+    Differs(String),
+    /// The connection of a move failed, or the files could not be read.
+    #[error("failed to transfer the files")]
+    Transfer(#[source] std::io::Error),
     /// A volume plugin failed.
     #[error("volume plugin {driver} failed to {operation}: {reason}")]
     Plugin {

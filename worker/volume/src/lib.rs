@@ -4,6 +4,7 @@
 //! NAME/volume.json       driver, options and labels
 //! NAME/data/             files of a volume without options
 //! NAME/copying           exists while files of an image are copied to the volume
+//! NAME/moving            exists while a move forbids containers to use the volume
 //! .tasks/TASK/NAME/      volumes that are removed with their task
 //! .imports/NAME/        a volume that is being restored from an archive
 //! .trash/                removed volumes whose files still exist
@@ -18,6 +19,7 @@ mod attach;
 mod directory;
 mod error;
 mod local;
+mod moves;
 mod plugin;
 mod reservation;
 mod store;
@@ -27,6 +29,7 @@ pub use archives::{Export, Import};
 pub use attach::VolumeRequest;
 pub use directory::size as directory_size;
 pub use error::Error;
+pub use moves::{Incoming, Outgoing};
 pub use plugin::PluginOptions;
 pub use store::VolumeStore;
 pub use volume::{NewVolume, Volume, VolumeSummary};

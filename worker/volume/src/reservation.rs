@@ -13,14 +13,17 @@ pub(crate) enum Purpose {
     /// An export for which the containers are paused.
     PausedExport,
     Export,
+    /// The transfers of the move with this ID.
+    Send(u64),
+    Receive(u64),
 }
 
 impl Purpose {
     /// Whether further containers may start to use the volume.
     pub(crate) fn permits_containers(self) -> bool {
         match self {
-            Self::Removal | Self::Import | Self::PausedExport => false,
-            Self::Export => true,
+            Self::Removal | Self::Import | Self::PausedExport | Self::Receive(_) => false,
+            Self::Export | Self::Send(_) => true,
         }
     }
 
@@ -30,6 +33,7 @@ impl Purpose {
             Self::Removal => "removed",
             Self::Import => "imported",
             Self::PausedExport | Self::Export => "exported",
+            Self::Send(_) | Self::Receive(_) => "moved",
         };
         Error::Busy {
             volume: volume.to_owned(),

@@ -12,6 +12,7 @@ use tokio_util::task::TaskTracker;
 use types::id::{OsRandom, RandomSource as _};
 use types::node::{NODE_VOLUMES_MAX, NodeVolume};
 use types::volume::ANONYMOUS_LABEL;
+use types::volume_move::MoveReport;
 use types::{Event, EventKind, Labels, TaskId, Timestamp};
 
 use crate::directory::{self, Directory};
@@ -47,6 +48,8 @@ pub(crate) struct State {
     pub(crate) copying: BTreeMap<String, TaskId>,
     /// Volumes that an operation needs for itself.
     pub(crate) reserved: BTreeMap<String, Purpose>,
+    /// The moves of this node by ID, with its progress. `None` until the managers have named them.
+    pub(crate) moves: Option<BTreeMap<u64, MoveReport>>,
 }
 
 /// A task that uses volumes.
@@ -116,7 +119,18 @@ impl State {
     pub(crate) fn check_present(&self, name: &str) -> Result<(), Error> {
         match self.reserved.get(name) {
             Some(purpose) if !purpose.permits_containers() => Err(purpose.busy(name)),
-            Some(_) | None => Ok(()),
+            Some(_) | None => self
+                .volumes
+                .get(name)
+                .map_or(Ok(()), Volume::check_unfenced),
+        }
+    }
+
+    /// Fails if a move can still make this copy the valid one. A user may remove one that the managers have forgotten.
+    fn check_not_moving(&self, volume: &Volume) -> Result<(), Error> {
+        match (volume.fence, &self.moves) {
+            (Some(fence), Some(moves)) if !moves.contains_key(&fence.id) => Ok(()),
+            (_, _) => volume.check_unfenced(),
         }
     }
 }
@@ -208,7 +222,8 @@ impl VolumeStore {
     pub fn describe(&self) -> Vec<NodeVolume> {
         let state = self.shared.lock();
         let mut volumes: Vec<&Volume> = state.volumes.values().collect();
-        volumes.retain(|volume| volume.owner.is_none());
+        // The managers know the valid copy of a volume that is moving.
+        volumes.retain(|volume| volume.owner.is_none() && volume.fence.is_none());
         if volumes.len() > NODE_VOLUMES_MAX {
             tracing::warn!(
                 volumes = volumes.len(),
@@ -325,7 +340,11 @@ impl VolumeStore {
         let (mut removed, mut reclaimed_bytes) = (vec![], 0);
         for name in names {
             let (store, volume) = (self.clone(), name.clone());
-            let size = blocking(move || store.size(&store.get(&volume).ok()?.volume));
+            let size = blocking(move || {
+                let found = store.get(&volume).ok()?.volume;
+                found.check_unfenced().ok()?;
+                store.size(&found)
+            });
             // Only volumes with their files in this store have a size.
             let Some(size) = size.await else {
                 continue;
@@ -354,6 +373,7 @@ impl VolumeStore {
             let mut state = self.shared.lock();
             let volume = state.find(name)?.clone();
             state.check_unused(&volume)?;
+            state.check_not_moving(&volume)?;
             let removal = Reservation::new(&self.shared, &mut state, name, Purpose::Removal)?;
             (volume, removal)
         };

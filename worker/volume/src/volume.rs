@@ -59,6 +59,18 @@ pub struct Volume {
     /// The task with which it is removed.
     #[serde(skip)]
     pub(crate) owner: Option<TaskId>,
+    /// Stored in a file of its own, so that it also holds if the properties are damaged.
+    #[serde(skip)]
+    pub(crate) fence: Option<Fence>,
+}
+
+/// Forbids containers to use a copy of a volume until the managers have decided which one is valid.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Fence {
+    /// ID of the move.
+    pub(crate) id: u64,
+    /// Whether this node is its target.
+    pub(crate) is_incoming: bool,
 }
 
 impl Volume {
@@ -78,6 +90,7 @@ impl Volume {
             imported_at: None,
             mounted_for: BTreeSet::new(),
             owner: None,
+            fence: None,
         }
     }
 
@@ -94,6 +107,18 @@ impl Volume {
     /// Whether a plugin manages it.
     pub(crate) fn is_of_plugin(&self) -> bool {
         self.driver != LOCAL_DRIVER
+    }
+
+    /// Fails while a move forbids its use.
+    pub(crate) fn check_unfenced(&self) -> Result<(), Error> {
+        let Some(fence) = self.fence else {
+            return Ok(());
+        };
+        let direction = if fence.is_incoming { "from" } else { "to" };
+        Err(Error::Busy {
+            volume: self.name.clone(),
+            reason: format!("it is being moved {direction} another node"),
+        })
     }
 
     /// Fails unless its files are in the directory of the store.

@@ -94,6 +94,20 @@ impl Tree {
         .map(File::from)
     }
 
+    /// Opens a file that [`Tree::file`] has created, to change it.
+    pub(crate) fn existing_file(&self, name: &[u8]) -> Result<File, Error> {
+        // Opening a device can have effects.
+        let stat = rustix::fs::statat(self.current(), name, NO_FOLLOW)
+            .map_err(|error| self.failed("look into", error))?;
+        if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
+            return Err(self.bad_entry(&self.path_of(name), "is not a regular file"));
+        }
+        let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        rustix::fs::openat(self.current(), name, flags, Mode::empty())
+            .map(File::from)
+            .map_err(|error| self.failed("open a file in", error))
+    }
+
     /// Creates a symbolic link. Its target is not checked, because it is never followed.
     fn symlink(&mut self, name: &[u8], target: &[u8], entry: &Entry) -> Result<(), Error> {
         self.create(name, "create a symbolic link in", |dir| {

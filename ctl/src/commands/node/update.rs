@@ -6,6 +6,7 @@ use types::NodeSpec;
 use super::drain;
 use super::update_spec::{change, plan};
 use crate::commands::swarm::{AvailabilityFlag, RoleFlag};
+use crate::commands::volume::mv::empty_node;
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::parse::key_value;
@@ -19,6 +20,7 @@ use crate::output::change_plan::PlanFlags;
   swarmctl node update --availability drain n2      Reschedule its tasks
   swarmctl node update --availability drain --wait n2     Return when it has no tasks
   swarmctl node update --availability drain --plan n2     Show which services would stay down
+  swarmctl node update --availability drain --move-volumes n2     Move its databases too
   swarmctl node update --label-add zone=a --label-add ssd n2
   swarmctl node update --role manager n2")]
 pub(crate) struct Update {
@@ -30,6 +32,9 @@ pub(crate) struct Update {
     /// Wait until a drained node has no tasks
     #[arg(long, conflicts_with = "plan")]
     wait: bool,
+    /// Move the volumes of services to other nodes before the drain
+    #[arg(long, conflicts_with = "plan")]
+    move_volumes: bool,
     #[command(flatten)]
     timeout: WaitTimeout,
     /// Role of the node
@@ -62,9 +67,19 @@ impl Update {
             let problem = "--wait needs --availability drain";
             return Err(Error::Usage(problem.to_owned()));
         }
+        if self.move_volumes && self.availability != Some(AvailabilityFlag::Drain) {
+            let problem = "--move-volumes needs --availability drain";
+            return Err(Error::Usage(problem.to_owned()));
+        }
         let apply = |spec: &mut NodeSpec| self.apply(spec);
         if self.plan.plan {
             return self.plan.print(plan(&connection, &self.node, apply).await?);
+        }
+        if self.move_volumes {
+            // An invalid change must not move anything.
+            plan(&connection, &self.node, apply).await?;
+            // The node is still active, so services run during the copy, and start again if it fails.
+            empty_node(&connection, &self.node).await?;
         }
         let mut warnings = vec![];
         if self.availability == Some(AvailabilityFlag::Drain) {
@@ -75,6 +90,10 @@ impl Update {
             };
         }
         change(&connection, &self.node, apply).await?;
+        if self.move_volumes {
+            // A task can have created a volume there until now.
+            empty_node(&connection, &self.node).await?;
+        }
         output::line(&self.node)?;
         for warning in warnings {
             output::note(format!("warning: {warning}"));

@@ -19,6 +19,13 @@ fn node_and_cluster_roundtrip() {
             hostname: "h".into(),
             feature_level: 2,
             has_unreadable_logs: true,
+            volume_moves: vec![types::volume_move::MoveReport {
+                id: 9,
+                step: types::volume_move::MoveStep::Failed,
+                copied_bytes: 1,
+                total_bytes: 2,
+                error: "full".into(),
+            }],
             platform: Platform::new("linux", "x86_64"),
             resources: Resources {
                 nano_cpus: 1,
@@ -96,6 +103,17 @@ fn node_and_cluster_roundtrip() {
         gossip_keys: vec![types::SecretBytes::new(vec![1; 32])],
         gossip_keys_at: Timestamp(7),
         timeout_factor: 3,
+        volume_moves: vec![types::volume_move::VolumeMove {
+            id: 9,
+            volumes: ["db".into()].into(),
+            from: NodeId::from_number(8),
+            to: NodeId::from_number(9),
+            phase: types::volume_move::MovePhase::Canceled,
+            pending: [NodeId::from_number(9)].into(),
+            tasks: [types::TaskId::from_number(1)].into(),
+            error: "full".into(),
+            changed_at: Timestamp(3),
+        }],
         lost_volumes: vec![types::cluster::LostVolume {
             name: "db".into(),
             node: NodeId::from_number(8),

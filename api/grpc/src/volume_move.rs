@@ -1,0 +1,36 @@
+//! RPCs for moves of volumes.
+
+use control_api::{ControlApi, Error};
+use proto::control as wire;
+
+pub(crate) async fn start(
+    api: &ControlApi,
+    request: wire::MoveVolumeRequest,
+) -> Result<wire::MoveVolumeResponse, Error> {
+    let id = api
+        .move_volume(&request.volume, &request.from, &request.to)
+        .await?;
+    Ok(wire::MoveVolumeResponse { id })
+}
+
+pub(crate) async fn get(
+    api: &ControlApi,
+    request: wire::GetVolumeMoveRequest,
+) -> Result<wire::GetVolumeMoveResponse, Error> {
+    let view = api.get_volume_move(request.id)?;
+    Ok(wire::GetVolumeMoveResponse {
+        volume_move: Some((&view.volume_move).into()),
+        from: view.from,
+        to: view.to,
+        report: Some((&view.report).into()),
+        has_ended: view.has_ended,
+    })
+}
+
+pub(crate) async fn list_needed(
+    api: &ControlApi,
+    request: wire::ListNeededVolumesRequest,
+) -> Result<wire::ListNeededVolumesResponse, Error> {
+    let volumes = api.needed_volumes(&request.key)?.into_iter().collect();
+    Ok(wire::ListNeededVolumesResponse { volumes })
+}

@@ -1,0 +1,77 @@
+//! Copies a directory in passes, each of which transfers only the changes since the previous one.
+//!
+//! The [`Sender`] remembers the state of the copy, so the [`Receiver`] never responds. Programs may change the
+//! files during a pass. After a pass during which none does, the copy is equal, and so is its [`fingerprint`].
+
+mod blocks;
+mod frame;
+mod receiver;
+mod sender;
+
+use std::io;
+use std::os::fd::AsFd;
+use std::path::Path;
+
+use rustix::fs::{AtFlags, CWD, FileType, statat};
+use sha2::{Digest as _, Sha256};
+
+use crate::Node;
+use crate::entry_path::DEPTH_MAX;
+pub use receiver::Receiver;
+pub use sender::Sender;
+
+/// A digest of the names, types, modes, owners, sizes and times of all files in a directory, except sockets.
+pub fn fingerprint(directory: &Path) -> io::Result<[u8; 32]> {
+    let mut digest = Sha256::new();
+    add(
+        &mut digest,
+        CWD,
+        directory.as_os_str().as_encoded_bytes(),
+        0,
+    )?;
+    Ok(digest.finalize().into())
+}
+
+fn add(digest: &mut Sha256, parent: impl AsFd, name: &[u8], depth: usize) -> io::Result<()> {
+    let stat = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
+    let kind = FileType::from_raw_mode(stat.st_mode);
+    if !is_copied(kind) {
+        return Ok(());
+    }
+    if depth > 0 {
+        digest.update(name);
+    }
+    digest.update([0_u8]);
+    digest.update((depth as u64).to_le_bytes());
+    for number in [stat.st_mode, stat.st_uid, stat.st_gid] {
+        digest.update(number.to_le_bytes());
+    }
+    // File systems differ in the fractions of seconds that they keep, and in the sizes of directories.
+    digest.update(stat.st_mtime.to_le_bytes());
+    if kind != FileType::Directory {
+        digest.update(stat.st_size.to_le_bytes());
+        return Ok(());
+    }
+    check_depth(depth)?;
+    let directory = Node::at(parent, name)?;
+    for name in directory.names()? {
+        add(digest, directory.as_fd(), &name, depth + 1)?;
+    }
+    Ok(())
+}
+
+/// Sockets belong to the programs that have created them.
+fn is_copied(kind: FileType) -> bool {
+    !matches!(kind, FileType::Socket | FileType::Unknown)
+}
+
+fn check_depth(depth: usize) -> io::Result<()> {
+    if depth < DEPTH_MAX {
+        return Ok(());
+    }
+    let reason = format!("a directory lies more than {DEPTH_MAX} directories deep");
+    Err(io::Error::new(io::ErrorKind::InvalidFilename, reason))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,177 @@
+//! The format of a pass. Numbers have 8 bytes with the lowest one first, and texts start with their length.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, Read, Write};
+
+use crate::xattrs::XATTR_BYTES_MAX;
+use crate::{Entry, Kind, ModifiedAt};
+
+/// Size of the parts in which files are compared and sent.
+pub(super) const BLOCK_BYTES: usize = 64 << 10;
+/// Maximum length of a path, or of an extended attribute.
+const TEXT_BYTES_MAX: usize = XATTR_BYTES_MAX;
+/// Maximum size of all extended attributes of a file, as in an archive.
+const XATTRS_BYTES_MAX: usize = 1 << 20;
+/// Follows the last block of a file in the place of an offset.
+const NO_BLOCK: u64 = u64::MAX;
+
+/// A change of the copy.
+#[derive(Debug)]
+pub(super) enum Frame {
+    /// Creates or replaces an entry. A directory keeps its content. The blocks of a file follow.
+    Create(Entry),
+    /// Changes a file. Its changed blocks follow.
+    Update(Entry),
+    /// Removes the entry with this path.
+    Remove(Vec<u8>),
+    End,
+}
+
+impl Frame {
+    pub(super) fn write(&self, out: &mut impl Write) -> io::Result<()> {
+        match self {
+            Self::Create(entry) => put(out, 1).and_then(|()| put_entry(out, entry)),
+            Self::Update(entry) => put(out, 2).and_then(|()| put_entry(out, entry)),
+            Self::Remove(path) => put(out, 3).and_then(|()| put_text(out, path)),
+            Self::End => put(out, 4),
+        }
+    }
+
+    pub(super) fn read(input: &mut impl Read) -> io::Result<Self> {
+        Ok(match get(input)? {
+            1 => Self::Create(get_entry(input)?),
+            2 => Self::Update(get_entry(input)?),
+            3 => Self::Remove(get_text(input)?),
+            4 => Self::End,
+            _ => return Err(invalid("type of change")),
+        })
+    }
+}
+
+pub(super) fn put_block(out: &mut impl Write, offset: u64, data: &[u8]) -> io::Result<()> {
+    put(out, offset)?;
+    put_text(out, data)
+}
+
+/// Ends the blocks of a file.
+pub(super) fn put_size(out: &mut impl Write, size: u64) -> io::Result<()> {
+    put(out, NO_BLOCK)?;
+    put(out, size)
+}
+
+/// The next part of a file.
+pub(super) enum Part<'a> {
+    Block { offset: u64, data: &'a [u8] },
+    Size(u64),
+}
+
+pub(super) fn get_part<'a>(input: &mut impl Read, buffer: &'a mut [u8]) -> io::Result<Part<'a>> {
+    let (offset, number) = (get(input)?, get(input)?);
+    if offset == NO_BLOCK {
+        return Ok(Part::Size(number));
+    }
+    let length = usize::try_from(number).unwrap_or(usize::MAX);
+    let data = buffer
+        .get_mut(..length)
+        .ok_or_else(|| invalid("size of a block"))?;
+    input.read_exact(data)?;
+    Ok(Part::Block { offset, data })
+}
+
+fn put_entry(out: &mut impl Write, entry: &Entry) -> io::Result<()> {
+    let (kind, target, major, minor): (u32, &[u8], u32, u32) = match &entry.kind {
+        Kind::File => (0, &[], 0, 0),
+        Kind::Hardlink { target } => (1, target.as_slice(), 0, 0),
+        Kind::Symlink { target } => (2, target.as_slice(), 0, 0),
+        Kind::CharDevice { major, minor } => (3, &[], *major, *minor),
+        Kind::BlockDevice { major, minor } => (4, &[], *major, *minor),
+        Kind::Directory => (5, &[], 0, 0),
+        Kind::Fifo => (6, &[], 0, 0),
+    };
+    let time = entry.modified_at;
+    for number in [
+        kind, major, minor, entry.mode, entry.uid, entry.gid, time.nanos,
+    ] {
+        put(out, number.into())?;
+    }
+    put(out, time.secs.cast_unsigned())?;
+    put_text(out, &entry.path)?;
+    put_text(out, target)?;
+    put(out, entry.xattrs.len() as u64)?;
+    for (name, value) in &entry.xattrs {
+        put_text(out, name)?;
+        put_text(out, value)?;
+    }
+    Ok(())
+}
+
+fn get_entry(input: &mut impl Read) -> io::Result<Entry> {
+    let mut numbers = [0_u32; 7];
+    for number in &mut numbers {
+        // System calls interpret the highest ID as "do not change".
+        let valid = u32::try_from(get(input)?)
+            .ok()
+            .filter(|number| *number < u32::MAX);
+        *number = valid.ok_or_else(|| invalid("number"))?;
+    }
+    let [kind, major, minor, mode, uid, gid, nanos] = numbers;
+    let secs = get(input)?.cast_signed();
+    let (path, target) = (get_text(input)?, get_text(input)?);
+    let kind = match kind {
+        0 => Kind::File,
+        1 => Kind::Hardlink { target },
+        2 => Kind::Symlink { target },
+        3 => Kind::CharDevice { major, minor },
+        4 => Kind::BlockDevice { major, minor },
+        5 => Kind::Directory,
+        6 => Kind::Fifo,
+        _ => return Err(invalid("type of file")),
+    };
+    let (mut xattrs, mut bytes) = (BTreeMap::new(), 0);
+    for _ in 0..get(input)? {
+        let (name, value) = (get_text(input)?, get_text(input)?);
+        bytes += size_of::<[Vec<u8>; 2]>() + name.len() + value.len();
+        if bytes > XATTRS_BYTES_MAX || !crate::xattrs::is_of_file(&name) {
+            return Err(invalid("extended attribute"));
+        }
+        xattrs.insert(name, value);
+    }
+    Ok(Entry {
+        kind,
+        path,
+        mode: mode & 0o7777,
+        uid,
+        gid,
+        modified_at: ModifiedAt { secs, nanos },
+        xattrs,
+    })
+}
+
+fn put(out: &mut impl Write, number: u64) -> io::Result<()> {
+    out.write_all(&number.to_le_bytes())
+}
+
+fn get(input: &mut impl Read) -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    input.read_exact(&mut bytes)?;
+    Ok(u64::from_le_bytes(bytes))
+}
+
+fn put_text(out: &mut impl Write, text: &[u8]) -> io::Result<()> {
+    put(out, text.len() as u64)?;
+    out.write_all(text)
+}
+
+fn get_text(input: &mut impl Read) -> io::Result<Vec<u8>> {
+    let length = usize::try_from(get(input)?).unwrap_or(usize::MAX);
+    if length > TEXT_BYTES_MAX {
+        return Err(invalid("length of a text"));
+    }
+    let mut text = vec![0; length];
+    input.read_exact(&mut text)?;
+    Ok(text)
+}
+
+fn invalid(what: &str) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, format!("invalid {what}"))
+}

@@ -1,0 +1,159 @@
+//! Copies of real directories that change between the passes.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::PathBuf;
+
+use super::frame::{BLOCK_BYTES, Frame};
+use super::*;
+use crate::{Descriptors, Ids, Packer};
+
+struct Mirror {
+    dir: tempfile::TempDir,
+    from: PathBuf,
+    sender: Sender,
+    receiver: Receiver,
+}
+
+impl Mirror {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let [from, to, trash] = ["from", "to", "trash"].map(|name| dir.path().join(name));
+        for path in [&from, &to, &trash] {
+            fs::create_dir(path).unwrap();
+        }
+        Self {
+            sender: Sender::new(&[7; 32]).unwrap(),
+            receiver: Receiver::new(&to, &trash, "the copy").unwrap(),
+            dir,
+            from,
+        }
+    }
+
+    /// Copies the changes at the time of the last one, and returns their size.
+    fn pass(&mut self) -> usize {
+        let now = self.from.metadata().unwrap().ctime();
+        let mut changes = vec![];
+        self.sender
+            .pass(&self.from, Some(now), &mut changes)
+            .unwrap();
+        self.receiver.pass(&mut changes.as_slice()).unwrap();
+        changes.len()
+    }
+
+    fn assert_equal(self, what: &str) {
+        self.receiver.finish().unwrap();
+        let both = [self.from, self.dir.path().join("to")];
+        let [original, copy] = both.each_ref().map(|path| fingerprint(path).unwrap());
+        assert_eq!(copy, original, "{what}");
+        let [original, copy] = both.each_ref().map(|path| {
+            // Unlike an exact archive, it does not depend on the places of small holes.
+            let mut packer = Packer::new(vec![], Descriptors::open().unwrap(), Ids::default());
+            packer.content(&Node::at(CWD, path).unwrap()).unwrap();
+            packer.finish().unwrap()
+        });
+        assert!(copy == original, "{what}");
+    }
+}
+
+fn edit(path: PathBuf) -> File {
+    File::options().write(true).open(path).unwrap()
+}
+
+#[test]
+fn copy_follows_every_kind_of_change() {
+    type Change = fn(&Path) -> io::Result<()>;
+    let changes: [(&str, Change); 13] = [
+        ("nothing", |_| Ok(())),
+        ("the same size and time", |dir| {
+            let file = edit(dir.join("large"));
+            let time = file.metadata()?.modified()?;
+            file.write_all_at(b"x", 100_000)?;
+            file.set_modified(time)
+        }),
+        ("shorter", |dir| edit(dir.join("large")).set_len(70_000)),
+        ("longer by zeroes", |dir| edit(dir.join("a")).set_len(9)),
+        ("a hole in the place of data", |dir| {
+            edit(dir.join("large")).set_len(0)?;
+            edit(dir.join("large")).set_len(1 << 20)
+        }),
+        ("a mode", |dir| {
+            fs::set_permissions(dir.join("sub"), Permissions::from_mode(0o2750))
+        }),
+        ("a removed directory", |dir| {
+            fs::remove_dir_all(dir.join("sub"))
+        }),
+        ("a renamed directory", |dir| {
+            fs::rename(dir.join("sub"), dir.join("new"))
+        }),
+        ("a directory becomes a link", |dir| {
+            fs::remove_dir_all(dir.join("sub"))?;
+            symlink("/", dir.join("sub"))
+        }),
+        ("a link becomes a directory", |dir| {
+            fs::remove_file(dir.join("link"))?;
+            fs::create_dir(dir.join("link"))?;
+            fs::write(dir.join("link/file"), "other")
+        }),
+        ("the first of two names is replaced", |dir| {
+            fs::remove_file(dir.join("a"))?;
+            fs::write(dir.join("a"), "other")
+        }),
+        ("the first of two names is removed", |dir| {
+            fs::remove_file(dir.join("a"))
+        }),
+        ("a new first name", |dir| {
+            fs::hard_link(dir.join("large"), dir.join("first"))
+        }),
+    ];
+    for (what, change) in changes {
+        let mut mirror = Mirror::new();
+        let from = mirror.from.clone();
+        fs::create_dir(from.join("sub")).unwrap();
+        fs::write(from.join("sub/file"), "text").unwrap();
+        fs::write(from.join("large"), vec![1; 200_000]).unwrap();
+        fs::write(from.join("a"), "linked").unwrap();
+        fs::hard_link(from.join("a"), from.join("b")).unwrap();
+        symlink("sub", from.join("link")).unwrap();
+        mirror.pass();
+        change(&from).unwrap();
+        mirror.pass();
+        mirror.assert_equal(what);
+    }
+}
+
+#[test]
+fn only_changed_blocks_are_sent() {
+    let mut mirror = Mirror::new();
+    let path = mirror.from.join("table");
+    fs::write(&path, vec![1; 10 * BLOCK_BYTES]).unwrap();
+    edit(path.clone())
+        .set_len(200 * BLOCK_BYTES as u64)
+        .unwrap();
+    assert_eq!(mirror.pass() / BLOCK_BYTES, 10);
+    edit(path).write_all_at(b"row", 300_000).unwrap();
+    assert_eq!(mirror.pass() / BLOCK_BYTES, 1);
+    mirror.assert_equal("a sparse file");
+}
+
+#[test]
+fn fingerprint_shows_a_missing_byte() {
+    let mirror = Mirror::new();
+    let path = mirror.from.join("table");
+    fs::write(&path, "rows").unwrap();
+    let before = fingerprint(&mirror.from).unwrap();
+    edit(path).set_len(3).unwrap();
+    assert_ne!(fingerprint(&mirror.from).unwrap(), before);
+}
+
+#[test]
+fn changes_stay_in_the_copy() {
+    let mut mirror = Mirror::new();
+    let mut changes = vec![];
+    Frame::Remove(b"../from".to_vec())
+        .write(&mut changes)
+        .unwrap();
+    let refused = mirror.receiver.pass(&mut changes.as_slice()).unwrap_err();
+    assert!(refused.to_string().contains("leads out"), "{refused}");
+    assert!(mirror.from.exists());
+}

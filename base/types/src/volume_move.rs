@@ -1,0 +1,103 @@
+//! Moves of volumes between nodes. The stored [`VolumeMove`] alone says which copy is valid.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use crate::{NodeId, TaskId, Timestamp};
+
+/// Volumes that move together, because tasks need them on the same node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeMove {
+    /// A random number.
+    pub id: u64,
+    pub volumes: BTreeSet<String>,
+    pub from: NodeId,
+    pub to: NodeId,
+    pub phase: MovePhase,
+    /// Those of both nodes that have not confirmed the last phase.
+    pub pending: BTreeSet<NodeId>,
+    /// The tasks that had the volumes on the source. They stop, and their successors follow the volumes.
+    pub tasks: BTreeSet<TaskId>,
+    /// The reason for its cancellation.
+    pub error: String,
+    /// Time of the last change.
+    pub changed_at: Timestamp,
+}
+
+/// The phases of a move. It ends with one of the last two, and never returns to an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MovePhase {
+    /// The target copies the files while tasks use them.
+    Copying,
+    /// The tasks stop, the source locks the volumes, and the target copies the rest.
+    Stopping,
+    /// The copy on the target is the valid one. The source renames its own.
+    Switched,
+    /// The copy on the source stays the valid one. The target removes its own.
+    Canceled,
+}
+
+impl MovePhase {
+    /// Whether the valid copy is final.
+    #[must_use]
+    pub fn is_decided(self) -> bool {
+        matches!(self, Self::Switched | Self::Canceled)
+    }
+}
+
+impl VolumeMove {
+    /// The node with the valid copy.
+    #[must_use]
+    pub fn holder(&self) -> NodeId {
+        if self.phase == MovePhase::Switched {
+            self.to
+        } else {
+            self.from
+        }
+    }
+
+    /// Whether a task must stop, because its volumes leave its node.
+    #[must_use]
+    pub fn evicts(&self, task: TaskId) -> bool {
+        matches!(self.phase, MovePhase::Stopping | MovePhase::Switched)
+            && self.tasks.contains(&task)
+    }
+}
+
+/// A move as its two nodes receive it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MoveOrder {
+    pub id: u64,
+    pub volumes: BTreeSet<String>,
+    pub from: NodeId,
+    pub to: NodeId,
+    pub phase: MovePhase,
+    /// Address of the source.
+    pub addr: Option<IpAddr>,
+}
+
+/// The progress of a node in a move.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MoveReport {
+    pub id: u64,
+    pub step: MoveStep,
+    /// Bytes that the target has received.
+    pub copied_bytes: u64,
+    /// Size of the volumes at the start.
+    pub total_bytes: u64,
+    pub error: String,
+}
+
+/// The steps of a node. The source only reports the last one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MoveStep {
+    #[default]
+    Copying,
+    /// Little is left to copy.
+    CaughtUp,
+    /// The source has locked the volumes, and the copy is equal and on disk.
+    Verified,
+    Failed,
+    /// The node has carried out the last phase.
+    Finished,
+}

@@ -1,0 +1,172 @@
+//! `swarmctl volume move`, and the moves before a drain.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::Args;
+use proto::control::{
+    GetVolumeMoveRequest, GetVolumeMoveResponse, ListNeededVolumesRequest, MoveVolumeRequest,
+};
+use tokio::time::Instant;
+use types::volume::old_copy_name;
+use types::volume_move::{MovePhase, VolumeMove};
+
+use super::progress::Progress;
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output::{self, human};
+
+/// Time between two requests for the progress.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// How long requests for the progress may fail, for example during an election.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+
+/// Move a volume and its tasks to another node
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl volume move db --to n3
+  swarmctl volume move cache --from n1 --to n3
+
+The tasks stop only while the last changes are copied. Their other volumes move too. The old copy stays on its
+node under another name, until you remove it.")]
+pub(crate) struct Move {
+    /// Volume name
+    #[arg(value_name = "VOLUME")]
+    name: String,
+    /// Node that receives the volume
+    #[arg(long, value_name = "NODE")]
+    to: String,
+    /// Node that has the volume, if several have one with this name
+    #[arg(long, value_name = "NODE")]
+    from: Option<String>,
+}
+
+impl Move {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        if self.to.is_empty() {
+            return Err(Error::Usage("--to is empty: name a node".to_owned()));
+        }
+        let connection = host.connect().await?;
+        let request = MoveVolumeRequest {
+            volume: self.name,
+            from: self.from.unwrap_or_default(),
+            to: self.to,
+        };
+        let moved = move_volume(&connection, request, &mut BTreeSet::new()).await?;
+        Ok(moved.iter().try_for_each(output::line)?)
+    }
+}
+
+/// Moves all volumes that services need away from a node, one after the other. A failure does not prevent the
+/// other moves.
+pub(crate) async fn empty_node(connection: &Connection, key: &str) -> Result<(), Error> {
+    let (mut tried, mut errors) = (BTreeSet::new(), vec![]);
+    loop {
+        let request = ListNeededVolumesRequest {
+            key: key.to_owned(),
+        };
+        let needed = connection.control().list_needed_volumes(request).await?;
+        let mut needed = needed.into_inner().volumes.into_iter();
+        let Some(volume) = needed.find(|volume| !tried.contains(volume)) else {
+            return Error::join(errors);
+        };
+        tried.insert(volume.clone());
+        let request = MoveVolumeRequest {
+            volume,
+            from: key.to_owned(),
+            to: String::new(),
+        };
+        match move_volume(connection, request, &mut tried).await {
+            Ok(_) => {}
+            Err(interrupted @ Error::Interrupted(_)) => return Err(interrupted),
+            Err(error) => errors.push(error),
+        }
+    }
+}
+
+/// Starts a move and waits for its end. Returns its volumes, and also adds them to `tried` if it fails.
+async fn move_volume(
+    connection: &Connection,
+    request: MoveVolumeRequest,
+    tried: &mut BTreeSet<String>,
+) -> Result<BTreeSet<String>, Error> {
+    let id = connection
+        .control()
+        .move_volume(request)
+        .await?
+        .into_inner()
+        .id;
+    let view = tokio::select! {
+        view = wait(connection, id) => view?,
+        _ = tokio::signal::ctrl_c() => return Err(Error::Interrupted(
+            "\nThe move continues.\nRepeat the command to wait for it.".to_owned()
+        )),
+    };
+    let (from, to) = (&view.from, &view.to);
+    let moved = VolumeMove::try_from(view.volume_move.clone().unwrap_or_default())?;
+    tried.extend(moved.volumes.iter().cloned());
+    if moved.phase == MovePhase::Canceled {
+        let (names, error) = (Vec::from_iter(moved.volumes).join(", "), moved.error);
+        return Err(Error::Failed(format!(
+            "failed to move {names} to node {to}: {error}; the data stays on node {from}"
+        )));
+    }
+    for name in &moved.volumes {
+        let old = old_copy_name(name, id);
+        output::note(format!(
+            "volume {name} is on node {to}; node {from} keeps the old copy as {old}"
+        ));
+    }
+    if moved.pending.contains(&moved.to) {
+        output::note(format!(
+            "warning: node {to} is not connected, and the tasks wait for it"
+        ));
+    }
+    Ok(moved.volumes)
+}
+
+/// Shows the progress of a move until it has ended.
+async fn wait(connection: &Connection, id: u64) -> Result<GetVolumeMoveResponse, Error> {
+    let (mut control, progress) = (connection.control(), Progress::new());
+    let mut answered_at = Instant::now();
+    loop {
+        match control.get_volume_move(GetVolumeMoveRequest { id }).await {
+            Ok(response) => {
+                let view = response.into_inner();
+                if view.has_ended {
+                    return Ok(view);
+                }
+                answered_at = Instant::now();
+                progress.show(describe(&view)?);
+            }
+            Err(status) if answered_at.elapsed() > OUTAGE_MAX => {
+                let error = Error::from(status);
+                return Err(Error::Failed(format!(
+                    "the move continues, but its progress is unknown: {error}"
+                )));
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+fn describe(view: &GetVolumeMoveResponse) -> Result<String, Error> {
+    let moving = VolumeMove::try_from(view.volume_move.clone().unwrap_or_default())?;
+    let report = view.report.clone().unwrap_or_default();
+    let activity = match moving.phase {
+        MovePhase::Copying if report.total_bytes == 0 => "preparing".to_owned(),
+        MovePhase::Copying if report.copied_bytes > report.total_bytes => {
+            "copying changes".to_owned()
+        }
+        MovePhase::Copying => {
+            let (copied, total) = (report.copied_bytes, report.total_bytes);
+            format!("{} of {}", human::size(copied), human::size(total))
+        }
+        MovePhase::Stopping => "stopping tasks and copying the last changes".to_owned(),
+        MovePhase::Switched => "switching".to_owned(),
+        MovePhase::Canceled => "canceling".to_owned(),
+    };
+    let names = Vec::from_iter(moving.volumes).join(", ");
+    Ok(format!("moving {names} to {}: {activity}", view.to))
+}

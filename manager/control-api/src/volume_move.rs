@@ -1,0 +1,121 @@
+//! Starts moves of volumes, and reports their progress. The leader and the two nodes do the rest.
+
+use std::collections::BTreeSet;
+
+use scheduler::MoveRequest;
+use types::NodeId;
+use types::feature_level::VOLUME_MOVE_LEVEL;
+use types::node::NodeState;
+use types::volume::is_valid_volume_name;
+use types::volume_move::{MoveReport, VolumeMove};
+
+use crate::{ControlApi, Error, Invalid, key};
+
+/// A move with its progress.
+#[derive(Clone, Debug)]
+pub struct VolumeMoveView {
+    pub volume_move: VolumeMove,
+    /// Hostname of the source.
+    pub from: String,
+    /// Hostname of the target.
+    pub to: String,
+    /// Progress of the target.
+    pub report: MoveReport,
+    /// Whether it is decided, and each node has confirmed that or is not connected.
+    pub has_ended: bool,
+}
+
+impl ControlApi {
+    /// Starts to move a volume, with those that its tasks need on the same node. Returns the ID of the move, or
+    /// that of one that already does this. An empty `from` selects the only node with the volume, and an empty
+    /// `to` the suitable node with the fewest tasks.
+    ///
+    /// # Errors
+    /// Fails if a node is not ready, or a task could not follow the volume.
+    pub async fn move_volume(&self, volume: &str, from: &str, to: &str) -> Result<u64, Error> {
+        if !is_valid_volume_name(volume) {
+            let problem = format!(
+                "{volume:?} is not a valid volume name: only [a-zA-Z0-9][a-zA-Z0-9_.-]* is allowed"
+            );
+            return Err(Invalid::new("Volume", problem).into());
+        }
+        let request = MoveRequest {
+            volume,
+            from: self.optional_node(from)?,
+            to: self.optional_node(to)?,
+        };
+        let id = (u64::from(self.system.random_u32()) << 32) | u64::from(self.system.random_u32());
+        let plan = || {
+            scheduler::plan_move(&self.state(), request, id, self.system.now())
+                .map_err(Error::Precondition)
+        };
+        // A refused request must not raise the feature level.
+        let planned = plan()?.id;
+        if planned != id {
+            return Ok(planned);
+        }
+        self.require_level(VOLUME_MOVE_LEVEL).await?;
+        // Concurrent requests conflict in the version of the cluster, and are checked again.
+        self.change_cluster(|cluster| {
+            let planned = plan()?;
+            let id = planned.id;
+            if !cluster.volume_moves.iter().any(|stored| stored.id == id) {
+                cluster.volume_moves.push(planned);
+            }
+            Ok(id)
+        })
+        .await
+    }
+
+    /// Returns a move until some minutes after its end.
+    pub fn get_volume_move(&self, id: u64) -> Result<VolumeMoveView, Error> {
+        let state = self.state();
+        let found = state.volume_moves().iter().find(|moving| moving.id == id);
+        let moving = found.ok_or_else(|| Error::Unknown {
+            what: "move",
+            key: format!("{id:016x}"),
+        })?;
+        let hostname = |id: NodeId| {
+            state
+                .node(id)
+                .map_or_else(|| id.to_string(), |node| node.hostname())
+        };
+        let description = state
+            .node(moving.to)
+            .and_then(|node| node.description.as_ref());
+        let mut reports = description
+            .into_iter()
+            .flat_map(|found| &found.volume_moves);
+        let mut pending = moving.pending.iter().filter_map(|id| state.node(*id));
+        let is_awaited = pending.any(|node| {
+            matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
+                && !node.status.is_unreachable
+        });
+        Ok(VolumeMoveView {
+            volume_move: moving.clone(),
+            from: hostname(moving.from),
+            to: hostname(moving.to),
+            report: reports
+                .find(|report| report.id == id)
+                .cloned()
+                .unwrap_or_default(),
+            has_ended: moving.phase.is_decided() && !is_awaited,
+        })
+    }
+
+    /// The volumes that must leave a node so that their services can run without it.
+    pub fn needed_volumes(&self, key: &str) -> Result<BTreeSet<String>, Error> {
+        let state = self.state();
+        let node = key::node(&state, key, self.status.self_id())?;
+        Ok(scheduler::movable_volumes(&state, node))
+    }
+
+    fn optional_node(&self, key: &str) -> Result<Option<NodeId>, Error> {
+        if key.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(
+            key::node(&self.state(), key, self.status.self_id())?.id,
+        ))
+    }
+}

@@ -1,0 +1,56 @@
+//! Finds the valid copy of a volume that is moving or has moved.
+
+use std::collections::BTreeSet;
+
+use store::State;
+use types::volume_move::{MovePhase, VolumeMove};
+use types::{Node, NodeId, Task};
+
+/// The node that now has the volume of a task.
+pub(crate) fn follow(state: &State, task: &Task, volume: &str) -> Option<NodeId> {
+    let (mut node, mut has_moved) = (task.node_id?, false);
+    for moving in state.volume_moves() {
+        // A later task on the source has another volume with the same name.
+        if moving.phase == MovePhase::Switched
+            && moving.from == node
+            && moving.volumes.contains(volume)
+            && (has_moved || moving.tasks.contains(&task.id))
+        {
+            (node, has_moved) = (moving.to, true);
+        }
+    }
+    Some(node)
+}
+
+/// The node whose description may lack the volumes of a move, and the one whose description may wrongly have them.
+pub(crate) fn undescribed(moving: &VolumeMove) -> (Option<NodeId>, Option<NodeId>) {
+    let is_pending = |node: &NodeId| moving.pending.contains(node);
+    let left = (moving.phase == MovePhase::Switched).then_some(moving.from);
+    (
+        Some(moving.holder()).filter(is_pending),
+        left.filter(is_pending),
+    )
+}
+
+/// The volumes of which a node has the valid copy, and which no other node reaches.
+pub(crate) fn volumes_of(state: &State, node: &Node) -> BTreeSet<String> {
+    let described = node.description.iter().flat_map(|found| &found.volumes);
+    let own = described.filter(|volume| !volume.is_shared);
+    let mut names: BTreeSet<_> = own.map(|volume| volume.name.clone()).collect();
+    for moving in state.volume_moves() {
+        let (arrived, left) = undescribed(moving);
+        if arrived == Some(node.id) {
+            names.extend(moving.volumes.iter().cloned());
+        } else if left == Some(node.id) {
+            names.retain(|name| !moving.volumes.contains(name));
+        }
+    }
+    names
+}
+
+/// The hostname of a node, or its ID after its removal.
+pub(crate) fn hostname(state: &State, node: NodeId) -> String {
+    state
+        .node(node)
+        .map_or_else(|| node.to_string(), |found| found.hostname())
+}

@@ -1,0 +1,10 @@
+//! Moves of volumes: which of them may start, and their phases.
+
+mod phases;
+mod start;
+
+pub use phases::VolumeMover;
+pub use start::{MoveRequest, movable_volumes, plan_move};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,199 @@
+//! The control loop that advances moves of volumes. Each step depends on the stored state only, so a new leader
+//! continues every move.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use store::{Action, Change, Plan, PlanContext, Planner, State};
+use types::node::{Availability, NodeState};
+use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
+use types::{Cluster, Node, NodeId, TaskId, Timestamp};
+
+use super::start::Group;
+use crate::holders::hostname;
+use crate::volumes::{name_on, named_volumes};
+
+/// Time for which clients can read the result of a move.
+const RESULT_KEPT: Duration = Duration::from_secs(600);
+/// Maximum length of the error of a node, in bytes.
+const ERROR_BYTES_MAX: usize = 500;
+
+/// Advances moves of volumes, and deletes those that are no longer needed.
+#[derive(Debug, Default)]
+pub struct VolumeMover;
+
+impl Planner for VolumeMover {
+    // There are few moves, so each plan reads all of them.
+    fn observe(&mut self, _: &Change) {}
+
+    fn resync(&mut self, _: &State) {}
+
+    fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
+        let (state, now) = (context.state, context.now);
+        let mut plan = Plan::default();
+        let (mut kept, mut has_changed) = (vec![], false);
+        // Tasks of earlier moves follow these volumes through the later ones.
+        let mut followed = BTreeSet::<&String>::new();
+        for moving in state.volume_moves() {
+            let expires_at = moving.changed_at.plus(RESULT_KEPT);
+            let is_followed = moving.phase == MovePhase::Switched
+                && (moving.tasks.iter().any(|task| state.task(*task).is_some())
+                    || moving.volumes.iter().any(|name| followed.contains(name)));
+            if is_followed {
+                followed.extend(&moving.volumes);
+            } else if moving.pending.is_empty() && moving.phase.is_decided() {
+                if expires_at <= now {
+                    has_changed = true;
+                    continue;
+                }
+                plan.wake_at_latest(expires_at);
+            }
+            let next = advance(state, moving, now);
+            has_changed |= next.is_some();
+            kept.push((moving, next));
+        }
+        if let Some(cluster) = state.cluster().filter(|_| has_changed) {
+            let moves = kept
+                .into_iter()
+                .map(|(moving, next)| next.unwrap_or_else(|| moving.clone()));
+            let cluster = Cluster {
+                volume_moves: moves.collect(),
+                ..Cluster::clone(cluster)
+            };
+            plan.transactions.push(vec![Action::Update(cluster.into())]);
+        }
+        plan
+    }
+}
+
+/// The next state of a move, if it has another one.
+fn advance(state: &State, moving: &VolumeMove, now: Timestamp) -> Option<VolumeMove> {
+    if moving.phase.is_decided() && moving.pending.is_empty() {
+        return None;
+    }
+    let mut next = moving.clone();
+    let advanced = match moving.phase {
+        MovePhase::Copying => begin_stop(state, &mut next),
+        MovePhase::Stopping => switch(state, &mut next),
+        MovePhase::Switched | MovePhase::Canceled => {
+            next.pending.retain(|id| {
+                state
+                    .node(*id)
+                    .is_some_and(|node| step(node, moving.id) != MoveStep::Finished)
+            });
+            Ok(())
+        }
+    };
+    if let Err(mut error) = advanced {
+        error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
+        next.phase = MovePhase::Canceled;
+        next.tasks.clear();
+        next.error = error;
+    }
+    (next != *moving).then_some(VolumeMove {
+        changed_at: now,
+        ..next
+    })
+}
+
+/// Stops the tasks when the target has caught up. An error cancels the move.
+fn begin_stop(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
+    let source = connected(state, moving.from)?;
+    let target = working_target(state, moving)?;
+    // After an election, nodes are unknown until they connect.
+    let are_ready = [source, target]
+        .iter()
+        .all(|node| node.status.state == NodeState::Ready);
+    if !are_ready || step(target, moving.id) != MoveStep::CaughtUp {
+        return Ok(());
+    }
+    // Services and nodes can have changed during the copy.
+    same_group(state, source, moving)?.check_target(state, target)?;
+    moving.phase = MovePhase::Stopping;
+    moving.tasks = tasks_with_volumes(state, source, moving);
+    Ok(())
+}
+
+/// Makes the copy on the target the valid one when it is verified and all tasks have ended. An error cancels the move.
+fn switch(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
+    let target = working_target(state, moving)?;
+    if let Some(source) = state.node(moving.from) {
+        same_group(state, source, moving)?;
+        // The scheduler can have assigned another one before it saw this phase.
+        let tasks = tasks_with_volumes(state, source, moving);
+        moving.tasks.extend(tasks);
+    }
+    let mut tasks = moving.tasks.iter().filter_map(|task| state.task(*task));
+    let have_ended = !tasks.any(|task| task.holds_resources());
+    if have_ended
+        && target.status.state == NodeState::Ready
+        && step(target, moving.id) == MoveStep::Verified
+    {
+        // The source has locked its copy durably, so it does not have to be there.
+        moving.phase = MovePhase::Switched;
+        return Ok(());
+    }
+    connected(state, moving.from).map(drop)
+}
+
+/// A node that may still take part in a move.
+fn connected(state: &State, id: NodeId) -> Result<&Node, String> {
+    let name = hostname(state, id);
+    let node = state
+        .node(id)
+        .ok_or_else(|| format!("node {name} was removed"))?;
+    match node.status.state {
+        NodeState::Down | NodeState::Disconnected => {
+            Err(format!("node {name} is {}", node.status.state))
+        }
+        NodeState::Unknown if node.status.is_unreachable => {
+            Err(format!("node {name} is unreachable"))
+        }
+        NodeState::Unknown | NodeState::Ready => Ok(node.as_ref()),
+    }
+}
+
+fn working_target<'s>(state: &'s State, moving: &VolumeMove) -> Result<&'s Node, String> {
+    let target = connected(state, moving.to)?;
+    let (name, availability) = (target.hostname(), target.spec.availability);
+    if availability != Availability::Active {
+        return Err(format!("the availability of node {name} is {availability}"));
+    }
+    match report(target, moving.id) {
+        Some(report) if report.step == MoveStep::Failed => Err(report.error.clone()),
+        Some(_) | None => Ok(target),
+    }
+}
+
+/// Fails if tasks now need further volumes together with those of the move.
+fn same_group<'s>(
+    state: &'s State,
+    source: &Node,
+    moving: &VolumeMove,
+) -> Result<Group<'s>, String> {
+    let group = Group::of(state, source, moving.volumes.clone())?;
+    if let Some(other) = group.volumes.difference(&moving.volumes).next() {
+        return Err(format!(
+            "a service now also needs volume {other}: try again"
+        ));
+    }
+    Ok(group)
+}
+
+/// The present and earlier tasks on the source that mount a volume of the move.
+fn tasks_with_volumes(state: &State, source: &Node, moving: &VolumeMove) -> BTreeSet<TaskId> {
+    let tasks = state.tasks_on_node(source.id).filter(|task| {
+        let mut names = named_volumes(&task.spec).filter_map(|mount| name_on(source, mount, task));
+        !task.is_local() && names.any(|name| moving.volumes.contains(&name))
+    });
+    tasks.map(|task| task.id).collect()
+}
+
+fn report(node: &Node, id: u64) -> Option<&MoveReport> {
+    let mut reports = node.description.as_ref()?.volume_moves.iter();
+    reports.find(|report| report.id == id)
+}
+
+fn step(node: &Node, id: u64) -> MoveStep {
+    report(node, id).map_or(MoveStep::Copying, |report| report.step)
+}

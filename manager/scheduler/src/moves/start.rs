@@ -1,0 +1,299 @@
+//! Decides whether a volume may move, with which others, and where to.
+
+use std::collections::BTreeSet;
+
+use store::State;
+use types::feature_level::{VOLUME_MOVE_LEVEL, supports};
+use types::network::PublishedPort;
+use types::node::{Availability, NodeState};
+use types::volume::can_name;
+use types::volume_move::{MovePhase, VolumeMove};
+use types::{Node, NodeId, Service, TaskSpec, Timestamp};
+
+use crate::filter::{RejectionCounts, Requirements};
+use crate::holders::{hostname, volumes_of};
+use crate::load::{Loads, PlannedNode};
+use crate::volumes::{is_of_one_node, is_of_one_task, name_on, named_volumes, needed_volumes};
+
+/// Maximum number of stored moves. Every change of the cluster contains all of them.
+const MOVES_MAX: usize = 1_000;
+/// Maximum number of nodes that an error names.
+const REASONS_MAX: usize = 5;
+
+/// The request of a user to move a volume.
+#[derive(Clone, Copy, Debug)]
+pub struct MoveRequest<'a> {
+    pub volume: &'a str,
+    /// `None` for the only node with the volume.
+    pub from: Option<NodeId>,
+    /// `None` for the suitable node with the fewest tasks.
+    pub to: Option<NodeId>,
+}
+
+/// Returns a new move with this ID, or the stored one that already does what is requested.
+///
+/// # Errors
+/// Names the obstacle for the user.
+pub fn plan_move(
+    state: &State,
+    request: MoveRequest<'_>,
+    id: u64,
+    now: Timestamp,
+) -> Result<VolumeMove, String> {
+    let volume = request.volume;
+    let source = source(state, request)?;
+    if let Some(moving) = unfinished(state, source.id, volume) {
+        let target = hostname(state, moving.to);
+        if !moving.phase.is_decided() && request.to.is_none_or(|to| to == moving.to) {
+            return Ok(moving.clone());
+        }
+        return Err(format!(
+            "the move of volume {volume} to node {target} has not ended: try again later"
+        ));
+    }
+    if request.to == Some(source.id) {
+        return Err(format!(
+            "volume {volume} is already on node {}",
+            source.hostname()
+        ));
+    }
+    check_node(source).map_err(|problem| format!("cannot move volume {volume}: {problem}"))?;
+    let group = Group::of(state, source, [volume.to_owned()].into())?;
+    if let Some(other) = group
+        .volumes
+        .iter()
+        .find(|name| unfinished(state, source.id, name).is_some())
+    {
+        return Err(format!(
+            "a task needs volume {volume} together with {other}, whose move has not ended: try again later"
+        ));
+    }
+    let to = target(state, &group, request.to)
+        .map_err(|problem| format!("cannot move volume {volume}: {problem}"))?;
+    if state.volume_moves().len() >= MOVES_MAX {
+        return Err(format!(
+            "the swarm remembers {MOVES_MAX} moves of volumes: lower --task-history-limit, so that it forgets earlier ones"
+        ));
+    }
+    Ok(VolumeMove {
+        id,
+        volumes: group.volumes,
+        from: source.id,
+        to,
+        phase: MovePhase::Copying,
+        pending: [source.id, to].into(),
+        tasks: BTreeSet::new(),
+        error: String::new(),
+        changed_at: now,
+    })
+}
+
+/// The volumes that must leave a node so that their services can run without it.
+#[must_use]
+pub fn movable_volumes(state: &State, node: &Node) -> BTreeSet<String> {
+    let mounts = state
+        .services()
+        .flat_map(|service| named_volumes(&service.spec.task));
+    let mounts: Vec<_> = mounts.filter(|mount| !is_of_one_node(mount)).collect();
+    let mut names = &needed_volumes(state, node) & &volumes_of(state, node);
+    names.retain(|name| mounts.iter().any(|mount| can_name(&mount.source, name)));
+    names
+}
+
+/// A move of a volume that a node has not finished.
+fn unfinished<'s>(state: &'s State, node: NodeId, volume: &str) -> Option<&'s VolumeMove> {
+    let mut moves = state.volume_moves().iter();
+    moves.find(|moving| moving.pending.contains(&node) && moving.volumes.contains(volume))
+}
+
+fn source<'s>(state: &'s State, request: MoveRequest<'_>) -> Result<&'s Node, String> {
+    let volume = request.volume;
+    let nodes = state
+        .nodes()
+        .filter(|node| request.from.is_none_or(|from| from == node.id));
+    let holders: Vec<_> = nodes
+        .filter(|node| volumes_of(state, node).contains(volume))
+        .collect();
+    match (holders.as_slice(), request.from) {
+        (&[only], _) => Ok(only.as_ref()),
+        ([], Some(from)) => Err(format!(
+            "node {} has no volume {volume} of its own",
+            hostname(state, from)
+        )),
+        ([], None) => Err(format!("no node has a volume {volume} of its own")),
+        (several, _) => {
+            let names = several.iter().take(REASONS_MAX).map(|node| node.hostname());
+            let names = names.collect::<Vec<_>>().join(", ");
+            Err(format!(
+                "{} nodes have a volume {volume}: select one with --from, such as {names}",
+                several.len()
+            ))
+        }
+    }
+}
+
+fn target(state: &State, group: &Group<'_>, requested: Option<NodeId>) -> Result<NodeId, String> {
+    let nodes = state
+        .nodes()
+        .filter(|node| requested.is_none_or(|to| to == node.id));
+    let (mut suitable, mut reasons) = (vec![], vec![]);
+    for node in nodes.filter(|node| node.id != group.source) {
+        let mut names = group.volumes.iter();
+        let checked = match names.find(|name| unfinished(state, node.id, name).is_some()) {
+            Some(name) => Err(format!(
+                "node {} has not finished a move of volume {name}",
+                node.hostname()
+            )),
+            None => group.check_target(state, node),
+        };
+        match checked {
+            Ok(tasks) => suitable.push((tasks, node.id)),
+            Err(reason) => reasons.push(reason),
+        }
+    }
+    reasons.truncate(REASONS_MAX);
+    match suitable.into_iter().min() {
+        Some((_, node)) => Ok(node),
+        None if reasons.is_empty() => Err("the swarm has no other node".to_owned()),
+        None => Err(reasons.join("; ")),
+    }
+}
+
+fn check_node(node: &Node) -> Result<(), String> {
+    if node.status.state != NodeState::Ready {
+        return Err(format!("node {} is {}", node.hostname(), node.status.state));
+    }
+    if !supports(node, VOLUME_MOVE_LEVEL) {
+        return Err(format!("node {} needs a newer version", node.hostname()));
+    }
+    Ok(())
+}
+
+/// Volumes that must stay together, with the services that use them.
+pub(super) struct Group<'s> {
+    pub(super) volumes: BTreeSet<String>,
+    source: NodeId,
+    users: Vec<User<'s>>,
+}
+
+/// A task on the source, or the next task of a service.
+struct User<'s> {
+    service: &'s Service,
+    spec: &'s TaskSpec,
+    host_ports: &'s [PublishedPort],
+    /// Its volumes on the source.
+    volumes: BTreeSet<String>,
+}
+
+impl<'s> Group<'s> {
+    /// Adds the volumes that tasks need together with the given ones.
+    ///
+    /// # Errors
+    /// If one of these tasks cannot follow them.
+    pub(super) fn of(
+        state: &'s State,
+        source: &Node,
+        mut volumes: BTreeSet<String>,
+    ) -> Result<Self, String> {
+        let (mut others, mut users) = (all_users(state, source), vec![]);
+        while let Some(index) = others
+            .iter()
+            .position(|user| !user.volumes.is_disjoint(&volumes))
+        {
+            let user = others.swap_remove(index);
+            if user.service.spec.mode.is_global() || named_volumes(user.spec).any(is_of_one_node) {
+                let (service, node) = (&user.service.spec.name, source.hostname());
+                let names = Vec::from_iter(user.volumes).join(", ");
+                return Err(format!(
+                    "cannot move {names}: service {service} is global or has the node in the name of a volume, so it \
+                     would start without its data on node {node}"
+                ));
+            }
+            volumes.extend(user.volumes.iter().cloned());
+            users.push(user);
+        }
+        Ok(Self {
+            volumes,
+            source: source.id,
+            users,
+        })
+    }
+
+    /// Checks that a node can take the volumes and their tasks. Returns the number of its own tasks.
+    pub(super) fn check_target(&self, state: &State, node: &Node) -> Result<u64, String> {
+        check_node(node)?;
+        let name = node.hostname();
+        if node.spec.availability != Availability::Active {
+            return Err(format!(
+                "the availability of node {name} is {}",
+                node.spec.availability
+            ));
+        }
+        let mut described = node.description.iter().flat_map(|found| &found.volumes);
+        if let Some(volume) = described.find(|volume| self.volumes.contains(&volume.name)) {
+            return Err(format!("node {name} already has a volume {}", volume.name));
+        }
+        let mut loads = Loads::default();
+        state
+            .tasks_on_node(node.id)
+            .for_each(|task| loads.add(task));
+        let view = PlannedNode::new(node, &loads);
+        let keys = state
+            .cluster()
+            .map_or(&[][..], |cluster| &cluster.spec.trusted_keys);
+        for user in &self.users {
+            let needs = Requirements::new(user.service.id, user.spec, user.host_ports)
+                .trusting(keys, user.spec);
+            if needs.check(view).is_err() {
+                let problem = RejectionCounts::of(&needs, [view]).explain();
+                return Err(format!(
+                    "service {} cannot run on node {name}: {problem}",
+                    user.service.spec.name
+                ));
+            }
+        }
+        Ok(loads.live(node.id))
+    }
+}
+
+/// The tasks on a node that have or will have a successor, and the services that could start one there.
+fn all_users<'s>(state: &'s State, node: &Node) -> Vec<User<'s>> {
+    let present = volumes_of(state, node);
+    let mut users = vec![];
+    for task in state.tasks_on_node(node.id) {
+        let Some(service) = state.service(task.service_id) else {
+            continue;
+        };
+        let is_current = service.spec.task.container.mounts == task.spec.container.mounts;
+        if task.is_runnable() || is_current && !service.spec.mode.is_global() {
+            let mounts = named_volumes(&task.spec).filter(|mount| !is_of_one_task(mount));
+            let names = mounts.filter_map(|mount| name_on(node, mount, task));
+            // The successor of an earlier task has the present requirements.
+            let spec = if task.is_runnable() {
+                &task.spec
+            } else {
+                &service.spec.task
+            };
+            users.push(User {
+                service,
+                spec,
+                host_ports: &task.host_ports,
+                volumes: names.filter(|name| present.contains(name)).collect(),
+            });
+        }
+    }
+    for service in state
+        .services()
+        .filter(|service| !service.spec.mode.is_global())
+    {
+        let names = named_volumes(&service.spec.task).map(|mount| mount.source.clone());
+        users.push(User {
+            service,
+            spec: &service.spec.task,
+            host_ports: &[],
+            volumes: names.filter(|name| present.contains(name)).collect(),
+        });
+    }
+    users.retain(|user| !user.volumes.is_empty());
+    users
+}

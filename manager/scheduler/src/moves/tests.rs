@@ -1,0 +1,305 @@
+//! Moves from their start to their end, together with the scheduler.
+
+use std::sync::Arc;
+
+use store::{Action, PlanContext, Planner, State, Transaction};
+use types::container_spec::{Mount, MountKind};
+use types::id::OsRandom;
+use types::node::{Availability, NodeState, NodeVolume};
+use types::service::ServiceMode;
+use types::task::ContainerStatus;
+use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
+use types::{
+    Cluster, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp, Version,
+};
+
+use super::*;
+use crate::fixture::{node, placed, task};
+use crate::holders::follow;
+use crate::{Scheduler, needed_volumes};
+
+/// Three nodes. Task 1 runs on the first one with the volumes `db` and `wal`.
+struct Bench(State);
+
+impl Bench {
+    fn new() -> Self {
+        let mut bench = Self(State::default());
+        let mut service = types::testing::service(1);
+        let mount = |name: &str| Mount {
+            kind: MountKind::Volume,
+            source: name.to_owned(),
+            target: format!("/{name}").into(),
+            ..Mount::default()
+        };
+        Arc::make_mut(&mut service.spec.task).container.mounts = vec![mount("db"), mount("wal")];
+        let mut running = placed(1, 1, &service.spec.task, 1, TaskState::Running);
+        running.status.container_status = Some(ContainerStatus::default());
+        let mut actions = vec![Action::Create(types::testing::cluster().into())];
+        actions.extend((1..=3).map(|number| Action::Create(node(number).into())));
+        actions.extend([
+            Action::Create(service.into()),
+            Action::Create(running.into()),
+        ]);
+        bench.apply(actions);
+        bench.has_volumes(1, &["db", "other", "wal"]);
+        bench
+    }
+
+    fn apply(&mut self, actions: Vec<Action>) {
+        let index = self.0.version().index + 1;
+        let now = Timestamp::from_secs(1000);
+        self.0
+            .apply(Version { index }, &Transaction { now, actions })
+            .unwrap();
+    }
+
+    fn node_is(&mut self, number: u128, edit: impl FnOnce(&mut Node)) {
+        let mut node = Node::clone(self.0.node(NodeId::from_number(number)).unwrap());
+        edit(&mut node);
+        self.apply(vec![Action::Update(node.into())]);
+    }
+
+    fn service_is(&mut self, edit: impl FnOnce(&mut Service)) {
+        let mut service = Service::clone(self.0.service(ServiceId::from_number(1)).unwrap());
+        edit(&mut service);
+        self.apply(vec![Action::Update(service.into())]);
+    }
+
+    fn has_volumes(&mut self, number: u128, names: &[&str]) {
+        let volume = |name: &&str| NodeVolume {
+            name: (*name).to_owned(),
+            ..NodeVolume::default()
+        };
+        self.node_is(number, |node| {
+            node.description.as_mut().unwrap().volumes = names.iter().map(volume).collect();
+        });
+    }
+
+    /// Starts a move of `db` whose ID is the number of its target.
+    fn start(&mut self, to: u8) -> Result<(), String> {
+        let request = MoveRequest {
+            volume: "db",
+            from: None,
+            to: Some(NodeId::from_number(to.into())),
+        };
+        let planned = plan_move(&self.0, request, to.into(), Timestamp::from_secs(1000))?;
+        let mut cluster = Cluster::clone(self.0.cluster().unwrap());
+        if !cluster.volume_moves.contains(&planned) {
+            cluster.volume_moves.push(planned);
+        }
+        self.apply(vec![Action::Update(cluster.into())]);
+        Ok(())
+    }
+
+    /// Lets a node report a step of the latest move.
+    fn reports(&mut self, number: u128, step: MoveStep) {
+        let id = self.latest().id;
+        self.node_is(number, |node| {
+            let report = MoveReport {
+                id,
+                step,
+                ..MoveReport::default()
+            };
+            node.description.as_mut().unwrap().volume_moves = vec![report];
+        });
+        self.settle(1000);
+    }
+
+    /// Ends task 1, and creates its successor.
+    fn replace_task(&mut self) {
+        let old = Task::clone(self.0.task(TaskId::from_number(1)).unwrap());
+        let successor = Task {
+            slot: 1,
+            ..task(2, 1, &old.spec)
+        };
+        let mut status = old.status.clone();
+        status.state = TaskState::Shutdown;
+        let (task, desired) = (old.id, TaskState::Shutdown);
+        self.apply(vec![
+            Action::TaskDesired { task, desired },
+            Action::TaskStatus { task, status },
+            Action::Create(successor.into()),
+        ]);
+        self.settle(1000);
+    }
+
+    /// Runs both loops as a new leader does.
+    fn settle(&mut self, secs: u64) {
+        let planners: [Box<dyn Planner>; 2] =
+            [Box::new(VolumeMover), Box::new(Scheduler::default())];
+        for mut planner in planners {
+            planner.resync(&self.0);
+            let mut context = PlanContext {
+                state: &self.0,
+                now: Timestamp::from_secs(secs),
+                ids: &mut OsRandom,
+            };
+            let actions = planner.plan(&mut context).transactions.concat();
+            self.apply(actions);
+        }
+    }
+
+    fn latest(&self) -> &VolumeMove {
+        self.0.volume_moves().last().unwrap()
+    }
+
+    fn successor(&self) -> Option<NodeId> {
+        self.0.task(TaskId::from_number(2)).unwrap().node_id
+    }
+
+    /// Starts a move to node 2, and stops the task.
+    fn stopped() -> Self {
+        let mut bench = Self::new();
+        bench.start(2).unwrap();
+        bench.reports(2, MoveStep::CaughtUp);
+        bench.has_volumes(1, &["other"]);
+        bench.replace_task();
+        bench
+    }
+}
+
+#[test]
+fn move_is_refused_if_a_task_could_not_follow() {
+    type Edit = fn(&mut Bench);
+    let table: [(Edit, &str); 7] = [
+        (
+            |bench| bench.node_is(1, |node| node.status.state = NodeState::Down),
+            "node n1 is down",
+        ),
+        (
+            |bench| bench.node_is(2, |node| node.spec.availability = Availability::Drain),
+            "is drain",
+        ),
+        (
+            |bench| {
+                bench.node_is(2, |node| {
+                    node.description.as_mut().unwrap().feature_level = 4
+                })
+            },
+            "newer version",
+        ),
+        (
+            |bench| bench.has_volumes(2, &["wal"]),
+            "already has a volume wal",
+        ),
+        (
+            |bench| bench.service_is(|service| service.spec.mode = ServiceMode::Global {}),
+            "is global",
+        ),
+        (
+            |bench| {
+                bench.service_is(|service| {
+                    Arc::make_mut(&mut service.spec.task).placement.constraints =
+                        vec!["node.hostname==n1".into()];
+                });
+            },
+            "cannot run on node n2",
+        ),
+        (|bench| bench.start(3).unwrap(), "to node n3 has not ended"),
+    ];
+    for (edit, expected) in table {
+        let mut bench = Bench::new();
+        edit(&mut bench);
+        let error = bench.start(2).unwrap_err();
+        assert!(error.contains(expected), "{expected}: {error}");
+    }
+}
+
+#[test]
+fn volumes_of_one_task_move_together() {
+    let mut bench = Bench::new();
+    bench.start(2).unwrap();
+    bench.start(2).unwrap();
+    assert_eq!(bench.0.volume_moves().len(), 1);
+    assert_eq!(Vec::from_iter(&bench.latest().volumes), ["db", "wal"]);
+}
+
+#[test]
+fn copy_is_valid_only_when_it_is_verified_and_the_task_has_ended() {
+    let mut bench = Bench::new();
+    bench.start(2).unwrap();
+    bench.reports(2, MoveStep::Copying);
+    assert_eq!(bench.latest().phase, MovePhase::Copying);
+    bench.reports(2, MoveStep::CaughtUp);
+    assert!(bench.latest().evicts(TaskId::from_number(1)));
+    bench.reports(2, MoveStep::Verified);
+    assert_eq!(bench.latest().phase, MovePhase::Stopping);
+
+    let mut bench = Bench::stopped();
+    assert_eq!(
+        (bench.latest().phase, bench.successor()),
+        (MovePhase::Stopping, None)
+    );
+    bench.reports(2, MoveStep::Verified);
+    assert_eq!(bench.successor(), Some(NodeId::from_number(2)));
+}
+
+#[test]
+fn task_returns_to_the_source_if_the_target_fails() {
+    let failures: [fn(&mut Bench); 3] = [
+        |bench| bench.reports(2, MoveStep::Failed),
+        |bench| bench.node_is(2, |node| node.status.state = NodeState::Down),
+        |bench| bench.node_is(2, |node| node.spec.availability = Availability::Drain),
+    ];
+    for fail in failures {
+        let mut bench = Bench::stopped();
+        fail(&mut bench);
+        bench.settle(1000);
+        // A late report changes nothing.
+        bench.reports(2, MoveStep::Verified);
+        assert_eq!(bench.latest().phase, MovePhase::Canceled);
+        assert_eq!(bench.successor(), Some(NodeId::from_number(1)));
+    }
+}
+
+#[test]
+fn source_with_an_old_copy_never_gets_the_task() {
+    let mut bench = Bench::stopped();
+    bench.has_volumes(1, &["db", "wal"]);
+    bench.node_is(1, |node| node.status.state = NodeState::Down);
+    bench.reports(2, MoveStep::Verified);
+    bench.node_is(1, |node| node.status.state = NodeState::Ready);
+    bench.node_is(2, |node| node.status.state = NodeState::Down);
+    bench.settle(100_000);
+    let next = Task {
+        slot: 1,
+        ..task(3, 1, &bench.0.task(TaskId::from_number(1)).unwrap().spec)
+    };
+    bench.apply(vec![Action::Create(next.into())]);
+    bench.settle(100_000);
+    let waiting = &bench.0.task(TaskId::from_number(3)).unwrap().status.err;
+    assert_eq!(
+        waiting,
+        "waiting for volumes db, wal on node n2, which is down"
+    );
+    let source = bench.0.node(NodeId::from_number(1)).unwrap();
+    assert!(needed_volumes(&bench.0, source).is_empty());
+}
+
+#[test]
+fn move_is_stored_as_long_as_tasks_follow_it() {
+    let mut bench = Bench::stopped();
+    for to in [2, 3] {
+        if to == 3 {
+            bench.start(3).unwrap();
+            bench.reports(3, MoveStep::CaughtUp);
+            let successor = store::ObjectId::Task(TaskId::from_number(2));
+            bench.apply(vec![Action::Remove {
+                id: successor,
+                version: None,
+            }]);
+        }
+        bench.reports(to, MoveStep::Verified);
+        bench.has_volumes(to - 1, &[]);
+        bench.has_volumes(to, &["db", "wal"]);
+        bench.reports(to - 1, MoveStep::Finished);
+        bench.reports(to, MoveStep::Finished);
+    }
+    bench.settle(100_000);
+    let first = bench.0.task(TaskId::from_number(1)).unwrap();
+    assert_eq!(follow(&bench.0, first, "db"), Some(NodeId::from_number(3)));
+    let id = store::ObjectId::Task(first.id);
+    bench.apply(vec![Action::Remove { id, version: None }]);
+    bench.settle(100_000);
+    assert!(bench.0.volume_moves().is_empty());
+}

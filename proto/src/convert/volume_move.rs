@@ -1,0 +1,19 @@
+//! Conversions of moves of volumes.
+
+use types::volume_move::{MoveOrder, MovePhase, MoveReport, MoveStep, VolumeMove};
+
+use super::message::{enums, messages};
+use crate::{dispatcher, objects};
+
+enums! {
+    MovePhase = objects::MovePhase { Copying, Stopping, Switched, Canceled }
+    MoveStep = objects::MoveStep { Copying, CaughtUp, Verified, Failed, Finished }
+}
+
+messages! {
+    required VolumeMove = objects::VolumeMove {
+        id, volumes, from, to, phase, pending, tasks, error, changed_at,
+    }
+    default MoveReport = objects::MoveReport { id, step, copied_bytes, total_bytes, error }
+    required MoveOrder = dispatcher::MoveOrder { id, volumes, from, to, phase, addr }
+}

@@ -1,0 +1,164 @@
+//! Carries out the moves of volumes that the notices of the managers contain.
+//!
+//! The target reads the volumes from the source in one stream, and reports its progress in its description. An
+//! interrupted stream fails the move. Both nodes then wait for the decision of the managers, however long it takes.
+
+mod source;
+mod target;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use agent::NodeNotice;
+use background::{blocking, joined};
+use containers::ContainerExecutor;
+use failure::chain;
+use image_transfer::PeerDialer;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use types::NodeId;
+use types::volume_move::{MoveOrder, MovePhase, MoveStep};
+use volume::VolumeStore;
+
+use crate::Engine;
+
+/// Delay before a decision is carried out again: while the transfer ends, and after an error of the disk.
+const BUSY_PAUSE: Duration = Duration::from_millis(20);
+const ERROR_PAUSE: Duration = Duration::from_secs(5);
+
+/// The part of this node in moves of volumes, and the service for their targets. Clones share all state.
+#[derive(Clone)]
+pub struct VolumeMoves {
+    node: NodeId,
+    volumes: VolumeStore,
+    /// `None` if the tasks are no containers.
+    executor: Option<ContainerExecutor>,
+    notices: watch::Receiver<Option<NodeNotice>>,
+    peers: Arc<dyn PeerDialer>,
+}
+
+impl VolumeMoves {
+    #[must_use]
+    pub fn new(
+        node: NodeId,
+        (engine, volumes): (&Engine, &VolumeStore),
+        notices: watch::Receiver<Option<NodeNotice>>,
+        peers: Arc<dyn PeerDialer>,
+    ) -> Self {
+        Self {
+            node,
+            volumes: volumes.clone(),
+            executor: engine
+                .containers
+                .as_ref()
+                .map(|parts| parts.executor.clone()),
+            notices,
+            peers,
+        }
+    }
+
+    /// Runs until it is dropped, which ends the transfers to this node.
+    #[boxed::future]
+    pub async fn run(self) {
+        let mut notices = self.notices.clone();
+        notices.mark_changed();
+        let (mut started, mut jobs) = (BTreeSet::new(), JoinSet::new());
+        loop {
+            tokio::select! {
+                Ok(()) = notices.changed() => {}
+                Some(ended) = jobs.join_next() => {
+                    joined(ended);
+                }
+                else => std::future::pending::<()>().await,
+            }
+            let Some(orders) = self.orders() else {
+                continue;
+            };
+            let ids: BTreeSet<u64> = orders.iter().map(|order| order.id).collect();
+            self.volumes.set_moves(&ids);
+            for order in orders {
+                if !started.contains(&order.id) {
+                    jobs.spawn(self.clone().carry_out(order));
+                }
+            }
+            started = ids;
+        }
+    }
+
+    /// The moves in the latest notice; `None` before the first one for this node.
+    fn orders(&self) -> Option<Vec<MoveOrder>> {
+        let notice = self.notices.borrow();
+        let notice = notice
+            .as_ref()
+            .filter(|notice| notice.node.id == self.node)?;
+        Some(notice.volume_moves.clone())
+    }
+
+    fn order(&self, id: u64) -> Option<MoveOrder> {
+        self.orders()?.into_iter().find(|order| order.id == id)
+    }
+
+    /// Waits until the order of a move, or its absence, meets a condition, and returns it.
+    async fn until(&self, id: u64, is_met: fn(Option<&MoveOrder>) -> bool) -> Option<MoveOrder> {
+        let mut notices = self.notices.clone();
+        loop {
+            let order = self.order(id);
+            if is_met(order.as_ref()) {
+                return order;
+            }
+            notices.changed().await.ok()?;
+        }
+    }
+
+    /// Waits for the last phase of a move. `None` if the managers no longer know it.
+    async fn decision(&self, id: u64) -> Option<MovePhase> {
+        let order = self.until(id, |order| {
+            order.is_none_or(|order| order.phase.is_decided())
+        });
+        Some(order.await?.phase)
+    }
+
+    async fn carry_out(self, order: MoveOrder) {
+        let id = order.id;
+        if order.to == self.node && !order.phase.is_decided() {
+            tokio::select! {
+                received = self.receive(&order) => self.report_copy(id, received),
+                _ = self.decision(id) => {}
+            }
+        }
+        while let Some(phase) = self.decision(id).await {
+            let (volumes, is_switched) = (self.volumes.clone(), phase == MovePhase::Switched);
+            let names = order.volumes.clone();
+            match blocking(move || volumes.settle_move(id, &names, is_switched)).await {
+                Ok(()) => {
+                    tracing::info!(volumes = ?order.volumes, is_switched, "move of volumes ended");
+                    return self
+                        .volumes
+                        .report_move(id, |report| report.step = MoveStep::Finished);
+                }
+                Err(error) if error.is_temporary() => tokio::time::sleep(BUSY_PAUSE).await,
+                Err(error) => {
+                    let error = chain(&error);
+                    tracing::error!(volumes = ?order.volumes, error, "failed to end a move of volumes, retrying");
+                    tokio::time::sleep(ERROR_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    fn report_copy(&self, id: u64, received: Result<(), String>) {
+        self.volumes.report_move(id, |report| match received {
+            Ok(()) => report.step = MoveStep::Verified,
+            Err(error) => (report.step, report.error) = (MoveStep::Failed, error),
+        });
+    }
+
+    /// Lets the store know which containers of an earlier daemon have ended.
+    async fn note_idle_users(&self) -> Result<(), executor::Error> {
+        match &self.executor {
+            Some(executor) => executor.note_idle_volume_users().await,
+            None => Ok(()),
+        }
+    }
+}

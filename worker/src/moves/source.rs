@@ -1,0 +1,169 @@
+//! Sends the volumes of a move to its target.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use failure::chain;
+use proto::volumes::volume_transfer_server::VolumeTransfer;
+use proto::volumes::{ReadVolumesRequest, ReadVolumesResponse};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+use types::NodeId;
+use types::volume_move::{MoveOrder, MovePhase};
+
+use super::VolumeMoves;
+
+/// How long a request waits for its order, which the target can receive first.
+const ORDER_WAIT_MAX: Duration = Duration::from_secs(15);
+/// Size of a chunk in bytes, and the number of those that wait for the target.
+const CHUNK_BYTES: usize = 256 << 10;
+const CHUNKS_MAX: usize = 4;
+
+type Chunk = Result<ReadVolumesResponse, Status>;
+
+/// The server must add the [`NodeId`] of the caller to the extensions of each request.
+#[boxed::future]
+impl VolumeTransfer for VolumeMoves {
+    type ReadVolumesStream = ReceiverStream<Chunk>;
+
+    async fn read_volumes(
+        &self,
+        request: Request<ReadVolumesRequest>,
+    ) -> Result<Response<Self::ReadVolumesStream>, Status> {
+        let caller = request.extensions().get::<NodeId>().copied();
+        let id = request.get_ref().move_id;
+        let order =
+            tokio::time::timeout(ORDER_WAIT_MAX, self.until(id, |order| order.is_some())).await;
+        let order = order
+            .ok()
+            .flatten()
+            .filter(|order| may_read(order, self.node, caller));
+        let order = order
+            .ok_or_else(|| Status::permission_denied("the source has no order for this move"))?;
+        self.note_idle_users()
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
+        let outgoing = self.volumes.begin_send(id, &order.volumes);
+        let outgoing = outgoing.map_err(|error| Status::failed_precondition(chain(&error)))?;
+        let (chunks, stream) = mpsc::channel(CHUNKS_MAX);
+        let link = Link {
+            moves: self.clone(),
+            id,
+            chunks,
+            runtime: Handle::current(),
+        };
+        // It ends with the stream or the move. After a panic, the target notices that the stream is incomplete.
+        let send = move || {
+            let writer = ChunkWriter {
+                link: &link,
+                chunk: Vec::new(),
+            };
+            if let Err(error) = outgoing.send(writer, || link.phase()) {
+                // The target may have disconnected.
+                drop(link.send(Err(Status::aborted(chain(&error)))));
+            }
+        };
+        let thread = std::thread::Builder::new().name("volume move".to_owned());
+        thread
+            .spawn(send)
+            .map_err(|error| Status::resource_exhausted(error.to_string()))?;
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+}
+
+fn may_read(order: &MoveOrder, source: NodeId, caller: Option<NodeId>) -> bool {
+    order.from == source && Some(order.to) == caller && order.phase == MovePhase::Copying
+}
+
+/// The stream to the target, for a thread that may block.
+struct Link {
+    moves: VolumeMoves,
+    id: u64,
+    chunks: mpsc::Sender<Chunk>,
+    runtime: Handle,
+}
+
+impl Link {
+    /// The phase of the move; `None` if the target has disconnected.
+    fn phase(&self) -> Option<MovePhase> {
+        let order = self
+            .moves
+            .order(self.id)
+            .filter(|_| !self.chunks.is_closed());
+        order.map(|order| order.phase)
+    }
+
+    /// Waits for the target only until the move is canceled, so that one that hangs cannot keep the volumes locked.
+    fn send(&self, chunk: Chunk) -> io::Result<()> {
+        let is_sent = self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                sent = self.chunks.send(chunk) => sent.is_ok(),
+                _ = self.moves.decision(self.id) => false,
+            }
+        });
+        if is_sent {
+            Ok(())
+        } else {
+            Err(io::ErrorKind::BrokenPipe.into())
+        }
+    }
+}
+
+/// Collects small writes in chunks.
+struct ChunkWriter<'a> {
+    link: &'a Link,
+    chunk: Vec<u8>,
+}
+
+impl Write for ChunkWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.chunk.len() == CHUNK_BYTES {
+            self.flush()?;
+        }
+        let room = CHUNK_BYTES - self.chunk.len();
+        let length = bytes.len().min(room);
+        self.chunk.reserve_exact(room);
+        self.chunk.extend_from_slice(&bytes[..length]);
+        Ok(length)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let chunk = std::mem::take(&mut self.chunk);
+        self.link.send(Ok(ReadVolumesResponse { chunk }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_target_of_a_move_reads_its_volumes() {
+        let [source, target, other] = [1, 2, 3].map(NodeId::from_number);
+        for (node, caller, phase, expected) in [
+            (source, Some(target), MovePhase::Copying, true),
+            (source, Some(other), MovePhase::Copying, false),
+            (source, None, MovePhase::Copying, false),
+            (target, Some(target), MovePhase::Copying, false),
+            (source, Some(target), MovePhase::Canceled, false),
+            (source, Some(target), MovePhase::Switched, false),
+        ] {
+            let order = MoveOrder {
+                id: 1,
+                volumes: ["db".to_owned()].into(),
+                from: source,
+                to: target,
+                phase,
+                addr: None,
+            };
+            assert_eq!(
+                may_read(&order, node, caller),
+                expected,
+                "{node} {caller:?} {phase:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The part of a node in moves of volumes: its progress, and what it does with its copy at the end.
+//!
+//! Each copy has a durable fence while the managers could declare the other one valid: that of the target from its
+//! creation, that of the source from before the last pass. Only [`VolumeStore::settle_move`] removes a fence.
+//!
+//! The source sends the length of a [`Header`] in 4 bytes, the header, and then commands of one byte.
+
+mod incoming;
+mod outgoing;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use types::Labels;
+use types::volume::old_copy_name;
+use types::volume_move::MoveReport;
+
+use crate::reservation::{Purpose, Reservation};
+use crate::store::{State, VolumeStore};
+use crate::volume::{Fence, Volume};
+use crate::{Error, VolumeRequest};
+pub use incoming::Incoming;
+pub use outgoing::Outgoing;
+
+/// A pass for each volume follows.
+const PASS: u8 = 1;
+/// The tasks can stop.
+const CAUGHT_UP: u8 = 2;
+/// The last pass for each volume follows, and then the fingerprint of each.
+const LAST_PASS: u8 = 3;
+
+/// How long a new task waits for the notice that makes an incoming copy valid, before it is repeated.
+const ARRIVAL_MAX: Duration = Duration::from_secs(2);
+
+/// The volumes of a move, in the order of their names.
+#[derive(Serialize, Deserialize)]
+struct Header {
+    labels: Vec<Labels>,
+    /// Size of all files.
+    bytes: u64,
+}
+
+impl VolumeStore {
+    /// Sets the moves in which this node takes part, and forgets its progress in others.
+    pub fn set_moves(&self, ids: &BTreeSet<u64>) {
+        let mut state = self.shared.lock();
+        let moves = state.moves.get_or_insert_default();
+        let is_same = moves.keys().eq(ids);
+        moves.retain(|id, _| ids.contains(id));
+        for &id in ids {
+            moves.entry(id).or_insert_with(|| MoveReport {
+                id,
+                ..MoveReport::default()
+            });
+        }
+        drop(state);
+        if !is_same {
+            self.shared.notify();
+        }
+    }
+
+    /// Changes the progress of this node in one of its moves.
+    pub fn report_move(&self, id: u64, change: impl FnOnce(&mut MoveReport)) {
+        if let Some(report) = self
+            .shared
+            .lock()
+            .moves
+            .as_mut()
+            .and_then(|moves| moves.get_mut(&id))
+        {
+            change(report);
+        }
+        self.shared.notify();
+    }
+
+    /// The progress for the managers. Call this before [`Self::describe`], so that the volumes are not older.
+    pub fn describe_moves(&self) -> Vec<MoveReport> {
+        let state = self.shared.lock();
+        state
+            .moves
+            .iter()
+            .flat_map(|moves| moves.values())
+            .cloned()
+            .collect()
+    }
+
+    /// Carries out the decision of the managers, as far as that has not happened yet. Blocks.
+    ///
+    /// # Errors
+    /// A temporary one until the transfer has ended.
+    pub fn settle_move(
+        &self,
+        id: u64,
+        names: &BTreeSet<String>,
+        is_switched: bool,
+    ) -> Result<(), Error> {
+        let (shared, directory) = (&self.shared, &self.shared.directory);
+        let _writing = shared.begin_write();
+        let fenced: Vec<(Volume, Fence)> = {
+            let state = shared.lock();
+            let transfers = [Purpose::Send(id), Purpose::Receive(id)];
+            if let Some((name, purpose)) = state
+                .reserved
+                .iter()
+                .find(|(_, purpose)| transfers.contains(purpose))
+            {
+                return Err(purpose.busy(name));
+            }
+            let volumes = state.volumes.values();
+            let fenced = volumes.filter_map(|volume| Some((volume, volume.fence?)));
+            let fenced = fenced.filter(|(_, fence)| fence.id == id);
+            fenced
+                .map(|(volume, fence)| (volume.clone(), fence))
+                .collect()
+        };
+        for (mut volume, fence) in fenced {
+            if fence.is_incoming && !is_switched {
+                directory.remove(&volume)?;
+                shared.lock().volumes.remove(&volume.name);
+                continue;
+            }
+            // An earlier attempt may have renamed it.
+            if !fence.is_incoming && is_switched && names.contains(&volume.name) {
+                let old = old_copy_name(&volume.name, id);
+                directory.rename(&volume.name, &old)?;
+                let mut state = shared.lock();
+                state
+                    .volumes
+                    .remove(&std::mem::replace(&mut volume.name, old));
+                state.volumes.insert(volume.name.clone(), volume.clone());
+            }
+            // After a crash, the old copy must not have its former name without a fence.
+            directory.sync()?;
+            directory.remove_fence(&volume.name)?;
+            volume.fence = None;
+            shared
+                .lock()
+                .volumes
+                .insert(volume.name.clone(), volume.clone());
+            if is_switched {
+                self.report("move", &volume);
+            }
+        }
+        shared.notify();
+        Ok(())
+    }
+
+    /// Waits briefly while a requested volume arrives. The managers assign its task when they make it valid.
+    pub(crate) async fn wait_for_arrival(&self, requests: &[VolumeRequest]) {
+        let mut changed = self.watch();
+        if !self.is_any_arriving(requests) {
+            return;
+        }
+        let arrived =
+            async { while changed.changed().await.is_ok() && self.is_any_arriving(requests) {} };
+        // The caller reports a volume that has not arrived.
+        let _ = tokio::time::timeout(ARRIVAL_MAX, arrived).await;
+    }
+
+    fn is_any_arriving(&self, requests: &[VolumeRequest]) -> bool {
+        let state = self.shared.lock();
+        let mut fences = requests
+            .iter()
+            .filter_map(|request| state.volumes.get(&request.name)?.fence);
+        fences.any(|fence| fence.is_incoming)
+    }
+
+    /// Reserves all volumes of a move if each of them passes a check.
+    fn reserve_all(
+        &self,
+        names: &BTreeSet<String>,
+        purpose: Purpose,
+        check: impl Fn(&State, &str) -> Result<(), Error>,
+    ) -> Result<Vec<Reservation>, Error> {
+        // The state is locked for each one, because dropping the earlier ones after an error locks it too.
+        let reserve = |name: &String| {
+            let mut state = self.shared.lock();
+            check(&state, name)?;
+            Reservation::new(&self.shared, &mut state, name, purpose)
+        };
+        names.iter().map(reserve).collect()
+    }
+}

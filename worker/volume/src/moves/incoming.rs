@@ -1,0 +1,172 @@
+//! The target of a move: receives volumes that no container can use yet.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::PathBuf;
+
+use archive::mirror::{Receiver, fingerprint};
+use files::failed_to;
+use types::Labels;
+use types::volume_move::MoveStep;
+
+use super::{CAUGHT_UP, Header, LAST_PASS, PASS};
+use crate::Error;
+use crate::reservation::{Purpose, Reservation};
+use crate::store::VolumeStore;
+use crate::volume::{Fence, NewVolume, Volume};
+
+/// Maximum size of the header in bytes.
+const HEADER_BYTES_MAX: usize = 4 << 20;
+/// Space that must stay free besides a twentieth of the volumes, which grow while they are copied.
+const SPARE_BYTES: u64 = 16 << 20;
+
+/// The names of volumes that are being received.
+#[derive(Debug)]
+pub struct Incoming {
+    store: VolumeStore,
+    id: u64,
+    reservations: Vec<Reservation>,
+}
+
+impl VolumeStore {
+    /// Reserves the names of the volumes of a move on its target. An existing volume is never changed, not even
+    /// an earlier copy of this move: the managers may have made it the valid one.
+    pub fn begin_receive(&self, id: u64, names: &BTreeSet<String>) -> Result<Incoming, Error> {
+        let reservations =
+            self.reserve_all(names, Purpose::Receive(id), |state, name| {
+                match state.volumes.get(name).map(|volume| volume.fence) {
+                    None => state.check_idle(name),
+                    Some(Some(fence)) if fence.id == id => Err(Error::Transfer(io::Error::other(
+                        "the target has restarted",
+                    ))),
+                    Some(_) => Err(Error::Occupied(name.to_owned())),
+                }
+            })?;
+        Ok(Incoming {
+            store: self.clone(),
+            id,
+            reservations,
+        })
+    }
+}
+
+impl Incoming {
+    /// Receives the volumes. They are then verified and on disk, and wait for [`VolumeStore::settle_move`], also
+    /// after an error. Blocks.
+    pub fn receive(self, mut input: impl Read) -> Result<(), Error> {
+        let header = read_header(&mut input, self.reservations.len()).map_err(Error::Transfer)?;
+        self.check_space(header.bytes)?;
+        self.store
+            .report_move(self.id, |report| report.total_bytes = header.bytes);
+        let (mut paths, mut receivers) = (vec![], vec![]);
+        for (reservation, labels) in self.reservations.iter().zip(header.labels) {
+            let (path, receiver) = self.create(&reservation.name, labels)?;
+            paths.push(path);
+            receivers.push(receiver);
+        }
+        // A sync reports the errors of all writes since its descriptor was opened.
+        let first = paths.first().cloned().unwrap_or_default();
+        let disk = File::open(&first).map_err(failed_to("open", &first))?;
+        let sync =
+            || rustix::fs::syncfs(&disk).map_err(|errno| failed_to("sync", &first)(errno.into()));
+        loop {
+            let [command] = read_array::<1>(&mut input)?;
+            match command {
+                CAUGHT_UP => self.store.report_move(self.id, |report| {
+                    // A restarted agent has already reported the end of this transfer.
+                    if report.step == MoveStep::Copying {
+                        report.step = MoveStep::CaughtUp;
+                    }
+                }),
+                PASS | LAST_PASS => {
+                    for receiver in &mut receivers {
+                        receiver.pass(&mut input)?;
+                    }
+                    if command == LAST_PASS {
+                        break;
+                    }
+                    sync()?;
+                }
+                _ => return Err(Error::Transfer(invalid("command"))),
+            }
+        }
+        receivers.into_iter().try_for_each(Receiver::finish)?;
+        sync()?;
+        for (reservation, path) in self.reservations.iter().zip(&paths) {
+            let own = fingerprint(path).map_err(failed_to("verify", path))?;
+            if own != read_array::<32>(&mut input)? {
+                return Err(Error::Differs(reservation.name.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_space(&self, bytes: u64) -> Result<(), Error> {
+        let needed = bytes.saturating_add(bytes / 20 + SPARE_BYTES);
+        let free = self.store.shared.directory.free_bytes()?;
+        if free < needed {
+            return Err(Error::NoSpace {
+                needed_mib: needed.div_ceil(1 << 20),
+                free_mib: free >> 20,
+            });
+        }
+        Ok(())
+    }
+
+    /// Creates an empty volume behind its fence.
+    fn create(&self, name: &str, labels: Labels) -> Result<(PathBuf, Receiver), Error> {
+        let shared = &self.store.shared;
+        let new = NewVolume {
+            name: name.to_owned(),
+            labels,
+            ..NewVolume::default()
+        };
+        new.check()?;
+        let fence = Fence {
+            id: self.id,
+            is_incoming: true,
+        };
+        let volume = Volume {
+            fence: Some(fence),
+            ..Volume::new(new, false)
+        };
+        let _writing = shared.begin_write();
+        // A creation can have begun before the reservation.
+        if shared.lock().volumes.contains_key(name) {
+            return Err(Error::Occupied(name.to_owned()));
+        }
+        shared.directory.create(&volume)?;
+        let path = shared.directory.data(&volume);
+        shared.lock().volumes.insert(name.to_owned(), volume);
+        let replaced = shared.directory.create_replaced(name)?;
+        let receiver = Receiver::new(&path, &replaced, &format!("volume {name}"))?;
+        Ok((path, receiver))
+    }
+}
+
+fn read_header(input: &mut impl Read, volumes: usize) -> io::Result<Header> {
+    let mut length = [0; 4];
+    input.read_exact(&mut length)?;
+    let length = u32::from_le_bytes(length) as usize;
+    if length > HEADER_BYTES_MAX {
+        return Err(invalid("size of the header"));
+    }
+    let mut text = vec![0; length];
+    input.read_exact(&mut text)?;
+    let header: Header = serde_json::from_slice(&text)?;
+    if header.labels.len() != volumes {
+        return Err(invalid("number of volumes"));
+    }
+    Ok(header)
+}
+
+fn read_array<const BYTES: usize>(input: &mut impl Read) -> Result<[u8; BYTES], Error> {
+    let mut bytes = [0; BYTES];
+    input.read_exact(&mut bytes).map_err(Error::Transfer)?;
+    Ok(bytes)
+}
+
+fn invalid(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("invalid {what}"))
+}

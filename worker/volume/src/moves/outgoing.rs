@@ -1,0 +1,206 @@
+//! The source of a move: sends its volumes until their tasks have stopped.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use archive::mirror::{Sender, fingerprint};
+use types::Timestamp;
+use types::id::{OsRandom, RandomSource as _};
+use types::volume_move::MovePhase;
+
+use super::{CAUGHT_UP, Header, LAST_PASS, PASS};
+use crate::reservation::{Purpose, Reservation};
+use crate::store::{State, VolumeStore};
+use crate::volume::{Fence, Volume};
+use crate::{Error, directory};
+
+/// The tasks stop after a pass that is shorter than this, or after this number of passes.
+const QUICK_PASS: Duration = Duration::from_secs(1);
+const PASSES_MAX: u32 = 3;
+/// Time after which another pass begins if the managers have not stopped the tasks.
+const PASS_PAUSE: Duration = Duration::from_secs(5);
+/// Time in which the containers must end. Otherwise the move fails, so that their services start again.
+const STOP_MAX: Duration = Duration::from_secs(15 * 60);
+const POLL: Duration = Duration::from_millis(10);
+
+/// Volumes that cannot be removed or replaced while they are sent.
+#[derive(Debug)]
+pub struct Outgoing {
+    store: VolumeStore,
+    id: u64,
+    volumes: Vec<Volume>,
+    _reservations: Vec<Reservation>,
+}
+
+impl VolumeStore {
+    /// Reserves the volumes of a move on its source.
+    pub fn begin_send(&self, id: u64, names: &BTreeSet<String>) -> Result<Outgoing, Error> {
+        let reservations = self.reserve_all(names, Purpose::Send(id), |state, name| {
+            let volume = state.find(name)?;
+            volume.check_directory()?;
+            volume.check_unfenced()?;
+            check_no_local_user(state, name)
+        })?;
+        let volumes = names.iter().map(|name| Ok(self.get(name)?.volume));
+        Ok(Outgoing {
+            store: self.clone(),
+            id,
+            volumes: volumes.collect::<Result<_, Error>>()?,
+            _reservations: reservations,
+        })
+    }
+}
+
+impl Outgoing {
+    /// Sends the volumes. `phase` returns the present one of the move, or `None` if the target is gone. Blocks.
+    pub fn send(
+        self,
+        mut out: impl Write,
+        phase: impl Fn() -> Option<MovePhase>,
+    ) -> Result<(), Error> {
+        let is_stopping = || match phase() {
+            Some(MovePhase::Copying) => Ok(false),
+            Some(MovePhase::Stopping) => Ok(true),
+            Some(MovePhase::Switched | MovePhase::Canceled) | None => {
+                Err(io::Error::other("the move was canceled"))
+            }
+        };
+        let mut senders = self
+            .catch_up(&mut out, &is_stopping)
+            .map_err(Error::Transfer)?;
+        self.fence()?;
+        let start = Instant::now();
+        while let Err(error) = self.check_idle() {
+            is_stopping().map_err(Error::Transfer)?;
+            if start.elapsed() > STOP_MAX {
+                return Err(error);
+            }
+            std::thread::sleep(POLL);
+        }
+        self.check_complete()?;
+        self.finish(&mut senders, &mut out).map_err(Error::Transfer)
+    }
+
+    /// Sends passes until the managers stop the tasks.
+    fn catch_up(
+        &self,
+        out: &mut impl Write,
+        is_stopping: &dyn Fn() -> io::Result<bool>,
+    ) -> io::Result<Vec<Sender>> {
+        let header = serde_json::to_vec(&Header {
+            labels: self
+                .volumes
+                .iter()
+                .map(|volume| volume.labels.clone())
+                .collect(),
+            bytes: self.paths().map(|path| directory::size(&path)).sum(),
+        })?;
+        out.write_all(
+            &u32::try_from(header.len())
+                .unwrap_or(u32::MAX)
+                .to_le_bytes(),
+        )?;
+        out.write_all(&header)?;
+        out.flush()?;
+        let mut key = [0; 32];
+        key.copy_from_slice(&[OsRandom.bytes(), OsRandom.bytes()].concat());
+        let senders = self.volumes.iter().map(|_| Sender::new(&key));
+        let mut senders = senders.collect::<io::Result<Vec<_>>>()?;
+        let mut passes = 0;
+        while !is_stopping()? {
+            let start = Instant::now();
+            self.pass(&mut senders, PASS, out)?;
+            passes += 1;
+            if start.elapsed() < QUICK_PASS || passes >= PASSES_MAX {
+                out.write_all(&[CAUGHT_UP])?;
+                out.flush()?;
+                let start = Instant::now();
+                while start.elapsed() < PASS_PAUSE && !is_stopping()? {
+                    std::thread::sleep(POLL);
+                }
+            }
+        }
+        Ok(senders)
+    }
+
+    fn pass(&self, senders: &mut [Sender], command: u8, out: &mut impl Write) -> io::Result<()> {
+        out.write_all(&[command])?;
+        for (sender, path) in senders.iter_mut().zip(self.paths()) {
+            let now_secs = (Timestamp::now().0 / 1_000_000_000).cast_signed();
+            sender.pass(&path, (command == PASS).then_some(now_secs), out)?;
+        }
+        out.flush()
+    }
+
+    /// Sends the rest. Both nodes then read their copies at the same time.
+    fn finish(&self, senders: &mut [Sender], out: &mut impl Write) -> io::Result<()> {
+        self.pass(senders, LAST_PASS, out)?;
+        for path in self.paths() {
+            out.write_all(&fingerprint(&path)?)?;
+        }
+        out.flush()
+    }
+
+    fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        let directory = &self.store.shared.directory;
+        self.volumes
+            .iter()
+            .map(move |volume| directory.data(volume))
+    }
+
+    /// Forbids further containers, also after a restart.
+    fn fence(&self) -> Result<(), Error> {
+        let shared = &self.store.shared;
+        let fence = Fence {
+            id: self.id,
+            is_incoming: false,
+        };
+        let _writing = shared.begin_write();
+        for Volume { name, .. } in &self.volumes {
+            // First in memory, so that a cancellation also removes a file whose sync has failed.
+            if let Some(volume) = shared.lock().volumes.get_mut(name) {
+                volume.fence = Some(fence);
+            }
+            shared.directory.set_fence(name, fence)?;
+            check_no_local_user(&shared.lock(), name)?;
+        }
+        Ok(())
+    }
+
+    fn check_idle(&self) -> Result<(), Error> {
+        let state = self.store.shared.lock();
+        self.volumes
+            .iter()
+            .try_for_each(|volume| state.check_idle(&volume.name))
+    }
+
+    /// The target would take a part of the files of an image for all of them.
+    fn check_complete(&self) -> Result<(), Error> {
+        let directory = &self.store.shared.directory;
+        match self
+            .volumes
+            .iter()
+            .find(|volume| directory.has_partial_copy(&volume.name))
+        {
+            Some(volume) => Err(Error::Busy {
+                volume: volume.name.clone(),
+                reason: "no task has finished copying the files of its image to it".to_owned(),
+            }),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A container without a service cannot follow its volume, and would start on an empty one.
+fn check_no_local_user(state: &State, name: &str) -> Result<(), Error> {
+    match state.users_of(name).find(|user| user.is_local) {
+        Some(user) => Err(Error::InUse {
+            volume: name.to_owned(),
+            user: user.name.clone(),
+            is_local: true,
+        }),
+        None => Ok(()),
+    }
+}

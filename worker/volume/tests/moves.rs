@@ -1,0 +1,172 @@
+//! Moves between two stores, with interruptions and restarts at each step.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeSet;
+use std::io::{BufReader, BufWriter};
+use std::path::{Path, PathBuf};
+
+use swarm_volume::{Error, NewVolume, PluginOptions, VolumeRequest, VolumeStore};
+use types::TaskId;
+use types::volume::old_copy_name;
+use types::volume_move::{MovePhase, MoveStep};
+
+const ID: u64 = 7;
+
+fn open(dir: &Path) -> VolumeStore {
+    let store = VolumeStore::open(&dir.join("volumes"), PluginOptions::default()).unwrap();
+    store.set_moves(&[ID].into());
+    store
+}
+
+fn names() -> BTreeSet<String> {
+    ["db".to_owned()].into()
+}
+
+fn rows(store: &VolumeStore, name: &str) -> PathBuf {
+    store.get(name).unwrap().mountpoint.unwrap().join("rows")
+}
+
+async fn attach(store: &VolumeStore, task: u128) -> Result<(), Error> {
+    let mut request = VolumeRequest {
+        target: "/data".to_owned(),
+        name: "db".to_owned(),
+        ..VolumeRequest::default()
+    };
+    request.options.no_copy = true;
+    let attached = store
+        .attach(TaskId::from_number(task), "db.1", &[request])
+        .await;
+    attached.map(drop)
+}
+
+/// The directories of two nodes, and their stores. Task 1 uses the volume on the first one.
+async fn nodes() -> ([tempfile::TempDir; 2], [VolumeStore; 2]) {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let stores = dirs.each_ref().map(|dir| open(dir.path()));
+    attach(&stores[0], 1).await.unwrap();
+    std::fs::write(rows(&stores[0], "db"), "first").unwrap();
+    (dirs, stores)
+}
+
+/// Transfers the volume. Its task writes once more after the target has caught up, and then stops.
+fn transfer(source: &VolumeStore, target: &VolumeStore) {
+    let (reader, writer) = std::io::pipe().unwrap();
+    let outgoing = source.begin_send(ID, &names()).unwrap();
+    let incoming = target.begin_receive(ID, &names()).unwrap();
+    let calls = std::cell::Cell::new(0);
+    let phase = || {
+        if target.describe_moves()[0].step != MoveStep::CaughtUp {
+            return Some(MovePhase::Copying);
+        }
+        // The source has then waited for the task several times.
+        if calls.replace(calls.get() + 1) == 5 {
+            std::fs::write(rows(source, "db"), "final").unwrap();
+            source.unmount(TaskId::from_number(1));
+        }
+        Some(MovePhase::Stopping)
+    };
+    std::thread::scope(|scope| {
+        let receiving = scope.spawn(|| incoming.receive(BufReader::new(reader)));
+        outgoing.send(BufWriter::new(writer), phase).unwrap();
+        receiving.join().unwrap().unwrap();
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_copy_is_usable_before_the_decision_also_after_restarts() {
+    let (dirs, [source, target]) = nodes().await;
+    transfer(&source, &target);
+    for store in [source, target, open(dirs[0].path()), open(dirs[1].path())] {
+        assert!(attach(&store, 2).await.unwrap_err().is_temporary());
+        assert!(store.describe().is_empty());
+        store.remove("db").await.unwrap_err();
+        store.begin_import("db", true).unwrap_err();
+        assert!(
+            store
+                .prune(vec!["db".to_owned()])
+                .await
+                .unwrap()
+                .0
+                .is_empty()
+        );
+    }
+}
+
+#[tokio::test]
+async fn switch_leaves_the_last_write_on_the_target_and_an_old_copy() {
+    let (dirs, [source, target]) = nodes().await;
+    transfer(&source, &target);
+    // Each node restarts before and after it has carried out the decision.
+    for dir in [&dirs[0], &dirs[1], &dirs[0], &dirs[1]] {
+        open(dir.path()).settle_move(ID, &names(), true).unwrap();
+    }
+    let [source, target] = dirs.each_ref().map(|dir| open(dir.path()));
+    attach(&target, 2).await.unwrap();
+    assert_eq!(std::fs::read(rows(&target, "db")).unwrap(), b"final");
+    assert!(source.get("db").is_err());
+    let old = old_copy_name("db", ID);
+    assert_eq!(std::fs::read(rows(&source, &old)).unwrap(), b"final");
+    source.remove(&old).await.unwrap();
+}
+
+#[tokio::test]
+async fn interrupted_transfer_leaves_only_the_source() {
+    let (_dirs, [source, target]) = nodes().await;
+    source.unmount(TaskId::from_number(1));
+    let mut sent = vec![];
+    let outgoing = source.begin_send(ID, &names()).unwrap();
+    outgoing
+        .send(&mut sent, || Some(MovePhase::Stopping))
+        .unwrap();
+    for length in (0..sent.len()).step_by(29) {
+        let incoming = target.begin_receive(ID, &names()).unwrap();
+        assert!(
+            target
+                .settle_move(ID, &names(), false)
+                .unwrap_err()
+                .is_temporary()
+        );
+        incoming.receive(&sent[..length]).unwrap_err();
+        target.settle_move(ID, &names(), false).unwrap();
+        assert!(target.list().is_empty(), "{length}");
+    }
+    source.settle_move(ID, &names(), false).unwrap();
+    attach(&source, 2).await.unwrap();
+    assert_eq!(std::fs::read(rows(&source, "db")).unwrap(), b"first");
+}
+
+#[tokio::test]
+async fn canceled_move_keeps_a_volume_that_the_target_had() {
+    let (_dirs, [_, target]) = nodes().await;
+    let own = NewVolume {
+        name: "db".to_owned(),
+        ..NewVolume::default()
+    };
+    target.create(own).await.unwrap();
+    let refused = target.begin_receive(ID, &names());
+    assert!(matches!(refused, Err(Error::Occupied(_))), "{refused:?}");
+    target.settle_move(ID, &names(), false).unwrap();
+    target.get("db").unwrap();
+}
+
+#[tokio::test]
+async fn lack_of_space_is_reported_before_the_first_file() {
+    let (_dirs, [_, target]) = nodes().await;
+    let header = format!(r#"{{"labels":[{{}}],"bytes":{}}}"#, 1_u64 << 60);
+    let length = u32::try_from(header.len()).unwrap().to_le_bytes();
+    let input = [&length[..], header.as_bytes()].concat();
+    let refused = target
+        .begin_receive(ID, &names())
+        .unwrap()
+        .receive(input.as_slice());
+    assert!(matches!(refused, Err(Error::NoSpace { .. })), "{refused:?}");
+    assert!(target.list().is_empty());
+}
+
+#[tokio::test]
+async fn volume_of_a_container_without_a_service_stays() {
+    let (_dirs, [source, _]) = nodes().await;
+    source.mark_local(TaskId::from_number(1));
+    let refused = source.begin_send(ID, &names());
+    assert!(matches!(refused, Err(Error::InUse { .. })), "{refused:?}");
+}

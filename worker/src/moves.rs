@@ -26,6 +26,8 @@ use crate::Engine;
 /// Delay before a decision is carried out again: while the transfer ends, and after an error of the disk.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 const ERROR_PAUSE: Duration = Duration::from_secs(5);
+/// Maximum length of a reported error in bytes. It can contain a path, and descriptions have a limit.
+const ERROR_BYTES_MAX: usize = 500;
 
 /// The part of this node in moves of volumes, and the service for their targets. Clones share all state.
 #[derive(Clone)]
@@ -150,7 +152,10 @@ impl VolumeMoves {
     fn report_copy(&self, id: u64, received: Result<(), String>) {
         self.volumes.report_move(id, |report| match received {
             Ok(()) => report.step = MoveStep::Verified,
-            Err(error) => (report.step, report.error) = (MoveStep::Failed, error),
+            Err(mut error) => {
+                error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
+                (report.step, report.error) = (MoveStep::Failed, error);
+            }
         });
     }
 

@@ -40,6 +40,7 @@ mod throughput;
 mod tls;
 mod transfer;
 mod upgrade;
+mod volumes;
 mod writes;
 
 use results::Results;
@@ -128,6 +129,11 @@ const MEASUREMENTS: &[Measurement] = &[
         name: "exec",
         peer: None,
         run: exec::commands,
+    },
+    Measurement {
+        name: "volumes",
+        peer: None,
+        run: volumes::moves,
     },
     Measurement {
         name: "events",

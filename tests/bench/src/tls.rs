@@ -1,6 +1,6 @@
 //! One TLS connection between two nodes, as the physical limit of transfers.
 
-use std::io::{Read as _, Write as _};
+use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,6 +18,27 @@ const BLOCK_BYTES: usize = 64 << 10;
 
 /// Returns how many seconds the transfer of this many bytes takes.
 pub(crate) fn transfer(from: &Node, to: &Node, bytes: u64) -> Result<f64> {
+    let send = |stream: &mut dyn Write| -> Result<()> {
+        let block = vec![0; BLOCK_BYTES];
+        for _ in 0..bytes / BLOCK_BYTES as u64 {
+            stream.write_all(&block)?;
+        }
+        Ok(())
+    };
+    pipe(from, to, send, |stream| {
+        let mut block = vec![0; BLOCK_BYTES];
+        while stream.read(&mut block)? > 0 {}
+        Ok(())
+    })
+}
+
+/// Returns how many seconds a sender and a receiver need.
+pub(crate) fn pipe(
+    from: &Node,
+    to: &Node,
+    send: impl FnOnce(&mut dyn Write) -> Result<()> + Send,
+    receive: impl FnOnce(&mut dyn Read) -> Result<()>,
+) -> Result<f64> {
     let CertifiedKey { cert, signing_key } =
         rcgen::generate_simple_self_signed([SERVER.to_owned()])?;
     let key = PrivateKeyDer::Pkcs8(signing_key.serialize_der().into());
@@ -40,17 +61,13 @@ pub(crate) fn transfer(from: &Node, to: &Node, bytes: u64) -> Result<f64> {
         let sending = scope.spawn(move || -> Result<()> {
             let connection = ClientConnection::new(client, SERVER.try_into()?)?;
             let mut stream = StreamOwned::new(connection, stream);
-            let block = vec![0; BLOCK_BYTES];
-            for _ in 0..bytes / BLOCK_BYTES as u64 {
-                stream.write_all(&block)?;
-            }
+            send(&mut stream)?;
             stream.conn.send_close_notify();
             Ok(stream.flush()?)
         });
         let stream = listener.accept()?.0;
         let mut stream = StreamOwned::new(ServerConnection::new(server)?, stream);
-        let mut block = vec![0; BLOCK_BYTES];
-        while stream.read(&mut block)? > 0 {}
+        receive(&mut stream)?;
         sending.join().ok().context("the sender has panicked")?
     })?;
     Ok(start.elapsed().as_secs_f64())

@@ -1,6 +1,7 @@
 //! Tasks keep their data in volumes and return to the node that has it.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod moves;
 mod slow;
 
 use harness::image::ImageRecipe;
@@ -69,4 +70,16 @@ fn task_returns_to_its_volume() {
     lab.node(home).start_daemon().unwrap();
     wait_for_starts(&lab, 3);
     assert_eq!(node_of(&lab, "db"), home, "after a power loss");
+
+    lab.node(0).run("service rm db");
+    lab.node(0).run("update --disconnect-grace 30s");
+    let writer = moves::Writer::create(&lab);
+    harness::cases!(
+        &writer,
+        [
+            moves::task_follows_both_of_its_volumes,
+            moves::export_pauses_the_task_and_import_restores_its_files,
+            moves::drain_moves_volumes,
+        ]
+    );
 }

@@ -1,0 +1,153 @@
+//! Volumes move between nodes and into archives while a task writes to them.
+
+mod slow;
+
+use std::path::PathBuf;
+
+use harness::{Lab, Node, wait_for, words};
+
+use super::node_of;
+
+/// Appends the name of its container to two volumes. After its stop signal, it writes once more, and waits while
+/// the file `hold` exists.
+const SCRIPT: &str = "write() { echo $HOSTNAME >>/rows/log; echo $HOSTNAME >>/wal/log; }
+stop() { : >/rows/stopping; while [ -e /rows/hold ]; do /bin/busybox sleep 0.1; done; write; exit; }
+trap stop TERM
+while :; do write; /bin/busybox sleep 0.1; done";
+
+const VOLUMES: [&str; 2] = ["rows", "wal"];
+
+/// The service `writer`, which runs on one of two workers.
+pub(super) struct Writer<'a> {
+    lab: &'a Lab,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn create(lab: &'a Lab) -> Self {
+        let create = "service create --name writer --restart-delay 0s --stop-grace-period 10m \
+                      --constraint node.role==worker --volume rows:/rows --volume wal:/wal \
+                      busybox:1 /bin/busybox sh -c";
+        lab.node(0)
+            .ctl(&[words(create), vec![SCRIPT]].concat())
+            .unwrap();
+        let writer = Self { lab };
+        let source = writer.nodes().0;
+        wait_for("the report of the volumes", || {
+            let described = lab
+                .node(0)
+                .try_run(&format!("node inspect {}", source.name()))?;
+            let has_all = VOLUMES
+                .iter()
+                .all(|name| described.contains(&format!("\"{name}\"")));
+            Ok(has_all.then_some(()).ok_or(described))
+        })
+        .unwrap();
+        writer
+    }
+
+    /// The node of the task, and the other worker.
+    fn nodes(&self) -> (&'a Node, &'a Node) {
+        let (lab, home) = (self.lab, node_of(self.lab, "writer"));
+        let last = lab.nodes().len() - 1;
+        (
+            lab.node(home),
+            lab.node(if home == last { last - 1 } else { last }),
+        )
+    }
+
+    /// Checks that the task continues on the target exactly what it has written on the source. Removes the old copies.
+    fn assert_moved(&self, source: &Node, target: &Node) {
+        for volume in VOLUMES {
+            let old = wait_for("the old copy", || {
+                let names = source.try_run("volume ls --quiet")?;
+                let old = names
+                    .lines()
+                    .find(|name| name.starts_with(&format!("{volume}.moved-")));
+                Ok(old.map(str::to_owned).ok_or_else(|| names.clone()))
+            })
+            .unwrap();
+            let before = std::fs::read_to_string(file(source, &old, "log")).unwrap();
+            let now = wait_for("a write on the target", || {
+                let now = std::fs::read_to_string(file(target, volume, "log"))?;
+                let progress = format!("{} bytes after {}", now.len(), before.len());
+                Ok((now.len() > before.len()).then_some(now).ok_or(progress))
+            })
+            .unwrap();
+            assert!(
+                now.starts_with(&before),
+                "{volume}: {before:?} became {now:?}"
+            );
+            assert!(!file(source, volume, "log").exists(), "{volume}");
+            wait_for("the removal of the old copy", || {
+                Ok(Ok(source.try_run(&format!("volume rm {old}"))?))
+            })
+            .unwrap();
+        }
+        assert_eq!(self.nodes().0.name(), target.name());
+    }
+}
+
+fn file(node: &Node, volume: &str, name: &str) -> PathBuf {
+    node.state_dir()
+        .join(format!("volumes/{volume}/data/{name}"))
+}
+
+pub(super) fn task_follows_both_of_its_volumes(writer: &Writer<'_>) {
+    let ((source, target), manager) = (writer.nodes(), writer.lab.node(0));
+    let to = |node: &Node| format!("volume move rows --to {}", node.name());
+    manager.refuses(&to(source), "is already on node");
+    manager.refuses(&to(manager), "service writer cannot run on node");
+    assert_eq!(
+        manager.run(&to(target)).lines().collect::<Vec<_>>(),
+        VOLUMES
+    );
+    writer.assert_moved(source, target);
+}
+
+pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writer<'_>) {
+    let ((node, _), manager) = (writer.nodes(), writer.lab.node(0));
+    // The export reads this before the log, and waits because it fits into no buffer.
+    let ballast = file(node, "rows", "ballast");
+    std::fs::write(&ballast, vec![1_u8; 32 << 20]).unwrap();
+    let mut command = node.ctl_command(&words("volume export rows"));
+    let mut client = command
+        .stdout(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut output = client.stdout.take().unwrap();
+    let mut archive = vec![0; 512];
+    std::io::Read::read_exact(&mut output, &mut archive).unwrap();
+    let paused = std::fs::read(file(node, "rows", "log")).unwrap();
+    node.refuses("volume export --pause=false rows", "it is being exported");
+    std::io::copy(&mut output, &mut archive).unwrap();
+    assert!(client.wait().unwrap().success());
+    std::fs::remove_file(ballast).unwrap();
+    wait_for("the next write", || {
+        let now = std::fs::read(file(node, "rows", "log"))?;
+        Ok((now.len() > paused.len())
+            .then_some(())
+            .ok_or_else(String::new))
+    })
+    .unwrap();
+
+    let path = writer.lab.dir().join("rows.tar");
+    std::fs::write(&path, archive).unwrap();
+    let import = |name: &str| format!("volume import {name} {}", path.display());
+    node.refuses(&import("--replace rows"), "is in use by task writer.1");
+    manager.run(&import("saved"));
+    manager.refuses(&import("saved"), "use --replace");
+    assert_eq!(
+        std::fs::read(file(manager, "saved", "log")).unwrap(),
+        paused
+    );
+}
+
+pub(super) fn drain_moves_volumes(writer: &Writer<'_>) {
+    let ((source, target), manager) = (writer.nodes(), writer.lab.node(0));
+    let name = source.name();
+    manager.run(&format!(
+        "node update --availability drain --move-volumes --wait {name}"
+    ));
+    writer.assert_moved(source, target);
+    manager.run(&format!("node update --availability active {name}"));
+}

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tonic::Status;
 use types::NodeId;
 use types::image::Reference;
-use types::image_copies::{Holders, has_same_platform};
+use types::image_copies::{Holders, NODE_COPIES_MAX, has_same_platform};
 use worker_api::images::Images;
 
 /// Time limit for copies that are on their way to this manager, and the interval of checks.
@@ -39,8 +39,10 @@ pub(crate) async fn export(
         .collect();
     let deadline = Instant::now() + COPY_TIMEOUT;
     let (mut included, mut missing) = (vec![], vec![]);
-    for name in needed {
-        while images.find(name).is_none() && has_source(state, name, own) {
+    for (position, name) in needed.into_iter().enumerate() {
+        // The leader orders the copies in the same order.
+        let has_room = position < NODE_COPIES_MAX;
+        while has_room && images.find(name).is_none() && has_source(state, name, own) {
             if Instant::now() >= deadline {
                 return Err(Status::unavailable(format!(
                     "image {name} has not been copied to this manager: try again, or look for the \

@@ -29,6 +29,8 @@ use crate::state_dir::Settings;
 /// Time limit for the start of the manager that replaces the others, and the interval of checks.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const START_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Time limit for finding managers that still work.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state of the cluster for a backup.
 pub(crate) struct Backup {
@@ -38,8 +40,6 @@ pub(crate) struct Backup {
     /// The manager that has made it.
     pub(crate) node_id: NodeId,
 }
-/// Time limit for finding managers that still work.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Parameters for replacing lost managers.
 #[derive(Clone, Debug, Default)]

@@ -5,11 +5,14 @@ use std::net::IpAddr;
 
 use crate::feature_level::{IMAGE_COPIES_LEVEL, supports};
 use crate::image::{ImageName, Reference};
-use crate::node::{NodeImage, NodeState};
+use crate::node::{NODE_IMAGES_MAX, NodeImage, NodeState};
 use crate::{Node, NodeId, TaskSpec};
 
 /// Number of nodes that keep such an image.
 pub const COPIES: usize = 3;
+
+/// Maximum number of copies on a node. Its description must list them all, and the images that users add.
+pub const NODE_COPIES_MAX: usize = NODE_IMAGES_MAX - 64;
 
 /// An image that a node must keep.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +59,30 @@ impl<'a> Holders<'a> {
             Some((node.id, (node, image)))
         });
         Self(holders.collect())
+    }
+
+    /// The holders of many pinned images by digest, in one pass over the nodes.
+    #[must_use]
+    pub fn of_all(
+        names: impl IntoIterator<Item = &'a Reference>,
+        nodes: impl IntoIterator<Item = &'a Node>,
+    ) -> BTreeMap<&'a str, Self> {
+        let digests = names.into_iter().filter_map(Reference::digest);
+        let mut all: BTreeMap<&str, Self> =
+            digests.map(|digest| (digest, Self::default())).collect();
+        if all.is_empty() {
+            return all;
+        }
+        for node in nodes {
+            for image in node.description.iter().flat_map(|own| &own.images) {
+                for digest in &image.digests {
+                    if let Some(holders) = all.get_mut(digest.as_str()) {
+                        holders.0.insert(node.id, (node, image));
+                    }
+                }
+            }
+        }
+        all
     }
 
     #[must_use]

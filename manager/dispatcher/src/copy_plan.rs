@@ -1,8 +1,8 @@
 //! Decides which nodes keep the images that no registry has.
 //!
 //! Every manager keeps them, so that each can make a backup. Workers are added until [`COPIES`] nodes
-//! have a copy; drained nodes count last. The plan follows from the specs and the descriptions of the
-//! nodes, so a new leader needs nothing from the previous one.
+//! have a copy; drained nodes count last, and those with [`NODE_COPIES_MAX`] get no more. The plan follows
+//! from the specs and the descriptions of the nodes, so a new leader needs nothing from the previous one.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,8 +11,9 @@ use std::net::IpAddr;
 
 use store::State;
 use types::feature_level::{IMAGE_COPIES_LEVEL, supports};
-use types::image::Reference;
-use types::image_copies::{COPIES, Holders, ImageCopy, has_same_platform, is_available};
+use types::image_copies::{
+    COPIES, Holders, ImageCopy, NODE_COPIES_MAX, has_same_platform, is_available,
+};
 use types::node::{Availability, NodeState};
 use types::{Node, NodeId, NodeRole};
 
@@ -28,7 +29,7 @@ pub(crate) type CopyKey = (NodeId, String);
 pub(crate) struct CopyPlan {
     /// The images that each node must keep, starting with those of current specs.
     pub(crate) copies: BTreeMap<NodeId, Vec<ImageCopy>>,
-    /// Nodes that have or had an image, by its digest. Removed nodes are in no other place.
+    /// Nodes that have or had an image, by its digest. The store forgets those that have deleted it.
     pub(crate) hostnames: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -36,7 +37,9 @@ impl CopyPlan {
     /// Plans all copies. The `overdue` ones have not arrived for long, and no longer count.
     pub(crate) fn new(state: &State, previous: &Self, overdue: &BTreeSet<CopyKey>) -> Self {
         let mut plan = Self::default();
-        let mut all_holders = holders(state);
+        let nodes = state.nodes().map(|node| &**node);
+        let mut all_holders = Holders::of_all(state.images_without_registry(), nodes);
+        let mut candidates = Candidates::new(state);
         for name in state.images_without_registry() {
             // An image is only planned for its first spec.
             let Some((digest, holders)) =
@@ -48,12 +51,17 @@ impl CopyPlan {
                 continue;
             };
             let is_overdue = |node: &Node| overdue.contains(&(node.id, digest.to_owned()));
-            for node in keepers(state, digest, &holders, is_overdue).into_values() {
+            let keepers = candidates.keepers(digest, &holders, is_overdue);
+            for node in keepers.into_values() {
                 let copy = ImageCopy {
                     name: name.clone(),
                     sources: sources(&holders, node),
                 };
-                plan.copies.entry(node.id).or_default().push(copy);
+                let copies = plan.copies.entry(node.id).or_default();
+                copies.push(copy);
+                if copies.len() == NODE_COPIES_MAX {
+                    candidates.remove(node);
+                }
             }
             let earlier = previous.hostnames.get(digest).into_iter().flatten();
             let hostnames = holders.nodes().map(Node::hostname).chain(earlier.cloned());
@@ -82,63 +90,107 @@ impl CopyPlan {
     }
 }
 
-/// The holders of all images without a registry, by digest.
-fn holders(state: &State) -> BTreeMap<&str, Holders<'_>> {
-    let digests = state
-        .images_without_registry()
-        .filter_map(Reference::digest);
-    let mut all: BTreeMap<&str, Holders<'_>> =
-        digests.map(|digest| (digest, Holders::default())).collect();
-    if all.is_empty() {
-        return all;
-    }
-    for node in state.nodes() {
-        for image in node.description.iter().flat_map(|own| &own.images) {
-            for digest in &image.digests {
-                if let Some(holders) = all.get_mut(digest.as_str()) {
-                    holders.0.insert(node.id, (&**node, image));
-                }
-            }
-        }
-    }
-    all
+/// Nodes by the hash of their ID. Each image starts at another position, which spreads the copies without a
+/// look at all nodes.
+type Ring<'a> = BTreeMap<u64, &'a Node>;
+
+/// The nodes that have room for further copies.
+#[derive(Default)]
+struct Candidates<'a> {
+    managers: Ring<'a>,
+    workers: Ring<'a>,
+    drained_workers: Ring<'a>,
+    full: BTreeSet<NodeId>,
 }
 
-/// The nodes that must keep an image.
-fn keepers<'a>(
-    state: &'a State,
-    digest: &str,
-    holders: &Holders<'a>,
-    is_overdue: impl Fn(&Node) -> bool,
-) -> BTreeMap<NodeId, &'a Node> {
-    let is_drained = |node: &Node| node.spec.availability == Availability::Drain;
-    let is_worker = |node: &Node| node.spec.role == NodeRole::Worker;
-    let mut candidates: Vec<&Node> = state.nodes().map(|node| &**node).collect();
-    candidates
-        .retain(|node| is_available(node) && holders.contains(node) || holders.can_supply(node));
-    candidates.sort_by_cached_key(|node| {
-        let lacks_it = !holders.contains(node);
-        (
-            is_drained(node),
-            is_worker(node),
-            lacks_it,
-            rank(node, digest),
-        )
-    });
-    let mut keepers = BTreeMap::new();
-    let (mut expected, mut complete) = (0, 0);
-    for node in candidates {
-        if expected < COPIES || !is_worker(node) {
-            keepers.insert(node.id, node);
-            expected += usize::from(holders.contains(node) || !is_overdue(node));
-            complete += usize::from(holders.contains(node) && !is_drained(node));
+impl<'a> Candidates<'a> {
+    fn new(state: &'a State) -> Self {
+        let mut candidates = Self::default();
+        for node in state.nodes().map(|node| &**node) {
+            if is_available(node) && supports(node, IMAGE_COPIES_LEVEL) {
+                candidates.ring_of(node).insert(hash(node.id), node);
+            }
+        }
+        candidates
+    }
+
+    fn ring_of(&mut self, node: &Node) -> &mut Ring<'a> {
+        match (is_worker(node), is_drained(node)) {
+            (false, _) => &mut self.managers,
+            (true, false) => &mut self.workers,
+            (true, true) => &mut self.drained_workers,
         }
     }
-    // No copy may be removed before those that replace it have arrived.
-    if complete < COPIES {
-        keepers.extend(holders.nodes().map(|node| (node.id, node)));
+
+    fn remove(&mut self, node: &Node) {
+        self.ring_of(node).remove(&hash(node.id));
+        self.full.insert(node.id);
     }
-    keepers
+
+    /// The nodes that must keep an image.
+    fn keepers(
+        &self,
+        digest: &str,
+        holders: &Holders<'a>,
+        is_overdue: impl Fn(&Node) -> bool,
+    ) -> BTreeMap<NodeId, &'a Node> {
+        let mut nodes: Vec<&'a Node> = holders.available().collect();
+        nodes.sort_by_cached_key(|node| hash((node.id, digest)));
+        if !nodes.is_empty() {
+            let managers = self.managers.values().copied();
+            nodes.extend(managers.filter(|node| holders.can_supply(node)));
+            for ring in [&self.workers, &self.drained_workers] {
+                nodes.extend(next_workers(ring, digest, holders, &is_overdue));
+            }
+        }
+        nodes.retain(|node| !self.full.contains(&node.id));
+        // The order is stable, so holders stay before their equals.
+        nodes.sort_by_key(|node| (is_drained(node), is_worker(node)));
+        let mut keepers = BTreeMap::new();
+        let (mut expected, mut complete) = (0, 0);
+        for node in nodes {
+            if expected < COPIES || !is_worker(node) {
+                keepers.insert(node.id, node);
+                expected += usize::from(holders.contains(node) || !is_overdue(node));
+                complete += usize::from(holders.contains(node) && !is_drained(node));
+            }
+        }
+        // No copy may be removed before those that replace it have arrived.
+        if complete < COPIES {
+            let with_room = holders.nodes().filter(|node| !self.full.contains(&node.id));
+            keepers.extend(with_room.map(|node| (node.id, node)));
+        }
+        keepers
+    }
+}
+
+/// Enough workers for all copies of an image, of those that lack it.
+fn next_workers<'a>(
+    ring: &Ring<'a>,
+    digest: &str,
+    holders: &Holders<'_>,
+    is_overdue: &impl Fn(&Node) -> bool,
+) -> Vec<&'a Node> {
+    let start = hash(digest);
+    let (mut workers, mut expected) = (vec![], 0);
+    for (_, &node) in ring.range(start..).chain(ring.range(..start)) {
+        if expected == COPIES {
+            break;
+        }
+        if holders.can_supply(node) {
+            workers.push(node);
+            expected += usize::from(!is_overdue(node));
+        }
+    }
+    workers
+}
+
+fn is_worker(node: &Node) -> bool {
+    node.spec.role == NodeRole::Worker
+}
+
+fn is_drained(node: &Node) -> bool {
+    node.spec.availability == Availability::Drain
 }
 
 /// The nodes from which `node` can get the image, or signatures that it lacks.
@@ -155,17 +207,19 @@ fn sources(holders: &Holders<'_>, node: &Node) -> Vec<(NodeId, IpAddr)> {
         };
         has_more && other.status.state == NodeState::Ready
     });
-    others.sort_by_cached_key(|(other, image)| (Reverse(image.signatures), rank(other, node.id)));
+    others.sort_by_cached_key(|(other, image)| {
+        (Reverse(image.signatures), hash((other.id, node.id)))
+    });
     let sources = others
         .iter()
         .filter_map(|(other, _)| Some((other.id, other.status.addr?)));
     sources.take(SOURCES_MAX).collect()
 }
 
-/// The position of a node in an order that differs for each subject, which spreads the load.
-fn rank(node: &Node, subject: impl Hash) -> u64 {
+/// A position in an arbitrary order, which is the same for the next leader.
+fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
-    (node.id, subject).hash(&mut hasher);
+    value.hash(&mut hasher);
     hasher.finish()
 }
 

@@ -77,12 +77,8 @@ impl Dispatcher {
             let mut copier = Copier::default();
             copier.plan(&leadership);
             self.set_leadership(Some(leadership.clone()));
-            let leading = async {
-                tokio::join!(
-                    lead(&leadership, watch, &monitor),
-                    copier.run(&leadership, copy_watch)
-                )
-            };
+            tasks.spawn(copier.run(leadership.clone(), copy_watch));
+            let leading = lead(&leadership, watch, &monitor);
             shutdown.run_until_cancelled(leading).await;
         }
         drop(active);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{Change, Event, Object, State, Watch};
+use store::{Change, Event, Object, State, Watch, without_delaying_raft};
 use tokio::time::Instant;
 use types::NodeId;
 
@@ -13,6 +13,8 @@ use crate::leadership::Leadership;
 
 /// Shortest time between two plans: each one reads all services and nodes.
 const PLAN_INTERVAL_MIN: Duration = Duration::from_millis(200);
+/// A large swarm pauses for this multiple of the time that a plan has taken.
+const PAUSE_FACTOR: u32 = 10;
 /// Interval between plans without changes while copies are missing.
 const PLAN_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Interval for repeating a permission. It expires, and a source loses it in a restart.
@@ -30,7 +32,7 @@ pub(crate) struct Copier {
 
 impl Copier {
     /// Plans after each change of services, stacks or nodes, until dropped.
-    pub(crate) async fn run(mut self, leadership: &Leadership, mut watch: Watch) {
+    pub(crate) async fn run(mut self, leadership: Arc<Leadership>, mut watch: Watch) {
         loop {
             tokio::select! {
                 () = changed(&mut watch) => {}
@@ -38,8 +40,9 @@ impl Copier {
             }
             // The plan reads the current state.
             while watch.try_next().is_some() {}
-            self.plan(leadership);
-            tokio::time::sleep(PLAN_INTERVAL_MIN).await;
+            let started = Instant::now();
+            self.plan(&leadership);
+            tokio::time::sleep(PLAN_INTERVAL_MIN.max(started.elapsed() * PAUSE_FACTOR)).await;
         }
     }
 
@@ -49,7 +52,9 @@ impl Copier {
         let orders = self.ordered_at.iter();
         let overdue = orders.filter(|(_, since)| since.elapsed() >= OVERDUE_AFTER);
         let overdue: BTreeSet<CopyKey> = overdue.map(|(key, _)| key.clone()).collect();
-        let plan = Arc::new(CopyPlan::new(&state, &previous, &overdue));
+        let size = state.images_without_registry().count();
+        let plan = without_delaying_raft(size, || CopyPlan::new(&state, &previous, &overdue));
+        let plan = Arc::new(plan);
         leadership.set_copy_plan(Arc::clone(&plan));
         self.permit(leadership, &state, &plan);
         for node in plan.copies.keys().chain(previous.copies.keys()) {

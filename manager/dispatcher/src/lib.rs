@@ -2,7 +2,8 @@
 //!
 //! | spawned task | module | ends |
 //! |---|---|---|
-//! | forwards commits to sessions, expires nodes, gives up orphaned tasks, plans copies of images | [`Dispatcher::run`] | on shutdown |
+//! | forwards commits to sessions, expires nodes, gives up orphaned tasks | [`Dispatcher::run`] | on shutdown |
+//! | plans copies of images | `image_copies` | with `run` |
 //! | combines statuses into transactions | `writer` | with `run` |
 //! | combines events of nodes | [`event_log::EventWriter`] | with `run` |
 //! | calls a secret driver for a task | `fetch` | with the response or the session |

@@ -7,6 +7,7 @@ use proto::daemon::{BackupHeader, BackupResponse, LoadRequest};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
+use types::image_copies::NODE_COPIES_MAX;
 
 use super::file::{self, Images};
 use crate::connection::connect::Connection;
@@ -88,7 +89,7 @@ pub(super) fn warn_of_missing(header: &BackupHeader) {
     for image in header.images.iter().flat_map(|images| &images.missing) {
         output::note(format!(
             "warning: the backup lacks image {image}: no running node with the platform of the manager \
-             had it"
+             had it, or the manager already kept {NODE_COPIES_MAX} images"
         ));
     }
 }

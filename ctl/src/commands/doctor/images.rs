@@ -1,13 +1,32 @@
 //! Images of services that have too few copies.
 
+use std::collections::BTreeMap;
+
 use types::host_check::Finding;
 use types::image_copies::Holders;
 use types::{Node, Service};
 
-/// The problem of a service whose image no registry has. A swarm of one node cannot have a second copy.
-pub(super) fn few_copies(service: &Service, nodes: &[Node]) -> Option<Finding> {
+/// The problems of services whose images no registry has, each with the name of its service.
+pub(super) fn check(services: &[Service], nodes: &[Node]) -> Vec<(String, Finding)> {
+    let images = services
+        .iter()
+        .filter_map(|service| service.spec.task.image_without_registry());
+    let holders = Holders::of_all(images, nodes);
+    let findings = services.iter().filter_map(|service| {
+        let finding = few_copies(service, nodes, &holders)?;
+        Some((service.spec.name.clone(), finding))
+    });
+    findings.collect()
+}
+
+/// A swarm of one node cannot have a second copy.
+fn few_copies(
+    service: &Service,
+    nodes: &[Node],
+    all: &BTreeMap<&str, Holders<'_>>,
+) -> Option<Finding> {
     let image = service.spec.task.image_without_registry()?;
-    let holders = Holders::of(image, nodes);
+    let holders = all.get(image.digest()?)?;
     let (tag, name) = (image.clone().without_digest(), &service.spec.name);
     let available: Vec<&Node> = holders.available().collect();
     match available[..] {
@@ -78,7 +97,8 @@ mod tests {
                 Some("image web:1 is in no registry, and on no running node: it was on n2, n3"),
             ),
         ] {
-            let problem = few_copies(&service, &nodes).map(|finding| finding.problem);
+            let found = check(std::slice::from_ref(&service), &nodes).pop();
+            let problem = found.map(|(_, finding)| finding.problem);
             assert_eq!(problem.as_deref(), expected);
         }
     }

@@ -34,10 +34,10 @@ pub(super) async fn check(connection: &Connection, nodes: &[Node]) -> Result<Vec
             None => None,
         };
         let own = of_tasks.into_iter().chain(paused_update(&service));
-        let own = own.chain(images::few_copies(&service, nodes));
         findings.extend(own.map(|finding| (service.spec.name.clone(), finding)));
         services.push(service);
     }
+    findings.extend(images::check(&services, nodes));
     findings.sort_by(|a, b| natural::order(&a.0, &b.0));
     for node in nodes {
         let volumes = unreachable_volumes(node, &services).into_iter();

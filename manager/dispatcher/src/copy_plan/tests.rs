@@ -135,3 +135,39 @@ fn removed_holders_are_remembered() {
         BTreeSet::from(["n2".to_owned()])
     );
 }
+
+#[test]
+fn workers_take_the_copies_for_which_a_manager_has_no_room() {
+    let mut state = state(service(), &["manager has", "", "", ""]);
+    let mut manager = Node::clone(state.node(NodeId::from_number(1)).unwrap());
+    let mut actions = vec![];
+    for number in (2_u128..).take(NODE_COPIES_MAX) {
+        let digest = Digest::of(&number.to_be_bytes()).to_string();
+        let mut service = testing::service_on(number, &[], &[]);
+        Arc::make_mut(&mut service.spec.task).container.image = format!("web@{digest}").into();
+        actions.push(Action::Create(service.into()));
+        manager
+            .description
+            .as_mut()
+            .unwrap()
+            .images
+            .push(NodeImage {
+                digests: vec![digest],
+                ..NodeImage::default()
+            });
+    }
+    actions.push(Action::Update(manager.into()));
+    for (index, action) in (2..).zip(actions) {
+        let transaction = Transaction {
+            now: Timestamp::from_secs(2),
+            actions: vec![action],
+        };
+        state.apply(Version { index }, &transaction).unwrap();
+    }
+    let plan = CopyPlan::new(&state, &CopyPlan::default(), &BTreeSet::new());
+    let longest = plan.copies.values().map(Vec::len).max();
+    assert_eq!(longest, Some(NODE_COPIES_MAX));
+    let copies = plan.copies.values().flatten();
+    let names: BTreeSet<_> = copies.map(|copy| &copy.name).collect();
+    assert_eq!(names.len(), NODE_COPIES_MAX + 1);
+}

@@ -88,6 +88,7 @@ impl InitialState {
             gossip_keys_at: Timestamp::default(),
             timeout_factor: 0,
             lost_volumes: vec![],
+            lost_images: vec![],
             volume_moves: vec![],
             access: types::access::Access::default(),
         };

@@ -42,6 +42,8 @@ pub struct Cluster {
     pub timeout_factor: u32,
     /// Volumes of removed nodes that no user has given up yet.
     pub lost_volumes: Vec<LostVolume>,
+    /// Removed nodes that had the last copies of images, oldest first.
+    pub lost_images: Vec<LostImage>,
     /// Moves of volumes in the order of their starts, as long as a node, a task or a client needs them.
     pub volume_moves: Vec<VolumeMove>,
 }
@@ -51,6 +53,14 @@ pub struct Cluster {
 pub struct LostVolume {
     pub name: String,
     pub node: NodeId,
+    /// The last hostname of the node.
+    pub hostname: String,
+}
+
+/// An image without a registry that no running node had when this one was removed. Only errors use it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LostImage {
+    pub digest: String,
     /// The last hostname of the node.
     pub hostname: String,
 }

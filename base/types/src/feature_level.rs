@@ -6,7 +6,8 @@
 //! must not apply any changes. Tasks only run on nodes that support all of their options.
 //!
 //! Hints need no level, because a manager that loses them only behaves as its version always does: the
-//! default of `replace_after`, `is_unreachable` and `name` of a node, `imported_at` of its volumes, `timeout_factor` and `lost_volumes` of the cluster,
+//! default of `replace_after`, `is_unreachable` and `name` of a node, `imported_at` of its volumes, `timeout_factor`,
+//! `lost_volumes` and `lost_images` of the cluster,
 //! the `spelling` of a service, `credentials` and `removed` of the previous objects of a stack, and the
 //! `deployment` and the history of both.
 

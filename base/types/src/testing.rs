@@ -24,6 +24,7 @@ pub fn cluster() -> Cluster {
         gossip_keys_at: Timestamp::default(),
         timeout_factor: 0,
         lost_volumes: vec![],
+        lost_images: vec![],
         volume_moves: vec![],
         access: crate::access::Access::default(),
         content_key: SecretBytes::default(),

@@ -1,5 +1,6 @@
 //! Lists, updates and removes nodes. Rejects demotions and removals that would lose quorum.
 
+mod lost_images;
 mod lost_volumes;
 mod undeclared;
 
@@ -148,6 +149,7 @@ impl ControlApi {
             if !force {
                 lost_volumes::record(&mut cluster, &state, node)?;
             }
+            lost_images::record(&mut cluster, &state, node);
             let (live, now) = (live_tasks(&state, id), self.system.now());
             if live.len() > ORPHANS_MAX {
                 self.propose(orphan(&live[..ORPHANS_MAX], now)).await?;

@@ -76,16 +76,26 @@ impl Leadership {
             None => {
                 let credentials = credentials(&state, task, image, seal_key?);
                 source.credentials = credentials.unwrap_or_default();
-                let plan = self.copy_plan();
-                let digest = task
-                    .spec
-                    .image_without_registry()
-                    .and_then(Reference::digest);
-                let hostnames = digest.and_then(|digest| plan.hostnames.get(digest));
-                source.lost_on = hostnames.into_iter().flatten().cloned().collect();
+                let pinned = task.spec.image_without_registry();
+                if let Some(digest) = pinned.and_then(Reference::digest) {
+                    source.lost_on = self.former_holders(&state, digest);
+                }
             }
         }
         Some(source)
+    }
+
+    /// The hostnames of the nodes that had an image, including removed ones.
+    fn former_holders(&self, state: &State, digest: &str) -> Vec<String> {
+        let planned = self.copy_plan().hostnames.get(digest).cloned();
+        let mut hostnames = planned.unwrap_or_default();
+        let lost = state
+            .cluster()
+            .into_iter()
+            .flat_map(|cluster| &cluster.lost_images);
+        let lost = lost.filter(|lost| lost.digest == digest);
+        hostnames.extend(lost.map(|lost| lost.hostname.clone()));
+        hostnames.into_iter().collect()
     }
 
     /// A connected node that has the image or downloads it, and its address.

@@ -1,7 +1,8 @@
 //! Conversions of the cluster object.
 
 use types::cluster::{
-    ClusterLock, ClusterNetworkSpec, ExternalCa, LostVolume, RootCaState, RootRotation, SubnetPool,
+    ClusterLock, ClusterNetworkSpec, ExternalCa, LostImage, LostVolume, RootCaState, RootRotation,
+    SubnetPool,
 };
 use types::trust::{Signature, TrustedKey};
 use types::{Cluster, ClusterSpec};
@@ -12,8 +13,9 @@ use crate::objects;
 messages! {
     required Cluster = objects::Cluster {
         id, meta, spec, root_ca, revoked, gossip_keys, gossip_keys_at, access, lock, content_key,
-        feature_level, timeout_factor, lost_volumes, volume_moves,
+        feature_level, timeout_factor, lost_volumes, lost_images, volume_moves,
     }
+    required LostImage = objects::LostImage { digest, hostname }
     required LostVolume = objects::LostVolume { name, node, hostname }
     required ClusterSpec = objects::ClusterSpec {
         labels, task_history_limit, heartbeat_period, disconnect_grace, snapshot_interval,

@@ -743,6 +743,9 @@ pub struct Cluster {
     /// Volumes of removed nodes that no user has given up yet.
     #[prost(message, repeated, tag = "172")]
     pub lost_volumes: ::prost::alloc::vec::Vec<LostVolume>,
+    /// Removed nodes that had the last copies of images, oldest first.
+    #[prost(message, repeated, tag = "173")]
+    pub lost_images: ::prost::alloc::vec::Vec<LostImage>,
     /// In the order of their starts.
     #[prost(message, repeated, tag = "200")]
     pub volume_moves: ::prost::alloc::vec::Vec<VolumeMove>,
@@ -786,6 +789,13 @@ pub struct MoveReport {
     pub total_bytes: u64,
     #[prost(string, tag = "5")]
     pub error: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LostImage {
+    #[prost(string, tag = "1")]
+    pub digest: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub hostname: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LostVolume {

@@ -114,6 +114,10 @@ fn node_and_cluster_roundtrip() {
             error: "full".into(),
             changed_at: Timestamp(3),
         }],
+        lost_images: vec![types::cluster::LostImage {
+            digest: "sha256:5a".into(),
+            hostname: "n8".into(),
+        }],
         lost_volumes: vec![types::cluster::LostVolume {
             name: "db".into(),
             node: NodeId::from_number(8),

@@ -1,0 +1,63 @@
+//! Remembers the removed nodes that had the last copies of images, for the errors of tasks.
+
+use store::State;
+use types::cluster::LostImage;
+use types::image_copies::Holders;
+use types::{Cluster, Node};
+
+/// Maximum number of entries. Each write of the cluster object contains them.
+const LOST_IMAGES_MAX: usize = 256;
+
+/// Records the images that are lost with a node, and forgets those that are back or no longer needed.
+pub(super) fn record(cluster: &mut Cluster, state: &State, node: &Node) {
+    let nodes = state.nodes().map(|other| &**other);
+    let mut images = Holders::of_all(state.images_without_registry(), nodes);
+    images.retain(|_, holders| holders.available().all(|holder| holder.id == node.id));
+    let lost = &mut cluster.lost_images;
+    lost.retain(|known| images.contains_key(known.digest.as_str()));
+    for (digest, holders) in images {
+        if holders.contains(node) {
+            lost.push(LostImage {
+                digest: digest.to_owned(),
+                hostname: node.hostname(),
+            });
+        }
+    }
+    lost.drain(..lost.len().saturating_sub(LOST_IMAGES_MAX));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use store::Action;
+    use types::node::{NodeImage, NodeState};
+
+    use super::*;
+    use crate::testing::{Fixture, spec};
+
+    #[tokio::test]
+    async fn removed_node_is_recorded_unless_another_copy_runs() {
+        for (other, expected) in [(NodeState::Ready, vec![]), (NodeState::Down, vec!["n2"])] {
+            let fixture = Fixture::new(1, 2).await;
+            let digest = format!("sha256:{}", "a".repeat(64));
+            for (name, state) in [("n2", NodeState::Down), ("n3", other)] {
+                let mut node = Node::clone(&fixture.api.get_node(name).unwrap().node);
+                node.status.state = state;
+                node.description.as_mut().unwrap().images = vec![NodeImage {
+                    digests: vec![digest.clone()],
+                    ..NodeImage::default()
+                }];
+                fixture.act(Action::Update(node.into())).await;
+            }
+            let mut web = spec("web");
+            Arc::make_mut(&mut web.task).container.image = format!("web:1@{digest}").into();
+            fixture.api.create_service(web).await.unwrap();
+            fixture.api.remove_node("n2", false).await.unwrap();
+            let state = fixture.store.state();
+            let lost = state.cluster().unwrap().lost_images.iter();
+            let hostnames: Vec<&str> = lost.map(|lost| lost.hostname.as_str()).collect();
+            assert_eq!(hostnames, expected, "{other:?}");
+        }
+    }
+}

@@ -104,6 +104,12 @@ fn is_for_machine(request: &http::Request<Body>) -> bool {
     }
 }
 
+/// Whether a container can select the node of a request. Otherwise, the audit log would lack the node.
+fn is_for_container(request: &http::Request<Body>) -> bool {
+    let of_files = ["LocalContainers/Commit", "LocalContainers/Export"];
+    !is_for_machine(request) || of_files.contains(&method(request).as_str())
+}
+
 /// The RPC of a request in permissions, such as `Exec`. Those of the machine include their service, as in
 /// `Volumes/Remove`, because several services have the same methods.
 fn method(request: &http::Request<Body>) -> String {
@@ -131,6 +137,19 @@ mod tests {
             let request = http::Request::post(path).body(Body::empty()).unwrap();
             assert_eq!(method(&request), expected);
             assert_eq!(is_for_machine(&request), is_new, "{path}");
+        }
+    }
+
+    #[test]
+    fn containers_do_not_select_the_node_of_other_objects() {
+        for (path, expected) in [
+            ("/swarm.containers.v1.Containers/Exec", true),
+            ("/swarm.local.v1.LocalContainers/Export", true),
+            ("/swarm.local.v1.LocalContainers/Prune", false),
+            ("/swarm.daemon.v1.Volumes/Export", false),
+        ] {
+            let request = http::Request::post(path).body(Body::empty()).unwrap();
+            assert_eq!(is_for_container(&request), expected, "{path}");
         }
     }
 }

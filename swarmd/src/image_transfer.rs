@@ -69,16 +69,18 @@ impl ImageTransfer {
     }
 
     /// Connects to a node for a single request to its containers. TCP alone detects a dead node, so that
-    /// idle sessions cost nothing.
+    /// idle sessions cost nothing. Other requests use `pings`, which also detect a daemon that hangs.
     pub(crate) async fn dial_containers(
         &self,
         node: NodeId,
         addr: IpAddr,
+        pings: bool,
     ) -> Result<Channel, BoxError> {
+        let defaults = DialOptions::default();
         let options = DialOptions {
-            keepalive_interval: None,
+            keepalive_interval: defaults.keepalive_interval.filter(|_| pings),
             window_bytes: Some(OUTPUT_BYTES_MAX),
-            ..DialOptions::default()
+            ..defaults
         };
         self.dial_with(node, addr, options).await
     }

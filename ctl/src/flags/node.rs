@@ -1,5 +1,7 @@
 //! `--node` and `--all-nodes` of commands for containers, images, volumes and disk space.
 
+use std::time::Duration;
+
 use clap::Args;
 use futures::StreamExt as _;
 use proto::control::ListNodesRequest;
@@ -12,6 +14,9 @@ use crate::output::natural;
 
 /// Maximum number of nodes that are queried at the same time.
 const AT_ONCE_MAX: usize = 32;
+/// Time limit for each node of a list, and the same if it must add up the sizes of files.
+const RESPONSE_MAX: Duration = Duration::from_secs(10);
+const SIZES_MAX: Duration = Duration::from_secs(120);
 
 /// The flag of commands that manage one node.
 #[derive(Args, Debug, Default)]
@@ -49,6 +54,7 @@ impl NodesFlags {
         &self,
         host: &Host,
         mut columns: Vec<Column>,
+        with_sizes: bool,
         read: impl AsyncFn(&Connection) -> Result<Vec<Row>, Error>,
         print: impl FnOnce(&[Column], Vec<Row>) -> Result<(), Error>,
     ) -> Result<(), Error> {
@@ -59,9 +65,11 @@ impl NodesFlags {
         }
         Box::pin(connection.check_reaches_nodes()).await?;
         let nodes = Box::pin(nodes(&connection)).await?;
+        let limit = if with_sizes { SIZES_MAX } else { RESPONSE_MAX };
         let results = nodes.iter().map(async |node| {
             let connection = connection.on_node(node.id.as_str());
-            (node.hostname(), read(&connection).await)
+            let rows = within(limit, Box::pin(read(&connection))).await;
+            (node.hostname(), rows)
         });
         let results = futures::stream::iter(results).buffer_unordered(AT_ONCE_MAX);
         let (rows, errors) = combine(results.collect().await);
@@ -69,6 +77,19 @@ impl NodesFlags {
         print(&columns, rows)?;
         Error::join(errors)
     }
+}
+
+/// A node can accept a request and never respond, for example because of its disk.
+async fn within(
+    limit: Duration,
+    rows: impl Future<Output = Result<Vec<Row>, Error>>,
+) -> Result<Vec<Row>, Error> {
+    tokio::time::timeout(limit, rows).await.unwrap_or_else(|_| {
+        Err(Error::Failed(format!(
+            "it did not respond within {} s: wait longer with --node",
+            limit.as_secs()
+        )))
+    })
 }
 
 async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
@@ -102,6 +123,12 @@ fn combine(mut results: Vec<(String, Result<Vec<Row>, Error>)>) -> (Vec<Row>, Ve
 mod tests {
     use super::*;
     use crate::output::format::{list, row};
+
+    #[tokio::test]
+    async fn node_that_never_responds_is_an_error() {
+        let rows = within(Duration::ZERO, std::future::pending()).await;
+        assert!(rows.unwrap_err().to_string().contains("did not respond"));
+    }
 
     #[test]
     fn missing_nodes_are_named_next_to_the_rows_of_the_others() {

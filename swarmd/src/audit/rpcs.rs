@@ -168,14 +168,18 @@ where
                 Err(status) => return Ok(status.into_http()),
             };
             let header = |key| head.headers.get(key)?.to_str().ok();
-            if let Some(name) = header(CONTAINER_KEY).or_else(|| header(NODE_KEY))
-                && object.name.is_empty()
-            {
-                object.name = name.to_owned();
-            } else if let Some(node) = header(NODE_KEY) {
+            match (header(CONTAINER_KEY), header(NODE_KEY)) {
+                // The service ignores the key in the message then.
+                (Some(container), _) => object.name = container.to_owned(),
+                (None, Some(node)) if matches!(service, "Containers" | "Builds") => {
+                    object.name = node.to_owned();
+                }
                 // Objects of different nodes can have the same name.
-                let subject = format!("{} on node {node}", object.subject);
-                object.subject = subject.trim_start().to_owned();
+                (None, Some(node)) => {
+                    let subject = format!("{} on node {node}", object.subject);
+                    object.subject = subject.trim_start().to_owned();
+                }
+                (None, None) => {}
             }
             let record = audit.permit(&origin, method, object);
             let response = inner.call(http::Request::from_parts(head, body)).await?;

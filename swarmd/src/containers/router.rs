@@ -20,7 +20,7 @@ use worker_api::MachineApi;
 
 use super::first_message::subject;
 use super::response::ResponseBody;
-use super::{LocalContainers, Respond, is_for_machine, method};
+use super::{LocalContainers, Respond, is_for_container, is_for_machine, method};
 use crate::audit::Audit;
 use crate::control_proxy::ControlProxy;
 use crate::events::EventSource;
@@ -163,7 +163,8 @@ impl ContainerRouter {
         described: ContainerRequest,
         mut request: http::Request<Body>,
     ) -> Result<http::Response<Body>, Status> {
-        if is_for_machine(&request) {
+        let is_machine = is_for_machine(&request);
+        if is_machine {
             api.check_machine_requests(node.id).map_err(status::of)?;
         }
         let guard = self.forwarded.clone().try_acquire_owned().map_err(|_| {
@@ -175,7 +176,7 @@ impl ContainerRouter {
         // The permission arrives at the node while this manager connects.
         let (permission, connection) = tokio::join!(
             api.permit_container(node.id, described),
-            self.nodes.dial_containers(node.id, node.addr),
+            self.nodes.dial_containers(node.id, node.addr, is_machine),
         );
         let permission = permission.map_err(status::of)?;
         let unreachable = |error: String| {
@@ -243,6 +244,12 @@ impl ContainerRouter {
             Caller::Operator => self.is_open_to_operators,
             caller => caller == Caller::Local,
         };
+        if request.headers().contains_key(CONTAINER_KEY) && !is_for_container(&request) {
+            return Err(Status::invalid_argument(format!(
+                "the header {CONTAINER_KEY} is not valid for {}: select a node with {NODE_KEY}",
+                described.method
+            )));
+        }
         let target = self.target(request.headers(), is_local).await?;
         let (parts, body) = request.into_parts();
         let (subject, body) = subject(&described.method, body).await?;

@@ -65,7 +65,9 @@ impl Ps {
             Ok(ls.table(&ls.read(connection, &selection).await?).1)
         };
         let print = |columns: &[Column], rows| ls.print(columns, rows);
-        nodes.list(host, ls.table(&[]).0, read, print).await
+        nodes
+            .list(host, ls.table(&[]).0, ls.size, read, print)
+            .await
     }
 }
 

@@ -82,7 +82,9 @@ impl Ls {
             columns[2] = shown("Digest", "DIGEST");
         }
         let print = |columns: &[Column], rows| self.list.print(columns, rows);
-        self.nodes.list(host, columns.into(), read, print).await
+        self.nodes
+            .list(host, columns.into(), false, read, print)
+            .await
     }
 
     fn rows(

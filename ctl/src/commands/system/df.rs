@@ -64,7 +64,9 @@ impl Df {
         };
         let print =
             |columns: &[Column], rows| print_list(columns, rows, self.format.as_ref(), false);
-        self.nodes.list(host, COLUMNS.into(), read, print).await
+        self.nodes
+            .list(host, COLUMNS.into(), true, read, print)
+            .await
     }
 }
 

@@ -51,7 +51,9 @@ impl Ls {
             Ok(selected.iter().map(columns).collect())
         };
         let print = |columns: &[Column], rows| self.list.print(columns, rows);
-        self.nodes.list(host, COLUMNS.into(), read, print).await
+        self.nodes
+            .list(host, COLUMNS.into(), with_sizes, read, print)
+            .await
     }
 }
 

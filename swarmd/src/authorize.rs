@@ -26,7 +26,7 @@ const LOOK_OR_FORWARDED: &[Caller] = &[
 const CHANGE: &[Caller] = &[Caller::Local, Caller::Operator];
 /// Write access, and managers that forward requests to the leader.
 const CHANGE_OR_FORWARDED: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Manager];
-/// The objects of a machine: the callers of `exec`, for whom managers forward requests to the node.
+/// The objects of a machine: the callers of `exec`, and managers that forward their requests to the node.
 const ANY_NODE: &[Caller] = CHANGE_OR_FORWARDED;
 /// Everyone: a joining machine has no certificate yet.
 const ANYONE: &[Caller] = &Caller::ALL;

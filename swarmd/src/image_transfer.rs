@@ -32,6 +32,8 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 const STREAMS_MAX: u32 = 16;
 /// Maximum time to connect to another node. There are other sources.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for the response to a ping, which can wait behind an upload on a slow link.
+const PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of requests to containers that a manager sends to other nodes at the same time. Each
 /// one has its own connection.
 pub(crate) const CONTAINER_REQUESTS_MAX: usize = 1000;
@@ -79,6 +81,7 @@ impl ImageTransfer {
         let defaults = DialOptions::default();
         let options = DialOptions {
             keepalive_interval: defaults.keepalive_interval.filter(|_| pings),
+            keepalive_timeout: PING_TIMEOUT,
             window_bytes: Some(OUTPUT_BYTES_MAX),
             ..defaults
         };

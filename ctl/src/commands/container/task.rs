@@ -186,7 +186,7 @@ pub(crate) async fn on_its_node<T>(
 }
 
 /// Explains why a request to the containers of this node has failed, if another node has the container.
-pub(crate) async fn not_here(connection: &Connection, key: &str, error: Error) -> Error {
+async fn not_here(connection: &Connection, key: &str, error: Error) -> Error {
     if error.is_missing()
         && let Ok(Some(_)) = TaskContainer::find(connection, key).await
     {

@@ -316,6 +316,7 @@ async fn notices_are_published_and_name_the_next_managers() {
         locked: true,
         trusted_keys: vec![],
         image_copies: vec![],
+        volume_moves: vec![],
     };
     session.send(manager_message::Message::Node(notice)).await;
     node.until(|node| node.notices.borrow().is_some()).await;

@@ -2,6 +2,7 @@
 //!
 //! The [`Sender`] remembers the state of the copy, so the [`Receiver`] never responds. Programs may change the
 //! files during a pass. After a pass during which none does, the copy is equal, and so is its [`fingerprint`].
+//! The receiver reads each new or changed file again, and compares all of its blocks with the tags of the sender.
 
 mod blocks;
 mod frame;

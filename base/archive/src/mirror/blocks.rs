@@ -1,4 +1,4 @@
-//! Finds and sends the changed blocks of a file.
+//! Finds and sends the changed blocks of a file, and verifies those of its copy.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
@@ -9,17 +9,10 @@ use poly1305::universal_hash::{KeyInit as _, UniversalHash as _};
 use rustix::fs::{SeekFrom, Stat};
 use rustix::io::Errno;
 
-use super::frame::{BLOCK_BYTES, put_block, put_size};
-
-/// A block that the receiver has. Those of holes are missing.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Block {
-    offset: u64,
-    tag: [u8; 16],
-}
+use super::frame::{BLOCK_BYTES, Block, put_block, put_size};
 
 /// Compares blocks by their Poly1305 tags. It is several times faster than a cryptographic digest, and no
-/// program can construct a collision, because neither the key nor a tag leaves this process.
+/// program can construct a collision, because only the sender and the receiver see the key and the tags.
 pub(super) struct Blocks {
     hasher: Poly1305,
     buffer: Vec<u8>,
@@ -43,6 +36,8 @@ impl Blocks {
     ) -> io::Result<Box<[Block]>> {
         let size = u64::try_from(stat.st_size).unwrap_or_default();
         let has_holes = u64::try_from(stat.st_blocks).unwrap_or_default() * 512 < size;
+        // A long write sets the time of the file at its start. This call waits for its end, which reading does not.
+        next_data(file, 0)?;
         let mut before = before.iter().peekable();
         let (mut blocks, mut offset) = (Vec::new(), 0);
         loop {
@@ -62,14 +57,20 @@ impl Blocks {
                 offset,
                 tag: tag(self.hasher.clone(), data),
             };
-            if before.next_if(|known| known.offset == offset) != Some(&block) {
-                put_block(out, offset, data)?;
-            }
+            let is_new = before.next_if(|known| known.offset == offset) != Some(&block);
+            put_block(out, block, data, is_new)?;
             blocks.push(block);
             offset += BLOCK_BYTES as u64;
         }
         put_size(out, size)?;
         Ok(blocks.as_slice().into())
+    }
+
+    /// Whether a file has this block. `length` is at most [`BLOCK_BYTES`].
+    pub(super) fn is_in(&mut self, file: &File, block: Block, length: usize) -> io::Result<bool> {
+        let data = &mut self.buffer[..length];
+        fill(file, block.offset, data)?;
+        Ok(tag(self.hasher.clone(), data) == block.tag)
     }
 }
 

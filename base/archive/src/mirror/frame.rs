@@ -18,9 +18,11 @@ const NO_BLOCK: u64 = u64::MAX;
 /// A change of the copy.
 #[derive(Debug)]
 pub(super) enum Frame {
+    /// Begins a pass with the key of its tags.
+    Begin([u8; 32]),
     /// Creates or replaces an entry. A directory keeps its content. The blocks of a file follow.
     Create(Entry),
-    /// Changes a file. Its changed blocks follow.
+    /// Changes a file. Its blocks follow, the unchanged ones without data.
     Update(Entry),
     /// Removes the entry with this path.
     Remove(Vec<u8>),
@@ -34,6 +36,7 @@ impl Frame {
             Self::Update(entry) => put(out, 2).and_then(|()| put_entry(out, entry)),
             Self::Remove(path) => put(out, 3).and_then(|()| put_text(out, path)),
             Self::End => put(out, 4),
+            Self::Begin(key) => put(out, 5).and_then(|()| out.write_all(key)),
         }
     }
 
@@ -43,14 +46,34 @@ impl Frame {
             2 => Self::Update(get_entry(input)?),
             3 => Self::Remove(get_text(input)?),
             4 => Self::End,
+            5 => Self::Begin(get_array(input)?),
             _ => return Err(invalid("type of change")),
         })
     }
 }
 
-pub(super) fn put_block(out: &mut impl Write, offset: u64, data: &[u8]) -> io::Result<()> {
-    put(out, offset)?;
-    put_text(out, data)
+/// A block of a file. Those of holes are missing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Block {
+    pub(super) offset: u64,
+    pub(super) tag: [u8; 16],
+}
+
+/// Writes the tag and the length of a block, and its data if the receiver lacks it.
+pub(super) fn put_block(
+    out: &mut impl Write,
+    block: Block,
+    data: &[u8],
+    is_new: bool,
+) -> io::Result<()> {
+    put(out, block.offset)?;
+    put(out, data.len() as u64)?;
+    out.write_all(&block.tag)?;
+    out.write_all(&[u8::from(is_new)])?;
+    if is_new {
+        out.write_all(data)?;
+    }
+    Ok(())
 }
 
 /// Ends the blocks of a file.
@@ -61,7 +84,12 @@ pub(super) fn put_size(out: &mut impl Write, size: u64) -> io::Result<()> {
 
 /// The next part of a file.
 pub(super) enum Part<'a> {
-    Block { offset: u64, data: &'a [u8] },
+    /// `data` is `None` if the block is unchanged. `length` is at most that of the buffer.
+    Block {
+        block: Block,
+        length: usize,
+        data: Option<&'a [u8]>,
+    },
     Size(u64),
 }
 
@@ -74,8 +102,16 @@ pub(super) fn get_part<'a>(input: &mut impl Read, buffer: &'a mut [u8]) -> io::R
     let data = buffer
         .get_mut(..length)
         .ok_or_else(|| invalid("size of a block"))?;
-    input.read_exact(data)?;
-    Ok(Part::Block { offset, data })
+    let tag = get_array(input)?;
+    let is_new = u8::from_le_bytes(get_array(input)?) != 0;
+    if is_new {
+        input.read_exact(data)?;
+    }
+    Ok(Part::Block {
+        block: Block { offset, tag },
+        length,
+        data: is_new.then_some(&*data),
+    })
 }
 
 fn put_entry(out: &mut impl Write, entry: &Entry) -> io::Result<()> {
@@ -152,9 +188,13 @@ fn put(out: &mut impl Write, number: u64) -> io::Result<()> {
 }
 
 fn get(input: &mut impl Read) -> io::Result<u64> {
-    let mut bytes = [0; 8];
+    get_array(input).map(u64::from_le_bytes)
+}
+
+fn get_array<const BYTES: usize>(input: &mut impl Read) -> io::Result<[u8; BYTES]> {
+    let mut bytes = [0; BYTES];
     input.read_exact(&mut bytes)?;
-    Ok(u64::from_le_bytes(bytes))
+    Ok(bytes)
 }
 
 fn put_text(out: &mut impl Write, text: &[u8]) -> io::Result<()> {

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use oci::printable;
 
+use super::blocks::Blocks;
 use super::frame::{BLOCK_BYTES, Frame, Part, get_part};
 use crate::{Entry, Error, Kind, Tree, components};
 
@@ -15,6 +16,7 @@ pub struct Receiver {
     tree: Tree,
     what: String,
     buffer: Vec<u8>,
+    blocks: Blocks,
 }
 
 impl Receiver {
@@ -25,6 +27,8 @@ impl Receiver {
             tree: Tree::exact(path, trash, what)?,
             what: what.to_owned(),
             buffer: vec![0; BLOCK_BYTES],
+            // Each pass begins with the real key.
+            blocks: Blocks::new(&[0; 32]),
         })
     }
 
@@ -32,6 +36,7 @@ impl Receiver {
     pub fn pass(&mut self, input: &mut impl Read) -> Result<(), Error> {
         loop {
             match Frame::read(input).map_err(|error| unreadable(&self.what, error))? {
+                Frame::Begin(key) => self.blocks = Blocks::new(&key),
                 Frame::Create(entry) => self.create(&entry, input)?,
                 Frame::Update(entry) => {
                     let name = self.enter(&entry.path)?.1;
@@ -77,7 +82,7 @@ impl Receiver {
         Ok((names, name))
     }
 
-    /// Writes the blocks and the metadata of a file. `size` is its present one, if that is known.
+    /// Writes and verifies the blocks of a file, and sets its metadata. `size` is its present one, if that is known.
     fn content(
         &mut self,
         file: &File,
@@ -89,9 +94,23 @@ impl Receiver {
         let failed = |error: io::Error| Error::file("write a file of", Path::new(what), error);
         loop {
             match get_part(input, &mut self.buffer).map_err(|error| unreadable(what, error))? {
-                Part::Block { offset, data } => {
-                    file.write_all_at(data, offset).map_err(failed)?;
-                    size = size.map(|size| size.max(offset.saturating_add(data.len() as u64)));
+                Part::Block {
+                    block,
+                    length,
+                    data,
+                } => {
+                    if let Some(data) = data {
+                        file.write_all_at(data, block.offset).map_err(failed)?;
+                        let end = block.offset.saturating_add(length as u64);
+                        size = size.map(|size| size.max(end));
+                    }
+                    if !self.blocks.is_in(file, block, length).map_err(failed)? {
+                        return Err(Error::BadEntry {
+                            what: what.clone(),
+                            entry: printable(&entry.path),
+                            reason: "differs from the original".to_owned(),
+                        });
+                    }
                 }
                 Part::Size(last) => {
                     if size != Some(last) {

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD, FileType, Stat, major, minor, readlinkat, statat, syncfs};
 
-use super::blocks::{Block, Blocks};
-use super::frame::Frame;
+use super::blocks::Blocks;
+use super::frame::{Block, Frame};
 use super::{check_depth, is_copied};
 use crate::links::Links;
 use crate::packer::{at, child_path, is_gone};
@@ -22,6 +22,7 @@ const RECENT_SECS: i64 = 2;
 /// Sends the passes for one copy. After an error, the copy is unusable.
 pub struct Sender {
     descriptors: Descriptors,
+    key: [u8; 32],
     blocks: Blocks,
     root: Option<Sent>,
 }
@@ -34,8 +35,8 @@ struct Sent {
     content: Content,
 }
 
-/// The inode of a file, and the second of its last change.
-type Stamp = (u64, i64);
+/// The inode of a file, its size, and the time of its last change in seconds and nanoseconds.
+type Stamp = (u64, i64, i64, u32);
 
 enum Content {
     /// In the order of their names.
@@ -51,6 +52,7 @@ impl Sender {
     pub fn new(key: &[u8; 32]) -> io::Result<Self> {
         Ok(Self {
             descriptors: Descriptors::open()?,
+            key: *key,
             blocks: Blocks::new(key),
             root: None,
         })
@@ -68,6 +70,7 @@ impl Sender {
         // Programs change pages of mappings that are not synced without a trace in the times of the files.
         let opened = root.open_directory()?;
         let synced_at = now_secs.filter(|_| has_times && syncfs(&opened).is_ok());
+        Frame::Begin(self.key).write(out)?;
         let mut pass = Pass {
             descriptors: &self.descriptors,
             blocks: &mut self.blocks,
@@ -210,7 +213,8 @@ impl<W: Write> Pass<'_, W> {
 }
 
 fn stamp(stat: &Stat) -> Stamp {
-    (stat.st_ino, stat.st_ctime)
+    let nanos = u32::try_from(stat.st_ctime_nsec).unwrap_or_default();
+    (stat.st_ino, stat.st_size, stat.st_ctime, nanos)
 }
 
 /// Recognizes most unchanged files with one system call.

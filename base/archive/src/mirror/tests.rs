@@ -137,6 +137,24 @@ fn only_changed_blocks_are_sent() {
 }
 
 #[test]
+fn damaged_block_of_the_copy_fails_the_pass() {
+    let mut mirror = Mirror::new();
+    let path = mirror.from.join("table");
+    fs::write(&path, vec![1; 3 * BLOCK_BYTES]).unwrap();
+    mirror.pass();
+    let copy = edit(mirror.dir.path().join("to/table"));
+    copy.write_all_at(b"x", 5).unwrap();
+    edit(path).write_all_at(b"row", 100_000).unwrap();
+    let mut changes = vec![];
+    mirror
+        .sender
+        .pass(&mirror.from, None, &mut changes)
+        .unwrap();
+    let refused = mirror.receiver.pass(&mut changes.as_slice()).unwrap_err();
+    assert!(refused.to_string().contains("differs"), "{refused}");
+}
+
+#[test]
 fn fingerprint_shows_a_missing_byte() {
     let mirror = Mirror::new();
     let path = mirror.from.join("table");

@@ -85,7 +85,7 @@ impl Tree {
     pub fn file(&mut self, name: &[u8]) -> Result<File, Error> {
         const NEW_FILE: OFlags = OFlags::CREATE
             .union(OFlags::EXCL)
-            .union(OFlags::WRONLY)
+            .union(OFlags::RDWR)
             .union(OFlags::NOFOLLOW)
             .union(OFlags::CLOEXEC);
         self.create(name, "create a file in", |dir| {
@@ -102,7 +102,7 @@ impl Tree {
         if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
             return Err(self.bad_entry(&self.path_of(name), "is not a regular file"));
         }
-        let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         rustix::fs::openat(self.current(), name, flags, Mode::empty())
             .map(File::from)
             .map_err(|error| self.failed("open a file in", error))

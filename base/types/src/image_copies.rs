@@ -17,7 +17,8 @@ pub const NODE_COPIES_MAX: usize = NODE_IMAGES_MAX - 64;
 /// An image that a node must keep.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ImageCopy {
-    /// `REPOSITORY@DIGEST`. A copy has no tag, because it can be older than the image with this tag.
+    /// `REPOSITORY@DIGEST`. A copy has no tag, because it can be older than the image with this tag. Only
+    /// one for the move of a volume can have a tag, which the node lacks.
     pub name: Reference,
     /// Nodes with the image, if this node lacks it or some of its signatures.
     pub sources: Vec<(NodeId, IpAddr)>,

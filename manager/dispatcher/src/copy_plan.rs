@@ -3,6 +3,8 @@
 //! Every manager keeps them, so that each can make a backup. Workers are added until [`COPIES`] nodes
 //! have a copy; drained nodes count last, and those with [`NODE_COPIES_MAX`] get no more. The plan follows
 //! from the specs and the descriptions of the nodes, so a new leader needs nothing from the previous one.
+//!
+//! The target of a move also gets the images of the tasks that follow the volumes, wherever these are from.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +17,7 @@ use types::image_copies::{
     COPIES, Holders, ImageCopy, NODE_COPIES_MAX, has_same_platform, is_available,
 };
 use types::node::{Availability, NodeState};
+use types::volume_move::MovePhase;
 use types::{Node, NodeId, NodeRole};
 
 /// Maximum number of sources of a copy.
@@ -73,7 +76,26 @@ impl CopyPlan {
             }
             plan.hostnames.insert(digest.to_owned(), known);
         }
+        plan.add_moves(state);
         plan
+    }
+
+    /// Puts the images for moves of volumes first, because the moves wait for them.
+    fn add_moves(&mut self, state: &State) {
+        for moving in state.volume_moves() {
+            let is_needed =
+                moving.phase != MovePhase::Canceled && moving.pending.contains(&moving.to);
+            let Some(target) = state.node(moving.to).filter(|_| is_needed) else {
+                continue;
+            };
+            for name in state.images_of_move(moving) {
+                let holders = Holders::of(&name, state.nodes().map(|node| &**node));
+                let sources = sources(&holders, target);
+                let copies = self.copies.entry(moving.to).or_default();
+                copies.retain(|copy| copy.name.digest() != name.digest());
+                copies.insert(0, ImageCopy { name, sources });
+            }
+        }
     }
 
     /// The images that a node must keep.

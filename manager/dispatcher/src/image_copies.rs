@@ -31,7 +31,7 @@ pub(crate) struct Copier {
 }
 
 impl Copier {
-    /// Plans after each change of services, stacks or nodes, until dropped.
+    /// Plans after each change of services, stacks, nodes or the cluster, until dropped.
     pub(crate) async fn run(mut self, leadership: Arc<Leadership>, mut watch: Watch) {
         loop {
             tokio::select! {
@@ -98,6 +98,6 @@ async fn changed(watch: &mut Watch) {
 fn affects_copies(change: &Change) -> bool {
     matches!(
         change.new.as_ref().or(change.old.as_ref()),
-        Some(Object::Service(_) | Object::Stack(_) | Object::Node(_))
+        Some(Object::Service(_) | Object::Stack(_) | Object::Node(_) | Object::Cluster(_))
     )
 }

@@ -15,6 +15,7 @@ mod cores;
 mod dependencies;
 mod earlier;
 mod history;
+mod move_images;
 mod named;
 mod object;
 mod planner;

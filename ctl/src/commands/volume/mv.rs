@@ -9,7 +9,7 @@ use proto::control::{
 };
 use tokio::time::Instant;
 use types::volume::old_copy_name;
-use types::volume_move::{MovePhase, VolumeMove};
+use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 
 use super::progress::Progress;
 use crate::connection::connect::{Connection, Host};
@@ -153,8 +153,11 @@ async fn wait(connection: &Connection, id: u64) -> Result<GetVolumeMoveResponse,
 
 fn describe(view: &GetVolumeMoveResponse) -> Result<String, Error> {
     let moving = VolumeMove::try_from(view.volume_move.clone().unwrap_or_default())?;
-    let report = view.report.clone().unwrap_or_default();
+    let report = MoveReport::try_from(view.report.clone().unwrap_or_default())?;
     let activity = match moving.phase {
+        MovePhase::Copying if report.step == MoveStep::CaughtUp => {
+            "waiting for the images of its tasks".to_owned()
+        }
         MovePhase::Copying if report.total_bytes == 0 => "preparing".to_owned(),
         MovePhase::Copying if report.copied_bytes > report.total_bytes => {
             "copying changes".to_owned()

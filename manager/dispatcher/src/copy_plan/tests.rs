@@ -171,3 +171,47 @@ fn workers_take_the_copies_for_which_a_manager_has_no_room() {
     let names: BTreeSet<_> = copies.map(|copy| &copy.name).collect();
     assert_eq!(names.len(), NODE_COPIES_MAX + 1);
 }
+
+#[test]
+fn target_of_a_move_gets_the_image_of_its_tasks() {
+    let mut service = service();
+    let task = Arc::make_mut(&mut service.spec.task);
+    // A registry has the image, so that no other node needs a copy.
+    task.placement.platforms = vec![Platform::new("linux", "amd64")];
+    task.container.mounts = vec![types::container_spec::Mount {
+        kind: types::container_spec::MountKind::Volume,
+        source: "db".to_owned(),
+        ..Default::default()
+    }];
+    for (target, phase, expected) in [
+        ("", MovePhase::Copying, "-d-"),
+        ("has", MovePhase::Stopping, "-k-"),
+        ("arm", MovePhase::Copying, "---"),
+        ("", MovePhase::Canceled, "---"),
+    ] {
+        let mut state = state(service.clone(), &["has", target, ""]);
+        let [from, to] = [1, 2].map(NodeId::from_number);
+        let mut cluster = testing::cluster();
+        cluster.volume_moves = vec![types::volume_move::VolumeMove {
+            id: 1,
+            volumes: ["db".to_owned()].into(),
+            from,
+            to,
+            phase,
+            pending: [from, to].into(),
+            tasks: BTreeSet::new(),
+            error: String::new(),
+            changed_at: Timestamp::from_secs(1),
+        }];
+        let transaction = Transaction {
+            now: Timestamp::from_secs(2),
+            actions: vec![Action::Create(cluster.into())],
+        };
+        state.apply(Version { index: 2 }, &transaction).unwrap();
+        assert_eq!(
+            orders(&state, &BTreeSet::new()),
+            expected,
+            "{target} {phase:?}"
+        );
+    }
+}

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use store::{Action, Change, Plan, PlanContext, Planner, State};
+use types::image_copies::Holders;
 use types::node::{Availability, NodeState};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::{Cluster, Node, NodeId, TaskId, Timestamp};
@@ -15,6 +16,8 @@ use crate::volumes::{name_on, named_volumes};
 
 /// Time for which clients can read the result of a move.
 const RESULT_KEPT: Duration = Duration::from_secs(600);
+/// Time from the start of a move after which its finished copy no longer waits for an image.
+const IMAGE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 /// Maximum length of the error of a node, in bytes.
 const ERROR_BYTES_MAX: usize = 500;
 
@@ -48,6 +51,10 @@ impl Planner for VolumeMover {
                 }
                 plan.wake_at_latest(expires_at);
             }
+            let images_due_at = moving.changed_at.plus(IMAGE_WAIT_MAX);
+            if moving.phase == MovePhase::Copying && now < images_due_at {
+                plan.wake_at_latest(images_due_at);
+            }
             let next = advance(state, moving, now);
             has_changed |= next.is_some();
             kept.push((moving, next));
@@ -73,7 +80,7 @@ fn advance(state: &State, moving: &VolumeMove, now: Timestamp) -> Option<VolumeM
     }
     let mut next = moving.clone();
     let advanced = match moving.phase {
-        MovePhase::Copying => begin_stop(state, &mut next),
+        MovePhase::Copying => begin_stop(state, &mut next, now),
         MovePhase::Stopping => switch(state, &mut next),
         MovePhase::Switched | MovePhase::Canceled => {
             next.pending.retain(|id| {
@@ -96,8 +103,8 @@ fn advance(state: &State, moving: &VolumeMove, now: Timestamp) -> Option<VolumeM
     })
 }
 
-/// Stops the tasks when the target has caught up. An error cancels the move.
-fn begin_stop(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
+/// Stops the tasks when the target has caught up and has their images. An error cancels the move.
+fn begin_stop(state: &State, moving: &mut VolumeMove, now: Timestamp) -> Result<(), String> {
     let source = connected(state, moving.from)?;
     let target = working_target(state, moving)?;
     // After an election, nodes are unknown until they connect.
@@ -109,6 +116,16 @@ fn begin_stop(state: &State, moving: &mut VolumeMove) -> Result<(), String> {
     }
     // Services and nodes can have changed during the copy.
     same_group(state, source, moving)?.check_target(state, target)?;
+    let mut images = state.images_of_move(moving).into_iter();
+    if let Some(image) = images.find(|name| !Holders::of(name, [target]).contains(target)) {
+        if now < moving.changed_at.plus(IMAGE_WAIT_MAX) {
+            return Ok(());
+        }
+        let name = target.hostname();
+        return Err(format!(
+            "node {name} has not received image {image}: its log has the reason"
+        ));
+    }
     moving.phase = MovePhase::Stopping;
     moving.tasks = tasks_with_volumes(state, source, moving);
     Ok(())

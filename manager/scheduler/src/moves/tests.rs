@@ -5,7 +5,7 @@ use std::sync::Arc;
 use store::{Action, PlanContext, Planner, State, Transaction};
 use types::container_spec::{Mount, MountKind};
 use types::id::OsRandom;
-use types::node::{Availability, NodeState, NodeVolume};
+use types::node::{Availability, NodeImage, NodeState, NodeVolume};
 use types::service::ServiceMode;
 use types::task::ContainerStatus;
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
@@ -72,6 +72,20 @@ impl Bench {
         };
         self.node_is(number, |node| {
             node.description.as_mut().unwrap().volumes = names.iter().map(volume).collect();
+        });
+    }
+
+    /// Gives the image `db:1` to the service and to a node.
+    fn has_image(&mut self, number: u128) {
+        self.service_is(|service| {
+            Arc::make_mut(&mut service.spec.task).container.image = "db:1".into();
+        });
+        self.node_is(number, |node| {
+            node.description.as_mut().unwrap().images = vec![NodeImage {
+                names: vec!["docker.io/library/db:1".to_owned()],
+                digests: vec![format!("sha256:{}", "a".repeat(64))],
+                ..NodeImage::default()
+            }];
         });
     }
 
@@ -302,4 +316,20 @@ fn move_is_stored_as_long_as_tasks_follow_it() {
     bench.apply(vec![Action::Remove { id, version: None }]);
     bench.settle(100_000);
     assert!(bench.0.volume_moves().is_empty());
+}
+
+#[test]
+fn task_runs_until_the_target_has_its_image() {
+    for (has_arrived, expected) in [(true, MovePhase::Stopping), (false, MovePhase::Canceled)] {
+        let mut bench = Bench::new();
+        bench.has_image(1);
+        bench.start(2).unwrap();
+        bench.reports(2, MoveStep::CaughtUp);
+        assert_eq!(bench.latest().phase, MovePhase::Copying);
+        if has_arrived {
+            bench.has_image(2);
+        }
+        bench.settle(2000);
+        assert_eq!(bench.latest().phase, expected);
+    }
 }

@@ -7,9 +7,12 @@ pub(crate) async fn start(
     api: &ControlApi,
     request: wire::MoveVolumeRequest,
 ) -> Result<wire::MoveVolumeResponse, Error> {
-    let id = api
-        .move_volume(&request.volume, &request.from, &request.to)
-        .await?;
+    let (volume, from) = (&request.volume, &request.from);
+    let id = if request.cancel {
+        api.cancel_volume_move(volume, from).await?
+    } else {
+        api.move_volume(volume, from, &request.to).await?
+    };
     Ok(wire::MoveVolumeResponse { id })
 }
 

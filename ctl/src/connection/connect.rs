@@ -98,6 +98,11 @@ impl Host {
         }
     }
 
+    /// The node of [`Self::with_node`].
+    pub(crate) fn selected_node(&self) -> Option<&str> {
+        self.node.as_deref()
+    }
+
     /// The address of the daemon. `None` for remote managers.
     pub(crate) fn daemon(&self) -> Result<Option<DaemonAddress>, Error> {
         let host = match &self.transport {

@@ -67,6 +67,24 @@ impl ControlApi {
         .await
     }
 
+    /// Cancels the move of a volume unless it has switched, and returns its ID. `from` can be empty.
+    ///
+    /// # Errors
+    /// Fails if there is no such move.
+    pub async fn cancel_volume_move(&self, volume: &str, from: &str) -> Result<u64, Error> {
+        let request = MoveRequest {
+            volume,
+            from: self.optional_node(from)?,
+            to: None,
+        };
+        // A concurrent switch conflicts in the version of the cluster, so only one of both decides.
+        self.change_cluster(|cluster| {
+            scheduler::cancel_move(&mut cluster.volume_moves, request, self.system.now())
+                .map_err(Error::Precondition)
+        })
+        .await
+    }
+
     /// Returns a move until some minutes after its end.
     pub fn get_volume_move(&self, id: u64) -> Result<VolumeMoveView, Error> {
         let state = self.state();

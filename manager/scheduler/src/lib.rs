@@ -22,6 +22,6 @@ mod volumes;
 #[cfg(test)]
 mod fixture;
 
-pub use moves::{MoveRequest, VolumeMover, movable_volumes, plan_move};
+pub use moves::{MoveRequest, VolumeMover, cancel_move, movable_volumes, plan_move};
 pub use scheduler::Scheduler;
 pub use volumes::needed_volumes;

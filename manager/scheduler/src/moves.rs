@@ -3,7 +3,7 @@
 mod phases;
 mod start;
 
-pub use phases::VolumeMover;
+pub use phases::{VolumeMover, cancel_move};
 pub use start::{MoveRequest, movable_volumes, plan_move};
 
 #[cfg(test)]

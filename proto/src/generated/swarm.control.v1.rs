@@ -341,6 +341,9 @@ pub struct MoveVolumeRequest {
     /// Key of the target; empty for the suitable node with the fewest tasks.
     #[prost(string, tag = "3")]
     pub to: ::prost::alloc::string::String,
+    /// Whether to cancel the move of this volume instead, unless it has switched.
+    #[prost(bool, tag = "4")]
+    pub cancel: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveVolumeResponse {

@@ -40,7 +40,7 @@ impl VolumeStore {
         volume.check_directory()?;
         // The copy on the source of a move is complete.
         if volume.fence.is_some_and(|fence| fence.is_incoming) {
-            volume.check_unfenced()?;
+            state.check_not_moving(&volume)?;
         }
         let users = state.users.iter();
         let users = users
@@ -128,6 +128,8 @@ impl Import {
         let exists = existing.is_some();
         let volume = Volume {
             imported_at: Some(Timestamp::now().0),
+            // Its file is in the replaced directory.
+            fence: None,
             ..existing.unwrap_or_else(|| Volume::new(named(name), false))
         };
         shared.directory.commit_import(&volume, exists)?;
@@ -151,9 +153,9 @@ impl Import {
         if volume.owner.is_some() {
             state.check_unused(&volume)?;
         }
+        state.check_not_moving(&volume)?;
         drop(state);
         volume.check_directory()?;
-        volume.check_unfenced()?;
         let data = shared.directory.data(&volume);
         let mut entries = std::fs::read_dir(&data).map_err(failed_to("read", &data))?;
         if !self.may_replace && entries.next().is_some() {

@@ -1,7 +1,8 @@
 //! The part of a node in moves of volumes: its progress, and what it does with its copy at the end.
 //!
 //! Each copy has a durable fence while the managers could declare the other one valid: that of the target from its
-//! creation, that of the source from before the last pass. Only [`VolumeStore::settle_move`] removes a fence.
+//! creation, that of the source from before the last pass. [`VolumeStore::settle_move`] removes a fence, and
+//! an import that of a move which the managers have forgotten.
 //!
 //! The source sends the length of a [`Header`] in 4 bytes, the header, and then commands of one byte.
 

@@ -119,19 +119,31 @@ impl State {
     pub(crate) fn check_present(&self, name: &str) -> Result<(), Error> {
         match self.reserved.get(name) {
             Some(purpose) if !purpose.permits_containers() => Err(purpose.busy(name)),
-            Some(_) | None => self
-                .volumes
-                .get(name)
-                .map_or(Ok(()), Volume::check_unfenced),
+            Some(_) | None => match self.volumes.get(name) {
+                Some(volume) if self.is_forgotten(volume) => Err(Error::Busy {
+                    volume: name.to_owned(),
+                    reason: "the managers no longer know its move: if this is the valid copy, export it and \
+                             import it with --replace, otherwise remove it"
+                        .to_owned(),
+                }),
+                Some(volume) => volume.check_unfenced(),
+                None => Ok(()),
+            },
         }
     }
 
-    /// Fails if a move can still make this copy the valid one. A user may remove one that the managers have forgotten.
-    fn check_not_moving(&self, volume: &Volume) -> Result<(), Error> {
-        match (volume.fence, &self.moves) {
-            (Some(fence), Some(moves)) if !moves.contains_key(&fence.id) => Ok(()),
-            (_, _) => volume.check_unfenced(),
+    /// Whether a volume has the fence of a move that no one will decide, for example after the restore of a backup.
+    fn is_forgotten(&self, volume: &Volume) -> bool {
+        let both = volume.fence.zip(self.moves.as_ref());
+        both.is_some_and(|(fence, moves)| !moves.contains_key(&fence.id))
+    }
+
+    /// Fails if a move can still make this copy the valid one. A user decides about a forgotten one.
+    pub(crate) fn check_not_moving(&self, volume: &Volume) -> Result<(), Error> {
+        if self.is_forgotten(volume) {
+            return Ok(());
         }
+        volume.check_unfenced()
     }
 }
 

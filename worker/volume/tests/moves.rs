@@ -170,3 +170,24 @@ async fn volume_of_a_container_without_a_service_stays() {
     let refused = source.begin_send(ID, &names());
     assert!(matches!(refused, Err(Error::InUse { .. })), "{refused:?}");
 }
+
+#[tokio::test]
+async fn import_unlocks_the_copy_of_a_forgotten_move() {
+    let (dirs, [source, target]) = nodes().await;
+    transfer(&source, &target);
+    source.set_moves(&BTreeSet::new());
+    let waiting = attach(&source, 2).await.unwrap_err();
+    assert!(waiting.to_string().contains("--replace"), "{waiting}");
+    let mut archive = vec![];
+    source
+        .begin_export("db", true)
+        .unwrap()
+        .write(&mut archive)
+        .unwrap();
+    let import = source.begin_import("db", true).unwrap();
+    import.read(archive.as_slice()).unwrap();
+    for store in [source, open(dirs[0].path())] {
+        attach(&store, 2).await.unwrap();
+        assert_eq!(std::fs::read(rows(&store, "db")).unwrap(), b"final");
+    }
+}

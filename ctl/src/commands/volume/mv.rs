@@ -26,6 +26,7 @@ const OUTAGE_MAX: Duration = Duration::from_secs(60);
 #[command(after_help = "Examples:
   swarmctl volume move db --to n3
   swarmctl volume move cache --from n1 --to n3
+  swarmctl volume move db --cancel
 
 The tasks stop only while the last changes are copied. Their other volumes move too. The old copy stays on its
 node under another name, until you remove it.")]
@@ -34,24 +35,34 @@ pub(crate) struct Move {
     #[arg(value_name = "VOLUME")]
     name: String,
     /// Node that receives the volume
-    #[arg(long, value_name = "NODE")]
-    to: String,
+    #[arg(long, value_name = "NODE", required_unless_present = "cancel")]
+    to: Option<String>,
     /// Node that has the volume, if several have one with this name
     #[arg(long, value_name = "NODE")]
     from: Option<String>,
+    /// Cancel its move, so that it stays on its node
+    #[arg(long, conflicts_with = "to")]
+    cancel: bool,
 }
 
 impl Move {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        if self.to.is_empty() {
+        if self.to.as_deref() == Some("") {
             return Err(Error::Usage("--to is empty: name a node".to_owned()));
         }
-        let connection = host.connect().await?;
+        // The managers move it, so `--node` can only mean the node with the volume.
+        let from = self.from.as_deref().or(host.selected_node());
+        let connection = host.with_node(None).connect().await?;
         let request = MoveVolumeRequest {
-            volume: self.name,
-            from: self.from.unwrap_or_default(),
-            to: self.to,
+            volume: self.name.clone(),
+            from: from.unwrap_or_default().to_owned(),
+            to: self.to.unwrap_or_default(),
+            cancel: self.cancel,
         };
+        if self.cancel {
+            connection.control().move_volume(request).await?;
+            return Ok(output::line(&self.name)?);
+        }
         let moved = move_volume(&connection, request, &mut BTreeSet::new()).await?;
         Ok(moved.iter().try_for_each(output::line)?)
     }
@@ -75,6 +86,7 @@ pub(crate) async fn empty_node(connection: &Connection, key: &str) -> Result<(),
             volume,
             from: key.to_owned(),
             to: String::new(),
+            cancel: false,
         };
         match move_volume(connection, request, &mut tried).await {
             Ok(_) => {}
@@ -99,7 +111,7 @@ async fn move_volume(
     let view = tokio::select! {
         view = wait(connection, id) => view?,
         _ = tokio::signal::ctrl_c() => return Err(Error::Interrupted(
-            "\nThe move continues.\nRepeat the command to wait for it.".to_owned()
+            "\nThe move continues.\nRepeat the command to wait for it, or use `swarmctl volume move VOLUME --cancel`.".to_owned()
         )),
     };
     let (from, to) = (&view.from, &view.to);

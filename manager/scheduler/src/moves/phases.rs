@@ -10,7 +10,7 @@ use types::node::{Availability, NodeState};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
 use types::{Cluster, Node, NodeId, TaskId, Timestamp};
 
-use super::start::Group;
+use super::start::{Group, MoveRequest};
 use crate::holders::hostname;
 use crate::volumes::{name_on, named_volumes};
 
@@ -91,16 +91,50 @@ fn advance(state: &State, moving: &VolumeMove, now: Timestamp) -> Option<VolumeM
             Ok(())
         }
     };
-    if let Err(mut error) = advanced {
-        error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
-        next.phase = MovePhase::Canceled;
-        next.tasks.clear();
-        next.error = error;
+    if let Err(error) = advanced {
+        cancel(&mut next, error);
     }
     (next != *moving).then_some(VolumeMove {
         changed_at: now,
         ..next
     })
+}
+
+fn cancel(moving: &mut VolumeMove, mut error: String) {
+    error.truncate(error.floor_char_boundary(ERROR_BYTES_MAX));
+    moving.phase = MovePhase::Canceled;
+    moving.tasks.clear();
+    moving.error = error;
+}
+
+/// Cancels a move for a user, and returns its ID.
+///
+/// # Errors
+/// Unless exactly one undecided move matches the request.
+pub fn cancel_move(
+    moves: &mut [VolumeMove],
+    request: MoveRequest<'_>,
+    now: Timestamp,
+) -> Result<u64, String> {
+    let volume = request.volume;
+    let mut matching = moves.iter_mut().filter(|moving| {
+        !moving.phase.is_decided()
+            && moving.volumes.contains(volume)
+            && request.from.is_none_or(|from| from == moving.from)
+    });
+    match (matching.next(), matching.next()) {
+        (Some(moving), None) => {
+            cancel(moving, "a user has canceled the move".to_owned());
+            moving.changed_at = now;
+            Ok(moving.id)
+        }
+        (Some(_), Some(_)) => Err(format!(
+            "several volumes {volume} are moving: select one with --from"
+        )),
+        (None, _) => Err(format!(
+            "volume {volume} is not moving, or has already switched to its target"
+        )),
+    }
 }
 
 /// Stops the tasks when the target has caught up and has their images. An error cancels the move.

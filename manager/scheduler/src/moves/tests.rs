@@ -105,6 +105,22 @@ impl Bench {
         Ok(())
     }
 
+    fn cancel(&mut self) -> Result<(), String> {
+        let request = MoveRequest {
+            volume: "wal",
+            from: None,
+            to: None,
+        };
+        let mut cluster = Cluster::clone(self.0.cluster().unwrap());
+        cancel_move(
+            &mut cluster.volume_moves,
+            request,
+            Timestamp::from_secs(1000),
+        )?;
+        self.apply(vec![Action::Update(cluster.into())]);
+        Ok(())
+    }
+
     /// Lets a node report a step of the latest move.
     fn reports(&mut self, number: u128, step: MoveStep) {
         let id = self.latest().id;
@@ -249,8 +265,9 @@ fn copy_is_valid_only_when_it_is_verified_and_the_task_has_ended() {
 }
 
 #[test]
-fn task_returns_to_the_source_if_the_target_fails() {
-    let failures: [fn(&mut Bench); 3] = [
+fn task_returns_to_the_source_of_a_canceled_move() {
+    let failures: [fn(&mut Bench); 4] = [
+        |bench| bench.cancel().unwrap(),
         |bench| bench.reports(2, MoveStep::Failed),
         |bench| bench.node_is(2, |node| node.status.state = NodeState::Down),
         |bench| bench.node_is(2, |node| node.spec.availability = Availability::Drain),
@@ -332,4 +349,12 @@ fn task_runs_until_the_target_has_its_image() {
         bench.settle(2000);
         assert_eq!(bench.latest().phase, expected);
     }
+}
+
+#[test]
+fn switched_move_cannot_be_canceled() {
+    let mut bench = Bench::stopped();
+    bench.reports(2, MoveStep::Verified);
+    let error = bench.cancel().unwrap_err();
+    assert!(error.contains("has already switched"), "{error}");
 }

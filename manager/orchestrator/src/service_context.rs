@@ -107,6 +107,7 @@ impl<'s> ServiceContext<'s> {
         self.service.spec.update_config.order == UpdateOrder::StartFirst
             && task.status.state == TaskState::Running
             && self.node_of(task).is_some_and(is_drained)
+            && !self.has_lost_volumes(task)
     }
 
     /// True if the node of a canceled task is about to stop it, so that its replacement must wait.

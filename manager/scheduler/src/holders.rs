@@ -23,12 +23,17 @@ pub(crate) fn follow(state: &State, task: &Task, volume: &str) -> Option<NodeId>
 }
 
 /// The node whose description may lack the volumes of a move, and the one whose description may wrongly have them.
+/// A daemon of an earlier release knows no locks, so it also describes a partial copy.
 pub(crate) fn undescribed(moving: &VolumeMove) -> (Option<NodeId>, Option<NodeId>) {
     let is_pending = |node: &NodeId| moving.pending.contains(node);
-    let left = (moving.phase == MovePhase::Switched).then_some(moving.from);
+    let other = if moving.phase == MovePhase::Switched {
+        moving.from
+    } else {
+        moving.to
+    };
     (
         Some(moving.holder()).filter(is_pending),
-        left.filter(is_pending),
+        Some(other).filter(is_pending),
     )
 }
 

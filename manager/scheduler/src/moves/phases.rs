@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use store::{Action, Change, Plan, PlanContext, Planner, State};
+use types::feature_level::{VOLUME_MOVE_LEVEL, supports};
 use types::image_copies::Holders;
 use types::node::{Availability, NodeState};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
@@ -193,6 +194,9 @@ fn connected(state: &State, id: NodeId) -> Result<&Node, String> {
     let node = state
         .node(id)
         .ok_or_else(|| format!("node {name} was removed"))?;
+    if !supports(node, VOLUME_MOVE_LEVEL) {
+        return Err(format!("node {name} now runs an earlier version"));
+    }
     match node.status.state {
         NodeState::Down | NodeState::Disconnected => {
             Err(format!("node {name} is {}", node.status.state))

@@ -358,3 +358,13 @@ fn switched_move_cannot_be_canceled() {
     let error = bench.cancel().unwrap_err();
     assert!(error.contains("has already switched"), "{error}");
 }
+
+#[test]
+fn partial_copy_on_a_downgraded_target_is_no_volume() {
+    let mut bench = Bench::new();
+    bench.start(2).unwrap();
+    bench.reports(2, MoveStep::Failed);
+    bench.has_volumes(2, &["db"]);
+    let target = bench.0.node(NodeId::from_number(2)).unwrap();
+    assert!(needed_volumes(&bench.0, target).is_empty());
+}

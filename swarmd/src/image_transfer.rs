@@ -54,7 +54,7 @@ impl ImageTransfer {
     /// Sets the identity of this node, and serves other nodes until `stop`.
     pub(crate) async fn run(self, tls: Tls, services: Services, stop: CancellationToken) {
         self.tls.store(Some(Arc::new(tls.clone())));
-        if let Err(error) = serve(tls, services, stop.clone()).await {
+        if let Err(error) = Box::pin(serve(tls, services, stop.clone())).await {
             tracing::warn!(
                 port = IMAGE_PORT,
                 error = failure::chain(&*error),

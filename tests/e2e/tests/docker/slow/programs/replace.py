@@ -7,6 +7,7 @@ from docker.types import Mount, Ulimit
 
 # Docker chooses these anew for each container.
 CHOSEN = {"Created", "EndpointID", "GraphDriver", "MacAddress", "SandboxID", "SandboxKey", "State"}
+CHOSEN |= {"HostnamePath", "HostsPath", "LogPath", "ResolvConfPath"}
 
 
 def facts(value, path=""):

@@ -7,7 +7,7 @@ use crate::flags::parse::boolean;
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ContentTrustFlag {
     /// Only true is possible, because there is no Notary
-    #[arg(long = "disable-content-trust", hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = disabled)]
+    #[arg(long = "disable-content-trust", hide = true, value_name = "true", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = disabled)]
     _is_disabled: Option<bool>,
 }
 

@@ -1,6 +1,8 @@
 //! Tests of the translation, and the comparison with the commands that `record.sh` has found in Docker.
 
-use clap::CommandFactory as _;
+use std::collections::BTreeSet;
+
+use clap::{Command, CommandFactory as _};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixListener;
 
@@ -24,6 +26,61 @@ const MISSING: [&str; 11] = [
     "buildx policy",
 ];
 
+/// Flags of Docker that the equivalent commands lack. The list of differences has the reasons.
+const MISSING_FLAGS: [&str; 21] = [
+    "build: --annotation --attest --call --cgroup-parent --policy",
+    "builder create: -D --debug",
+    "builder inspect: -D --debug --timeout",
+    "builder ls: -D --debug --timeout",
+    "builder prune: -D --debug --min-free-space --timeout --verbose",
+    "builder rm: -D --debug --timeout",
+    "builder stop: -D --debug",
+    "builder use: -D --debug",
+    "builder version: -D --debug",
+    "container create: --cpu-count --cpu-percent --io-maxbandwidth --io-maxiops \
+     --use-api-socket",
+    "container run: --cpu-count --cpu-percent --io-maxbandwidth --io-maxiops --use-api-socket",
+    "container start: --checkpoint --checkpoint-dir",
+    "image list: --tree",
+    "network create: --ipam-opt",
+    "service create: --credential-spec",
+    "service update: --credential-spec",
+    "swarm init: --external-ca --max-snapshots",
+    "swarm update: --external-ca --max-snapshots",
+    "volume create: --availability --group --limit-bytes --required-bytes --scope \
+     --secret --sharing --topology-preferred --topology-required --type",
+    "volume list: --cluster",
+    "volume update: --availability",
+];
+
+/// Each command of Docker, with its names and its flags.
+fn recorded() -> Vec<(Vec<&'static str>, &'static str)> {
+    let lines = include_str!("commands.txt").lines();
+    let lines = lines.filter(|line| !line.starts_with('#'));
+    let parts = lines.map(|line| line.split_once(':').unwrap());
+    let commands = parts.map(|(names, flags)| (names.split(',').collect(), flags));
+    let commands: Vec<_> = commands.collect();
+    assert!(commands.len() > 100, "the recording is incomplete");
+    commands
+}
+
+/// The command of `swarmctl` that a name of Docker selects.
+fn equivalent<'a>(program: &'a Command, name: &str) -> Option<&'a Command> {
+    let line = translated(&parse(name));
+    let mut words = line.split(' ').filter(|word| !word.starts_with('-'));
+    words.try_fold(program, |command, word| command.find_subcommand(word))
+}
+
+fn has_flag(command: &Command, flag: &str) -> bool {
+    command.get_arguments().any(|argument| {
+        let aliases = argument.get_all_aliases().unwrap_or_default();
+        let long = aliases.into_iter().chain(argument.get_long());
+        let short = argument.get_short().map(|letter| format!("-{letter}"));
+        let mut names = long.map(|name| format!("--{name}")).chain(short);
+        names.any(|name| name == flag)
+    })
+}
+
 fn parse(line: &str) -> Docker {
     let words = std::iter::once("docker").chain(line.split_whitespace());
     Docker::try_parse_from(words).unwrap()
@@ -38,9 +95,7 @@ fn translated(docker: &Docker) -> String {
 fn every_name_of_a_docker_command_selects_the_same_command() {
     let program = Cli::command();
     let description = |name: &str| {
-        let line = translated(&parse(name));
-        let mut words = line.split(' ').filter(|word| !word.starts_with('-'));
-        let command = words.try_fold(&program, |command, word| command.find_subcommand(word))?;
+        let command = equivalent(&program, name)?;
         command.get_about().map(ToString::to_string)
     };
     let is_missing = |name: &&str| {
@@ -49,17 +104,32 @@ fn every_name_of_a_docker_command_selects_the_same_command() {
             .iter()
             .any(|start| name.starts_with(&format!("{start} ")))
     };
-    let recorded = include_str!("commands.txt").lines();
-    let recorded: Vec<&str> = recorded.filter(|line| !line.starts_with('#')).collect();
-    assert!(recorded.len() > 100, "the recording is incomplete");
-    for line in recorded {
-        let names: Vec<&str> = line.split(',').collect();
+    for (names, _) in recorded() {
         let first = description(names[0]);
-        assert_eq!(first.is_none(), names.iter().any(is_missing), "{line}");
+        assert_eq!(first.is_none(), names.iter().any(is_missing), "{names:?}");
         for name in names {
             assert_eq!(description(name), first, "{name}");
         }
     }
+}
+
+#[test]
+fn only_the_listed_flags_of_docker_are_missing() {
+    let program = Cli::command();
+    let mut missing = BTreeSet::new();
+    for (names, flags) in recorded() {
+        // Docker lists each command of buildx twice.
+        let name = names[0].replace("buildx ", "builder ");
+        let Some(command) = equivalent(&program, &name) else {
+            continue;
+        };
+        let flags = flags.split_whitespace();
+        let flags: Vec<&str> = flags.filter(|flag| !has_flag(command, flag)).collect();
+        if !flags.is_empty() {
+            missing.insert(format!("{name}: {}", flags.join(" ")));
+        }
+    }
+    assert_eq!(missing, BTreeSet::from(MISSING_FLAGS.map(str::to_owned)));
 }
 
 #[test]

@@ -99,6 +99,7 @@ impl ContainerExecutor {
             events,
             contents: Mutex::default(),
             locals: Mutex::default(),
+            reported_networks: Mutex::default(),
             cleanup: tokio::sync::Mutex::default(),
         };
         Ok(Self {

@@ -1,6 +1,6 @@
 //! State of the node that all tasks share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -13,7 +13,7 @@ use runtime::Runtime;
 use template::task::TaskNode;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
-use types::{Event, EventKind, Labels, LogDriver, Platform, Task, TaskId, Timestamp};
+use types::{Event, EventKind, Labels, LogDriver, NetworkId, Platform, Task, TaskId, Timestamp};
 use volume::VolumeStore;
 
 use crate::NodeResources;
@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) contents: Mutex<Contents>,
     /// Containers without a service.
     pub(crate) locals: Mutex<BTreeSet<TaskId>>,
+    /// The networks of running containers, as their events have reported them.
+    pub(crate) reported_networks: Mutex<BTreeMap<TaskId, BTreeSet<NetworkId>>>,
     /// Locked while unknown containers are removed.
     pub(crate) cleanup: tokio::sync::Mutex<()>,
 }

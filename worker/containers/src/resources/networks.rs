@@ -1,7 +1,7 @@
 //! The networks of a container: its interfaces, published ports and names.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 use background::blocking;
 use executor::Error;
@@ -25,15 +25,29 @@ impl Shared {
         task: &Task,
         container: &Container,
     ) -> Result<(), Error> {
-        let before = networks_of(self.networks.sandbox(task.id).as_ref());
+        let present = networks_of(self.networks.sandbox(task.id).as_ref());
+        self.reported().entry(task.id).or_insert(present);
         self.networks.adjust(task, container.pid()).await?;
+        self.report_changes(task.id);
         let (task, sandbox) = (task.clone(), self.networks.sandbox(task.id));
-        let after = networks_of(sandbox.as_ref());
-        report(self, task.id, &(&before - &after), "disconnect");
-        report(self, task.id, &(&after - &before), "connect");
         let path = container.etc_dir().join("resolv.conf");
         let updated = blocking(move || names::update_resolver(&path, &task, sandbox.as_ref()));
         updated.await.map_err(|error| Error::temporary(&error))
+    }
+
+    fn reported(&self) -> MutexGuard<'_, BTreeMap<TaskId, BTreeSet<NetworkId>>> {
+        let reported = self.reported_networks.lock();
+        reported.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reports each change once, although a user and the controller can adjust a container at the same time.
+    fn report_changes(&self, task: TaskId) {
+        if let Some(before) = self.reported().get_mut(&task) {
+            let after = networks_of(self.networks.sandbox(task).as_ref());
+            report(self, task, &(&*before - &after), "disconnect");
+            report(self, task, &(&after - &*before), "connect");
+            *before = after;
+        }
     }
 }
 
@@ -75,6 +89,7 @@ impl Resource for Networks {
 
     async fn disconnect(&self, shared: &Arc<Shared>, task: TaskId) -> Result<(), Error> {
         let networks = networks_of(shared.networks.sandbox(task).as_ref());
+        shared.reported().remove(&task);
         shared.networks.release(task).await?;
         report(shared, task, &networks, "disconnect");
         Ok(())

@@ -59,6 +59,9 @@ pub(crate) fn details(details: &ImageDetails, comment: &str, origin: Origin) -> 
         "OnBuild": null, "Labels": null,
     });
     add_missing(&mut image["Config"], config);
+    if let Some(Value::Object(check)) = image["Config"].get_mut("Healthcheck") {
+        check.retain(|_, value| *value != 0);
+    }
     let others = json!({
         "Parent": parent(origin), "Comment": comment, "DockerVersion": "", "VirtualSize": details.size_bytes,
         "GraphDriver": {"Name": "overlayfs", "Data": null},

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use types::container_spec::{Mount, MountKind};
+use types::container_spec::{Mount, MountKind, plain_path};
 use types::local::{LocalSpec, PortRange};
 use types::secret::SECRETS_DIR;
 
@@ -424,8 +424,10 @@ fn ports(value: &Value) -> Option<Value> {
 /// The long syntax of `[SOURCE:]TARGET[:OPTIONS]`, without the source.
 fn long_volume(text: &str, mount: &Mount) -> Option<Value> {
     let kind = mount.kind.to_string();
-    let mut volume = json!({"type": kind, "target": mount.target.to_string()});
-    volume[kind.as_str()] = json!({});
+    let mut volume = json!({"type": kind, "target": plain_path(&mount.target)});
+    if !mount.source.is_empty() {
+        volume[kind.as_str()] = json!({});
+    }
     let options = text.splitn(3, ':').nth(2).into_iter();
     for option in options.flat_map(|options| options.split(',')) {
         match (option, mount.kind) {

@@ -11,6 +11,41 @@ use crate::service::Service;
 use crate::source::Dialect;
 
 impl Project {
+    /// The services whose images the build of a service needs, each after those that it needs itself.
+    ///
+    /// # Errors
+    /// If one of them cannot be built, or they need each other.
+    pub fn build_bases<'a>(&'a self, service: &'a Service) -> Result<Vec<&'a Service>, String> {
+        let mut order: Vec<&Service> = Vec::new();
+        // Each of these waits for the next one.
+        let mut trail = vec![service];
+        while let Some(&current) = trail.last() {
+            let needed = current.build.iter().flat_map(|build| &build.services);
+            let mut needed = needed.map(|(_, name)| name);
+            let Some(name) = needed.find(|name| order.iter().all(|done| done.name != **name))
+            else {
+                order.extend(trail.pop());
+                continue;
+            };
+            let failed = |problem: &str| {
+                let own = &current.name;
+                format!("services.{own}.build.additional_contexts: service {name:?} {problem}")
+            };
+            match self.services.iter().find(|other| other.name == *name) {
+                None => return Err(failed("does not exist, or needs --profile")),
+                Some(other) if other.build.is_none() => {
+                    return Err(failed("has no section build: use docker-image://IMAGE"));
+                }
+                Some(_) if trail.iter().any(|waiting| waiting.name == *name) => {
+                    return Err(failed("needs this image itself"));
+                }
+                Some(other) => trail.push(other),
+            }
+        }
+        order.pop();
+        Ok(order)
+    }
+
     /// The services with each one after those that it depends on.
     pub fn start_order(&self) -> Vec<&Service> {
         self.start_levels().into_iter().flatten().collect()

@@ -3,8 +3,7 @@
 use types::network::NetworkSpec;
 
 use crate::interface_options::is_interface_name;
-use crate::state::LinkName;
-use crate::wireguard;
+use crate::state::{LinkName, WIREGUARD_DEVICE};
 
 /// Option of a bridge network: the name of its bridge, for the firewall rules of an administrator.
 pub const BRIDGE_NAME_OPTION: &str = "com.docker.network.bridge.name";
@@ -17,7 +16,7 @@ pub const INTERFACE_PREFIX_OPTION: &str = "com.docker.network.container_iface_pr
 /// Whether a user can give this name to a bridge.
 #[must_use]
 pub fn is_bridge_name(name: &str) -> bool {
-    is_interface_name(name) && !LinkName::existing(name).is_ours() && name != wireguard::DEVICE
+    is_interface_name(name) && !LinkName::existing(name).is_ours() && name != WIREGUARD_DEVICE
 }
 
 /// The name that the user has chosen for the bridge of a network.

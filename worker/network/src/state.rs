@@ -10,6 +10,10 @@ use serde::{Deserialize, Serialize};
 use types::network::Mac;
 use types::{NetworkId, TaskId};
 
+/// The name of the device for encrypted networks. It lacks the prefix of our other links, because the
+/// packet filter treats those as interfaces of containers.
+pub(crate) const WIREGUARD_DEVICE: &str = "swarm-wg";
+
 /// Prefix of all our links. Unknown links with this prefix are removed.
 pub(crate) const PREFIX: &str = "sw-";
 

@@ -30,11 +30,8 @@ use tunnel::{DesiredTunnels, PrivateKey, PublicKey, tunnel_address};
 use crate::mtu::VXLAN_IPV4_BYTES;
 use crate::socket::{Request, Socket};
 use crate::state::LinkName;
+pub(crate) use crate::state::WIREGUARD_DEVICE as DEVICE;
 use crate::{Error, message, observe};
-
-/// The name of the device. It lacks the prefix of our other links, because the packet filter treats
-/// those as interfaces of containers.
-pub(crate) const DEVICE: &str = "swarm-wg";
 
 /// The subnet of all tunnel addresses.
 const TUNNEL_ADDRESSES: (Ipv4Addr, u8) = (Ipv4Addr::new(240, 0, 0, 0), 4);

@@ -101,7 +101,9 @@ async fn privileged_container_has_all_capabilities() {
         let script = spec("grep CapEff /proc/self/status");
         let privileged = LocalSpec {
             privileged: true,
-            ..with(script, |task| task.container.capability_drop = dropped)
+            ..with(script, |task| {
+                task.container.capability_drop = dropped.into_iter().collect()
+            })
         };
         node.local().create(name, privileged).await.unwrap();
         sets.push(node.output(name).await);

@@ -251,6 +251,8 @@ pub(super) fn fill(root: &ContainerRoot, volumes: &[OpenVolume<'_>]) -> Result<(
         if volume.spec.readonly || matches!(volume.spec.data, VolumeData::Image(_)) {
             let attributes = MountAttributes {
                 set: u64::from(MountAttrFlags::MOUNT_ATTR_RDONLY.bits()),
+                // Later mounts of the node would be writable.
+                propagation: libc::MS_PRIVATE,
                 ..MountAttributes::default()
             };
             mount_setattr(&volume.mount, attributes, true).during(Step::Mount, target)?;

@@ -6,7 +6,7 @@ use image::ImageId;
 use runtime::RuntimeSpec;
 use runtime::spec::{
     CapabilityChanges, HostEntry, MountSource, Namespace, Propagation, Relabel, RuntimeMount,
-    Seccomp, SelinuxContext, TerminalSize,
+    Seccomp, TerminalSize,
 };
 use types::container_spec::{AppArmorMode, SeccompMode, SystemPaths, plain_path};
 use types::{Labels, Task};
@@ -154,9 +154,6 @@ impl LocalOptions {
             spec.masked_paths.clone_from(&paths.masked);
             spec.readonly_paths.clone_from(&paths.readonly);
         }
-        // The default label would deny the access to these namespaces.
-        let reaches_node = self.pid == Namespace::Host || self.ipc == Namespace::Host;
-        spec.selinux.disable |= reaches_node && spec.selinux == SelinuxContext::default();
         if self.shares_cgroups {
             self.share_cgroups(spec, task);
         }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use background::blocking;
 use containers::container_id;
 use image::{Digest, ImageConfig};
-use types::container_spec::{Mount, MountKind, Signal, clean_path, plain_path};
+use types::container_spec::{Mount, MountKind, SelinuxContext, Signal, clean_path, plain_path};
 use types::id::OsRandom;
 use types::image::ImageName;
-use types::local::{HostMode, LocalSpec, NetworkMode, RestartCondition};
+use types::local::{HostMode, IpcMode, LocalSpec, NetworkMode, PidMode, RestartCondition};
 use types::volume::ANONYMOUS_LABEL;
 use types::{TaskId, TaskSpec, Text};
 use volume::NewVolume;
@@ -258,7 +258,11 @@ fn has_parent(path: &str) -> bool {
 
 /// Adds what the container gets from its image and from other containers, so that it does not change later.
 fn complete(id: TaskId, spec: &mut LocalSpec, image: &ImageConfig, inherited: Vec<Mount>) {
+    let reaches_node = spec.pid_mode == PidMode::Host || spec.ipc_mode == IpcMode::Host;
     let TaskSpec { container, .. } = Arc::make_mut(&mut spec.task);
+    // The default label would deny the access to the node's namespaces.
+    let label = &mut container.privileges.selinux;
+    label.disable |= reaches_node && *label == SelinuxContext::default();
     // As in Docker, an invalid signal of an image has no effect.
     if container.stop_signal.is_empty() && image.stop_signal.parse::<Signal>().is_ok() {
         container.stop_signal = image.stop_signal.as_str().into();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use compose::{PROJECT_LABEL, Project};
 use proto::daemon::{ListVolumesRequest, RemoveVolumeRequest, Volume};
-use types::container_spec::{Mount, MountKind, plain_path};
+use types::container_spec::{Mount, MountKind, clean_path, plain_path};
 use types::local::LocalSpec;
 use types::volume::ANONYMOUS_LABEL;
 
@@ -49,7 +49,7 @@ pub(super) async fn inherit(
 ) -> Result<(), Error> {
     let image = image.inspect().await?.unwrap_or_default();
     let declared = image["Config"]["Volumes"].as_object().into_iter().flatten();
-    let mut declared: BTreeSet<String> = declared.map(|(path, _)| plain_path(path)).collect();
+    let mut declared: BTreeSet<String> = declared.map(|(path, _)| clean_path(path)).collect();
     for source in &spec.volumes_from {
         let key = source.split(':').next().unwrap_or_default();
         for (target, _) in mounts_of(connection, key).await? {

@@ -70,7 +70,12 @@ pub(super) fn plan(
         }
         if targets.insert(place.clone()) {
             volumes.push(VolumeRequest {
-                target: place,
+                // The name of the volume is derived from this text, so `/data/` keeps its slash.
+                target: if target.starts_with('/') && plain_path(target) == place {
+                    target.clone()
+                } else {
+                    place
+                },
                 ..VolumeRequest::default()
             });
         }

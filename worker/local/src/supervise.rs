@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use containers::LocalOptions;
 use executor::Controller;
 use runtime::ExitStatus;
 use runtime::control::Phase;
@@ -13,6 +12,7 @@ use types::{Event, Timestamp};
 
 use crate::container::{Activity, Exit, Goal, LocalContainer, State};
 use crate::entry::Entry;
+use crate::sharing::own_options;
 use crate::{Error, LocalContainers, StopOptions, restart};
 
 /// Delay before another attempt to wait for a container whose state is unknown.
@@ -90,7 +90,7 @@ impl LocalContainers {
         let Some(found) = runtime.attach(container.id.as_str()).await? else {
             return Ok(false);
         };
-        let controller = self.controller(&container, LocalOptions::new(container.image))?;
+        let controller = self.controller(&container, own_options(&container))?;
         match found.phase().await? {
             Phase::Exited => return Ok(false),
             // The earlier daemon has ended between the creation and the start.

@@ -128,7 +128,7 @@ fn dns_queries_are_redirected_to_the_server_port() {
                 mode: "bridge".to_owned(),
             },
             mac: [2; 6],
-            sysctls: vec![],
+            sysctls: std::collections::BTreeMap::new(),
             addresses: vec![],
             on_link: vec![],
             gateways: vec![],

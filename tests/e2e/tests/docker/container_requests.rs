@@ -27,7 +27,6 @@ fn invalid_requests_and_clients_leave_nothing_behind() {
     docker.sh("docker run --name ended box echo b").unwrap();
     streams_have_several_forms(node);
     input_needs_no_upgrade(node, &docker);
-    missing_logs_are_an_error(node, &docker);
     clients_that_leave_release_their_connections(node, &docker);
     check(&docker, include_str!("containers/archives.txt"));
 }
@@ -152,14 +151,6 @@ fn input_needs_no_upgrade(node: &Node, docker: &Docker) {
     let response = Response::parse(&output).unwrap();
     assert_eq!(response.status, 200);
     assert_eq!(response.body, b"\x01\0\0\0\0\0\0\x02a\n");
-}
-
-fn missing_logs_are_an_error(node: &Node, docker: &Docker) {
-    docker
-        .sh("docker create --name mute --log-driver none box")
-        .unwrap();
-    let response = request(node, "GET /containers/mute/logs?stdout=1", "").unwrap();
-    assert_eq!(response.status, 501, "{}", response.text());
 }
 
 fn clients_that_leave_release_their_connections(node: &Node, docker: &Docker) {

@@ -13,7 +13,8 @@ use crate::containers::check;
 const SSH: &str = r#"#!/bin/sh
 while [ "$1" != -- ]; do shift; done
 shift 2
-exec nsenter --target NODE_PID --mount --net env -i NODE_VARIABLES /bin/sh -c "$*"
+exec nsenter --target NODE_PID --mount --net --pid=/proc/NODE_PID/ns/pid_for_children \
+    env -i NODE_VARIABLES /bin/sh -c "$*"
 "#;
 
 #[test]

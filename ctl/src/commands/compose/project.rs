@@ -92,6 +92,15 @@ impl ProjectFlags {
     }
 
     fn input(&self, services: &[String]) -> Result<Input, Error> {
+        // The search for files would continue above it, in another project.
+        if let Some(path) = &self.project_directory
+            && !path.is_dir()
+        {
+            let path = path.display().to_string();
+            return Err(Error::Usage(format!(
+                "--project-directory {path:?} is not a directory"
+            )));
+        }
         Ok(Input {
             files: self.file.clone(),
             directory: current_directory()?,

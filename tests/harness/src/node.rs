@@ -332,7 +332,9 @@ impl Node {
     /// The last lines of the daemon's log.
     pub fn log_tail(&self, lines: usize) -> String {
         let log = std::fs::read_to_string(self.dir.join("swarmd.log")).unwrap_or_default();
-        let all: Vec<&str> = log.lines().collect();
+        // The daemon may be in the middle of a line.
+        let complete = log.rsplit_once('\n').map_or("", |(complete, _)| complete);
+        let all: Vec<&str> = complete.lines().collect();
         all[all.len().saturating_sub(lines)..].join("\n")
     }
 

@@ -98,9 +98,11 @@ fn mounts_have_the_options_of_their_binds() {
 
 #[test]
 fn copy_has_an_equal_description() {
+    let host = json!({"Binds": ["/a:/b:ro,z"], "Tmpfs": {"/run": "size=1m"}});
+    // Without any variable, `Env` is empty for `swarmctl` and null for Docker's clients.
     let of_swarmctl = LocalSpec {
         requested: types::local::Requested::new(),
-        ..create(json!({"HostConfig": {"Binds": ["/a:/b:ro,z"], "Tmpfs": {"/run": "size=1m"}}}))
+        ..create(json!({"Env": ["PATH=/bin"], "HostConfig": host}))
     };
     for spec in [create(request()), of_swarmctl] {
         let described = inspect(&spec);

@@ -17,6 +17,7 @@ impl NewContainer {
     pub fn requested(&self, request: &Map<String, Value>) -> Requested {
         let (host, none) = (&self.host_config, Map::new());
         let given = get(request, "HostConfig").and_then(Value::as_object);
+        let oom_kill = given.and_then(|given| get(given, "OomKillDisable"));
         let given = |name: &str| get(given.unwrap_or(&none), name).filter(|value| !value.is_null());
         let mut requested = host.requested_quota();
         let mut keep = |name: &str, value: Value| {
@@ -24,6 +25,10 @@ impl NewContainer {
         };
         for (name, value) in self.host_fields() {
             keep(name, given(name).map_or(Value::Null, |_| value));
+        }
+        // It is never disabled. A copy of a container of `swarmctl` keeps its null.
+        if oom_kill != Some(&Value::Null) {
+            keep("OomKillDisable", json!(false));
         }
         for name in BLOCK_LIMITS
             .into_iter()

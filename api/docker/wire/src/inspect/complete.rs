@@ -85,7 +85,7 @@ fn constant_fields(driver: &str) -> Value {
             "ContainerIDFile": "", "VolumeDriver": "", "ConsoleSize": [0, 0], "Cgroup": "",
             "Runtime": "runc", "Isolation": "",
             "CpuRealtimePeriod": 0, "CpuRealtimeRuntime": 0, "DeviceRequests": null,
-            "OomKillDisable": false, "CpuCount": 0, "CpuPercent": 0, "IOMaximumIOps": 0,
+            "OomKillDisable": null, "CpuCount": 0, "CpuPercent": 0, "IOMaximumIOps": 0,
             "IOMaximumBandwidth": 0,
         },
         "GraphDriver": {"Data": null, "Name": driver},

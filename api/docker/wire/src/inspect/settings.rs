@@ -91,8 +91,8 @@ impl ContainerDocument {
             .retain(|mount| !tmpfs.contains(&clean_path(&mount.destination)));
         for mount in &mut self.mounts {
             mount.mode = match modes.get(&clean_path(&mount.destination)) {
-                // All containers can access a volume.
-                Some(&"") if mount.kind == "volume" => "z".to_owned(),
+                // All containers can access a volume. Those of `swarmctl` keep their released, empty mode.
+                Some(&"") if mount.kind == "volume" && !self.requested.is_empty() => "z".to_owned(),
                 Some(mode) => (*mode).to_owned(),
                 None => String::new(),
             };

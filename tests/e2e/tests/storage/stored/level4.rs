@@ -28,9 +28,6 @@ pub(super) fn local_containers_continue(stored: &Stored, worker: usize) {
         "ResolvConfPath",
         "GraphDriver",
         "Containers",
-        // These have Docker's values now.
-        "Mode",
-        "OomKillDisable",
     ];
     for (kind, file) in [
         ("container", "containers.json"),

@@ -118,7 +118,9 @@ fn containers(node: &Node, docker: &Docker) {
     assert!(error.contains("No such container"), "{error}");
     let events = |client: &str| {
         docker
-            .sh(&format!("{client} events --since 1h --until 0s"))
+            .sh(&format!(
+                "{client} events --since 1h --until $(date +%s.%N)"
+            ))
             .unwrap()
     };
     assert!(events(&operator).contains("name=own"));

@@ -1,5 +1,6 @@
 //! `GET /events`: those of this machine, and on a manager those of the objects of the cluster.
 
+use std::borrow::Cow;
 use std::future::ready;
 use std::io;
 use std::sync::Arc;
@@ -74,26 +75,26 @@ fn query(query: &Query) -> Result<EventQuery, Error> {
 }
 
 /// Changes the attributes in which `swarmctl events` says more than Docker, or omits an empty value.
-fn in_terms_of_docker(event: &Event) -> Event {
-    let mut event = event.clone();
+fn in_terms_of_docker(event: &Event) -> Cow<'_, Event> {
     let (attribute, value) = match (event.kind, event.action.as_str()) {
         (EventKind::Image, "load" | "untag") => ("name", event.id.clone()),
         (EventKind::Image, "pull" | "push") => match event.id.parse::<Reference>() {
             Ok(name) => ("name", name.familiar_name()),
-            Err(_) => return event,
+            Err(_) => return Cow::Borrowed(event),
         },
         (EventKind::Volume, "mount") => ("propagation", String::new()),
-        _ => return event,
+        _ => return Cow::Borrowed(event),
     };
+    let mut event = event.clone();
     event.attributes.insert(attribute.to_owned(), value);
-    event
+    Cow::Owned(event)
 }
 
 fn lines(mut events: Vec<Arc<Recorded>>) -> io::Result<Bytes> {
     events.sort_by_key(|event| event.time);
     let mut lines = vec![];
     for event in &events {
-        let event = &in_terms_of_docker(event);
+        let event = &*in_terms_of_docker(event);
         let (status, id, from) = match event.kind {
             EventKind::Container => (&*event.action, &*event.id, event.attribute("image")),
             EventKind::Image => (&*event.action, &*event.id, ""),

@@ -168,7 +168,7 @@ impl LocalContainers {
         let is_old = |link: &String| split_link(link).0 == old;
         for entry in self.entries() {
             let container = entry.get();
-            if !container.has_links_on_default_bridge() || !container.spec.links.iter().any(is_old)
+            if !container.spec.links.iter().any(is_old) || !container.has_links_on_default_bridge()
             {
                 continue;
             }

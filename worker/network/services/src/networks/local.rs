@@ -126,10 +126,10 @@ impl Networks {
             NetworkDriver::Host,
             NetworkDriver::None,
         ];
-        let next = self.next_pool(&running);
+        let next = || self.next_pool(&running);
         let known = drivers.map(|driver| {
             (
-                predefined_network(driver, &running, next.as_ref(), self.opened_at),
+                predefined_network(driver, &running, next, self.opened_at),
                 true,
             )
         });
@@ -303,7 +303,7 @@ fn predefined(name: &str) -> Option<NetworkDriver> {
 fn predefined_network(
     driver: NetworkDriver,
     running: &RunningSandboxes,
-    next: Option<&AddressPool>,
+    next: impl FnOnce() -> Option<AddressPool>,
     created_at: Timestamp,
 ) -> Arc<Network> {
     let mut pools: Vec<AddressPool> = Vec::new();
@@ -323,7 +323,7 @@ fn predefined_network(
         }
     }
     if driver == NetworkDriver::Bridge && pools.is_empty() {
-        pools.extend(next.cloned());
+        pools.extend(next());
     }
     Arc::new(Network {
         id: DEFAULT_BRIDGE,

@@ -95,11 +95,8 @@ impl Filters {
     pub(crate) fn take_flag(&mut self, key: &str) -> Result<Option<bool>, Error> {
         let mut flag = None;
         for text in self.take(key) {
-            let value = match text.as_str() {
-                "1" | "t" | "T" | "true" | "True" | "TRUE" => true,
-                "0" | "f" | "F" | "false" | "False" | "FALSE" => false,
-                _ => return Err(Error::invalid(format!("invalid filter '{key}={text}'"))),
-            };
+            let value = syntax::boolean(&text)
+                .map_err(|_| Error::invalid(format!("invalid filter '{key}={text}'")))?;
             if *flag.get_or_insert(value) != value {
                 let problem = "it is both true and false";
                 return Err(Error::invalid(format!("invalid filter '{key}': {problem}")));

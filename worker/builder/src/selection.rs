@@ -10,6 +10,7 @@ use oci::{Digest, Hasher};
 use runtime::LayerMount;
 use rustix::fs::{FileType, OFlags, fgetxattr, readlinkat};
 use rustix::io::Errno;
+use types::container_spec::clean_path;
 
 use crate::error::Error;
 
@@ -44,15 +45,9 @@ pub(crate) fn select(
     keeps_parents: bool,
 ) -> Result<Vec<Selected>, Error> {
     let names = |text: &str| -> Vec<String> {
-        let mut names: Vec<&str> = Vec::new();
-        for name in text.split('/') {
-            match name {
-                "" | "." => {}
-                ".." => drop(names.pop()),
-                name => names.push(name),
-            }
-        }
-        names.into_iter().map(str::to_owned).collect()
+        let path = clean_path(text);
+        let names = path.split('/').filter(|name| !name.is_empty());
+        names.map(str::to_owned).collect()
     };
     let hidden_parents = if keeps_parents {
         text.find("/./").map_or(0, |at| names(&text[..at]).len())

@@ -209,7 +209,7 @@ fn limit(request: &mut BuildRequest, key: &str, value: &str) -> Result<(), Strin
 
 /// Reads a boolean as Go does.
 pub(super) fn is_true(text: &str) -> bool {
-    matches!(text, "1" | "t" | "T" | "true" | "True" | "TRUE")
+    syntax::boolean(text) == Ok(true)
 }
 
 pub(crate) fn number<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {

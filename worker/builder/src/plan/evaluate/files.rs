@@ -3,6 +3,7 @@
 use dockerfile::{
     Copy, Error, Instruction, Lines, Located, MountKind, MountOptions, Network, Rule, Run,
 };
+use types::container_spec::clean_path;
 
 use super::{Planner, StageState};
 use crate::mode::FileMode;
@@ -305,15 +306,7 @@ pub(super) fn note(instruction: &Instruction) -> Option<&'static str> {
 /// Resolves a path from a directory, without `.` and `..`.
 pub(super) fn joined(directory: &str, path: &str) -> String {
     let start = if path.starts_with('/') { "" } else { directory };
-    let mut names: Vec<&str> = Vec::new();
-    for name in start.split('/').chain(path.split('/')) {
-        match name {
-            "" | "." => {}
-            ".." => drop(names.pop()),
-            name => names.push(name),
-        }
-    }
-    format!("/{}", names.join("/"))
+    clean_path(&format!("{start}/{path}"))
 }
 
 /// The destination of a copy. A slash at its end stays, because it marks a directory.

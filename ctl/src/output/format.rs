@@ -201,18 +201,22 @@ pub(crate) fn print_objects(objects: &[Value], format: Option<&Format>) -> Resul
     Ok(output::write(&self::objects(objects, format)?)?)
 }
 
+/// JSON with one field in each line.
+pub(crate) fn indented(value: &(impl Serialize + ?Sized), indent: &str) -> String {
+    let mut text = vec![];
+    let formatter = serde_json::ser::PrettyFormatter::with_indent(indent.as_bytes());
+    let mut serializer = serde_json::Serializer::with_formatter(&mut text, formatter);
+    let written = value.serialize(&mut serializer);
+    written.expect("JSON values can be serialized");
+    String::from_utf8_lossy(&text).into_owned()
+}
+
 /// The text of objects.
 pub(crate) fn objects(objects: &[Value], format: Option<&Format>) -> Result<String, Error> {
     let mut out = String::new();
     match format {
         None => {
-            let indent = serde_json::ser::PrettyFormatter::with_indent(b"    ");
-            let mut bytes = vec![];
-            let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, indent);
-            objects
-                .serialize(&mut serializer)
-                .expect("JSON values can be serialized");
-            out.push_str(&String::from_utf8_lossy(&bytes));
+            out.push_str(&indented(objects, "    "));
             out.push('\n');
         }
         Some(Format::Json) => {

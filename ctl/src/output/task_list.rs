@@ -28,7 +28,7 @@ const COLUMNS: [Column; 8] = [
 ];
 
 /// Maximum lengths of an ID and an error in tables.
-const ID_LEN: usize = 12;
+pub(crate) const ID_LEN: usize = 12;
 const ERROR_LEN: usize = 30;
 
 /// Output options of task lists.

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use super::application::{
     Timeout, containers, is_one_off, remove, service_of, stop, warn_of_orphan,
 };
+use super::existing::take_levels;
 use super::project::{ProjectFlags, is_named};
 use super::{contents, images, network, volumes};
 use crate::connection::connect::{Connection, Host};
@@ -92,11 +93,6 @@ impl Down {
         shared: &[String],
     ) -> Result<(), Error> {
         let mut remaining = containers(connection, name).await?;
-        let mut take = |is_taken: &dyn Fn(&Container) -> bool| -> Vec<Container> {
-            remaining
-                .extract_if(.., |container| is_taken(container))
-                .collect()
-        };
         // Dependents stop first. Without files, all stop at once.
         let mut groups = vec![];
         if let Some(project) = project {
@@ -106,18 +102,15 @@ impl Down {
             };
             if self.remove_orphans {
                 // The files do not say what their volumes are for.
-                remove_all(connection, take(&is_orphan), false, self.timeout).await?;
+                let orphans = remaining.extract_if(.., |container| is_orphan(container));
+                remove_all(connection, orphans.collect(), false, self.timeout).await?;
             }
-            for level in project.start_levels().into_iter().rev() {
-                let is_in_level = |name: &str| level.iter().any(|service| service.name == name);
-                groups.push(take(&|container| {
-                    service_of(container).is_some_and(is_in_level)
-                }));
-            }
+            groups = take_levels(project, &mut remaining);
+            groups.reverse();
             let orphans = remaining.iter().filter(|container| is_orphan(container));
             orphans.for_each(warn_of_orphan);
         } else {
-            groups.push(take(&|_| true));
+            groups.push(std::mem::take(&mut remaining));
         }
         let removed = groups.iter().flatten();
         let mounted: BTreeSet<String> = removed.flat_map(|old| old.mounts.clone()).collect();

@@ -136,7 +136,7 @@ impl Existing {
 }
 
 /// Takes the containers of the enabled services out of `all`.
-fn take_levels(project: &Project, all: &mut Vec<Container>) -> Vec<Vec<Container>> {
+pub(super) fn take_levels(project: &Project, all: &mut Vec<Container>) -> Vec<Vec<Container>> {
     let mut levels = vec![];
     for level in project.start_levels() {
         let is_in_level = |name: &str| level.iter().any(|service| service.name == name);

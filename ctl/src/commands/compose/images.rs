@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::output;
 use crate::output::format::{Column, Format, row, shown};
 use crate::output::human;
-use crate::output::task_list::{truncate, without_digest};
+use crate::output::task_list::{ID_LEN, truncate, without_digest};
 
 const COLUMNS: [Column; 5] = [
     shown("ContainerName", "CONTAINER"),
@@ -25,9 +25,6 @@ const COLUMNS: [Column; 5] = [
     shown("ID", "IMAGE ID"),
     shown("Size", "SIZE"),
 ];
-
-/// Length of an ID in tables.
-const ID_LEN: usize = 12;
 
 /// List the images of the containers of an application
 #[derive(Args, Debug)]

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::application::Timeout;
-use super::project::ProjectFlags;
+use super::project::{ProjectFlags, is_named};
 use crate::commands::container::ls::is_running;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -34,7 +34,7 @@ impl Restart {
         for service in application.project.start_order() {
             let mut containers = application.containers_of(&service.name).await?;
             let is_cause = |name: &str| restarted.contains(&name) && service.restarts_with(name);
-            if !self.services.is_empty() && !self.services.contains(&service.name) {
+            if !is_named(&self.services, &service.name) {
                 let is_affected = !self.no_deps && restarted.iter().any(|name| is_cause(name));
                 containers.retain(|container| is_affected && is_running(container));
             }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use crate::commands::version::RELEASE;
 use crate::error::Error;
 use crate::output;
 
@@ -22,9 +23,6 @@ impl Version {
         } else {
             "swarmctl compose version "
         };
-        Ok(output::line(format_args!(
-            "{start}{}",
-            env!("CARGO_PKG_VERSION")
-        ))?)
+        Ok(output::line(format_args!("{start}{RELEASE}"))?)
     }
 }

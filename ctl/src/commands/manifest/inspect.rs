@@ -2,7 +2,6 @@
 
 use clap::Args;
 use oci::manifest::DOCKER_MANIFEST;
-use serde::Serialize as _;
 use serde_json::{Value, json};
 
 use super::list::{Entry, List};
@@ -93,10 +92,5 @@ fn parse(manifest: &str) -> Result<Value, Error> {
 
 /// JSON that is indented with tabs, as in Docker.
 fn indented(value: &Value) -> String {
-    let mut text = vec![];
-    let indent = serde_json::ser::PrettyFormatter::with_indent(b"\t");
-    let mut serializer = serde_json::Serializer::with_formatter(&mut text, indent);
-    let written = value.serialize(&mut serializer);
-    written.expect("JSON values can be serialized");
-    String::from_utf8_lossy(&text).into_owned()
+    crate::output::format::indented(value, "\t")
 }

@@ -13,7 +13,7 @@ use crate::output;
 use crate::output::format::{Column, Format, Row, print_list, row, shown};
 use crate::output::human;
 use crate::output::table::table;
-use crate::output::task_list::{truncate, without_digest};
+use crate::output::task_list::{ID_LEN, truncate, without_digest};
 
 const COLUMNS: [Column; 5] = [
     shown("Type", "TYPE"),
@@ -22,9 +22,6 @@ const COLUMNS: [Column; 5] = [
     shown("Size", "SIZE"),
     shown("Reclaimable", "RECLAIMABLE"),
 ];
-
-/// Length of an ID in tables.
-const ID_LEN: usize = 12;
 
 /// Show disk usage
 #[derive(Args, Debug)]

@@ -1,6 +1,7 @@
 //! Images from the files of containers.
 
 use background::blocking;
+use containers::inspect::ContainerDocument;
 use image::{CommitChanges, ImageConfig, ImageId, ImageStore, Reference};
 use local::LocalContainers;
 use runtime::Container;
@@ -46,6 +47,7 @@ impl Containers {
         };
         let parent = images.inspect(&parent)?;
         let mut config = settings(parent.config, spec);
+        add_described(&mut config, self.describe(found.id(), false).await?);
         config.healthcheck = request.healthcheck.or(config.healthcheck);
         config.apply_all(&request.changes)?;
         let (id, comment) = (found.task.id, request.message.clone());
@@ -142,6 +144,25 @@ fn settings(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
     }
     config.labels.extend(spec.labels.clone());
     config
+}
+
+/// Takes the settings that the description of a container has already merged with those of its image, and
+/// those that only matter to builds.
+fn add_described(config: &mut ImageConfig, container: ContainerDocument) {
+    for (name, list) in [
+        ("OnBuild", &mut config.on_build),
+        ("Shell", &mut config.shell),
+    ] {
+        let requested = container.requested.get(name).cloned().unwrap_or_default();
+        let requested: Vec<String> = serde_json::from_value(requested).unwrap_or_default();
+        if !requested.is_empty() {
+            *list = requested;
+        }
+    }
+    let own = container.config;
+    config.stop_signal = own.stop_signal;
+    config.exposed_ports = own.exposed_ports.into_keys().collect();
+    config.volumes = own.volumes.unwrap_or_default().into_keys().collect();
 }
 
 #[cfg(test)]

@@ -337,13 +337,19 @@ pub(crate) async fn disconnect(mut request: Request) -> Answer {
     let cluster = request.cluster_of_manager().await;
     let cluster = cluster.unwrap_or_else(|_| request.unconfirmed_cluster());
     let all = all(&request.api, cluster.as_ref())?;
-    let found = find(&all, request.key(), "")?;
-    let network = key_for_container(&all, found, &found.wire.name);
-    request
-        .api
-        .machine
-        .networks
-        .disconnect(&connection.container, &network, connection.force)
-        .await?;
+    let (networks, container) = (&request.api.machine.networks, &connection.container);
+    match find(&all, request.key(), "") {
+        Ok(found) => {
+            let network = key_for_container(&all, found, &found.wire.name);
+            networks
+                .disconnect(container, &network, connection.force)
+                .await?;
+        }
+        // A stopped container can still have a network that was removed.
+        Err(missing) => {
+            let left = networks.disconnect(container, request.key(), false).await;
+            left.or(Err(missing))?;
+        }
+    }
     Ok(empty(StatusCode::OK))
 }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use background::blocking;
 use executor::{Controller, Error, Executor as _};
 use image::ImageId;
-use runtime::spec::{IoKind, Resources};
+use runtime::spec::{HostEntry, IoKind, Resources};
 use runtime::{Container, RuntimeSpec, Unsupported};
 use types::container_spec::MountKind;
 use types::{Task, TaskId};
 
 use crate::controller::ContainerController;
 use crate::resources::RESOURCES;
-use crate::{ContainerExecutor, LocalOptions, plan};
+use crate::{ContainerExecutor, LocalOptions, names, plan};
 
 impl ContainerExecutor {
     /// Keeps a container whose other resources are unknown.
@@ -118,6 +118,15 @@ impl ContainerExecutor {
     /// [`network_services::Networks::set_container`].
     pub async fn adjust_local(&self, task: &Task, container: &Container) -> Result<(), Error> {
         self.shared.adjust_networks(task, container).await
+    }
+
+    /// The lines of `/etc/hosts` that give the hostname of a container its present addresses.
+    pub fn own_hosts(&self, task: &Task) -> Vec<HostEntry> {
+        let networks = &self.shared.networks;
+        let sandbox = networks.sandbox(task.id);
+        let own = sandbox.map(|sandbox| networks.hostname_addresses(&sandbox));
+        let hostname = task.spec.container.hostname.as_str();
+        names::own_hosts(task, hostname, own.unwrap_or_default())
     }
 
     /// Reports that a container which has ended no longer uses its volumes.

@@ -19,21 +19,26 @@ pub(crate) fn hosts(
     own: Vec<IpAddr>,
     sandbox: Option<&Sandbox>,
 ) -> Vec<HostEntry> {
-    let own_name = own_name(task, hostname);
     let aliases = task.spec.container.hosts.iter().filter_map(|alias| {
         let address = match alias.address {
             HostAddress::Ip(address) => address,
             // Without a way to the node, the name is unknown.
             HostAddress::HostGateway => host_gateway(task, sandbox)?,
         };
-        Some((address, alias.name.clone()))
+        let names = vec![alias.name.clone()];
+        Some(HostEntry { address, names })
     });
-    let own_names = with_variants(own_name, task);
-    aliases
-        .map(|(address, name)| (address, vec![name]))
-        .chain(own.into_iter().map(|address| (address, own_names.clone())))
-        .map(|(address, names)| HostEntry { address, names })
-        .collect()
+    aliases.chain(own_hosts(task, hostname, own)).collect()
+}
+
+/// The lines for the container's hostname.
+pub(crate) fn own_hosts(task: &Task, hostname: &str, own: Vec<IpAddr>) -> Vec<HostEntry> {
+    let names = with_variants(own_name(task, hostname), task);
+    let entry = |address| HostEntry {
+        address,
+        names: names.clone(),
+    };
+    own.into_iter().map(entry).collect()
 }
 
 /// The hostname with its domain, as given, and without any domain. `hostname -f` prints the first.

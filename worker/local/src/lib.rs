@@ -20,6 +20,7 @@ mod create;
 mod entry;
 mod error;
 mod files;
+mod hosts;
 mod limits;
 mod links;
 mod names;

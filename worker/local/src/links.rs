@@ -5,9 +5,7 @@
 
 mod variables;
 
-use std::io::{self, Read as _, Write as _};
-use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use background::blocking;
 use containers::LinkSettings;
@@ -17,10 +15,8 @@ use types::local::{LocalSpec, NetworkMode};
 
 use crate::container::LocalContainer;
 use crate::containers::register;
-use crate::{Error, LocalContainers};
+use crate::{Error, LocalContainers, hosts};
 
-/// Size above which `/etc/hosts` is not changed. The programs of the container can write to it.
-const HOSTS_BYTES_MAX: u64 = 1 << 20;
 /// Length of the ID of a container in lists.
 const SHORT_ID_LEN: usize = 12;
 
@@ -153,14 +149,9 @@ impl LocalContainers {
         alias: &str,
         line: Option<HostEntry>,
     ) {
-        let Ok(Some(running)) = self.running_container(container).await else {
-            return;
-        };
-        let (path, alias) = (running.etc_dir().join("hosts"), alias.to_owned());
-        if let Err(error) = blocking(move || rewrite_hosts(&path, &alias, line.as_ref())).await {
-            let name = &container.name;
-            tracing::warn!(container = name, %error, "failed to update /etc/hosts of a container");
-        }
+        let alias = alias.to_owned();
+        let change = move |hosts: &str| with_line(hosts, &alias, line.as_ref());
+        self.change_hosts(container, change).await;
     }
 
     /// Makes the links on the default bridge follow a container that was renamed.
@@ -189,27 +180,6 @@ impl LocalContainers {
     }
 }
 
-/// Blocks.
-fn rewrite_hosts(path: &Path, alias: &str, line: Option<&HostEntry>) -> io::Result<()> {
-    // Several linked containers can start at the same time.
-    static REWRITING: Mutex<()> = Mutex::new(());
-    let _rewriting = REWRITING.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut text = String::new();
-    let mut file = std::fs::File::open(path)?.take(HOSTS_BYTES_MAX);
-    file.read_to_string(&mut text)?;
-    if file.limit() == 0 {
-        return Err(io::ErrorKind::FileTooLarge.into());
-    }
-    let changed = with_line(&text, alias, line);
-    if changed == text {
-        return Ok(());
-    }
-    // The container has mounted this file, so it cannot be another one. Its programs must never find it empty.
-    let mut file = std::fs::File::options().write(true).open(path)?;
-    file.write_all(changed.as_bytes())?;
-    file.set_len(changed.len() as u64)
-}
-
 /// Replaces the line of a link. Lines of `--add-host` have only one name, and stay.
 fn with_line(hosts: &str, alias: &str, line: Option<&HostEntry>) -> String {
     let is_of_link = |line: &str| {
@@ -220,7 +190,7 @@ fn with_line(hosts: &str, alias: &str, line: Option<&HostEntry>) -> String {
         .lines()
         .filter(|line| !is_of_link(line))
         .map(str::to_owned);
-    let added = line.map(|line| format!("{}\t{}", line.address, line.names.join(" ")));
+    let added = line.map(hosts::line);
     kept.chain(added).map(|line| line + "\n").collect()
 }
 

@@ -4,7 +4,7 @@ use network_services::{ContainerNetworks, LocalNetworkError, Networks};
 use types::local::{LocalSpec, NetworkEndpoint, NetworkMode};
 
 use crate::container::LocalContainer;
-use crate::{Error, LocalContainers};
+use crate::{Error, LocalContainers, hosts};
 
 impl LocalContainer {
     /// Whether its user has chosen `--network none`.
@@ -138,11 +138,18 @@ impl LocalContainers {
 
     /// Applies the networks of a container, also if it runs.
     pub(crate) async fn adjust(&self, container: &LocalContainer) -> Result<(), Error> {
-        let networks = self.shared.executor.networks();
-        networks.set_container(container.id, container.networks()?);
+        let (executor, task) = (&self.shared.executor, container.task());
+        let old = executor.own_hosts(&task);
+        executor
+            .networks()
+            .set_container(container.id, container.networks()?);
         if let Some(running) = self.running_container(container).await? {
-            let executor = &self.shared.executor;
-            executor.adjust_local(&container.task(), &running).await?;
+            executor.adjust_local(&task, &running).await?;
+            let new = executor.own_hosts(&task);
+            if new != old {
+                let change = move |text: &str| hosts::replaced(text, &old, &new);
+                self.change_hosts(container, change).await;
+            }
         }
         Ok(())
     }

@@ -1,0 +1,69 @@
+//! Changes of `/etc/hosts` while a container runs.
+
+use std::io::{self, Read as _, Write as _};
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+
+use background::blocking;
+use runtime::spec::HostEntry;
+
+use crate::LocalContainers;
+use crate::container::LocalContainer;
+
+/// Size above which `/etc/hosts` is not changed. The programs of the container can write to it.
+const HOSTS_BYTES_MAX: u64 = 1 << 20;
+
+impl LocalContainers {
+    /// Changes the text of the file, if the container runs.
+    pub(crate) async fn change_hosts(
+        &self,
+        container: &LocalContainer,
+        change: impl FnOnce(&str) -> String + Send + 'static,
+    ) {
+        let Ok(Some(running)) = self.running_container(container).await else {
+            return;
+        };
+        let path = running.etc_dir().join("hosts");
+        if let Err(error) = blocking(move || rewrite(&path, change)).await {
+            let name = &container.name;
+            tracing::warn!(container = name, %error, "failed to update /etc/hosts of a container");
+        }
+    }
+}
+
+/// Blocks.
+fn rewrite(path: &Path, change: impl FnOnce(&str) -> String) -> io::Result<()> {
+    // Several linked containers can start at the same time.
+    static REWRITING: Mutex<()> = Mutex::new(());
+    let _rewriting = REWRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut text = String::new();
+    let mut file = std::fs::File::open(path)?.take(HOSTS_BYTES_MAX);
+    file.read_to_string(&mut text)?;
+    if file.limit() == 0 {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    let changed = change(&text);
+    if changed == text {
+        return Ok(());
+    }
+    // The container has mounted this file, so it cannot be another one. Its programs must never find it empty.
+    let mut file = std::fs::File::options().write(true).open(path)?;
+    file.write_all(changed.as_bytes())?;
+    file.set_len(changed.len() as u64)
+}
+
+pub(crate) fn line(entry: &HostEntry) -> String {
+    format!("{}\t{}", entry.address, entry.names.join(" "))
+}
+
+/// Replaces the lines of the `old` entries. Those that a program of the container has written stay.
+pub(crate) fn replaced(hosts: &str, old: &[HostEntry], new: &[HostEntry]) -> String {
+    let own: Vec<String> = old.iter().chain(new).map(line).collect();
+    let kept = hosts
+        .lines()
+        .map(str::to_owned)
+        .filter(|text| !own.contains(text));
+    kept.chain(new.iter().map(line))
+        .map(|text| text + "\n")
+        .collect()
+}

@@ -58,6 +58,9 @@ pub struct Status {
     /// Whether its network mode is `none` only because it has left its last network.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_disconnected: bool,
+    /// Names or IDs of the networks that were connected since its creation or its last run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub added_networks: Vec<String>,
     #[serde(skip)]
     pub(crate) activity: Activity,
     /// Number of runs since the daemon started, and the delay before the next one.

@@ -12,6 +12,21 @@ impl LocalContainer {
         self.spec.network_mode == NetworkMode::None && !self.status.is_disconnected
     }
 
+    /// The value of `Status::added_networks` after a change to this spec.
+    fn added_networks(&self, spec: &LocalSpec) -> Result<Vec<String>, Error> {
+        if self.is_running() {
+            return Ok(vec![]);
+        }
+        let (present, added) = (self.networks()?, &self.status.added_networks);
+        let keys = spec
+            .networks
+            .iter()
+            .map(|endpoint| endpoint.network.clone());
+        Ok(keys
+            .filter(|key| added.contains(key) || !present.has_network(key))
+            .collect())
+    }
+
     /// Its networks and published ports.
     pub(crate) fn networks(&self) -> Result<ContainerNetworks, Error> {
         let mut names = vec![self.name.clone(), self.short_id()];
@@ -81,12 +96,14 @@ impl LocalContainers {
             let _busy = entry.busy.lock().await;
             let before = entry.get();
             let spec = change(this.shared.executor.networks(), &before)?;
+            let added = before.added_networks(&spec)?;
             let mut after = LocalContainer::clone(&before);
             after.spec = spec.clone();
             let mut changed = this.adjust(&after).await;
             if changed.is_ok() {
                 let save = |container: &mut LocalContainer| {
                     container.status.is_disconnected = spec.network_mode == NetworkMode::None;
+                    container.status.added_networks = added;
                     container.spec = spec;
                     Ok(())
                 };

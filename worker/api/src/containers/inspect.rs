@@ -67,14 +67,17 @@ impl Containers {
             ..document
         };
         let owner = local.as_ref().and_then(|local| self.network_owner(local));
+        let networks = self.executor()?.networks();
+        let added = local.iter().flat_map(|local| &local.status.added_networks);
+        let added: Vec<String> = added.map(|key| network_name(key, networks)).collect();
         let mut document = match local {
-            Some(local) => describe_local(document, &local, self.executor()?.networks()),
+            Some(local) => describe_local(document, &local, networks, &added),
             None => document,
         };
         if let Some(owner) = owner {
             document.config.hostname = owner.hostname();
         }
-        document.add_dns_names();
+        document.add_dns_names(&added);
         end_health(&mut document.state);
         Ok(document)
     }
@@ -89,11 +92,12 @@ impl Containers {
     }
 }
 
-/// Adds what only exists without a service.
+/// Adds what only exists without a service. The container has not yet run on the `added` networks.
 fn describe_local(
     mut document: ContainerDocument,
     container: &LocalContainer,
     networks: &Networks,
+    added: &[String],
 ) -> ContainerDocument {
     document.add_local(&with_network_names(&container.spec, networks));
     let spec = &container.spec;
@@ -105,10 +109,13 @@ fn describe_local(
     } else {
         container.hostname()
     };
-    // As in Docker, a container knows the IDs of its networks from its first start on.
+    // As in Docker, a container knows the ID of a network from its first start with it on.
     for (name, endpoint) in &mut document.network_settings.networks {
         let id = predefined::id(name).or_else(|| networks.find_network(name).ok());
-        if endpoint.network_id.is_empty() && container.status.started_at > 0 {
+        if endpoint.network_id.is_empty()
+            && container.status.started_at > 0
+            && !added.contains(name)
+        {
             endpoint.network_id = id.map_or_else(String::new, |id| id.to_string());
         }
         // The networks `host` and `none` have no interface that would provide it.
@@ -155,12 +162,15 @@ fn with_network_names(spec: &LocalSpec, networks: &Networks) -> LocalSpec {
         keys.push(key);
     }
     for key in keys {
-        let id = networks.find_network(key).ok();
-        if let Some(name) = id.and_then(|id| networks.name(id)) {
-            *key = name;
-        }
+        *key = network_name(key, networks);
     }
     spec
+}
+
+fn network_name(key: &str, networks: &Networks) -> String {
+    let id = networks.find_network(key).ok();
+    let name = id.and_then(|id| networks.name(id));
+    name.unwrap_or_else(|| key.to_owned())
 }
 
 /// As in Docker, a container has no health before its start, and is unhealthy after its end.

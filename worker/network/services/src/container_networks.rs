@@ -183,6 +183,13 @@ impl ContainerNetworks {
         }
     }
 
+    /// Whether its spec names a network with this name or ID.
+    pub fn has_network(&self, key: &str) -> bool {
+        self.endpoints
+            .iter()
+            .any(|endpoint| endpoint.network == key)
+    }
+
     pub fn is_on_default_bridge(&self) -> bool {
         self.endpoints
             .iter()

@@ -84,11 +84,13 @@ impl ContainerDocument {
         }
     }
 
-    /// Adds the names that the container has on its networks since its first start.
-    pub fn add_dns_names(&mut self) {
+    /// Adds the names that the container has on its networks since its first start, and on those that were
+    /// `added` while it did not run.
+    pub fn add_dns_names(&mut self, added: &[String]) {
         let short_id = self.id.get(..SHORT_ID_DIGITS).unwrap_or_default();
         for (network, settings) in &mut self.network_settings.networks {
-            if settings.network_id.is_empty() || predefined::id(network).is_some() {
+            let has_names = !settings.network_id.is_empty() || added.contains(network);
+            if !has_names || predefined::id(network).is_some() {
                 continue;
             }
             let mut names = vec![self.name.trim_start_matches('/').to_owned()];

@@ -79,9 +79,12 @@ impl Accepted {
         let mut used = vec![];
         differences.retain(|difference| {
             let count = used.len();
-            used.extend(places.iter().copied().filter(|place| {
-                covers(&place.fact, &difference.fact) && matches(&place.value, &difference.ours)
-            }));
+            used.extend(
+                places
+                    .iter()
+                    .copied()
+                    .filter(|place| place.names(difference)),
+            );
             used.len() == count
         });
         used
@@ -106,6 +109,13 @@ impl Accepted {
             }
         }
         text
+    }
+}
+
+impl Location {
+    /// Whether it has the fact and our value of a difference.
+    pub(crate) fn names(&self, difference: &Difference) -> bool {
+        covers(&self.fact, &difference.fact) && matches(&self.value, &difference.ours)
     }
 }
 

@@ -57,7 +57,7 @@ pub(crate) fn compare(docker: &[Outcome], ours: &[Outcome]) -> Vec<Difference> {
 }
 
 /// The status, followed by the error that explains it.
-fn status(outcome: &Outcome) -> String {
+pub(crate) fn status(outcome: &Outcome) -> String {
     match outcome.facts.get(crate::facts::MESSAGE) {
         Some(message) => format!("{} {message}", outcome.status),
         None => outcome.status.to_string(),

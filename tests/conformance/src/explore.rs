@@ -10,10 +10,11 @@ use crate::action::Compose;
 use crate::compare::{Difference, STATUS, compare, describe};
 use crate::engine::Daemon;
 use crate::files;
+use crate::known::{Known, call};
 use crate::run::Runner;
 use crate::scenario::first_word;
 
-/// The file whose options are combined. The differences that it accepts are accepted here too.
+/// The file whose options are combined.
 const OPTIONS: &str = "fields";
 
 /// Values that replace the numbers of an option.
@@ -52,6 +53,7 @@ const CALLS: &[&str] = &[
 pub fn explore(first_seed: u64, time: Duration) -> Result<()> {
     let start = Instant::now();
     let accepted = files::accepted()?;
+    let known = Known::read()?;
     let options = options(&files::read(&format!("scenarios/{OPTIONS}.txt"))?);
     let mut runners = [
         Runner::start(Daemon::Dockerd)?,
@@ -64,6 +66,12 @@ pub fn explore(first_seed: u64, time: Duration) -> Result<()> {
             .map(|runner| runner.run(scenario, [Compose::Docker; 2]));
         let mut differences = compare(&docker?, &ours?);
         accepted.remove(&format!("{OPTIONS}/{}", scenario.name), &mut differences);
+        // After a different status, the engines are in different states.
+        let status = differences.iter().position(|one| one.fact == STATUS);
+        differences.truncate(status.map_or(usize::MAX, |index| index + 1));
+        let lines: Vec<&str> = scenario.steps.iter().map(|step| &*step.line).collect();
+        let steps = lines.join("\n");
+        differences.retain(|difference| !known.has(&accepted, &steps, difference));
         anyhow::Ok(differences)
     };
     // The differences of a plain container belong to the recorded scenarios.
@@ -73,9 +81,6 @@ pub fn explore(first_seed: u64, time: Duration) -> Result<()> {
     while seed == first_seed || start.elapsed() < time {
         let text = generate(seed, &options);
         let mut differences = run(&text)?;
-        // After a different status, the engines are in different states.
-        let status = differences.iter().position(|one| one.fact == STATUS);
-        differences.truncate(status.map_or(usize::MAX, |index| index + 1));
         differences.retain(|difference| kinds.insert(kind(difference)));
         if !differences.is_empty() {
             println!("{text}\nshows:\n{}", describe(&differences));
@@ -88,7 +93,7 @@ pub fn explore(first_seed: u64, time: Duration) -> Result<()> {
         "{summary} show {} kinds of differences",
         kinds.len()
     );
-    println!("{summary} show no differences");
+    println!("{summary} show no new differences");
     Ok(())
 }
 
@@ -102,9 +107,17 @@ fn options(text: &str) -> Vec<String> {
         ("host", fields) => Some(format!(r#"{{"HostConfig":{{{fields}}}}}"#)),
         _ => None,
     });
-    // These would let a container end or disappear on its own.
+    // These would let a container end or disappear on its own. Docker's answer to limits of real time depends
+    // on the version of cgroups.
     let is_stable = |option: &String| {
-        let words = ["${each}", "AutoRemove", "Cmd", "Entrypoint", "Healthcheck"];
+        let words = [
+            "${each}",
+            "AutoRemove",
+            "Cmd",
+            "Entrypoint",
+            "Healthcheck",
+            "CpuRealtime",
+        ];
         !words.iter().any(|word| option.contains(word))
     };
     options.filter(is_stable).collect()
@@ -152,10 +165,9 @@ fn with_number(option: &str, number: &str) -> String {
 /// Differences of the same kind probably have the same cause.
 fn kind(difference: &Difference) -> String {
     if difference.fact == STATUS {
-        let (_, call) = first_word(difference.step.trim_start_matches("- "));
         let reasons = format!("{} {}", difference.docker, difference.ours);
         let reasons = reasons.replace(|letter: char| letter.is_ascii_digit(), "");
-        format!("{} {reasons}", first_word(call).0)
+        format!("{} {reasons}", call(&difference.step).1)
     } else {
         difference.fact.clone()
     }

@@ -9,6 +9,7 @@ mod engine;
 mod explore;
 mod facts;
 mod files;
+mod known;
 mod normalize;
 mod record;
 mod recording;

@@ -1,0 +1,125 @@
+//! Recognizes the accepted differences of recorded scenarios in the random ones of the explorer.
+//!
+//! An `at` line alone would hide too much, such as each status 400. So its recording must have the same cause.
+
+use anyhow::Result;
+
+use crate::accepted::Accepted;
+use crate::compare::{Difference, STATUS, status};
+use crate::facts::{MESSAGE, matches};
+use crate::files;
+use crate::recording::Outcome;
+use crate::scenario::first_word;
+
+/// The start of the step that creates the container. Its options follow.
+const CREATE: &str = r#"POST /containers/create?name=box {"Image":"bb"}"#;
+
+/// Docker's outcomes of all recorded scenarios, by `FILE/SCENARIO`.
+pub(crate) struct Known(Vec<(String, Vec<Outcome>)>);
+
+impl Known {
+    pub(crate) fn read() -> Result<Self> {
+        let mut scenarios = vec![];
+        for suite in files::suites(&[])? {
+            for (name, outcomes) in files::recording(&suite)?.scenarios {
+                scenarios.push((format!("{}/{name}", suite.name), outcomes));
+            }
+        }
+        Ok(Self(scenarios))
+    }
+
+    /// Whether a difference is accepted for a scenario with the same cause. `steps` are the lines of the random one.
+    pub(crate) fn has(&self, accepted: &Accepted, steps: &str, difference: &Difference) -> bool {
+        let mut places = accepted.places().filter(|place| place.names(difference));
+        places.any(|place| {
+            self.0.iter().any(|(name, outcomes)| {
+                matches(&place.scenario, name) && has_cause(name, outcomes, steps, difference)
+            })
+        })
+    }
+}
+
+/// Docker must refuse the same call with the same words, or the steps must repeat those of the recording.
+fn has_cause(name: &str, outcomes: &[Outcome], steps: &str, difference: &Difference) -> bool {
+    if difference.fact != STATUS {
+        return is_repeated(name, outcomes, steps);
+    }
+    outcomes.iter().enumerate().any(|(index, outcome)| {
+        // The options of the creation belong to the cause of its status.
+        let before = &outcomes[..index.max(1)];
+        call(&outcome.line) == call(&difference.step)
+            && status(outcome) == difference.docker
+            && (outcome.facts.contains_key(MESSAGE) || is_repeated(name, before, steps))
+    })
+}
+
+/// Whether the steps contain the option of a scenario of `fields`, or the changes of one of `sequences` in order.
+fn is_repeated(name: &str, outcomes: &[Outcome], steps: &str) -> bool {
+    let mut lines = outcomes
+        .iter()
+        .map(|outcome| outcome.line.trim_start_matches("- "));
+    if name.starts_with("fields/") {
+        let option = lines.next().and_then(|line| line.strip_prefix(CREATE));
+        return option.is_some_and(|option| !option.is_empty() && steps.contains(option));
+    }
+    // A restart starts the container too.
+    let is_change =
+        |line: &&str| ["POST", "DELETE"].contains(&first_word(line).0) && !line.ends_with("/start");
+    let rest = lines.filter(is_change).try_fold(steps, |rest, line| {
+        let text = line.strip_prefix(CREATE).unwrap_or(line);
+        rest.split_once(text).map(|(_, after)| after)
+    });
+    name.starts_with("sequences/") && rest.is_some()
+}
+
+/// The method and the path of a step.
+pub(crate) fn call(step: &str) -> (&str, &str) {
+    let (method, rest) = first_word(step.trim_start_matches("- "));
+    (method, first_word(rest).0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::recording::Recording;
+
+    const ROWS: &str = "A.\n  why B.\n  at sequences/a: status = 400 *\n  at sequences/a: Name\n";
+    const RECORDING: &str =
+        "== sequences/a\n204 POST /one\n200 POST /two\n500 POST /three\n    message: no\n";
+
+    fn is_known(steps: &str, [step, fact, docker, ours]: [&str; 4]) -> bool {
+        let difference = Difference {
+            step: step.to_owned(),
+            fact: fact.to_owned(),
+            docker: docker.to_owned(),
+            ours: ours.to_owned(),
+        };
+        let known = Known(Recording::parse(RECORDING).unwrap().scenarios);
+        known.has(&Accepted::parse(ROWS).unwrap(), steps, &difference)
+    }
+
+    #[test]
+    fn refusal_needs_the_same_call_and_words() {
+        assert!(is_known("", ["POST /three {}", STATUS, "500 no", "400 x"]));
+        assert!(!is_known("", ["POST /three", STATUS, "500 other", "400 x"]));
+        assert!(!is_known("", ["POST /three", STATUS, "500 no", "200"]));
+        assert!(!is_known("", ["POST /two", STATUS, "500 no", "400 x"]));
+    }
+
+    #[test]
+    fn success_of_docker_needs_the_same_steps_before() {
+        let difference = ["POST /two", STATUS, "200", "400 x"];
+        assert!(is_known("POST /one\nPOST /two", difference));
+        assert!(!is_known("POST /two", difference));
+    }
+
+    #[test]
+    fn fact_needs_the_same_steps_in_order() {
+        let difference = ["GET /", "Name", "1", "2"];
+        assert!(is_known(
+            "POST /one\nPOST /other\nPOST /two\nPOST /three",
+            difference
+        ));
+        assert!(!is_known("POST /two\nPOST /one\nPOST /three", difference));
+    }
+}

@@ -4,12 +4,27 @@ use network_services::{ContainerNetworks, LocalNetworkError, Networks};
 use types::local::{LocalSpec, NetworkEndpoint, NetworkMode};
 
 use crate::container::LocalContainer;
-use crate::{Error, LocalContainers};
+use crate::{Error, LocalContainers, hosts};
 
 impl LocalContainer {
     /// Whether its user has chosen `--network none`.
     fn is_on_none(&self) -> bool {
         self.spec.network_mode == NetworkMode::None && !self.status.is_disconnected
+    }
+
+    /// The value of `Status::added_networks` after a change to this spec.
+    fn added_networks(&self, spec: &LocalSpec) -> Result<Vec<String>, Error> {
+        if self.is_running() {
+            return Ok(vec![]);
+        }
+        let (present, added) = (self.networks()?, &self.status.added_networks);
+        let keys = spec
+            .networks
+            .iter()
+            .map(|endpoint| endpoint.network.clone());
+        Ok(keys
+            .filter(|key| added.contains(key) || !present.has_network(key))
+            .collect())
     }
 
     /// Its networks and published ports.
@@ -81,12 +96,14 @@ impl LocalContainers {
             let _busy = entry.busy.lock().await;
             let before = entry.get();
             let spec = change(this.shared.executor.networks(), &before)?;
+            let added = before.added_networks(&spec)?;
             let mut after = LocalContainer::clone(&before);
             after.spec = spec.clone();
             let mut changed = this.adjust(&after).await;
             if changed.is_ok() {
                 let save = |container: &mut LocalContainer| {
                     container.status.is_disconnected = spec.network_mode == NetworkMode::None;
+                    container.status.added_networks = added;
                     container.spec = spec;
                     Ok(())
                 };
@@ -138,11 +155,18 @@ impl LocalContainers {
 
     /// Applies the networks of a container, also if it runs.
     pub(crate) async fn adjust(&self, container: &LocalContainer) -> Result<(), Error> {
-        let networks = self.shared.executor.networks();
-        networks.set_container(container.id, container.networks()?);
+        let (executor, task) = (&self.shared.executor, container.task());
+        let old = executor.own_hosts(&task);
+        executor
+            .networks()
+            .set_container(container.id, container.networks()?);
         if let Some(running) = self.running_container(container).await? {
-            let executor = &self.shared.executor;
-            executor.adjust_local(&container.task(), &running).await?;
+            executor.adjust_local(&task, &running).await?;
+            let new = executor.own_hosts(&task);
+            if new != old {
+                let change = move |text: &str| hosts::replaced(text, &old, &new);
+                self.change_hosts(container, change).await;
+            }
         }
         Ok(())
     }

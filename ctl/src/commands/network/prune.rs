@@ -7,8 +7,9 @@ use selection::prune::{KEYS, Selection};
 use types::Timestamp;
 
 use super::scopes::Scopes;
-use crate::connection::connect::Host;
+use crate::connection::connect::{Host, LocalNetworks};
 use crate::error::Error;
+use crate::flags::node::NodeFlag;
 use crate::flags::prune::{PruneFlags, help};
 use crate::output;
 
@@ -21,16 +22,23 @@ use crate::output;
 pub(crate) struct Prune {
     #[command(flatten)]
     flags: PruneFlags,
+    #[command(flatten)]
+    node: NodeFlag,
 }
 
 impl Prune {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         Selection::new(self.flags.filters(KEYS)?, Timestamp::now())?;
-        if !self
-            .flags
-            .confirm("This will remove all unused networks.")?
-        {
+        let warning = match self.node.key() {
+            Some(node) => format!("This will remove all unused local networks of node {node}."),
+            None => "This will remove all unused networks.".to_owned(),
+        };
+        if !self.flags.confirm(&warning)? {
             return Ok(());
+        }
+        if self.node.key().is_some() {
+            let connection = self.node.connect(host).await?;
+            return self.prune_local(&mut connection.local_networks()?).await;
         }
         let mut scopes = Scopes::connect(host).await?;
         // Managers of earlier versions refuse the other filters, and nothing may be removed by then. Otherwise,
@@ -40,16 +48,24 @@ impl Prune {
             self.prune_swarm(&mut scopes).await?;
         }
         if scopes.has_local() {
-            let request = local::PruneNetworksRequest {
-                filters: self.flags.texts(),
-            };
-            let pruned = scopes.local()?.prune(request).await?.into_inner();
-            pruned.names.into_iter().try_for_each(output::line)?;
+            self.prune_local(scopes.local()?).await?;
         }
         if !is_swarm_first {
             self.prune_swarm(&mut scopes).await?;
         }
         Ok(())
+    }
+
+    async fn prune_local(&self, networks: &mut LocalNetworks) -> Result<(), Error> {
+        let filters = self.flags.texts();
+        let pruned = networks
+            .prune(local::PruneNetworksRequest { filters })
+            .await?;
+        pruned
+            .into_inner()
+            .names
+            .into_iter()
+            .try_for_each(output::line)
     }
 
     async fn prune_swarm(&self, scopes: &mut Scopes) -> Result<(), Error> {

@@ -30,6 +30,13 @@ fn check_volumes(manager: &Node, worker: &Node) {
     let pruned = manager.run("volume prune --node n4 --all --force");
     assert!(pruned.contains("Deleted: spare"), "{pruned}");
     assert_eq!(manager.run(list), "n2\n");
+    for node in [manager, worker] {
+        node.run("network create --driver bridge --scope local --label spare twin");
+    }
+    let prune = "network prune --force --filter label=spare";
+    assert_eq!(manager.run(&format!("{prune} --node n4")), "twin\n");
+    assert_eq!(worker.run(prune), "");
+    assert_eq!(manager.run(prune), "twin\n");
     manager.refuses("volume rm --node n9 twin", "n9 not found");
     worker.refuses("volume rm --node n2 twin", "not a swarm manager");
 }

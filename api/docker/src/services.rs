@@ -4,7 +4,7 @@ use control_api::{CREDENTIALS_CONTEXT, ControlApi, ImageOptions, UpdateService, 
 use http::StatusCode;
 use seal::Plain;
 use serde_json::json;
-use types::image::ImageName;
+use types::image::{ImageName, Reference};
 
 use crate::credentials;
 use crate::filters::is_selected;
@@ -46,7 +46,15 @@ pub(crate) async fn create(mut request: Request) -> Answer {
     let api = request.cluster().await?;
     let spec = written(&mut request, types::ServiceSpec::default()).await?;
     let image = image_options(&api, &request)?;
-    let created = Box::pin(api.create_service_with(spec, image)).await?;
+    let mut pinning = image.clone();
+    pinning.no_resolve &= !has_image_id(&spec);
+    let is_unasked = pinning.no_resolve != image.no_resolve;
+    let created = match Box::pin(api.create_service_with(spec.clone(), pinning)).await {
+        Err(control_api::Error::NoImage { .. }) if is_unasked => {
+            Box::pin(api.create_service_with(spec, image)).await?
+        }
+        created => created?,
+    };
     let warnings = (!created.warnings.is_empty()).then_some(created.warnings);
     let answer = json!({"ID": created.service.id, "Warnings": warnings});
     Ok(json_response(StatusCode::CREATED, &answer))
@@ -75,9 +83,10 @@ pub(crate) async fn update(mut request: Request) -> Answer {
         return Err(Error::internal("unsupported registryAuthFrom value"));
     }
     update.image = image_options(&api, &request)?;
-    // `docker service update --image` of CLI 29 sends the bare tag, for which nodes can have different images.
     let mut pinning = update.clone();
-    pinning.image.no_resolve &= !loses_digest(&stored.spec, &update.to);
+    if let UpdateTo::Spec(spec) = &update.to {
+        pinning.image.no_resolve &= !needs_resolving(&request, &stored.spec, spec);
+    }
     let is_unasked = pinning.image.no_resolve != update.image.no_resolve;
     let changed = match Box::pin(api.update_service(pinning)).await {
         Err(control_api::Error::NoImage { .. }) if is_unasked => {
@@ -100,12 +109,34 @@ async fn written(
     Ok(spec)
 }
 
-fn loses_digest(stored: &types::ServiceSpec, to: &UpdateTo) -> bool {
-    let is_pinned = |spec: &types::ServiceSpec| {
-        let image = spec.task.container.image.value();
-        matches!(image, Ok(ImageName::Reference(name)) if name.digest().is_some())
+/// Clients cannot pin an ID, and other nodes only get images that are pinned.
+fn has_image_id(spec: &types::ServiceSpec) -> bool {
+    matches!(spec.task.container.image.value(), Ok(ImageName::Id(_)))
+}
+
+fn pinned_image(spec: &types::ServiceSpec) -> Option<&Reference> {
+    match spec.task.container.image.value() {
+        Ok(ImageName::Reference(name)) if name.digest().is_some() => Some(name),
+        Ok(_) | Err(_) => None,
+    }
+}
+
+/// Whether the client has left a part of the work to the manager, in case that the image changes.
+fn needs_resolving(
+    request: &Request,
+    stored: &types::ServiceSpec,
+    spec: &types::ServiceSpec,
+) -> bool {
+    let Some(name) = pinned_image(spec) else {
+        // CLI 29 sends the bare tag, for which nodes can have different images.
+        return pinned_image(stored).is_some() || has_image_id(spec);
     };
-    matches!(to, UpdateTo::Spec(spec) if is_pinned(stored) && !is_pinned(spec))
+    // Earlier ones keep the platforms of the previous image for one that was built here, which would then
+    // count as an image of a registry, and get no copies.
+    let platforms = &spec.task.placement.platforms;
+    !platforms.is_empty()
+        && *platforms == stored.task.placement.platforms
+        && request.api.machine.images.find(name).is_some()
 }
 
 pub(crate) async fn remove(request: Request) -> Answer {

@@ -26,6 +26,8 @@ const CONNECT_TIMEOUT_SHORT: Duration = Duration::from_secs(1);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for this node to report that a name refers to another image.
 const OWN_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The repository under which an image without a name is pinned. It belongs to no public registry.
+const UNNAMED: &str = "localhost/unnamed";
 /// Authenticated data for credentials in requests.
 pub const CREDENTIALS_CONTEXT: &str = "registry credentials";
 
@@ -117,6 +119,7 @@ impl ControlApi {
     /// The digest of an image that a node has, for clients that pin images themselves.
     pub async fn digest_on_nodes(&self, name: Reference) -> Option<String> {
         let name = name.with_default_tag();
+        self.await_own_report(&name).await;
         let found = self.reported(|state| self.on_nodes(state, &name)).await;
         found.map(|image| image.digest)
     }
@@ -127,19 +130,21 @@ impl ControlApi {
         spec: &mut ServiceSpec,
         id: String,
     ) -> Result<Option<String>, Error> {
-        let found = self.reported(|state| node_images(state).find(|it| it.id == id).cloned());
+        let found = self.reported(|state| {
+            let copies = node_images(state).filter(|image| image.id == id);
+            copies.min_by_key(|image| image.names.is_empty()).cloned()
+        });
         let Some(image) = found.await else {
             return Err(Error::NoImage {
                 image: id,
                 reason: "it is not in a registry".to_owned(),
             });
         };
-        let name = image.names.first().and_then(|name| name.parse().ok());
-        if let (Some(name), Some(digest)) = (name, image.digests.into_iter().next()) {
+        let name = image.names.first().map_or(UNNAMED, String::as_str).parse();
+        if let (Ok(name), Some(digest)) = (name, image.digests.into_iter().next()) {
             let platforms = vec![];
             pin(spec, name, Resolved { digest, platforms });
         }
-        // An image without a name only runs on the nodes that have it.
         Ok(None)
     }
 

@@ -45,6 +45,12 @@ fn docker_cli_creates_a_swarm_and_runs_a_service() {
         docker service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} pinned";
     let image = docker.sh(update).unwrap();
     assert!(image.starts_with("busybox:2@sha256:"), "{image}");
-    docker.sh("docker service rm web pinned").unwrap();
+    // Other nodes can only get the image of an ID by its digest.
+    let create = "docker service create -d --name by-id --replicas 0 \
+            $(docker images -q --no-trunc busybox:1) >/dev/null
+        docker service inspect -f {{.Spec.TaskTemplate.ContainerSpec.Image}} by-id";
+    let image = docker.sh(create).unwrap();
+    assert!(image.contains("@sha256:"), "{image}");
+    docker.sh("docker service rm web pinned by-id").unwrap();
     docker.sh("docker swarm leave --force").unwrap();
 }

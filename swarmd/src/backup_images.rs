@@ -53,11 +53,21 @@ pub(crate) async fn export(
         }
         match images.find(name) {
             Some(_) => included.push(name.clone()),
+            None if is_lost_for_good(state, name) => {}
             None => missing.push(name.to_string()),
         }
     }
     let count = u32::try_from(included.len()).unwrap_or(u32::MAX);
     Ok((BackupImages { count, missing }, archive(images, included)))
+}
+
+/// Whether only rollbacks name the image, and not even a node that is down has it. Otherwise, all backups
+/// would fail until it leaves the history.
+fn is_lost_for_good(state: &State, name: &Reference) -> bool {
+    let specs = state.services().map(|service| &service.spec.task);
+    let mut current = specs.filter_map(|task| task.image_without_registry());
+    let holders = Holders::of(name, state.nodes().map(|node| &**node));
+    holders.0.is_empty() && !current.any(|image| image.digest() == name.digest())
 }
 
 /// Whether another node can provide the image to this one.

@@ -90,11 +90,17 @@ impl Create {
         }
         let key = secret_input::backup_key(self.key_file.as_deref(), true)?;
         let Some(every) = self.every else {
-            return self.write(host, &file, &key).await;
+            return images::check_complete(&self.write(host, &file, &key).await?);
         };
         loop {
             let pause = match self.write(host, &file, &key).await {
-                Ok(()) => every,
+                Ok(header) => {
+                    // Early repetitions would replace the older backups, which can have these images.
+                    if let Err(error) = images::check_complete(&header) {
+                        error.print();
+                    }
+                    every
+                }
                 Err(error) => {
                     error.print();
                     every.min(RETRY_PAUSE)
@@ -104,8 +110,13 @@ impl Create {
         }
     }
 
-    /// Writes one backup and deletes old ones.
-    async fn write(&self, host: &Host, file: &Path, key: &Zeroizing<Vec<u8>>) -> Result<(), Error> {
+    /// Writes one backup and deletes old ones. Returns its description.
+    async fn write(
+        &self,
+        host: &Host,
+        file: &Path,
+        key: &Zeroizing<Vec<u8>>,
+    ) -> Result<BackupHeader, Error> {
         let is_series = self.every.is_some() || self.keep.is_some();
         let path = match is_series {
             true => file::with_time(file, Timestamp::now()),
@@ -135,12 +146,11 @@ impl Create {
             encrypted.len() as u64
         };
         let size = human::size(size);
-        images::warn_of_missing(&header);
         output::line(format!("{}: {size}, {}", path.display(), summary(&header)))?;
-        match self.keep {
-            Some(keep) => file::delete_old(file, &path, &header.cluster_id, keep),
-            None => Ok(()),
+        if let Some(keep) = self.keep {
+            file::delete_old(file, &path, &header.cluster_id, keep)?;
         }
+        Ok(header)
     }
 }
 

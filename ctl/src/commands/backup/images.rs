@@ -84,12 +84,14 @@ pub(super) async fn load(
     Ok(())
 }
 
-/// Names the images that a backup should contain, but does not.
-pub(super) fn warn_of_missing(header: &BackupHeader) {
-    for image in header.images.iter().flat_map(|images| &images.missing) {
-        output::note(format!(
-            "warning: the backup lacks image {image}: no running node with the platform of the manager \
-             had it, or the manager already kept {NODE_COPIES_MAX} images"
-        ));
-    }
+/// Fails if a backup lacks images that it should contain.
+pub(super) fn check_complete(header: &BackupHeader) -> Result<(), Error> {
+    let missing = header.images.iter().flat_map(|images| &images.missing);
+    let errors = missing.map(|image| {
+        Error::Failed(format!(
+            "the backup can be restored, but lacks image {image}: no running node with the platform of \
+             the manager had it, or the manager already kept {NODE_COPIES_MAX} images"
+        ))
+    });
+    Error::join(errors.collect())
 }

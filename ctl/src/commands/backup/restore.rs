@@ -68,7 +68,9 @@ impl Restore {
         // Images come first: tasks need them at once, and a failure leaves the command repeatable.
         if let Some(archive) = archive.filter(|_| !self.no_images) {
             Box::pin(images::load(&connection, &self.file, archive)).await?;
-            images::warn_of_missing(&header);
+            for image in header.images.iter().flat_map(|images| &images.missing) {
+                output::note(format!("warning: the backup lacks image {image}"));
+            }
         } else {
             header.images = None;
         }

@@ -42,12 +42,12 @@ impl Verify {
                 .verify()
                 .map_err(|error| file::unusable(&self.file, &error))?;
         }
-        images::warn_of_missing(&header);
         if let Some(own) = own_cluster(host).await
             && own != header.cluster_id
         {
             return Err(file::other_cluster(&self.file, &header.cluster_id, &own));
         }
+        images::check_complete(&header)?;
         let created = human::ago(Timestamp::now(), Timestamp(header.created_at));
         Ok(output::line(format!(
             "{}: valid, created {created} by version {}, {}",

@@ -13,7 +13,7 @@ use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output;
 
-/// Time after which the command ends with a warning. The services run, so it has not failed.
+/// Time after which the command fails, because a node with a full disk never gets its copy.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 /// Interval between checks, doubled from the first to the second value.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -40,12 +40,14 @@ pub(crate) async fn wait(
         tokio::time::sleep(pause).await;
         pause = PAUSE_MAX.min(pause * 2);
     }
-    for image in images {
-        output::note(format!(
-            "warning: image {image} is still on only one node: `swarmctl doctor` reports it until it is copied"
-        ));
-    }
-    Ok(())
+    let errors = images.iter().map(|image| {
+        Error::Failed(format!(
+            "the change is applied, but image {image} is still on only one node after {} s: the swarm \
+             keeps trying to copy it; look for full disks with `swarmctl doctor`",
+            WAIT_MAX.as_secs()
+        ))
+    });
+    Error::join(errors.collect())
 }
 
 async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {

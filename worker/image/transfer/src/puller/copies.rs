@@ -20,7 +20,7 @@ use crate::pull_error::PullError;
 
 /// Delay between the attempts for an image, doubled from the first to the second value.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(120);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Interval for checking the disk during a download.
 const DISK_INTERVAL: Duration = Duration::from_millis(200);
 

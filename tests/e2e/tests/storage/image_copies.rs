@@ -1,6 +1,8 @@
 //! An image that no registry has survives the loss of nodes.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod slow;
+
 use harness::image::WEB_PORT;
 use harness::{Lab, Node, eventually, wait_for};
 
@@ -93,54 +95,5 @@ fn built_service_runs_again_after_its_node_loses_power() {
     wait_version(&lab, "2");
     for id in [&first, &second] {
         wait_copies(&lab, id, 3);
-    }
-}
-
-mod slow {
-    use super::*;
-
-    /// Restores a backup on a new machine, after all others are lost.
-    fn restore(lab: &mut Lab, arguments: &str) -> usize {
-        for index in 0..lab.nodes().len() {
-            if lab.node(index).is_on() {
-                lab.node_mut(index).power_off();
-            }
-        }
-        let new = lab.add_node().unwrap();
-        let node = lab.node(new);
-        node.start_daemon().unwrap();
-        let address = node.address();
-        node.run(&format!("restore --advertise-addr {address} {arguments}"));
-        new
-    }
-
-    #[test]
-    fn backup_restores_built_images_and_lost_ones_are_named() {
-        let Some(mut lab) = swarm_e2e::lab() else {
-            return;
-        };
-        lab.form_swarm(1, 1).unwrap();
-        build(&lab, 1, "1");
-        create(lab.node(0), "");
-        let (key, file) = (lab.dir().join("key"), lab.dir().join("backup"));
-        std::fs::write(&key, "correct horse").unwrap();
-        let arguments = format!("--key-file {} {}", key.display(), file.display());
-        lab.node(0).run(&format!("backup --images {arguments}"));
-        let verified = lab.node(0).run(&format!("backup verify {arguments}"));
-        assert!(verified.contains("1 images"), "{verified}");
-
-        let new = restore(&mut lab, &format!("--no-images {arguments}"));
-        let error = wait_for("the image to be reported as lost", || {
-            let tasks = lab
-                .node(new)
-                .try_run("service ps --no-trunc --format {{.Error}} web")?;
-            let is_reported = tasks.contains("no node can provide image localhost/web:1");
-            Ok(if is_reported { Ok(tasks) } else { Err(tasks) })
-        })
-        .unwrap();
-        assert!(error.contains(lab.node(1).name()), "{error}");
-
-        restore(&mut lab, &arguments);
-        wait_version(&lab, "1");
     }
 }

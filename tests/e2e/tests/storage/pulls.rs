@@ -67,7 +67,7 @@ fn wait_replicas(node: &Node, replicas: &str) {
 }
 
 /// Waits until a node has these numbers of layers and documents, and no other files of images.
-fn wait_files(node: &Node, layers: usize, documents: usize) {
+pub(super) fn wait_files(node: &Node, layers: usize, documents: usize) {
     let images = node.state_dir().join("images");
     let count = |dir: &Path| std::fs::read_dir(dir).map(Iterator::count);
     let expected = [
@@ -94,7 +94,7 @@ fn free_bytes(node: &Node) -> u64 {
 }
 
 /// Leaves this space on the disk of a node. Returns the file that uses the rest.
-fn fill(node: &Node, free: u64) -> PathBuf {
+pub(super) fn fill(node: &Node, free: u64) -> PathBuf {
     let filler = node.state_dir().join("filler");
     let bytes = free_bytes(node) - free;
     std::fs::write(&filler, vec![1; usize::try_from(bytes).unwrap()]).unwrap();

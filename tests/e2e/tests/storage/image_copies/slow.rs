@@ -1,0 +1,215 @@
+//! Copies of images in backups, with signatures, and with interruptions.
+
+use std::io::Read as _;
+use std::path::Path;
+
+use harness::image::write_image;
+use harness::layer::LayerFiles;
+use harness::{HostOptions, Lab, Node, eventually, wait_for};
+use serde_json::json;
+
+use super::{build, create, has_image, wait_copies, wait_version};
+use crate::pulls::{fill, wait_files};
+
+const KILL: i32 = 9;
+const CONTINUE: i32 = 18;
+const STOP: i32 = 19;
+/// The size of a layer that does not fit into the buffers of a connection.
+const LARGE_BYTES: usize = 48 << 20;
+
+/// Restores a backup on a new machine, after all others are lost.
+fn restore(lab: &mut Lab, arguments: &str) -> usize {
+    for index in 0..lab.nodes().len() {
+        if lab.node(index).is_on() {
+            lab.node_mut(index).power_off();
+        }
+    }
+    let new = lab.add_node().unwrap();
+    let node = lab.node(new);
+    node.start_daemon().unwrap();
+    let address = node.address();
+    node.run(&format!("restore --advertise-addr {address} {arguments}"));
+    new
+}
+
+#[test]
+fn backup_restores_built_images_and_lost_ones_are_named() {
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    lab.form_swarm(1, 1).unwrap();
+    build(&lab, 1, "1");
+    create(lab.node(0), "");
+    let (key, file) = (lab.dir().join("key"), lab.dir().join("backup"));
+    std::fs::write(&key, "correct horse").unwrap();
+    let arguments = format!("--key-file {} {}", key.display(), file.display());
+    lab.node(0).run(&format!("backup --images {arguments}"));
+    let verified = lab.node(0).run(&format!("backup verify {arguments}"));
+    assert!(verified.contains("1 images"), "{verified}");
+
+    let new = restore(&mut lab, &format!("--no-images {arguments}"));
+    let error = wait_for("the image to be reported as lost", || {
+        let tasks = lab
+            .node(new)
+            .try_run("service ps --no-trunc --format {{.Error}} web")?;
+        let is_reported = tasks.contains("no node can provide image localhost/web:1");
+        Ok(if is_reported { Ok(tasks) } else { Err(tasks) })
+    })
+    .unwrap();
+    assert!(error.contains(lab.node(1).name()), "{error}");
+
+    let incomplete = format!("{arguments}.incomplete");
+    for command in ["backup --images", "backup verify"] {
+        let line = format!("{command} {incomplete}");
+        lab.node(new).refuses(&line, "lacks image localhost/web:1");
+    }
+
+    restore(&mut lab, &arguments);
+    wait_version(&lab, "1");
+}
+
+/// Loads an image with one layer that cannot be compressed, and returns its ID.
+fn load_large(lab: &Lab, node: &Node, name: &str) -> String {
+    let mut content = vec![0; LARGE_BYTES];
+    let mut random = std::fs::File::open("/dev/urandom").unwrap();
+    random.read_exact(&mut content).unwrap();
+    let mut files = LayerFiles::default();
+    files.add_file("data", 0o644, &content).unwrap();
+    let (layer, archive) = (files.finish().unwrap(), lab.dir().join("large.tar"));
+    write_image(name, &json!({ "Cmd": ["/data"] }), &[&layer], &archive).unwrap();
+    node.run(&format!("image load {}", archive.display()));
+    let id = node.run(&format!("image inspect --format {{{{.Id}}}} {name}"));
+    id.trim().to_owned()
+}
+
+/// Counts the entries of a directory of the image store.
+fn entries(node: &Node, dir: &str) -> usize {
+    let dir = node.state_dir().join("images").join(dir);
+    dir.read_dir().map_or(0, Iterator::count)
+}
+
+/// Whether a node has received the beginning of the large file.
+fn is_receiving(node: &Node) -> bool {
+    fn contains_data(dir: &Path) -> bool {
+        let mut entries = dir.read_dir().into_iter().flatten().flatten();
+        entries.any(|entry| entry.file_name() == "data" || contains_data(&entry.path()))
+    }
+    contains_data(&node.state_dir().join("images/tmp"))
+}
+
+fn signal(node: &Node, signal: i32) {
+    for pid in node.pids_of("swarmd").unwrap() {
+        node.signal(pid, signal).unwrap();
+    }
+}
+
+fn leader(lab: &Lab) -> usize {
+    wait_for("a leader", || {
+        let list = "node ls --format {{.Hostname}}={{.ManagerStatus}}";
+        let nodes = lab.node(0).try_run(list)?;
+        let is_leader = |node: &Node| nodes.contains(&format!("{}=Leader", node.name()));
+        Ok(lab.nodes().iter().position(is_leader).ok_or(nodes))
+    })
+    .unwrap()
+}
+
+#[test]
+fn copy_continues_after_a_kill_of_each_party() {
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    lab.form_swarm(3, 1).unwrap();
+    let source = lab.node(3);
+    for (earlier, party) in ["source", "target", "leader"].into_iter().enumerate() {
+        let name = format!("localhost/large:{party}");
+        let id = load_large(&lab, source, &name);
+        let leader = leader(&lab);
+        let (leader, target) = (lab.node(leader), lab.node((leader + 1) % 3));
+        leader.run(&format!(
+            "service create --detach --name {party} --replicas 0 {name}"
+        ));
+        eventually("the start of the copy", || Ok(is_receiving(target))).unwrap();
+        signal(target, STOP);
+        assert_eq!(entries(target, "layers"), earlier, "the copy has ended");
+
+        let killed = match party {
+            "source" => source,
+            "target" => target,
+            _ => leader,
+        };
+        killed.stop_daemon(KILL).unwrap();
+        signal(target, CONTINUE);
+        if party == "leader" {
+            eventually("a copy without that leader", || Ok(has_image(target, &id))).unwrap();
+        }
+        killed.start_daemon().unwrap();
+        wait_copies(&lab, &id, 4);
+        for node in lab.nodes() {
+            wait_files(node, earlier + 1, 2 * (earlier + 1));
+        }
+    }
+}
+
+#[test]
+fn full_disk_fails_the_commands_that_need_a_copy() {
+    let host = HostOptions {
+        state_disk_mib: Some(256),
+        ..HostOptions::default()
+    };
+    let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
+        return;
+    };
+    lab.form_swarm(1, 1).unwrap();
+    let manager = lab.node(0);
+    let id = load_large(&lab, lab.node(1), "localhost/large:1");
+    let filler = fill(manager, LARGE_BYTES as u64 / 2);
+    let create = "service create --name large --replicas 0 --update-monitor 0s localhost/large:1";
+    manager.refuses(create, "is still on only one node");
+    let found = manager.finish("doctor", "").output;
+    assert!(found.contains("localhost/large:1"), "{found}");
+    manager.run("service update --detach --label-add store=writable large");
+
+    std::fs::remove_file(filler).unwrap();
+    wait_copies(&lab, &id, 2);
+    wait_files(manager, 1, 2);
+}
+
+#[test]
+fn signatures_and_images_without_a_name_survive_their_node() {
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    lab.form_swarm(1, 1).unwrap();
+    let unnamed = build(&lab, 1, "1");
+    let signed = build(&lab, 1, "2");
+    let keys = lab.dir().display().to_string();
+    for name in ["cosign.key", "cosign.pub"] {
+        let from = Path::new(env!("CARGO_MANIFEST_DIR")).join(crate::signatures::KEYS);
+        std::fs::copy(from.join(name), lab.dir().join(name)).unwrap();
+    }
+    let (manager, worker) = (lab.node(0), lab.node(1));
+    let options = "--network host --update-monitor 0s --replicas 0";
+    manager.run(&format!("service create --name old {options} {unnamed}"));
+    manager.run(&format!("service create --name new {options} {signed}"));
+    assert!(has_image(manager, &unnamed) && has_image(manager, &signed));
+
+    // The signature follows a copy that has already arrived.
+    let key = format!("{keys}/cosign.key");
+    let mut sign = worker.ctl_command(&["image", "sign", "--key", &key, "localhost/web:1"]);
+    harness::run(sign.env("COSIGN_PASSWORD", "secret")).unwrap();
+    let image =
+        manager.run("service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Image}} new");
+    let verify = format!("image verify --key {keys}/cosign.pub {}", image.trim());
+    eventually("the signature", || manager.try_run(&verify).map(|_| true)).unwrap();
+
+    lab.node_mut(1).power_off();
+    let manager = lab.node(0);
+    manager.run(&format!(
+        "update --trusted-key localhost/web={keys}/cosign.pub"
+    ));
+    manager.run("service scale --detach old=1");
+    wait_version(&lab, "1");
+    manager.run("service rm old");
+    manager.run("service scale --detach new=1");
+    wait_version(&lab, "2");
+}

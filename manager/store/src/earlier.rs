@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use prost::Message as _;
 use proto::objects;
+use types::change_plan::ChangePlan;
 use types::deployment::{Deployment, Outcome};
 use types::image::{ImageName, Reference};
 use types::secret::ContentId;
@@ -107,4 +108,15 @@ impl Earlier {
             ..self
         }
     }
+}
+
+/// The form in which a deployment stores its changes.
+pub fn encode_changes(changes: &ChangePlan) -> SecretBytes {
+    SecretBytes::new(proto::control::ChangePlan::from(changes).encode_to_vec())
+}
+
+/// The changes that a deployment has stored. They are only shown, so unreadable ones count as none.
+pub fn decode_changes(deployment: &Deployment) -> ChangePlan {
+    let message = proto::control::ChangePlan::decode(deployment.changes.bytes());
+    ChangePlan::try_from(message.unwrap_or_default()).unwrap_or_default()
 }

@@ -1,11 +1,10 @@
 //! Records and lists the deployments of a stack.
 
-use prost::Message as _;
 use store::{Kind, ObjectId, State};
 use types::change_plan::{ChangePlan, FieldChange, ObjectEffect};
 use types::deployment::{Deployment, DeploymentView, Outcome};
 use types::stack::STACK_LABEL;
-use types::{SecretBytes, Service, Timestamp};
+use types::{Service, Timestamp};
 
 use super::draft::{Draft, members};
 use crate::plan::fields;
@@ -27,7 +26,7 @@ impl ControlApi {
             )));
         }
         let view = |deployment: &Deployment, outcome: Outcome| {
-            self.deployment_view(deployment, outcome, recorded_changes(deployment))
+            self.deployment_view(deployment, outcome, store::decode_changes(deployment))
         };
         let mut views = vec![];
         if let Some(stack) = state.stack_by_name(name) {
@@ -45,10 +44,9 @@ impl ControlApi {
 impl Draft<'_> {
     /// The record of this change.
     pub(super) fn deployment(&self) -> Deployment {
-        let changes = proto::control::ChangePlan::from(&self.changed_fields());
         let first = Deployment {
             restores: self.restores,
-            changes: SecretBytes::new(changes.encode_to_vec()),
+            changes: store::encode_changes(&self.changed_fields()),
             ..self.api.deployment(1, self.now)
         };
         let is_recorded = self.stored().is_some_and(|old| old.deployment.is_some());
@@ -101,11 +99,6 @@ impl Draft<'_> {
 fn size(change: &FieldChange) -> usize {
     let values = change.old.iter().chain(&change.new);
     change.field.len() + values.map(String::len).sum::<usize>()
-}
-
-fn recorded_changes(deployment: &Deployment) -> ChangePlan {
-    let message = proto::control::ChangePlan::decode(deployment.changes.bytes());
-    ChangePlan::try_from(message.unwrap_or_default()).unwrap_or_default()
 }
 
 /// The present deployment of a stack. Docker's CLI and earlier versions record none.

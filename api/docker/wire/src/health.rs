@@ -43,5 +43,23 @@ pub struct HealthResult {
     pub end: Timestamp,
     /// -1 if the check did not end by itself.
     pub exit_code: i32,
+    #[serde(default)]
     pub output: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn result_of_a_silent_check_can_be_read() {
+        let result = HealthResult {
+            start: Timestamp::now(),
+            end: Timestamp::now(),
+            exit_code: 0,
+            output: String::new(),
+        };
+        let json = serde_json::to_value(&result).unwrap();
+        assert_eq!(crate::json::convert::<HealthResult>(json).unwrap(), result);
+    }
 }

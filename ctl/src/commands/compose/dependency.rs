@@ -14,6 +14,8 @@ use crate::output;
 
 /// Time between two looks at the health of a container.
 const HEALTH_EVERY: Duration = Duration::from_millis(200);
+/// As in Docker Compose, a program that ends within this time after `up --wait` has started it is a failure.
+const FIRST_LOOK_AFTER: Duration = Duration::from_millis(500);
 
 impl Application {
     /// Waits until a dependency fulfills its condition. Services start after those that they depend on, so
@@ -52,7 +54,9 @@ impl Application {
 
     /// Waits until services run and are healthy if they have a health check. Jobs must complete instead.
     pub(super) async fn wait_until_ready(&self, services: &[&Service]) -> Result<(), Error> {
-        for service in services {
+        tokio::time::sleep(FIRST_LOOK_AFTER).await;
+        // The second round finds those that have failed during the wait for later ones.
+        for service in services.iter().chain(services) {
             if self.is_job(&service.name) {
                 let completion = Dependency {
                     service: service.name.clone(),

@@ -18,6 +18,7 @@ pub(super) fn check(user: &User) {
     services_stop_and_start(user);
     partial_deletions_keep_other_services(user);
     up_ends_with_the_code_of_a_service(user);
+    wait_fails_for_a_service_that_ends_while_another_starts(user);
     network_of_the_user_is_used_and_kept(user);
 }
 
@@ -98,6 +99,17 @@ fn up_ends_with_the_code_of_a_service(user: &User) {
     let mut up = super::command(user.node, user.directory, "up --exit-code-from test");
     assert_eq!(up.output().unwrap().status.code(), Some(3));
     assert_eq!(running(user), "");
+    user.clear();
+}
+
+fn wait_fails_for_a_service_that_ends_while_another_starts(user: &User) {
+    let plain = "<<: *box, network_mode: none";
+    user.write(&format!(
+        "\n  a: {{{plain}, command: sh -c 'sleep 1; exit 3'}}\
+         \n  b: {{{plain}, depends_on: [a], healthcheck: {{test: sleep 3, interval: 100ms}}}}"
+    ));
+    let error = user.fails("up --wait");
+    assert!(error.contains("app-a-1 does not run"), "{error}");
     user.clear();
 }
 

@@ -132,6 +132,9 @@ const IGNORED_BY_DOCKER: [&str; 11] = [
     "userns_mode",
 ];
 
+/// Those that Docker's engine discards on Linux with cgroup version 2, also for `docker compose`.
+const DISCARDED: [&str; 3] = ["cpu_count", "cpu_percent", "oom_kill_disable"];
+
 /// Keys that `docker stack deploy` ignores too, but that stacks apply here.
 const APPLIED: [&str; 4] = ["devices", "domainname", "security_opt", "shm_size"];
 
@@ -161,8 +164,11 @@ fn warn_of_applied(fields: &mut Fields) {
 /// Reports the keys of a service that have no effect.
 pub(crate) fn report(fields: &mut Fields, is_stack: bool) {
     let in_swarm = IN_SWARM.iter().filter(|_| is_stack);
+    // Commands such as `ps` and `down` also work with the projects of Docker Compose.
+    let creates_nothing = fields.item.context.input.skips_contents;
     for (key, usual, instead) in EVERYWHERE.iter().chain(in_swarm) {
-        if is_stack && IGNORED_BY_DOCKER.contains(key) {
+        let is_ignored = DISCARDED.contains(key) || is_stack && IGNORED_BY_DOCKER.contains(key);
+        if creates_nothing || is_ignored {
             fields.ignored(key, usual, instead);
         } else {
             fields.unsupported(key, usual, instead);

@@ -130,12 +130,8 @@ impl BuildFiles {
         file: Option<&Path>,
         given: Option<Vec<u8>>,
     ) -> Result<Self, Error> {
-        let (upper, lower) = (path.join(DOCKERFILE), path.join("dockerfile"));
-        let file = file.unwrap_or(if !upper.exists() && lower.exists() {
-            &lower
-        } else {
-            &upper
-        });
+        let default = default_dockerfile(path);
+        let file = file.unwrap_or(&default);
         let uses_input = given.is_some();
         let dockerfile = given.map_or_else(|| read(file, FILE_BYTES_MAX), Ok)?;
         if is_archive(&dockerfile) {
@@ -160,6 +156,16 @@ impl BuildFiles {
             ignore_text,
             uses_input,
         })
+    }
+}
+
+/// The Dockerfile of a directory if the user names none.
+pub(super) fn default_dockerfile(directory: &Path) -> PathBuf {
+    let (upper, lower) = (directory.join(DOCKERFILE), directory.join("dockerfile"));
+    if !upper.exists() && lower.exists() {
+        lower
+    } else {
+        upper
     }
 }
 

@@ -1,13 +1,13 @@
 //! Builds the images of the services in a compose file.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use compose::{Project, Service};
 
 use super::Build;
-use super::context::BuildFiles;
+use super::context::{BuildFiles, default_dockerfile};
 use super::options::Secret;
 use crate::commands::container::new::{Image, PullPolicy};
 use crate::connection::connect::Connection;
@@ -121,7 +121,7 @@ async fn build_one(
     };
     let files = files.map_err(|error| {
         failed(&format!(
-            "{}; --no-build uses an existing image",
+            "{}; --no-build of up and deploy uses an existing image",
             failure::chain(&error)
         ))
     })?;
@@ -135,10 +135,9 @@ pub(crate) async fn needs_build(connection: &Connection, service: &Service) -> R
     let Some(section) = &service.build else {
         return Ok(false);
     };
-    let context = Path::new(&section.context);
-    if !context.is_absolute() || context.try_exists().unwrap_or(true) {
+    let Some(missing) = missing_source(section) else {
         return Ok(true);
-    }
+    };
     // A registry can only have an image that the files name. A remote client cannot look at those of a node.
     if !service.names_image {
         let image = Image::new(connection, service.image(), PullPolicy::Never, true);
@@ -152,8 +151,20 @@ pub(crate) async fn needs_build(connection: &Connection, service: &Service) -> R
     output::note(format_args!(
         "warning: services.{}.build: {} does not exist: using the image {} without a build",
         service.name,
-        section.context,
+        missing.display(),
         service.image()
     ));
     Ok(false)
+}
+
+/// The directory of the context or its default Dockerfile, if it does not exist.
+fn missing_source(section: &compose::Build) -> Option<PathBuf> {
+    let is_missing = |path: &Path| path.is_absolute() && !path.try_exists().unwrap_or(true);
+    let context = Path::new(&section.context);
+    if is_missing(context) {
+        return Some(context.to_owned());
+    }
+    let names_file = section.flags.iter().any(|flag| flag.starts_with("--file="));
+    let file = default_dockerfile(context);
+    (!names_file && section.dockerfile.is_none() && is_missing(&file)).then_some(file)
 }

@@ -3,7 +3,7 @@
 use super::changes::User;
 
 const SERVICES: &str = "
-  db: {<<: *box, network_mode: none, volumes: ['data:/data'], env_file: db.env}
+  db: {<<: *box, network_mode: none, volumes: ['data:/data'], env_file: db.env, build: .}
   web: {<<: *box, depends_on: [db], ports: ['127.0.0.1:8081:80'], volumes: ['data:/data'], build: ./gone}
 volumes: {data: }";
 
@@ -27,7 +27,7 @@ fn running(user: &User) -> String {
 }
 
 fn flags_of_up_select_containers(user: &User) {
-    assert!(user.fails("up -d --build").contains("gone"));
+    assert!(user.fails("up -d --build --no-deps web").contains("gone"));
     let text = user.succeeds("up --wait --no-deps web");
     assert!(text.contains("without a build"), "{text}");
     assert_eq!(running(user), "app-web-1");

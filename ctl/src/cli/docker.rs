@@ -4,9 +4,10 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Parser;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
 use crate::commands::version::docker_version;
@@ -20,6 +21,7 @@ use crate::output;
 const DOCKER_HOST_DEFAULT: &str = "unix:///run/swarm/docker.sock";
 /// Name of the socket for `swarmctl`, which is next to it.
 const OWN_SOCKET: &str = "swarmd.sock";
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The command line of Docker's client.
 #[derive(Debug, Parser)]
@@ -64,7 +66,14 @@ pub(crate) async fn run() -> Result<(), Error> {
     }
     if let Some(host) = docker.host.take() {
         let usual = variable("SWARM_HOST").unwrap_or_else(|| HOST_DEFAULT.to_owned());
-        docker.host = Some(own_socket(&host, &usual).await.unwrap_or(host));
+        let own = own_socket(&host, &usual).await;
+        if own.is_none() && serves_http1(&host).await {
+            return Err(Error::Connect(format!(
+                "{host} serves Docker's API, but this program needs the --socket of swarmd: set \
+                 SWARM_HOST to it, or use Docker's client for another engine"
+            )));
+        }
+        docker.host = Some(own.unwrap_or(host));
     }
     let failed = |error: std::io::Error| Error::Failed(format!("cannot run swarmctl: {error}"));
     let mut swarmctl = std::process::Command::new(std::env::current_exe().map_err(failed)?);
@@ -148,6 +157,19 @@ async fn own_socket(host: &str, usual: &str) -> Option<String> {
         }
     }
     None
+}
+
+/// Whether a socket answers like Docker's API. That for `swarmctl` only has HTTP/2.
+async fn serves_http1(host: &str) -> bool {
+    let ask = async {
+        let mut stream = UnixStream::connect(socket_path(host)?).await.ok()?;
+        let request = b"HEAD /_ping HTTP/1.1\r\nHost: docker\r\n\r\n";
+        stream.write_all(request).await.ok()?;
+        let mut start = [0; 5];
+        stream.read_exact(&mut start).await.ok()?;
+        Some(start)
+    };
+    tokio::time::timeout(PING_TIMEOUT, ask).await == Ok(Some(*b"HTTP/"))
 }
 
 fn socket_path(host: &str) -> Option<PathBuf> {

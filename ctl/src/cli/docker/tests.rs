@@ -189,6 +189,23 @@ async fn docker_socket_selects_the_other_socket_of_its_daemon() {
 }
 
 #[tokio::test]
+async fn socket_with_dockers_api_is_recognized() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("sock");
+    let listener = tokio::net::UnixListener::bind(&path).unwrap();
+    let host = format!("unix://{}", path.display());
+    for (answer, expected) in [(&b"HTTP/1.1 200 OK"[..], true), (b"\0\0\0\x04\0", false)] {
+        let serving = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.write_all(answer).await.unwrap();
+            stream
+        };
+        let (is_http1, _stream) = tokio::join!(serves_http1(&host), serving);
+        assert_eq!(is_http1, expected);
+    }
+}
+
+#[tokio::test]
 async fn relay_delivers_output_after_the_end_of_the_input() {
     let (ours, mut daemon) = UnixStream::pair().unwrap();
     let echoing = async move {

@@ -73,6 +73,10 @@ fn manifest_list_combines_images_of_several_repositories() {
         "annotate --os linux REGISTRY/team/web:1 REGISTRY/nope",
         "not in the list",
     );
+    refused(
+        "annotate --arch aarch64 REGISTRY/team/web:1 REGISTRY/other/web:arm",
+        "arm64",
+    );
     let local: Value = serde_json::from_str(&done("inspect REGISTRY/team/web:1")).unwrap();
     let entries = local["manifests"].as_array().unwrap();
     let architectures = entries

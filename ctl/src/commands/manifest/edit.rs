@@ -93,7 +93,7 @@ pub(crate) struct Annotate {
     #[arg(value_name = "MANIFEST")]
     image: String,
     /// Set architecture
-    #[arg(long, value_parser = platform_part)]
+    #[arg(long, value_parser = architecture)]
     arch: Option<String>,
     /// Set operating system
     #[arg(long, value_parser = platform_part)]
@@ -134,12 +134,22 @@ impl Annotate {
     }
 }
 
+/// Clients only select these names, and not those of the kernel, such as `aarch64`.
+fn architecture(text: &str) -> Result<String, String> {
+    const NAMES: &str =
+        "386 amd64 arm arm64 loong64 mips mips64 mips64le mipsle ppc64 ppc64le riscv64 s390x wasm";
+    if text.is_empty() || NAMES.split(' ').any(|name| name == text) {
+        return Ok(text.to_owned());
+    }
+    Err(format!("it must be one of {}", NAMES.replace(' ', ", ")))
+}
+
 fn platform_part(text: &str) -> Result<String, String> {
     let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     if text.bytes().all(fits) {
         return Ok(text.to_owned());
     }
-    Err("it must have only lowercase letters and digits, such as linux or arm64".to_owned())
+    Err("it must have only lowercase letters and digits, such as linux".to_owned())
 }
 
 /// Delete one or more manifest lists from local storage

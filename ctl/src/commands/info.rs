@@ -217,7 +217,15 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
 
 /// The status in the format of Docker's API.
 fn object(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &str) -> Value {
+    // Docker has the kernel's name here.
+    let architecture = match status.platform.split('/').nth(1).unwrap_or_default() {
+        "amd64" => "x86_64",
+        "arm64" => "aarch64",
+        other => other,
+    };
     json!({
+        "Architecture": architecture,
+        "OSType": "linux",
         "ServerVersion": status.version,
         "WireGuard": status.wireguard,
         "Swarm": {

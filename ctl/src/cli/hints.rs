@@ -45,7 +45,7 @@ const FLAGS: [(&str, &str); 22] = [
 const OF_COMPOSE: &str = "attach bridge commit create events export pause publish scale stats unpause \
     volumes wait watch --all-resources --always-recreate-deps --ansi --attach --attach-dependencies \
     --compatibility --dry-run --environment --format --hash --menu --no-attach --no-interpolate \
-    --no-normalize --no-start --output --parallel --print --profiles --progress --renew-anon-volumes \
+    --no-normalize --no-start --output --parallel --print --profiles --progress --remove-orphans --renew-anon-volumes \
     --resolve-image-digests --timestamps --variables --watch --yes -V";
 
 /// Returns advice for an unknown command or flag of `swarmctl compose`.

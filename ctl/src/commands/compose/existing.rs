@@ -120,6 +120,9 @@ impl Existing {
     /// Sends a signal to the running containers.
     pub(super) async fn kill(&self, signal: &str) -> Result<(), Error> {
         let mut client = self.connection.local_containers()?;
+        if !self.containers().any(is_running) {
+            output::note("No container to kill");
+        }
         let mut errors = vec![];
         for container in self.containers().filter(|container| is_running(container)) {
             let request = KillRequest {

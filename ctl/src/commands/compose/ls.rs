@@ -24,6 +24,7 @@ const COLUMNS: [Column; 3] = [
 /// List the applications of this machine
 #[derive(Args, Debug)]
 #[command(mut_args(help("name", "{{.Name}}")))]
+#[command(mut_arg("quiet", |flag| flag.help("Only display names")))]
 #[command(after_help = "Examples:
   swarmctl compose ls --all")]
 pub(super) struct Ls {

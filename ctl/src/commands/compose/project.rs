@@ -194,6 +194,8 @@ pub(super) fn select<'p>(project: &'p Project, name: &str) -> Result<&'p Service
         .ok_or_else(|| {
             let names = project.services.iter().map(|service| service.name.as_str());
             let names = names.collect::<Vec<_>>().join(", ");
-            Error::Usage(format!("service {name:?} does not exist: use {names}"))
+            Error::Usage(format!(
+                "service {name:?} does not exist, or its profile is not enabled: use {names}"
+            ))
         })
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use clap::{Command, CommandFactory as _};
-use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixListener;
 
 use super::*;
@@ -192,7 +191,7 @@ async fn docker_socket_selects_the_other_socket_of_its_daemon() {
 async fn socket_with_dockers_api_is_recognized() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("sock");
-    let listener = tokio::net::UnixListener::bind(&path).unwrap();
+    let listener = UnixListener::bind(&path).unwrap();
     let host = format!("unix://{}", path.display());
     for (answer, expected) in [(&b"HTTP/1.1 200 OK"[..], true), (b"\0\0\0\x04\0", false)] {
         let serving = async {

@@ -4,24 +4,27 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::FileExt as _;
 
-use poly1305::Poly1305;
-use poly1305::universal_hash::{KeyInit as _, UniversalHash as _};
+use ring::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use rustix::fs::{SeekFrom, Stat};
 use rustix::io::Errno;
 
-use super::frame::{BLOCK_BYTES, Block, put_block, put_size};
+use super::frame::{BLOCK_BYTES, Block, Key, put_block, put_size};
 
-/// Compares blocks by their Poly1305 tags. It is several times faster than a cryptographic digest, and no
+/// Compares blocks by their AES-GCM tags. That is several times faster than a cryptographic digest, and no
 /// program can construct a collision, because only the sender and the receiver see the key and the tags.
+/// The nonce can be constant, because the ciphertext is discarded.
 pub(super) struct Blocks {
-    hasher: Poly1305,
+    key: LessSafeKey,
     buffer: Vec<u8>,
+    ciphertext: Vec<u8>,
 }
 
 impl Blocks {
-    pub(super) fn new(key: &[u8; 32]) -> Self {
+    pub(super) fn new(key: &Key) -> Self {
+        let key = UnboundKey::new(&AES_128_GCM, key).expect("the key has the size of the cipher");
         Self {
-            hasher: Poly1305::new(key.into()),
+            key: LessSafeKey::new(key),
+            ciphertext: vec![0; BLOCK_BYTES],
             buffer: vec![0; BLOCK_BYTES],
         }
     }
@@ -53,9 +56,11 @@ impl Blocks {
             let length = (size - offset).min(BLOCK_BYTES as u64) as usize;
             let data = &mut self.buffer[..length];
             fill(file, offset, data)?;
+            let ciphertext = &mut self.ciphertext[..length];
+            ciphertext.copy_from_slice(data);
             let block = Block {
                 offset,
-                tag: tag(self.hasher.clone(), data),
+                tag: tag(&self.key, ciphertext),
             };
             let is_new = before.next_if(|known| known.offset == offset) != Some(&block);
             put_block(out, block, data, is_new)?;
@@ -70,15 +75,17 @@ impl Blocks {
     pub(super) fn is_in(&mut self, file: &File, block: Block, length: usize) -> io::Result<bool> {
         let data = &mut self.buffer[..length];
         fill(file, block.offset, data)?;
-        Ok(tag(self.hasher.clone(), data) == block.tag)
+        Ok(tag(&self.key, data) == block.tag)
     }
 }
 
-fn tag(mut hasher: Poly1305, data: &[u8]) -> [u8; 16] {
-    hasher.update_padded(data);
-    // The padding consists of zeroes, which the data can end with too.
-    hasher.update_padded(&(data.len() as u64).to_le_bytes());
-    hasher.finalize().into()
+/// Overwrites the data.
+fn tag(key: &LessSafeKey, data: &mut [u8]) -> [u8; 16] {
+    let nonce = Nonce::assume_unique_for_key([0; 12]);
+    let sealed = key.seal_in_place_separate_tag(nonce, Aad::empty(), data);
+    let mut tag = [0; 16];
+    tag.copy_from_slice(sealed.expect("a block is small enough").as_ref());
+    tag
 }
 
 /// The first offset from `offset` on that is not in a hole; the highest number if there is none.

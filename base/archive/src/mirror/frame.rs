@@ -15,11 +15,14 @@ const XATTRS_BYTES_MAX: usize = 1 << 20;
 /// Follows the last block of a file in the place of an offset.
 const NO_BLOCK: u64 = u64::MAX;
 
+/// The secret of the tags of blocks.
+pub(super) type Key = [u8; 16];
+
 /// A change of the copy.
 #[derive(Debug)]
 pub(super) enum Frame {
     /// Begins a pass with the key of its tags.
-    Begin([u8; 32]),
+    Begin(Key),
     /// Creates or replaces an entry. A directory keeps its content. The blocks of a file follow.
     Create(Entry),
     /// Changes a file. Its blocks follow, the unchanged ones without data.

@@ -28,7 +28,7 @@ impl Receiver {
             what: what.to_owned(),
             buffer: vec![0; BLOCK_BYTES],
             // Each pass begins with the real key.
-            blocks: Blocks::new(&[0; 32]),
+            blocks: Blocks::new(&[0; 16]),
         })
     }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, CWD, FileType, Stat, major, minor, readlinkat, statat, syncfs};
 
 use super::blocks::Blocks;
-use super::frame::{Block, Frame};
+use super::frame::{Block, Frame, Key};
 use super::{check_depth, is_copied};
 use crate::links::Links;
 use crate::packer::{at, child_path, is_gone};
@@ -22,7 +22,7 @@ const RECENT_SECS: i64 = 2;
 /// Sends the passes for one copy. After an error, the copy is unusable.
 pub struct Sender {
     descriptors: Descriptors,
-    key: [u8; 32],
+    key: Key,
     blocks: Blocks,
     root: Option<Sent>,
 }
@@ -49,7 +49,7 @@ enum Content {
 
 impl Sender {
     /// `key` must be random.
-    pub fn new(key: &[u8; 32]) -> io::Result<Self> {
+    pub fn new(key: &Key) -> io::Result<Self> {
         Ok(Self {
             descriptors: Descriptors::open()?,
             key: *key,

@@ -23,7 +23,7 @@ impl Mirror {
             fs::create_dir(path).unwrap();
         }
         Self {
-            sender: Sender::new(&[7; 32]).unwrap(),
+            sender: Sender::new(&[7; 16]).unwrap(),
             receiver: Receiver::new(&to, &trash, "the copy").unwrap(),
             dir,
             from,

@@ -107,14 +107,18 @@ impl ImageTransfer {
 #[boxed::future]
 impl worker::PeerDialer for ImageTransfer {
     async fn dial(&self, node: NodeId, addr: IpAddr) -> Result<Channel, BoxError> {
-        self.dial_with(node, addr, DialOptions::default()).await
+        let options = DialOptions {
+            is_bulk: true,
+            ..DialOptions::default()
+        };
+        self.dial_with(node, addr, options).await
     }
 }
 
 #[boxed::future]
 impl manager::NodeDialer for ImageTransfer {
     async fn dial_node(&self, node: NodeId, addr: IpAddr) -> Result<Channel, BoxError> {
-        worker::PeerDialer::dial(self, node, addr).await
+        self.dial_with(node, addr, DialOptions::default()).await
     }
 }
 

@@ -17,9 +17,10 @@ use super::VolumeMoves;
 
 /// How long a request waits for its order, which the target can receive first.
 const ORDER_WAIT_MAX: Duration = Duration::from_secs(15);
-/// Size of a chunk in bytes, and the number of those that wait for the target.
-const CHUNK_BYTES: usize = 256 << 10;
-const CHUNKS_MAX: usize = 4;
+/// Size of a chunk in bytes, and the number of those that wait for the target. The allocator maps fresh pages
+/// for each buffer of 256 KiB, and those of gRPC grow to twice the size of a message.
+const CHUNK_BYTES: usize = 120 << 10;
+const CHUNKS_MAX: usize = 8;
 
 type Chunk = Result<ReadVolumesResponse, Status>;
 

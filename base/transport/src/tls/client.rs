@@ -9,6 +9,7 @@ use hyper_util::rt::TokioIo;
 use identity::{ClientCredential, NodeIdentity, RootBundle, organizational_unit};
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -20,6 +21,12 @@ use super::{Error, Tls, config, socket};
 
 /// Timeout for DNS, TCP and TLS of a connection together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Size of the read buffer and of the largest HTTP/2 frame of a bulk connection. Without the buffer, TLS reads
+/// 4 KiB at a time.
+const BULK_BYTES: u32 = 128 << 10;
+
+type Stream = TlsStream<BufReader<TcpStream>>;
 
 /// The peer that must respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +77,8 @@ pub struct DialOptions {
     pub tcp_timeout: Duration,
     /// Maximum size of the unread responses of a connection, in bytes; `None` for the default.
     pub window_bytes: Option<u32>,
+    /// Whether the responses are large, so that memory is spent on fewer system calls.
+    pub is_bulk: bool,
 }
 
 impl Default for DialOptions {
@@ -82,6 +91,7 @@ impl Default for DialOptions {
             connect_timeout: CONNECT_TIMEOUT,
             tcp_timeout: CONNECT_TIMEOUT,
             window_bytes: None,
+            is_bulk: false,
         }
     }
 }
@@ -129,6 +139,7 @@ impl Tls {
             trust: Trust::Ours(self.clone(), expect),
             limit: options.connect_timeout,
             tcp_limit: options.tcp_timeout,
+            is_bulk: options.is_bulk,
         }
     }
 }
@@ -175,6 +186,7 @@ async fn given(
         trust: Trust::Given(config, cluster_id),
         limit,
         tcp_limit: limit,
+        is_bulk: false,
     };
     connect(addr, &options, dialler).await
 }
@@ -198,6 +210,7 @@ fn endpoint(addr: &str, options: &DialOptions) -> Result<Endpoint, Error> {
             source,
         })?
         .connect_timeout(options.connect_timeout)
+        .max_frame_size(options.is_bulk.then_some(BULK_BYTES))
         .keep_alive_timeout(options.keepalive_timeout)
         .keep_alive_while_idle(options.keepalive_while_idle);
     if let Some(bytes) = options.window_bytes {
@@ -218,6 +231,7 @@ struct Connector {
     trust: Trust,
     limit: Duration,
     tcp_limit: Duration,
+    is_bulk: bool,
 }
 
 #[derive(Clone)]
@@ -229,7 +243,7 @@ enum Trust {
 }
 
 impl Connector {
-    async fn dial(self) -> Result<TokioIo<TlsStream<TcpStream>>, Error> {
+    async fn dial(self) -> Result<TokioIo<Stream>, Error> {
         let done = self.within(self.limit, self.handshake()).await?;
         done.map(TokioIo::new)
     }
@@ -241,7 +255,7 @@ impl Connector {
         })
     }
 
-    async fn handshake(&self) -> Result<TlsStream<TcpStream>, Error> {
+    async fn handshake(&self) -> Result<Stream, Error> {
         let addr = || self.addr.to_string();
         let (config, ours) = match &self.trust {
             Trust::Ours(tls, expect) => {
@@ -261,6 +275,9 @@ impl Connector {
         let stream = self.within(self.tcp_limit, connecting).await?;
         let stream = stream.map_err(connect)?;
         socket::tune(&stream).map_err(connect)?;
+        // Reads bypass an empty buffer.
+        let capacity = if self.is_bulk { BULK_BYTES } else { 0 };
+        let stream = BufReader::with_capacity(capacity as usize, stream);
         // Roles and node IDs are DNS names in certificates, so verifying the name verifies them.
         let name = match ours {
             Some((ExpectRole::Node(node_id), _)) => node_id.to_string(),

@@ -33,9 +33,12 @@ use crate::traces;
 use crate::wireguard_keys;
 use crate::writer::{Written, unwritten};
 
-/// Minimum interval between two descriptions of a node, because each is written to every manager's
+/// Minimum average interval between the descriptions of a node, because each is written to every manager's
 /// log.
 const DESCRIPTION_INTERVAL_MIN: Duration = Duration::from_millis(250);
+/// How much earlier a description is accepted. The last steps of a move follow each other quickly, and its
+/// tasks wait for them.
+const DESCRIPTION_LEAD_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) struct Session {
     leadership: Arc<Leadership>,
@@ -58,7 +61,7 @@ pub(crate) struct Session {
     events: Option<PendingEvents>,
     /// Number of reports about tasks of other nodes.
     foreign_reports: u64,
-    /// Time from which the next description is accepted.
+    /// Time at which the next description is due.
     describe_at: Instant,
 }
 
@@ -467,8 +470,10 @@ impl Session {
     ) -> Result<(), End> {
         let mut description = description_of(description)?;
         // A node that sends more only delays its own session.
-        tokio::time::sleep_until(self.describe_at).await;
-        self.describe_at = Instant::now() + DESCRIPTION_INTERVAL_MIN;
+        let now = Instant::now();
+        let lead = self.describe_at.saturating_duration_since(now);
+        tokio::time::sleep(lead.saturating_sub(DESCRIPTION_LEAD_MAX)).await;
+        self.describe_at = now + lead + DESCRIPTION_INTERVAL_MIN;
         let state = self.leadership.store.state();
         wireguard_keys::keep_own(&mut description, self.node, &state);
         if let Some(node) = state.node(self.node)

@@ -36,7 +36,7 @@ pub(crate) fn moves(programs: &Programs, results: &mut Results) -> Result<()> {
         let result = |what: &str| format!("volumes.{name}.{what}");
         first.ctl(&["volume", "create", name])?;
         fill(&data(first, name), files, bytes)?;
-        let floor = tar(first, second, &data(first, name))?;
+        let floor = tar(first, second, name)?;
         results.add(&result("tar"), "s", vec![floor]);
         let (seconds, memory) = timed_move(manager, [first, second], name)?;
         results.add(&result("move"), "s", vec![seconds]);
@@ -89,9 +89,11 @@ fn sync(dir: &Path) -> Result<()> {
 }
 
 /// The time of `tar | tar` until the files are on disk, as those of a move are.
-fn tar(from: &Node, to: &Node, dir: &Path) -> Result<f64> {
-    let copy = to.state_dir().join("tar");
+fn tar(from: &Node, to: &Node, volume: &str) -> Result<f64> {
+    // It stays, because ext4 can avoid recently freed inodes, which would slow the move down.
+    let copy = to.state_dir().join(format!("tar-{volume}"));
     std::fs::create_dir(&copy)?;
+    let dir = &data(from, volume);
     let send = |stream: &mut dyn io::Write| -> Result<()> {
         let mut command = Command::new("tar");
         command
@@ -103,7 +105,7 @@ fn tar(from: &Node, to: &Node, dir: &Path) -> Result<f64> {
         io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, output), stream)?;
         finish(tar)
     };
-    let seconds = tls::pipe(from, to, send, |stream| {
+    tls::pipe(from, to, send, |stream| {
         let mut command = Command::new("tar");
         command
             .args(["--extract", "--file=-", "--directory"])
@@ -117,10 +119,7 @@ fn tar(from: &Node, to: &Node, dir: &Path) -> Result<f64> {
         drop(input);
         finish(tar)?;
         sync(&copy)
-    })?;
-    std::fs::remove_dir_all(&copy)?;
-    sync(&to.state_dir())?;
-    Ok(seconds)
+    })
 }
 
 fn finish(mut child: Child) -> Result<()> {

@@ -8,6 +8,7 @@
 
 mod incoming;
 mod outgoing;
+mod writeback;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,6 +31,8 @@ const PASS: u8 = 1;
 const CAUGHT_UP: u8 = 2;
 /// The last pass for each volume follows, and then the fingerprint of each.
 const LAST_PASS: u8 = 3;
+/// The copies must be on disk before the next command, so that stopped tasks do not wait for that.
+const SYNC: u8 = 4;
 
 /// How long a new task waits for the notice that makes an incoming copy valid, before it is repeated.
 const ARRIVAL_MAX: Duration = Duration::from_secs(2);

@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::output::{self, human};
 
 /// Time between two requests for the progress.
-const INTERVAL: Duration = Duration::from_millis(100);
+const INTERVAL: Duration = Duration::from_millis(40);
 /// How long requests for the progress may fail, for example during an election.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
 

@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
+use std::panic::resume_unwind;
 use std::path::PathBuf;
 
 use archive::mirror::{Receiver, fingerprint};
-use files::failed_to;
+use files::{FileError, failed_to};
 use types::Labels;
 use types::volume_move::MoveStep;
 
-use super::{CAUGHT_UP, Header, LAST_PASS, PASS};
+use super::writeback::{self, Writeback};
+use super::{CAUGHT_UP, Header, LAST_PASS, PASS, SYNC};
 use crate::Error;
 use crate::reservation::{Purpose, Reservation};
 use crate::store::VolumeStore;
@@ -65,13 +67,39 @@ impl Incoming {
             paths.push(path);
             receivers.push(receiver);
         }
-        // A sync reports the errors of all writes since its descriptor was opened.
         let first = paths.first().cloned().unwrap_or_default();
         let disk = File::open(&first).map_err(failed_to("open", &first))?;
-        let sync =
-            || rustix::fs::syncfs(&disk).map_err(|errno| failed_to("sync", &first)(errno.into()));
+        let sync = || writeback::sync(&disk).map_err(failed_to("sync", &first));
+        let own = std::thread::scope(|scope| -> Result<Vec<[u8; 32]>, Error> {
+            let (mut input, syncing) =
+                Writeback::start(scope, &disk, &mut input).map_err(Error::Transfer)?;
+            self.apply(&mut input, &mut receivers, &sync)?;
+            receivers.into_iter().try_for_each(Receiver::finish)?;
+            // The last sync runs during the verification.
+            drop(input);
+            let read = |path: &PathBuf| fingerprint(path).map_err(failed_to("verify", path));
+            let own = paths.iter().map(read).collect::<Result<_, _>>()?;
+            let synced = syncing.join().unwrap_or_else(|panic| resume_unwind(panic));
+            synced.map_err(failed_to("sync", &first))?;
+            Ok(own)
+        })?;
+        for (reservation, own) in self.reservations.iter().zip(own) {
+            if own != read_array::<32>(&mut input)? {
+                return Err(Error::Differs(reservation.name.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Carries out the commands of the source, up to its last pass.
+    fn apply(
+        &self,
+        input: &mut impl Read,
+        receivers: &mut [Receiver],
+        sync: &dyn Fn() -> Result<(), FileError>,
+    ) -> Result<(), Error> {
         loop {
-            let [command] = read_array::<1>(&mut input)?;
+            let [command] = read_array::<1>(input)?;
             match command {
                 CAUGHT_UP => self.store.report_move(self.id, |report| {
                     // A restarted agent has already reported the end of this transfer.
@@ -79,27 +107,18 @@ impl Incoming {
                         report.step = MoveStep::CaughtUp;
                     }
                 }),
+                SYNC => sync()?,
                 PASS | LAST_PASS => {
-                    for receiver in &mut receivers {
-                        receiver.pass(&mut input)?;
+                    for receiver in &mut *receivers {
+                        receiver.pass(input)?;
                     }
                     if command == LAST_PASS {
-                        break;
+                        return Ok(());
                     }
-                    sync()?;
                 }
                 _ => return Err(Error::Transfer(invalid("command"))),
             }
         }
-        receivers.into_iter().try_for_each(Receiver::finish)?;
-        sync()?;
-        for (reservation, path) in self.reservations.iter().zip(&paths) {
-            let own = fingerprint(path).map_err(failed_to("verify", path))?;
-            if own != read_array::<32>(&mut input)? {
-                return Err(Error::Differs(reservation.name.clone()));
-            }
-        }
-        Ok(())
     }
 
     fn check_space(&self, bytes: u64) -> Result<(), Error> {

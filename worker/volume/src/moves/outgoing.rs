@@ -10,7 +10,7 @@ use types::Timestamp;
 use types::id::{OsRandom, RandomSource as _};
 use types::volume_move::MovePhase;
 
-use super::{CAUGHT_UP, Header, LAST_PASS, PASS};
+use super::{CAUGHT_UP, Header, LAST_PASS, PASS, SYNC};
 use crate::reservation::{Purpose, Reservation};
 use crate::store::{State, VolumeStore};
 use crate::volume::{Fence, Volume};
@@ -104,8 +104,7 @@ impl Outgoing {
         )?;
         out.write_all(&header)?;
         out.flush()?;
-        let mut key = [0; 32];
-        key.copy_from_slice(&[OsRandom.bytes(), OsRandom.bytes()].concat());
+        let key = OsRandom.bytes();
         let senders = self.volumes.iter().map(|_| Sender::new(&key));
         let mut senders = senders.collect::<io::Result<Vec<_>>>()?;
         let mut passes = 0;
@@ -113,7 +112,13 @@ impl Outgoing {
             let start = Instant::now();
             self.pass(&mut senders, PASS, out)?;
             passes += 1;
-            if start.elapsed() < QUICK_PASS || passes >= PASSES_MAX {
+            // Without a running task, there is no downtime to shorten.
+            let is_idle = self.check_idle().is_ok();
+            if !is_idle {
+                out.write_all(&[SYNC])?;
+                out.flush()?;
+            }
+            if is_idle || start.elapsed() < QUICK_PASS || passes >= PASSES_MAX {
                 out.write_all(&[CAUGHT_UP])?;
                 out.flush()?;
                 let start = Instant::now();

@@ -132,7 +132,17 @@ impl VolumeMoves {
         while let Some(phase) = self.decision(id).await {
             let (volumes, is_switched) = (self.volumes.clone(), phase == MovePhase::Switched);
             let names = order.volumes.clone();
-            match blocking(move || volumes.settle_move(id, &names, is_switched)).await {
+            let has_old_copy = is_switched && order.from == self.node;
+            if has_old_copy && let Err(error) = self.note_idle_users().await {
+                tracing::debug!(%error, "failed to find the containers that have ended");
+            }
+            let settle = move || {
+                if has_old_copy {
+                    volumes.fence_replaced(id, &names)?;
+                }
+                volumes.settle_move(id, &names, is_switched)
+            };
+            match blocking(settle).await {
                 Ok(()) => {
                     tracing::info!(volumes = ?order.volumes, is_switched, "move of volumes ended");
                     return self

@@ -1,5 +1,6 @@
 //! Moves of volumes: which of them may start, and their phases.
 
+mod imports;
 mod phases;
 mod start;
 

@@ -89,6 +89,38 @@ impl VolumeStore {
             .collect()
     }
 
+    /// Locks the copies on the source of a switched move that have no fence, because an import has replaced
+    /// them while this node was away. A local container keeps its volume.
+    ///
+    /// # Errors
+    /// A temporary one until their tasks have stopped.
+    pub fn fence_replaced(&self, id: u64, names: &BTreeSet<String>) -> Result<(), Error> {
+        let mut state = self.shared.lock();
+        for name in names {
+            let is_open = |volume: &Volume| volume.fence.is_none() && volume.has_directory();
+            // After the renaming, the name belongs to a new volume.
+            if !state.volumes.get(name).is_some_and(is_open)
+                || state.volumes.contains_key(&old_copy_name(name, id))
+                || state.users_of(name).any(|user| user.is_local)
+            {
+                continue;
+            }
+            if state.check_idle(name).is_err() || state.reserved.contains_key(name) {
+                return Err(Error::Busy {
+                    volume: name.clone(),
+                    reason: "it is still in use".to_owned(),
+                });
+            }
+            if let Some(volume) = state.volumes.get_mut(name) {
+                volume.fence = Some(Fence {
+                    id,
+                    is_incoming: false,
+                });
+            }
+        }
+        Ok(())
+    }
+
     /// Carries out the decision of the managers, as far as that has not happened yet. Blocks.
     ///
     /// # Errors

@@ -191,3 +191,27 @@ async fn import_unlocks_the_copy_of_a_forgotten_move() {
         assert_eq!(std::fs::read(rows(&store, "db")).unwrap(), b"final");
     }
 }
+
+#[tokio::test]
+async fn copy_that_an_import_has_replaced_is_renamed_after_its_task() {
+    let (_dirs, [source, _]) = nodes().await;
+    let waiting = source.fence_replaced(ID, &names()).unwrap_err();
+    assert!(waiting.is_temporary(), "{waiting}");
+    source.unmount(TaskId::from_number(1));
+    source.fence_replaced(ID, &names()).unwrap();
+    source.settle_move(ID, &names(), true).unwrap();
+    assert!(source.get("db").is_err());
+    let old = old_copy_name("db", ID);
+    assert_eq!(std::fs::read(rows(&source, &old)).unwrap(), b"first");
+}
+
+#[tokio::test]
+async fn new_volume_with_the_name_of_a_moved_one_stays() {
+    let (_dirs, [source, target]) = nodes().await;
+    transfer(&source, &target);
+    source.settle_move(ID, &names(), true).unwrap();
+    attach(&source, 2).await.unwrap();
+    source.fence_replaced(ID, &names()).unwrap();
+    source.settle_move(ID, &names(), true).unwrap();
+    source.get("db").unwrap();
+}

@@ -4,16 +4,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use store::{Action, Change, Plan, PlanContext, Planner, State};
+use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
 use types::feature_level::{VOLUME_MOVE_LEVEL, supports};
 use types::image_copies::Holders;
 use types::node::{Availability, NodeState};
 use types::volume_move::{MovePhase, MoveReport, MoveStep, VolumeMove};
-use types::{Cluster, Node, NodeId, TaskId, Timestamp};
+use types::{Cluster, Node, NodeId, Task, TaskId, Timestamp};
 
+use super::imports::replacement;
 use super::start::{Group, MoveRequest};
 use crate::holders::hostname;
-use crate::volumes::{name_on, named_volumes};
+use crate::volumes::{has_volumes, name_on, named_volumes};
 
 /// Time for which clients can read the result of a move.
 const RESULT_KEPT: Duration = Duration::from_secs(600);
@@ -24,13 +25,25 @@ const ERROR_BYTES_MAX: usize = 500;
 
 /// Advances moves of volumes, and deletes those that are no longer needed.
 #[derive(Debug, Default)]
-pub struct VolumeMover;
+pub struct VolumeMover {
+    /// Tasks with volumes that have received a node, and may have found an imported volume there.
+    assigned: BTreeSet<TaskId>,
+}
 
 impl Planner for VolumeMover {
     // There are few moves, so each plan reads all of them.
-    fn observe(&mut self, _: &Change) {}
+    fn observe(&mut self, change: &Change) {
+        let was_assigned = matches!(&change.old, Some(Object::Task(old)) if old.node_id.is_some());
+        if let Some(Object::Task(task)) = &change.new
+            && !was_assigned
+        {
+            self.mark(task);
+        }
+    }
 
-    fn resync(&mut self, _: &State) {}
+    fn resync(&mut self, state: &State) {
+        state.tasks().for_each(|task| self.mark(task));
+    }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let (state, now) = (context.state, context.now);
@@ -60,17 +73,42 @@ impl Planner for VolumeMover {
             has_changed |= next.is_some();
             kept.push((moving, next));
         }
+        let imported = self.next_replacement(context);
+        has_changed |= imported.is_some();
         if let Some(cluster) = state.cluster().filter(|_| has_changed) {
             let moves = kept
                 .into_iter()
                 .map(|(moving, next)| next.unwrap_or_else(|| moving.clone()));
             let cluster = Cluster {
-                volume_moves: moves.collect(),
+                volume_moves: moves.chain(imported).collect(),
+                feature_level: cluster.feature_level.max(VOLUME_MOVE_LEVEL),
                 ..Cluster::clone(cluster)
             };
             plan.transactions.push(vec![Action::Update(cluster.into())]);
         }
         plan
+    }
+}
+
+impl VolumeMover {
+    fn mark(&mut self, task: &Task) {
+        if task.node_id.is_some() && has_volumes(&task.spec) {
+            self.assigned.insert(task.id);
+        }
+    }
+
+    /// One at a time, because tasks can share volumes. Its task stays marked until it needs no further one.
+    fn next_replacement(&mut self, context: &mut PlanContext<'_>) -> Option<VolumeMove> {
+        let (state, now) = (context.state, context.now);
+        while let Some(&id) = self.assigned.first() {
+            let new_id = || u128::from_le_bytes(context.ids.bytes()) as u64;
+            let task = state.task(id);
+            if let Some(moving) = task.and_then(|task| replacement(state, task, new_id, now)) {
+                return Some(moving);
+            }
+            self.assigned.remove(&id);
+        }
+        None
     }
 }
 
@@ -236,7 +274,11 @@ fn same_group<'s>(
 }
 
 /// The present and earlier tasks on the source that mount a volume of the move.
-fn tasks_with_volumes(state: &State, source: &Node, moving: &VolumeMove) -> BTreeSet<TaskId> {
+pub(super) fn tasks_with_volumes(
+    state: &State,
+    source: &Node,
+    moving: &VolumeMove,
+) -> BTreeSet<TaskId> {
     let tasks = state.tasks_on_node(source.id).filter(|task| {
         let mut names = named_volumes(&task.spec).filter_map(|mount| name_on(source, mount, task));
         !task.is_local() && names.any(|name| moving.volumes.contains(&name))

@@ -155,8 +155,10 @@ impl Bench {
 
     /// Runs both loops as a new leader does.
     fn settle(&mut self, secs: u64) {
-        let planners: [Box<dyn Planner>; 2] =
-            [Box::new(VolumeMover), Box::new(Scheduler::default())];
+        let planners: [Box<dyn Planner>; 2] = [
+            Box::new(VolumeMover::default()),
+            Box::new(Scheduler::default()),
+        ];
         for mut planner in planners {
             planner.resync(&self.0);
             let mut context = PlanContext {
@@ -367,4 +369,29 @@ fn partial_copy_on_a_downgraded_target_is_no_volume() {
     bench.has_volumes(2, &["db"]);
     let target = bench.0.node(NodeId::from_number(2)).unwrap();
     assert!(needed_volumes(&bench.0, target).is_empty());
+}
+
+#[test]
+fn old_copy_gets_no_task_after_an_import_has_replaced_it() {
+    let mut bench = Bench::new();
+    bench.node_is(1, |node| node.status.state = NodeState::Down);
+    bench.replace_task();
+    bench.has_volumes(3, &["db", "wal"]);
+    bench.node_is(3, |node| {
+        for volume in &mut node.description.as_mut().unwrap().volumes {
+            volume.imported_at = Timestamp::from_secs(1001);
+        }
+    });
+    (0..3).for_each(|_| bench.settle(1002));
+    assert_eq!(bench.successor(), Some(NodeId::from_number(3)));
+    assert_eq!(bench.0.volume_moves().len(), 1);
+    assert_eq!(Vec::from_iter(&bench.latest().volumes), ["db", "wal"]);
+
+    // The service is created again, and the old node returns with its description.
+    bench.node_is(1, |node| node.status.state = NodeState::Ready);
+    let spec = Arc::clone(&bench.0.task(TaskId::from_number(2)).unwrap().spec);
+    bench.apply(vec![Action::Create(task(3, 2, &spec).into())]);
+    bench.settle(5000);
+    let recreated = bench.0.task(TaskId::from_number(3)).unwrap();
+    assert_eq!(recreated.node_id, Some(NodeId::from_number(3)));
 }

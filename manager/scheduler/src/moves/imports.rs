@@ -1,0 +1,60 @@
+//! Records that a task has left the volume of a lost node for an imported one. The record is a move that has
+//! already switched, so that the old copy gets no task, and another name when its node returns.
+
+use std::collections::BTreeSet;
+
+use store::State;
+use types::feature_level::{VOLUME_MOVE_LEVEL, supports, unsupporting_manager};
+use types::volume_move::{MovePhase, VolumeMove};
+use types::{Node, Task, Timestamp};
+
+use super::phases::tasks_with_volumes;
+use crate::holders::{follow, volumes_of};
+use crate::volumes::{is_of_one_node, name_on, named_volumes, predecessor};
+
+/// The move that is missing for the imported volumes of a task.
+pub(super) fn replacement(
+    state: &State,
+    task: &Task,
+    new_id: impl FnOnce() -> u64,
+    now: Timestamp,
+) -> Option<VolumeMove> {
+    let target = state.node(task.node_id?)?;
+    let is_global = state.service(task.service_id)?.spec.mode.is_global();
+    if is_global || !task.is_runnable() {
+        return None;
+    }
+    let mounts = named_volumes(&task.spec).filter(|mount| !is_of_one_node(mount));
+    let mut replaced = mounts.filter_map(|mount| {
+        let name = name_on(target, mount, task).filter(|name| is_imported(target, name))?;
+        let source = state.node(follow(state, predecessor(state, task, mount)?, &name)?)?;
+        let has_old_copy = source.id != target.id && volumes_of(state, source).contains(&name);
+        has_old_copy.then_some((source, name))
+    });
+    let (source, first) = replaced.next()?;
+    let nodes = state.nodes().map(AsRef::as_ref);
+    if !supports(source, VOLUME_MOVE_LEVEL)
+        || unsupporting_manager(nodes, VOLUME_MOVE_LEVEL).is_some()
+    {
+        return None;
+    }
+    let others = replaced.filter(|(node, _)| node.id == source.id);
+    let mut moving = VolumeMove {
+        id: new_id(),
+        volumes: others.map(|(_, name)| name).chain([first]).collect(),
+        from: source.id,
+        to: target.id,
+        phase: MovePhase::Switched,
+        pending: [source.id].into(),
+        tasks: BTreeSet::new(),
+        error: String::new(),
+        changed_at: now,
+    };
+    moving.tasks = tasks_with_volumes(state, source, &moving);
+    Some(moving)
+}
+
+fn is_imported(node: &Node, name: &str) -> bool {
+    let mut volumes = node.description.iter().flat_map(|found| &found.volumes);
+    volumes.any(|volume| volume.name == name && volume.imported_at.is_set())
+}

@@ -5,6 +5,7 @@ use std::fs::{File, Permissions};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{CWD, FileType, Mode, XattrFlags, getxattr, makedev, mknodat, setxattr};
 use swarm_volume::{Error, NewVolume, PluginOptions, VolumeRequest, VolumeStore};
 use types::TaskId;
 
@@ -82,6 +83,69 @@ async fn imported_volume_equals_the_exported_one() {
     }
     assert!(to.join("sparse").metadata().unwrap().blocks() < 1024);
     assert_eq!(export(&store, "copy"), archive);
+}
+
+#[tokio::test]
+async fn attributes_owners_and_special_files_survive_an_archive() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let from = create(&store, "db", "rows").await;
+    let special = |name: &str, kind: FileType, device: u64| {
+        mknodat(CWD, from.join(name), kind, Mode::RUSR, device).unwrap();
+    };
+    special("pipe", FileType::Fifo, 0);
+    if rustix::process::geteuid().is_root() {
+        special("null", FileType::CharacterDevice, makedev(1, 3));
+        std::os::unix::fs::chown(from.join("text"), Some(70_000), Some(71)).unwrap();
+    }
+    for path in [from.clone(), from.join("text")] {
+        setxattr(path, "user.kind", b"a\0b", XattrFlags::empty()).unwrap();
+    }
+    import(&store, "copy", false, &export(&store, "db")).unwrap();
+
+    let describe = |path: PathBuf| {
+        let (found, mut value) = (path.symlink_metadata().ok()?, [0; 8]);
+        let length = getxattr(&path, "user.kind", &mut value).unwrap_or_default();
+        let owner = (found.uid(), found.gid());
+        Some((found.mode(), owner, found.rdev(), value[..length].to_vec()))
+    };
+    for name in ["", "text", "pipe", "null"] {
+        let copy = describe(data(&store, "copy").join(name));
+        assert_eq!(copy, describe(from.join(name)), "{name:?}");
+    }
+}
+
+#[tokio::test]
+async fn entries_replace_links_and_pipes_without_opening_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let outside = dir.path().join("outside");
+    std::fs::write(&outside, "kept").unwrap();
+    let owner = outside.metadata().unwrap();
+    let archive = |kind: tar::EntryType| {
+        let (mut builder, mut header) = (tar::Builder::new(vec![]), tar::Header::new_gnu());
+        header.set_entry_type(kind);
+        header.set_mode(0o666);
+        header.set_uid(owner.uid().into());
+        header.set_gid(owner.gid().into());
+        header.set_mtime(0);
+        header.set_size(0);
+        builder.append_link(&mut header, "text", &outside).unwrap();
+        header.set_entry_type(tar::EntryType::Regular);
+        header.set_size(3);
+        builder
+            .append_data(&mut header, "text", &b"new"[..])
+            .unwrap();
+        builder.into_inner().unwrap()
+    };
+    for kind in [tar::EntryType::Symlink, tar::EntryType::Fifo] {
+        import(&store, "db", true, &archive(kind)).unwrap();
+        assert_eq!(text(&store, "db"), "new", "{kind:?}");
+    }
+    let refused = import(&store, "db", true, &archive(tar::EntryType::Link)).unwrap_err();
+    assert!(refused.to_string().contains("hard link"), "{refused}");
+    assert_eq!(std::fs::read(&outside).unwrap(), b"kept");
+    assert_eq!(outside.metadata().unwrap().mode(), owner.mode());
 }
 
 #[tokio::test]

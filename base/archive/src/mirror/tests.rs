@@ -4,6 +4,8 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::PathBuf;
 
+use rustix::fs::{XattrFlags, removexattr, setxattr};
+
 use super::frame::{BLOCK_BYTES, Frame};
 use super::*;
 use crate::{Descriptors, Ids, Packer};
@@ -134,6 +136,52 @@ fn only_changed_blocks_are_sent() {
     edit(path).write_all_at(b"row", 300_000).unwrap();
     assert_eq!(mirror.pass() / BLOCK_BYTES, 1);
     mirror.assert_equal("a sparse file");
+}
+
+#[test]
+fn copy_keeps_holes_and_follows_attributes() {
+    let mut mirror = Mirror::new();
+    let (path, copy) = (
+        mirror.from.join("table"),
+        mirror.dir.path().join("to/table"),
+    );
+    File::create(&path)
+        .unwrap()
+        .write_all_at(b"end", 8 << 20)
+        .unwrap();
+    setxattr(&path, "user.old", b"1", XattrFlags::empty()).unwrap();
+    mirror.pass();
+    removexattr(&path, "user.old").unwrap();
+    setxattr(&path, "user.new", b"2", XattrFlags::empty()).unwrap();
+    mirror.pass();
+    let attributes = crate::xattrs::of_file(File::open(&copy).unwrap()).unwrap();
+    assert_eq!(attributes, [(b"user.new".to_vec(), b"2".to_vec())].into());
+    assert!(copy.metadata().unwrap().blocks() < 1024);
+    mirror.assert_equal("attributes");
+}
+
+#[test]
+fn last_pass_repairs_what_has_changed_during_the_others() {
+    let mut mirror = Mirror::new();
+    let from = mirror.from.clone();
+    let change = |round: usize| {
+        let dir = from.join((round % 7).to_string());
+        if round.is_multiple_of(5) && dir.exists() {
+            return fs::remove_dir_all(dir);
+        }
+        fs::create_dir_all(&dir)?;
+        let path = dir.join((round % 3).to_string());
+        fs::write(from.join("new"), vec![round as u8; round * 7919 % 200_000])?;
+        fs::rename(from.join("new"), &path)?;
+        edit(path).write_all_at(b"row", 70_000)
+    };
+    std::thread::scope(|scope| {
+        let passes = scope.spawn(|| (0..5).map(|_| mirror.pass()).sum::<usize>());
+        let rounds = (0..).take_while(|round| *round < 20 || !passes.is_finished());
+        rounds.for_each(|round| change(round).unwrap());
+    });
+    mirror.pass();
+    mirror.assert_equal("concurrent changes");
 }
 
 #[test]

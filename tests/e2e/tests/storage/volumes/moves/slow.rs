@@ -1,16 +1,16 @@
-//! Moves and imports that are interrupted, and the move of a real database.
+//! Moves and imports that are interrupted.
+
+mod postgres;
 
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use harness::image::ImageRecipe;
 use harness::{HostOptions, Lab, Node, has_containers, wait_for, words};
-use swarm_e2e::applications::{self, Packages};
 
 use super::super::node_of;
-use super::{Writer, file};
+use super::{VOLUMES, Writer, file};
 
 const SIGKILL: i32 = 9;
 
@@ -26,7 +26,7 @@ fn spawn(node: &Node, line: &str) -> Child {
     command
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
-        .stderr(Stdio::null());
+        .stderr(Stdio::piped());
     command.spawn().unwrap()
 }
 
@@ -38,6 +38,65 @@ fn wait_for_file(path: &Path) {
             .ok_or_else(|| path.display().to_string()))
     })
     .unwrap();
+}
+
+/// Starts a move, and returns its client when the task has its stop signal. It runs until `hold` is removed.
+fn held_move(lab: &Lab, source: &Node, target: &Node) -> Child {
+    let stopping = hold(source);
+    let client = spawn(
+        lab.node(0),
+        &format!("volume move rows --to {}", target.name()),
+    );
+    wait_for_file(&stopping);
+    client
+}
+
+/// Keeps the task from ending. Returns the file that it creates after its stop signal.
+fn hold(source: &Node) -> PathBuf {
+    let stopping = file(source, "rows", "stopping");
+    // It is from the previous move, if there was one.
+    drop(std::fs::remove_file(&stopping));
+    std::fs::write(file(source, "rows", "hold"), "").unwrap();
+    stopping
+}
+
+fn release(source: &Node) {
+    std::fs::remove_file(file(source, "rows", "hold")).unwrap();
+}
+
+/// The errors of a client that must fail.
+fn failure(client: Child) -> String {
+    let output = client.wait_with_output().unwrap();
+    assert!(!output.status.success());
+    String::from_utf8(output.stderr).unwrap()
+}
+
+/// Checks that a new task continues the log on the source, and that the target has no copy.
+fn assert_stayed(source: &Node, target: &Node) {
+    let read = || std::fs::read_to_string(file(source, "rows", "log"));
+    let before = read().unwrap();
+    wait_for("a write of the next task", || {
+        let now = read()?;
+        assert!(now.starts_with(&before));
+        let is_new = now.lines().last() != before.lines().next() && now != before;
+        Ok(is_new.then_some(()).ok_or(now))
+    })
+    .unwrap();
+    wait_for("the removal of the copy", || {
+        let names = target.try_run("volume ls --quiet")?;
+        Ok((!names.contains("rows")).then_some(()).ok_or(names))
+    })
+    .unwrap();
+}
+
+/// Fills the disk of a node except for some bytes, and returns the file that does this.
+fn fill(node: &Node, free_bytes: u64) -> PathBuf {
+    let path = node.state_dir().join("filler");
+    let (mut filler, block) = (std::fs::File::create(&path).unwrap(), vec![1_u8; 1 << 20]);
+    while filler.write_all(&block).is_ok() {}
+    let size = filler.metadata().unwrap().len();
+    filler.set_len(size - free_bytes).unwrap();
+    path
 }
 
 fn leader(lab: &Lab) -> &Node {
@@ -71,13 +130,7 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
         for party in ["source", "target", "leader", "client"] {
             println!("killing the {party} while {phase}");
             let ((source, target), leader) = (writer.nodes(), leader(&lab));
-            let (hold, stopping) = (
-                file(source, "rows", "hold"),
-                file(source, "rows", "stopping"),
-            );
-            // It is from the previous move, if there was one.
-            drop(std::fs::remove_file(&stopping));
-            std::fs::write(&hold, "").unwrap();
+            let stopping = hold(source);
             let line = format!("volume move rows --to {}", target.name());
             let mut client = spawn(lab.node(0), &line);
             wait_for_file(&if phase == "copying" {
@@ -86,7 +139,7 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
                 stopping
             });
             if phase == "switching" {
-                std::fs::remove_file(&hold).unwrap();
+                release(source);
                 wait_for("the last pass", || {
                     let is_held = file(target, "rows", "hold").exists();
                     Ok((!is_held).then_some(()).ok_or_else(String::new))
@@ -99,7 +152,9 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
                 "leader" => restart(leader),
                 _ => client.kill().unwrap(),
             }
-            drop(std::fs::remove_file(&hold));
+            if phase != "switching" {
+                release(source);
+            }
             client.wait().unwrap();
             // The move has succeeded, continues or was canceled.
             wait_for("the end of the move", || {
@@ -123,7 +178,7 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
 }
 
 #[test]
-fn full_target_is_reported_before_the_task_stops() {
+fn full_target_leaves_the_task_on_the_source() {
     let host = HostOptions {
         state_disk_mib: Some(1024),
         ..HostOptions::default()
@@ -134,20 +189,128 @@ fn full_target_is_reported_before_the_task_stops() {
     let writer = Writer::create(&lab);
     let (source, target) = writer.nodes();
     std::fs::write(file(source, "rows", "ballast"), vec![1_u8; 256 << 20]).unwrap();
-    let filler = target.state_dir().join("filler");
-    let (mut filling, block) = (std::fs::File::create(&filler).unwrap(), vec![1_u8; 1 << 20]);
-    while filling.write_all(&block).is_ok() {}
-    filling
-        .set_len(filling.metadata().unwrap().len() - (128 << 20))
-        .unwrap();
-    drop(filling);
-
+    let filler = fill(target, 128 << 20);
     let line = format!("volume move rows --to {}", target.name());
     lab.node(0).refuses(&line, "but the target has only");
     assert!(!file(source, "rows", "stopping").exists());
     std::fs::remove_file(filler).unwrap();
+
+    // The disk fills between two passes.
+    let client = held_move(&lab, source, target);
+    let filler = fill(target, 0);
+    std::fs::write(file(source, "rows", "more"), vec![2_u8; 64 << 20]).unwrap();
+    release(source);
+    let errors = failure(client);
+    assert!(errors.contains("No space left"), "{errors}");
+    assert_stayed(source, target);
+
+    std::fs::remove_file(filler).unwrap();
     lab.node(0).run(&line);
     writer.assert_moved(source, target);
+}
+
+#[test]
+fn canceled_move_leaves_the_task_on_the_source() {
+    let Some(lab) = swarm(HostOptions::default(), 1, 2) else {
+        return;
+    };
+    let writer = Writer::create(&lab);
+    let (source, target) = writer.nodes();
+    let client = held_move(&lab, source, target);
+    lab.node(0).run("volume move wal --cancel");
+    release(source);
+    let errors = failure(client);
+    assert!(errors.contains("a user has canceled"), "{errors}");
+    assert_stayed(source, target);
+    lab.node(0)
+        .refuses("volume move wal --cancel", "is not moving");
+}
+
+#[test]
+fn only_one_of_two_moves_of_a_task_begins() {
+    let Some(lab) = swarm(HostOptions::default(), 1, 3) else {
+        return;
+    };
+    let writer = Writer::create(&lab);
+    let source = writer.nodes().0;
+    source.run("volume create other");
+    std::fs::write(file(source, "other", "text"), "kept").unwrap();
+    let stopping = hold(source);
+    let workers = lab.nodes()[1..].iter();
+    let targets = workers.filter(|node| node.name() != source.name());
+    let start = |(target, volume): (&Node, &str)| {
+        spawn(
+            lab.node(0),
+            &format!("volume move {volume} --to {}", target.name()),
+        )
+    };
+    let targets: Vec<&Node> = targets.collect();
+    let mut clients: Vec<Child> = targets.iter().copied().zip(VOLUMES).map(start).collect();
+    let refused = wait_for("the refusal", || {
+        let has_ended = |client: &mut Child| client.try_wait().unwrap().is_some();
+        Ok(clients
+            .iter_mut()
+            .position(has_ended)
+            .ok_or_else(String::new))
+    })
+    .unwrap();
+    let errors = failure(clients.remove(refused));
+    assert!(errors.contains("has not ended"), "{errors}");
+
+    // A volume of no task moves between the same nodes in the meantime.
+    let target = targets[1 - refused];
+    wait_for_file(&stopping);
+    lab.node(0)
+        .run(&format!("volume move other --to {}", target.name()));
+    assert_eq!(
+        std::fs::read(file(target, "other", "text")).unwrap(),
+        b"kept"
+    );
+    release(source);
+    assert!(clients[0].wait().unwrap().success());
+    writer.assert_moved(source, target);
+}
+
+#[test]
+fn node_that_returns_after_an_import_gives_up_its_copy() {
+    let Some(lab) = swarm(HostOptions::default(), 3, 2) else {
+        return;
+    };
+    let writer = Writer::create(&lab);
+    let ((source, target), manager) = (writer.nodes(), lab.node(0));
+    let path = |volume: &str| lab.dir().join(volume).display().to_string();
+    for volume in VOLUMES {
+        source.run(&format!("volume export {volume} --output {}", path(volume)));
+    }
+    manager.run("update --disconnect-grace 1500ms");
+    source.plug(false).unwrap();
+    wait_for("the waiting task", || {
+        let errors = manager.try_run("service ps --no-trunc --format {{.Error}} writer")?;
+        Ok(errors.contains("which is down").then_some(()).ok_or(errors))
+    })
+    .unwrap();
+    for volume in VOLUMES {
+        target.run(&format!("volume import {volume} {}", path(volume)));
+        restart(leader(&lab));
+    }
+    let is_on_target = || {
+        let is_there = writer.nodes().0.name() == target.name();
+        Ok(is_there.then_some(()).ok_or_else(String::new))
+    };
+    wait_for("the task on the import", is_on_target).unwrap();
+
+    source.plug(true).unwrap();
+    wait_for("the other names of the old copies", || {
+        let names = source.try_run("volume ls --quiet")?;
+        let are_old = names.lines().all(|name| name.contains(".moved-"));
+        Ok((are_old && names.lines().count() == 2)
+            .then_some(())
+            .ok_or(names))
+    })
+    .unwrap();
+    assert!(source.container_pids().unwrap().is_empty());
+    manager.run("service rm writer");
+    assert_eq!(Writer::create(&lab).nodes().0.name(), target.name());
 }
 
 #[test]
@@ -196,155 +359,43 @@ fn interrupted_export_and_import_leave_nothing() {
     }
 }
 
-const STACK: &str = "services:
-  web:
-    image: web:1
-    deploy: {placement: {constraints: [node.role==worker]}}
-  db:
-    image: postgres:1
-    environment: {POSTGRES_PASSWORD_FILE: /run/secrets/password}
-    secrets: [password]
-    volumes: ['data:/data']
-    deploy: {placement: {constraints: [node.role==worker]}}
-  client:
-    image: postgres:1
-    entrypoint: [sleep, infinity]
-    environment: {PGHOST: db, PGUSER: postgres, PGPASSWORD: horse, PGCONNECT_TIMEOUT: '2'}
-    deploy: {placement: {constraints: [node.role==manager]}}
-secrets:
-  password: {file: ./password}
-volumes:
-  data:
-";
-
-/// Runs a client of PostgreSQL, and returns its output also if it fails.
-fn postgres(lab: &Lab, line: &str) -> (bool, String) {
-    let script = format!("/usr/lib/postgresql/*/bin/{line} 2>&1");
-    let mut command = lab
-        .node(0)
-        .ctl_command(&["exec", "shop_client.1", "sh", "-c", &script]);
-    let output = command.output().unwrap();
-    (
-        output.status.success(),
-        String::from_utf8_lossy(&output.stdout).into_owned(),
-    )
-}
-
-fn query(lab: &Lab, line: &str) -> String {
-    wait_for("the database", || {
-        let (has_succeeded, output) = postgres(lab, line);
-        Ok(if has_succeeded {
-            Ok(output)
-        } else {
-            Err(output)
-        })
-    })
-    .unwrap()
-}
-
-/// Returns the number of transactions that the server has confirmed in a short run, also an aborted one.
-fn pgbench(lab: &Lab) -> u64 {
-    let output = postgres(lab, "pgbench --no-vacuum --client 2 --time 2").1;
-    let count = output
-        .lines()
-        .find_map(|line| line.strip_prefix("number of transactions actually processed: "));
-    count.map_or(0, |count| count.trim().parse().unwrap())
-}
-
-fn deploy(lab: &Lab) {
-    let dir = lab.dir().join("shop");
-    std::fs::create_dir(&dir).unwrap();
-    let dockerfile =
-        "FROM busybox:1\nCOPY stack.yaml /\nCMD [\"/bin/busybox\", \"sleep\", \"1000\"]\n";
-    for (name, text) in [
-        ("Dockerfile", dockerfile),
-        ("stack.yaml", STACK),
-        ("password", "horse"),
-    ] {
-        std::fs::write(dir.join(name), text).unwrap();
-    }
-    let dir = dir.display();
-    lab.node(0).run(&format!("build --tag web:1 {dir}"));
-    lab.node(0).run(&format!(
-        "stack deploy --wait --compose-file {dir}/stack.yaml shop"
-    ));
-    query(lab, "pgbench --initialize");
-}
-
-/// Ends the load, also after a failure.
-struct Stop<'a>(&'a AtomicBool);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 #[test]
-fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
-    let tmpdir = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let Some(packages) =
-        applications::download(tmpdir, |debian| Packages::download(debian, &["postgres"]))
-    else {
+fn killed_import_leaves_the_old_files_or_the_new_ones() {
+    let Some(lab) = swarm(HostOptions::default(), 1, 0) else {
         return;
     };
-    let Some(mut lab) = swarm(HostOptions::default(), 1, 3) else {
-        return;
-    };
-    for (_, archive) in packages.write_images(lab.dir()).unwrap() {
-        lab.node(0)
-            .run(&format!("image load {}", archive.display()));
-    }
-    deploy(&lab);
-    let old = lab.node(node_of(&lab, "shop_db"));
-    let (is_stopped, committed) = (AtomicBool::new(false), AtomicU64::new(0));
-    let wait_for_commits = || {
-        let before = committed.load(Ordering::Relaxed);
-        let has_more = || committed.load(Ordering::Relaxed) > before;
-        wait_for("transactions", || {
-            Ok(has_more().then_some(()).ok_or_else(String::new))
-        })
-        .unwrap();
-    };
-    std::thread::scope(|scope| {
-        let _stop = Stop(&is_stopped);
-        scope.spawn(|| {
-            while !is_stopped.load(Ordering::Relaxed) {
-                committed.fetch_add(pgbench(&lab), Ordering::Relaxed);
+    let (node, path) = (lab.node(0), lab.dir().join("new.tar"));
+    let ballast = vec![1_u8; 32 << 20];
+    node.run("volume create new");
+    std::fs::write(file(node, "new", "ballast"), &ballast).unwrap();
+    node.run(&format!("volume export new --output {}", path.display()));
+    let archive = std::fs::read(path).unwrap();
+    for step in ["extracting", "waiting for the end", "committing"] {
+        for is_daemon in [false, true] {
+            let name = format!("{}-{is_daemon}", &step[..4]);
+            node.run(&format!("volume create {name}"));
+            std::fs::write(file(node, &name, "old"), "").unwrap();
+            let mut client = spawn(node, &format!("volume import --replace {name} -"));
+            let length = archive.len() / if step == "extracting" { 2 } else { 1 };
+            let mut input = client.stdin.take().unwrap();
+            input.write_all(&archive[..length]).unwrap();
+            let input = (step != "committing").then_some(input);
+            if is_daemon {
+                restart(node);
             }
-        });
-        wait_for_commits();
-        lab.node(0).run(&format!(
-            "node update --availability drain --move-volumes --wait {}",
-            old.name()
-        ));
-        old.run("leave");
-        wait_for("the removal", || {
-            Ok(Ok(lab
-                .node(0)
-                .try_run(&format!("node rm {}", old.name()))?))
-        })
-        .unwrap();
-        wait_for_commits();
-    });
-    let count = query(
-        &lab,
-        "psql --tuples-only --command 'select count(*) from pgbench_history'",
-    );
-    let (rows, committed): (u64, u64) = (count.trim().parse().unwrap(), committed.into_inner());
-    assert!(
-        rows >= committed,
-        "{rows} rows after {committed} transactions"
-    );
-
-    let lost = node_of(&lab, "shop_web");
-    lab.node_mut(lost).power_off();
-    wait_for("the built service on another node", || {
-        let list = "service ps --format {{.Node}}:{{.CurrentState}} --filter desired-state=running shop_web";
-        let tasks = lab.node(0).try_run(list)?;
-        let lost = format!("{}:", lab.node(lost).name());
-        let runs = tasks.lines().any(|task| task.contains(":Running") && !task.starts_with(&lost));
-        Ok(runs.then_some(()).ok_or(tasks))
-    })
-    .unwrap();
+            client.kill().unwrap();
+            client.wait().unwrap();
+            let may_be_new = input.is_none();
+            drop(input);
+            // An export is refused until the import has ended.
+            let export = format!(
+                "volume export {name} --output {}",
+                lab.dir().join("now").display()
+            );
+            wait_for("the end of the import", || Ok(Ok(node.try_run(&export)?))).unwrap();
+            let new = std::fs::read(file(node, &name, "ballast")).ok();
+            assert_ne!(file(node, &name, "old").exists(), new.is_some(), "{name}");
+            assert!(new.is_none_or(|new| may_be_new && new == ballast), "{name}");
+        }
+    }
 }

@@ -1,0 +1,173 @@
+//! A real database leaves its node under load, and a built service survives the loss of another one.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
+
+use harness::{HostOptions, Lab, wait_for};
+use swarm_e2e::applications::{self, Packages};
+
+use super::{node_of, swarm};
+
+const STACK: &str = "services:
+  web:
+    image: web:1
+    deploy: {placement: {constraints: [node.role==worker]}}
+  db:
+    image: postgres:1
+    environment: {POSTGRES_PASSWORD_FILE: /run/secrets/password}
+    secrets: [password]
+    volumes: ['data:/data']
+    deploy: {placement: {constraints: [node.role==worker]}}
+  client:
+    image: postgres:1
+    entrypoint: [sleep, infinity]
+    environment: {PGHOST: db, PGUSER: postgres, PGPASSWORD: horse, PGCONNECT_TIMEOUT: '2'}
+    deploy: {placement: {constraints: [node.role==manager]}}
+secrets:
+  password: {file: ./password}
+volumes:
+  data:
+";
+
+/// Runs a client of PostgreSQL, and returns its output also if it fails.
+fn postgres(lab: &Lab, line: &str) -> (bool, String) {
+    let script = format!("/usr/lib/postgresql/*/bin/{line} 2>&1");
+    let mut command = lab
+        .node(0)
+        .ctl_command(&["exec", "shop_client.1", "sh", "-c", &script]);
+    let output = command.output().unwrap();
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&output.stdout).into_owned(),
+    )
+}
+
+fn query(lab: &Lab, line: &str) -> String {
+    wait_for("the database", || {
+        let (has_succeeded, output) = postgres(lab, line);
+        Ok(if has_succeeded {
+            Ok(output)
+        } else {
+            Err(output)
+        })
+    })
+    .unwrap()
+}
+
+/// Returns the number of transactions that the server has confirmed in a short run, also an aborted one.
+fn pgbench(lab: &Lab) -> u64 {
+    let output = postgres(lab, "pgbench --no-vacuum --client 2 --time 2").1;
+    let count = output
+        .lines()
+        .find_map(|line| line.strip_prefix("number of transactions actually processed: "));
+    count.map_or(0, |count| count.trim().parse().unwrap())
+}
+
+fn deploy(lab: &Lab) {
+    let dir = lab.dir().join("shop");
+    std::fs::create_dir(&dir).unwrap();
+    let dockerfile =
+        "FROM busybox:1\nCOPY stack.yaml /\nCMD [\"/bin/busybox\", \"sleep\", \"1000\"]\n";
+    for (name, text) in [
+        ("Dockerfile", dockerfile),
+        ("stack.yaml", STACK),
+        ("password", "horse"),
+    ] {
+        std::fs::write(dir.join(name), text).unwrap();
+    }
+    let dir = dir.display();
+    lab.node(0).run(&format!("build --tag web:1 {dir}"));
+    lab.node(0).run(&format!(
+        "stack deploy --wait --compose-file {dir}/stack.yaml shop"
+    ));
+    query(lab, "pgbench --initialize");
+}
+
+/// Ends the load, also after a failure.
+struct Stop<'a>(&'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn postgres_keeps_every_committed_row_when_its_node_is_emptied() {
+    let tmpdir = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let Some(packages) =
+        applications::download(tmpdir, |debian| Packages::download(debian, &["postgres"]))
+    else {
+        return;
+    };
+    let Some(mut lab) = swarm(HostOptions::default(), 1, 3) else {
+        return;
+    };
+    for (_, archive) in packages.write_images(lab.dir()).unwrap() {
+        lab.node(0)
+            .run(&format!("image load {}", archive.display()));
+    }
+    deploy(&lab);
+    let old = lab.node(node_of(&lab, "shop_db"));
+    let (is_stopped, committed) = (AtomicBool::new(false), AtomicU64::new(0));
+    let wait_for_commits = || {
+        let before = committed.load(Ordering::Relaxed);
+        let has_more = || committed.load(Ordering::Relaxed) > before;
+        wait_for("transactions", || {
+            Ok(has_more().then_some(()).ok_or_else(String::new))
+        })
+        .unwrap();
+    };
+    std::thread::scope(|scope| {
+        let _stop = Stop(&is_stopped);
+        scope.spawn(|| {
+            while !is_stopped.load(Ordering::Relaxed) {
+                committed.fetch_add(pgbench(&lab), Ordering::Relaxed);
+            }
+        });
+        wait_for_commits();
+        lab.node(0).run(&format!(
+            "node update --availability drain --move-volumes --wait {}",
+            old.name()
+        ));
+        old.run("leave");
+        wait_for("the removal", || {
+            Ok(Ok(lab
+                .node(0)
+                .try_run(&format!("node rm {}", old.name()))?))
+        })
+        .unwrap();
+        wait_for_commits();
+    });
+    let count = query(
+        &lab,
+        "psql --tuples-only --command 'select count(*) from pgbench_history'",
+    );
+    let (rows, committed): (u64, u64) = (count.trim().parse().unwrap(), committed.into_inner());
+    assert!(
+        rows >= committed,
+        "{rows} rows after {committed} transactions"
+    );
+    built_service_survives_its_node(&mut lab);
+}
+
+fn built_service_survives_its_node(lab: &mut Lab) {
+    let lost = node_of(lab, "shop_web");
+    let start = Instant::now();
+    lab.node_mut(lost).power_off();
+    let on_lost = format!("{}:", lab.node(lost).name());
+    wait_for("the built service on another node", || {
+        let list = "service ps --format {{.Node}}:{{.CurrentState}} --filter desired-state=running";
+        let tasks = lab.node(0).try_run(&format!("{list} shop_web"))?;
+        let runs = |task: &str| task.contains(":Running") && !task.starts_with(&on_lost);
+        Ok(tasks.lines().any(runs).then_some(()).ok_or(tasks))
+    })
+    .unwrap();
+    let seconds = start.elapsed().as_secs_f64();
+    println!("the built service runs again {seconds:.1} s after the loss of power");
+    let built = lab
+        .node(0)
+        .run("exec shop_web.1 /bin/busybox cat /stack.yaml");
+    assert_eq!(built.trim(), STACK.trim());
+}

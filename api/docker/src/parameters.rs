@@ -49,7 +49,7 @@ const PARAMETERS: &[Parameters] = &[
     ("GET /containers/json", "filters", Different("`ancestor` matches an image and its commits, but no builds from it")),
     ("POST /containers/create", "name platform", Yes),
     ("POST /containers/prune", "filters", Yes),
-    ("GET /containers/{id}/json", "size", Yes),
+    ("GET /containers/{id..}/json", "size", Yes),
     ("GET /containers/{id}/logs", "follow stdout stderr since until timestamps tail details", Yes),
     ("GET /containers/{id}/top", "ps_args", Different("the common options and columns of `ps`")),
     ("GET /containers/{id}/stats", "stream one-shot", Yes),

@@ -60,7 +60,7 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(GET, "/containers/json", 24, LOCAL, list::list),
     call!(POST, "/containers/create", 24, LOCAL, create::create),
     call!(POST, "/containers/prune", 25, LOCAL, change::prune),
-    call!(GET, "/containers/{id}/json", 24, LOOK, observe::inspect),
+    call!(GET, "/containers/{id..}/json", 24, LOOK, observe::inspect),
     call!(GET, "/containers/{id}/logs", 24, LOOK, observe::logs),
     call!(GET, "/containers/{id}/top", 24, LOOK, observe::top),
     call!(GET, "/containers/{id}/stats", 24, LOOK, observe::statistics),

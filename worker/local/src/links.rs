@@ -5,6 +5,7 @@
 
 mod variables;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use background::blocking;
@@ -61,6 +62,24 @@ impl LocalContainers {
             *link = format!("{}:{alias}", other.name);
         }
         Ok(())
+    }
+
+    /// The further names that links on the default bridge give to containers, as `OWNER/ALIAS`.
+    pub fn link_names(&self) -> BTreeMap<String, Arc<LocalContainer>> {
+        let mut names = BTreeMap::new();
+        for entry in self.entries() {
+            let owner = entry.get();
+            if !owner.has_links_on_default_bridge() {
+                continue;
+            }
+            for link in &owner.spec.links {
+                let (name, alias) = split_link(link);
+                if let Some(other) = self.linked(name) {
+                    names.insert(format!("{}/{alias}", owner.name), other);
+                }
+            }
+        }
+        names
     }
 
     /// The container whose interfaces this one uses.

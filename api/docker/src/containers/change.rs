@@ -161,6 +161,12 @@ pub(crate) async fn remove(mut request: Request) -> Answer {
     }
     let (force, with_volumes) = (request.query.flag("force"), request.query.flag("v"));
     let target = Target::of(&mut request).await?;
+    if target.key.trim_start_matches('/').contains('/') {
+        return Err(Error::invalid(format!(
+            "{} is a link: remove it with --link, or the container by its own name",
+            target.key
+        )));
+    }
     target
         .containers()
         .remove(target.own_key()?, force, with_volumes)

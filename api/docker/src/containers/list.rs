@@ -1,5 +1,7 @@
 //! Lists the containers of this machine.
 
+use std::collections::BTreeMap;
+
 use selection::container::Selection;
 use types::Timestamp;
 
@@ -31,8 +33,16 @@ pub(crate) async fn summaries(
 ) -> Result<Vec<ContainerSummary>, Error> {
     let selected = api.machine.containers.select(selection, with_size).await?;
     let now = Timestamp::now();
-    let summaries = selected
-        .into_iter()
-        .map(|(container, document)| ContainerSummary::new(container, document, with_size, now));
+    let mut link_names: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (name, linked) in api.machine.containers.link_names() {
+        link_names
+            .entry(linked.container_id())
+            .or_default()
+            .push(name);
+    }
+    let summaries = selected.into_iter().map(|(container, document)| {
+        let names = link_names.remove(&container.id).unwrap_or_default();
+        ContainerSummary::new(container, &names, document, with_size, now)
+    });
     Ok(summaries.collect())
 }

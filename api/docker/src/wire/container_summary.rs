@@ -14,7 +14,7 @@ use super::is_default;
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ContainerSummary {
     id: String,
-    names: [String; 1],
+    names: Vec<String>,
     /// As requested.
     image: String,
     #[serde(rename = "ImageID")]
@@ -64,6 +64,7 @@ struct NetworkSettings {
 impl ContainerSummary {
     pub(crate) fn new(
         container: Container,
+        link_names: &[String],
         mut document: ContainerDocument,
         with_size: bool,
         now: Timestamp,
@@ -83,8 +84,11 @@ impl ContainerSummary {
                 true => format!("'{word}'"),
                 false => word.clone(),
             });
+        let names = link_names.iter().chain([&container.name]);
+        let mut names: Vec<String> = names.map(|name| format!("/{name}")).collect();
+        names.sort_unstable();
         Self {
-            names: [format!("/{}", container.name)],
+            names,
             command: words.collect::<Vec<_>>().join(" "),
             created: container.created.0 / 1_000_000_000,
             ports: container.ports.iter().flat_map(ports).collect(),

@@ -1,5 +1,6 @@
 //! The containers of this node, and their selection by name or ID.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use agent::{recorded_task, recorded_tasks};
@@ -93,10 +94,20 @@ impl Containers {
         all.map(|container| container.id).collect()
     }
 
-    /// Finds a local container by its name or the start of its container ID, but not by its ID as a task.
+    /// The further names that links give to local containers, as `OWNER/ALIAS`.
+    pub fn link_names(&self) -> BTreeMap<String, Arc<LocalContainer>> {
+        let names = self.local().map(LocalContainers::link_names);
+        names.unwrap_or_default()
+    }
+
+    /// Finds a local container by a name or the start of its container ID, but not by its ID as a task.
     pub fn find_local(&self, key: &str) -> Result<Option<Arc<LocalContainer>>, Error> {
+        let name = key.trim_start_matches('/');
+        if name.contains('/') {
+            return Ok(self.link_names().remove(name));
+        }
         let is_named = |found: &Arc<LocalContainer>| {
-            found.name == key.trim_start_matches('/') || found.container_id().starts_with(key)
+            found.name == name || found.container_id().starts_with(key)
         };
         match self.local().map(|local| local.get(key)) {
             Ok(Ok(found)) => Ok(Some(found).filter(is_named)),

@@ -127,9 +127,6 @@ pub enum Error {
     /// An image archive that contains no image.
     #[error("the archive contains no image")]
     NoImages,
-    /// An empty root file system archive.
-    #[error("the archive is empty")]
-    EmptyImport,
     /// A blob that the archive refers to is missing.
     #[error("the archive refers to {what} but does not contain it")]
     Missing {

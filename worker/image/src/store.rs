@@ -159,7 +159,7 @@ impl ImageStore {
     /// with gzip, zstd, xz or bzip2.
     ///
     /// # Errors
-    /// If `name` contains a digest, the archive is damaged, empty or malicious, or the file system
+    /// If `name` contains a digest, the archive is damaged or malicious, or the file system
     /// returns an error. The store is unchanged then.
     pub fn import(
         &self,
@@ -172,9 +172,6 @@ impl ImageStore {
         let staging = Staging::new(&self.dir.tmp())?;
         let limits = &self.options.limits;
         let layer = staging.unpack_new(reader, IMPORTED, limits, progress)?;
-        if layer.record.entries == 0 {
-            return Err(Error::EmptyImport);
-        }
         let document = imported(&layer, changes, &self.options);
         let config = serde_json::to_vec(&document).expect("texts, lists and maps become JSON");
         let id = ImageId(Digest::of(&config));

@@ -63,6 +63,15 @@ fn an_import_may_have_no_name() {
 }
 
 #[test]
+fn an_archive_without_files_becomes_an_empty_layer() {
+    let fixture = Fixture::new();
+    let id = import(&fixture, &Tar::new().build(), "empty").unwrap();
+    let layers = fixture.store.layers(&id).unwrap();
+    assert_eq!(layers.len(), 1);
+    assert_eq!(std::fs::read_dir(&layers[0]).unwrap().count(), 0);
+}
+
+#[test]
 fn incomplete_root_file_systems_are_rejected() {
     let fixture = Fixture::new();
     let before = fixture.paths();
@@ -70,7 +79,6 @@ fn incomplete_root_file_systems_are_rejected() {
     let table = [
         (Vec::new(), "truncated"),
         (vec![b'x'; 4096], "not a tar archive"),
-        (Tar::new().build(), "the archive is empty"),
         // There is no digest, so only the missing end marker reveals the truncation.
         (whole[..512].to_vec(), "truncated"),
         (whole[..1024].to_vec(), "truncated"),

@@ -44,8 +44,8 @@ const MISSING_FLAGS: [&str; 21] = [
     "network create: --ipam-opt",
     "service create: --credential-spec",
     "service update: --credential-spec",
-    "swarm init: --external-ca --max-snapshots",
-    "swarm update: --external-ca --max-snapshots",
+    "swarm init: --max-snapshots",
+    "swarm update: --max-snapshots",
     "volume create: --availability --group --limit-bytes --required-bytes --scope \
      --secret --sharing --topology-preferred --topology-required --type",
     "volume list: --cluster",

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use clap::Args;
 use proto::control::{ClusterView, GetClusterRequest, ListNodesRequest, RotateRootRequest};
-use proto::objects::{ExternalCa, Node, NodeState, TlsInfo};
+use proto::objects::{Node, NodeState, TlsInfo};
+use types::cluster::{ExternalCa, ExternalCaProtocol};
 use types::duration;
 
 use crate::connection::connect::{Connection, Host};
@@ -70,7 +71,7 @@ impl Ca {
         let request = RotateRootRequest {
             ca_cert_pem: read(self.ca_cert.as_deref())?,
             ca_key_pem: read(self.ca_key.as_deref())?,
-            external_cas: self.external_ca.clone(),
+            external_cas: self.external_ca.iter().map(Into::into).collect(),
             node_cert_expiry: expiry,
             skip_unreachable: self.skip_unreachable,
             only_skip: !self.rotate,
@@ -279,7 +280,7 @@ fn read(path: Option<&Path>) -> Result<String, Error> {
 }
 
 /// Parses `protocol=cfssl,url=URL[,cacert=FILE][,KEY=VALUE]`.
-fn external_ca(text: &str) -> Result<ExternalCa, String> {
+pub(super) fn external_ca(text: &str) -> Result<ExternalCa, String> {
     let mut options = BTreeMap::new();
     for field in csv::fields(text)? {
         match field.split_once('=') {
@@ -290,6 +291,8 @@ fn external_ca(text: &str) -> Result<ExternalCa, String> {
     let protocol = options
         .remove("protocol")
         .ok_or("the external-ca option needs a protocol= parameter")?;
+    let protocol = protocol.parse::<ExternalCaProtocol>();
+    let protocol = protocol.map_err(|error| error.to_string())?;
     let url = options
         .remove("url")
         .ok_or("the external-ca option needs a url= parameter")?;
@@ -302,7 +305,7 @@ fn external_ca(text: &str) -> Result<ExternalCa, String> {
     Ok(ExternalCa {
         protocol,
         url,
-        options: options.into_iter().collect(),
+        options,
         ca_cert_pem,
     })
 }
@@ -325,8 +328,8 @@ mod tests {
     fn external_cas_are_parsed() {
         let read = external_ca("protocol=cfssl,url=https://ca:8888/sign,profile=node").unwrap();
         assert_eq!(
-            (read.protocol.as_str(), read.url.as_str()),
-            ("cfssl", "https://ca:8888/sign")
+            (read.protocol, read.url.as_str()),
+            (ExternalCaProtocol::Cfssl, "https://ca:8888/sign")
         );
         assert_eq!(read.options["profile"], "node");
         for bad in [
@@ -334,6 +337,7 @@ mod tests {
             "cfssl",
             "url=https://ca",
             "protocol=cfssl",
+            "protocol=acme,url=https://ca",
             "protocol=cfssl,url=u,cacert=/nowhere",
         ] {
             external_ca(bad).unwrap_err();

@@ -6,7 +6,7 @@ use clap::Args;
 use ipnet::{IpNet, Ipv4Net};
 use proto::daemon::{ForceNewClusterRequest, InitRequest};
 use types::ClusterSpec;
-use types::cluster::SubnetPool;
+use types::cluster::{ExternalCa, SubnetPool};
 use types::duration;
 
 use super::{AvailabilityFlag, force_new_cluster, join_instructions, unlock_instructions};
@@ -45,6 +45,9 @@ pub(crate) struct Init {
     /// Validity period for node certificates [default: 2160h]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     cert_expiry: Option<Duration>,
+    /// External CA for a later root CA, as protocol=cfssl,url=https://...,cacert=FILE
+    #[arg(long, value_name = "SPEC", value_parser = external_ca_with_root)]
+    external_ca: Vec<ExternalCa>,
     /// Dispatcher heartbeat period [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     dispatcher_heartbeat: Option<Duration>,
@@ -84,9 +87,10 @@ pub(crate) struct Init {
 }
 
 /// Settings of a new swarm. A recovered one keeps its own.
-const SETTINGS: [&str; 11] = [
+const SETTINGS: [&str; 12] = [
     "autolock",
     "cert_expiry",
+    "external_ca",
     "dispatcher_heartbeat",
     "replace_after",
     "disconnect_grace",
@@ -97,6 +101,18 @@ const SETTINGS: [&str; 11] = [
     "encrypt_all",
     "task_history_limit",
 ];
+
+/// Without a certificate, the CA would have to sign for the new root CA, whose key it cannot have. No node
+/// could join.
+fn external_ca_with_root(text: &str) -> Result<ExternalCa, String> {
+    let external = super::ca::external_ca(text)?;
+    if external.ca_cert_pem.trim().is_empty() {
+        let problem = "a new swarm has its own root CA: add cacert=FILE, and change to it with \
+                       `swarmctl swarm ca --rotate --ca-cert FILE`";
+        return Err(problem.to_owned());
+    }
+    Ok(external)
+}
 
 impl Init {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
@@ -150,6 +166,7 @@ impl Init {
         spec.snapshot_interval = self.snapshot_interval.unwrap_or(spec.snapshot_interval);
         spec.task_history_limit = self.task_history_limit.unwrap_or(spec.task_history_limit);
         spec.autolock_managers = self.autolock;
+        spec.external_cas = self.external_ca;
         let size = self.default_addr_pool_mask_length;
         let pools = self.default_addr_pool.iter();
         spec.network.pools = pools
@@ -176,5 +193,16 @@ impl Init {
             availability: self.availability.number(),
             spec: Some((&spec).into()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn external_ca_needs_its_root() {
+        let error = external_ca_with_root("protocol=cfssl,url=https://ca").unwrap_err();
+        assert!(error.contains("add cacert=FILE"), "{error}");
     }
 }

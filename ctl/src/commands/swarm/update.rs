@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use proto::control::{GetClusterRequest, GetUnlockKeyRequest, UpdateClusterRequest};
 use types::ClusterSpec;
+use types::cluster::ExternalCa;
 use types::duration;
 
 use super::trusted_keys::TrustedKeyFlags;
@@ -28,6 +29,9 @@ pub(crate) struct Update {
     /// Validity period for node certificates
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     cert_expiry: Option<Duration>,
+    /// Replace the external CAs, as protocol=cfssl,url=https://...[,cacert=FILE][,profile=NAME]
+    #[arg(long, value_name = "SPEC", value_parser = super::ca::external_ca)]
+    external_ca: Vec<ExternalCa>,
     /// Dispatcher heartbeat period
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     dispatcher_heartbeat: Option<Duration>,
@@ -73,6 +77,9 @@ impl Update {
         let stored = ClusterSpec::try_from(cluster.spec.unwrap_or_default())
             .map_err(|error| Error::Failed(format!("invalid swarm settings: {error}")))?;
         let mut spec = self.applied_to(stored.clone());
+        if !self.external_ca.is_empty() {
+            spec.external_cas = with_root(self.external_ca.clone(), &cluster.root_cert_pem);
+        }
         self.trusted_keys.apply(&mut spec.trusted_keys)?;
         if spec != stored || self.rotate_data_keys {
             let request = UpdateClusterRequest {
@@ -127,6 +134,16 @@ impl Update {
     }
 }
 
+/// Gives the current root CA to those that name none, so that they are not asked to sign for a later one.
+fn with_root(mut external_cas: Vec<ExternalCa>, root_pem: &str) -> Vec<ExternalCa> {
+    for external in &mut external_cas {
+        if external.ca_cert_pem.trim().is_empty() {
+            root_pem.clone_into(&mut external.ca_cert_pem);
+        }
+    }
+    external_cas
+}
+
 /// A warning if the grace ends before the time for replacements, which then has no effect.
 pub(super) fn replace_after_warning(spec: &ClusterSpec) -> Option<String> {
     let grace = spec.disconnect_grace;
@@ -141,6 +158,18 @@ pub(super) fn replace_after_warning(spec: &ClusterSpec) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn external_cas_sign_for_the_current_root_by_default() {
+        let external = |pem: &str| ExternalCa {
+            ca_cert_pem: pem.to_owned(),
+            ..ExternalCa::default()
+        };
+        assert_eq!(
+            with_root(vec![external(""), external("next")], "current"),
+            [external("current"), external("next")]
+        );
+    }
 
     #[test]
     fn replace_after_above_the_grace_is_reported() {

@@ -1,5 +1,6 @@
 //! The networks that belong to this machine only, and the networks of its containers.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 pub use network_services::{LocalEndpoint, LocalNetwork};
@@ -31,6 +32,14 @@ impl Networks {
             Arc::make_mut(&mut local.network).id = id;
         }
         Ok(networks)
+    }
+
+    /// The address at which containers on the default bridge reach this machine.
+    pub fn host_gateway(&self) -> Option<IpAddr> {
+        let networks = self.list().ok()?;
+        let predefined = networks.iter().filter(|local| local.is_predefined);
+        let pools = predefined.flat_map(|local| &local.network.spec.pools);
+        pools.filter_map(|pool| pool.gateway).find(IpAddr::is_ipv4)
     }
 
     /// The running containers of this machine on a network of the cluster.

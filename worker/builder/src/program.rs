@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use background::blocking;
 use dockerfile::Network;
-use network_services::{ContainerNetworks, Networks, reachable_resolv_conf};
+use network_services::{ContainerNetworks, Networks, Sandbox, reachable_resolv_conf};
 use runtime::spec::Dns;
 use runtime::user_namespace::IdRange;
 use runtime::{
@@ -259,6 +259,8 @@ impl Program {
                 options: resolver.options,
             });
         }
+        let gateway = sandbox.as_ref().and_then(Sandbox::node_address);
+        spec.extra_hosts = spec::hosts(&step, gateway)?;
         // If the build is canceled meanwhile, the task drops its result, which removes the container.
         let runtime = runtime.clone();
         let creating = programs.removals.spawn(async move {

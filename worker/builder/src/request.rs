@@ -40,7 +40,7 @@ pub struct BuildRequest {
     pub images: BTreeMap<String, Vec<PinnedImage>>,
     /// Network of programs that select none.
     pub network: Network,
-    /// `NAME:IP`
+    /// `NAME:IP` or `NAME:host-gateway`
     pub hosts: Vec<String>,
     /// Whether all steps run again.
     pub ignores_cache: bool,

@@ -40,6 +40,8 @@ const BUILDS_MAX: usize = 400;
 const FRONTEND: &str = "dockerfile.v0";
 /// With this label of a worker, clients allow several platforms, archives of images, and caches in registries.
 const SNAPSHOTTER: &str = "org.mobyproject.buildkit.worker.snapshotter";
+/// Clients replace `host-gateway` with the address in this label.
+const HOST_GATEWAY: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
 
 type Answers<T> = BoxStream<'static, Result<T, Status>>;
 /// The images of a build for those that use it as a context.
@@ -100,7 +102,9 @@ impl Control {
             .to_owned();
         let path = request.uri().path().to_owned();
         match path.strip_prefix("/moby.buildkit.v1.").unwrap_or_default() {
-            "Control/ListWorkers" => unary(request, |()| async { Ok(workers()) }).await,
+            "Control/ListWorkers" => {
+                unary(request, |()| async move { Ok(workers(&self.api)) }).await
+            }
             "Control/Solve" => {
                 unary(request, |message| async move { self.solve(message).await }).await
             }
@@ -386,13 +390,16 @@ fn job(request: wire::SolveRequest, attributes: &Attributes) -> Result<Job, Stri
     })
 }
 
-fn workers() -> wire::ListWorkersResponse {
+fn workers(api: &Parts) -> wire::ListWorkersResponse {
     let Platform {
         architecture, os, ..
     } = Platform::current();
+    let gateway = api.machine.networks.host_gateway();
+    let labels = gateway.map(|address| (HOST_GATEWAY.to_owned(), address.to_string()));
+    let snapshotter = (SNAPSHOTTER.to_owned(), "overlayfs".to_owned());
     let worker = wire::Worker {
         id: "swarm".to_owned(),
-        labels: [(SNAPSHOTTER.to_owned(), "overlayfs".to_owned())].into(),
+        labels: labels.into_iter().chain([snapshotter]).collect(),
         platforms: vec![wire::Platform { architecture, os }],
     };
     wire::ListWorkersResponse {

@@ -59,10 +59,18 @@ fn docker_cli_builds_images() {
     platforms_and_registry_cache(&docker, &lab);
     targets_of_bake(&docker, node);
     contexts_and_outputs(&docker, node);
+    host_gateway(&docker);
     without_buildx(&docker, node);
     private_registry(&docker, &lab);
     invalid_requests(node);
     cache(&docker);
+}
+
+fn host_gateway(docker: &Docker) {
+    let check = r#"set -- $(grep node.test /etc/hosts); ip route | grep "default via $1 ""#;
+    dockerfile(docker, &format!("FROM busybox\nRUN {check}"));
+    let build = "docker build --add-host node.test:host-gateway app";
+    docker.sh(build).unwrap();
 }
 
 fn contexts_and_outputs(docker: &Docker, node: &Node) {

@@ -1,14 +1,14 @@
 //! The container of a program. No I/O.
 
 use std::borrow::Cow;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use dockerfile::Network;
 use runtime::RuntimeSpec;
 use runtime::spec::{
     DeviceKind, DeviceRule, HostEntry, LogOptions, Namespace, Rlimit, SHM_SIZE_BYTES, Seccomp,
 };
-use types::container_spec::Ulimit;
+use types::container_spec::{HostAddress, HostAlias, Ulimit};
 
 use crate::error::Error;
 use crate::request::BuildRequest;
@@ -19,7 +19,7 @@ const HOSTNAME: &str = "buildkitsandbox";
 /// If the node has no memory left, the kernel kills a build before a service.
 const OOM_SCORE_ADJ: i32 = 800;
 
-/// The specification without layers and mounts.
+/// The specification without layers, mounts and hosts.
 pub(super) fn spec(step: &RunStep, request: &BuildRequest) -> Result<RuntimeSpec, Error> {
     let hostname = request.args.get("BUILDKIT_SANDBOX_HOSTNAME");
     let mut spec = RuntimeSpec {
@@ -33,11 +33,6 @@ pub(super) fn spec(step: &RunStep, request: &BuildRequest) -> Result<RuntimeSpec
             Network::Host => Namespace::Host,
             Network::Default | Network::None => Namespace::Own,
         },
-        extra_hosts: step
-            .hosts
-            .iter()
-            .map(|text| host(text))
-            .collect::<Result<_, _>>()?,
         shm_size_bytes: request.shm_bytes.unwrap_or(SHM_SIZE_BYTES),
         rlimits: request
             .ulimits
@@ -57,6 +52,23 @@ pub(super) fn spec(step: &RunStep, request: &BuildRequest) -> Result<RuntimeSpec
         remove_protection(&mut spec);
     }
     Ok(spec)
+}
+
+/// The further lines of `/etc/hosts`. `gateway` is the address of the node on the program's own network.
+pub(super) fn hosts(step: &RunStep, gateway: Option<IpAddr>) -> Result<Vec<HostEntry>, Error> {
+    let loopback = (step.network == Network::Host).then_some(Ipv4Addr::LOCALHOST.into());
+    let mut entries = vec![];
+    for text in &step.hosts {
+        let alias = host(text)?;
+        let address = match alias.address {
+            HostAddress::Ip(address) => Some(address),
+            // Without a way to the node, the name is unknown.
+            HostAddress::HostGateway => gateway.or(loopback),
+        };
+        let names = vec![alias.name];
+        entries.extend(address.map(|address| HostEntry { address, names }));
+    }
+    Ok(entries)
 }
 
 /// Rejects invalid settings before the first step runs.
@@ -88,16 +100,20 @@ fn remove_protection(spec: &mut RuntimeSpec) {
     spec.resources.devices = [DeviceKind::Character, DeviceKind::Block].map(all).to_vec();
 }
 
-fn host(text: &str) -> Result<HostEntry, Error> {
+fn host(text: &str) -> Result<HostAlias, Error> {
     let entry = text.split_once([':', '=']).and_then(|(name, address)| {
-        let address: IpAddr = address.trim_matches(['[', ']']).parse().ok()?;
+        let address: HostAddress = address.trim_matches(['[', ']']).parse().ok()?;
         let is_name = !name.is_empty() && name.chars().all(|char| char.is_ascii_graphic());
-        is_name.then(|| HostEntry {
+        is_name.then(|| HostAlias {
             address,
-            names: vec![name.to_owned()],
+            name: name.to_owned(),
         })
     });
-    entry.ok_or_else(|| Error::Refused(format!("invalid host {text:?}: use NAME:IP")))
+    entry.ok_or_else(|| {
+        Error::Refused(format!(
+            "invalid host {text:?}: use NAME:IP or NAME:host-gateway"
+        ))
+    })
 }
 
 fn rlimit(limit: &Ulimit) -> Result<Rlimit, Error> {

@@ -61,11 +61,8 @@ impl Prune {
         let pruned = networks
             .prune(local::PruneNetworksRequest { filters })
             .await?;
-        pruned
-            .into_inner()
-            .names
-            .into_iter()
-            .try_for_each(output::line)
+        let names = pruned.into_inner().names;
+        Ok(names.into_iter().try_for_each(output::line)?)
     }
 
     async fn prune_swarm(&self, scopes: &mut Scopes) -> Result<(), Error> {

@@ -275,8 +275,8 @@ impl Connector {
         let stream = self.within(self.tcp_limit, connecting).await?;
         let stream = stream.map_err(connect)?;
         socket::tune(&stream).map_err(connect)?;
-        // Reads bypass an empty buffer.
-        let capacity = if self.is_bulk { BULK_BYTES } else { 0 };
+        // Reads bypass a buffer that is smaller than they are. A size of 0 panics.
+        let capacity = if self.is_bulk { BULK_BYTES } else { 1 };
         let stream = BufReader::with_capacity(capacity as usize, stream);
         // Roles and node IDs are DNS names in certificates, so verifying the name verifies them.
         let name = match ours {

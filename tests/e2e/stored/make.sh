@@ -113,7 +113,13 @@ ctl 2 network inspect bridge1 project_default >"$O/expected/bridges.json" || die
 ctl 1 job ps -q nightly | sort >"$O/expected/job-tasks"
 
 for n in 1 2; do echo "volume $n" >"$(ctl $n volume inspect vol$n --format '{{.Mountpoint}}')/file"; done
+# A volume that has moved, with the copy that it has left behind.
+ctl 1 volume create moved >/dev/null; echo "volume moved" >"$(ctl 1 volume inspect moved --format '{{.Mountpoint}}')/file"
+ctl 1 volume move moved --from "$me" --to "$other" >/dev/null || die "volume move"
 printf testtest >"$W/key"; ctl 1 backup --key-file "$W/key" "$O/swarm.backup" || die backup
+ctl 1 backup --images --key-file "$W/key" "$O/images.backup" || die "backup with images"
+ctl 1 stack history --format json shop >"$O/expected/stack-history.jsonl" || die history
+ctl 1 service history --format json on-manager >"$O/expected/service-history.jsonl" || die history
 sleep 1
 for kind in service secret config node; do ctl 1 $kind inspect $(ctl 1 $kind ls -q) >"$O/expected/${kind}s.json" || die inspect; done
 ctl 1 network inspect $(ctl 1 network ls --filter scope=swarm -q) >"$O/expected/networks.json" || die inspect

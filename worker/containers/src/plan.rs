@@ -256,7 +256,8 @@ fn env(
             None => name.to_owned(),
         };
         let is_same = |other: &String| other.split('=').next() == Some(name);
-        match env.iter().position(is_same) {
+        // An image can have a name twice, and the last one counts.
+        match env.iter().rposition(is_same) {
             Some(at) => env[at] = entry,
             // Kept although nothing is removed, because the runtime has its own defaults.
             None => env.push(entry),

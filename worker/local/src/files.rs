@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use containers::ContainerFiles;
 use runtime::Container;
+use runtime::files::{FileMounts, FileRequest};
 
 use crate::run::repeated;
 use crate::{Error, LocalContainers};
@@ -32,5 +33,28 @@ impl LocalContainers {
             Ok(files)
         };
         self.complete(opened).await
+    }
+
+    /// Creates the requested working directory of a container that has never run. Docker does so at the
+    /// creation, but here that would cost each run a process.
+    pub async fn make_working_dir(&self, container: &Container) -> Result<(), Error> {
+        let entry = self.entry(container.id())?;
+        let new = entry.get();
+        let cwd = new.spec.task.container.dir.to_string();
+        let is_prepared = entry.is_prepared.load(Ordering::Relaxed);
+        if cwd.is_empty() || new.status.started_at > 0 || is_prepared {
+            return Ok(());
+        }
+        let layers = container.clone().with_mounts(FileMounts::default());
+        let made = async move {
+            let _busy = entry.busy.lock().await;
+            if entry.get().status.started_at == 0 {
+                let mut transfer = layers.transfer_files(&FileRequest::Prepare { cwd })?;
+                // The start reports a directory that cannot be created.
+                drop(transfer.finish().await);
+            }
+            Ok::<_, Error>(())
+        };
+        self.complete(made).await
     }
 }

@@ -6,7 +6,7 @@ use image::{CommitChanges, ImageConfig, ImageId, ImageStore, Reference};
 use local::LocalContainers;
 use runtime::Container;
 use runtime::files::FileRequest;
-use types::container_spec::Healthcheck;
+use types::container_spec::{Healthcheck, clean_path};
 use types::{ContainerSpec, Timestamp};
 
 use super::Containers;
@@ -32,7 +32,7 @@ impl Containers {
     #[boxed::future]
     pub async fn commit(&self, key: &str, request: Commit) -> Result<ImageId, Error> {
         let found = self.any_container(key).await?;
-        let container = self.open(&found).await?;
+        let container = self.layers_of(&found).await?;
         let images = self.executor()?.images().clone();
         let name = (!request.image.is_empty()).then(|| request.image.parse());
         let name = name.transpose();
@@ -120,17 +120,12 @@ fn settings(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
     if !spec.args.is_empty() {
         config.cmd.clone_from(&spec.args);
     }
-    let mut own = vec![];
     for variable in &spec.env {
         let name = variable.split('=').next().unwrap_or_default();
         let is_other = |other: &String| other.split('=').next() != Some(name);
         config.env.retain(is_other);
-        own.retain(is_other);
-        if variable.contains('=') {
-            own.push(variable.clone());
-        }
     }
-    config.env = [own, config.env].concat();
+    config.env = [spec.env.clone(), config.env].concat();
     let check = spec
         .healthcheck
         .clone()
@@ -140,7 +135,7 @@ fn settings(mut config: ImageConfig, spec: &ContainerSpec) -> ImageConfig {
         config.user.clone_from(&spec.user);
     }
     if !spec.dir.is_empty() {
-        config.working_dir = spec.dir.to_string();
+        config.working_dir = clean_path(&spec.dir);
     }
     config.labels.extend(spec.labels.clone());
     config
@@ -182,13 +177,13 @@ mod tests {
         let spec = ContainerSpec {
             args: texts(&["sh"]),
             env: texts(&["B=4", "C"]),
-            dir: "/srv".into(),
+            dir: "/srv/".into(),
             ..ContainerSpec::default()
         };
         let config = settings(image.clone(), &spec);
         assert_eq!(config.entrypoint, ["/start"]);
         assert_eq!(config.cmd, ["sh"]);
-        assert_eq!(config.env, ["B=4", "A=1"]);
+        assert_eq!(config.env, ["B=4", "C", "A=1"]);
         assert_eq!((&*config.user, &*config.working_dir), ("web", "/srv"));
         let command = ContainerSpec {
             command: texts(&["/other"]),

@@ -179,11 +179,6 @@ impl Containers {
         found.ok_or_else(|| ErrorKind::NotFound.error(format!("No such container: {key}")))
     }
 
-    /// The container that a request selects, running or not.
-    pub async fn existing(&self, key: &str) -> Result<Container, Error> {
-        self.open(&self.any_container(key).await?).await
-    }
-
     /// Returns the handle of a container.
     pub(super) async fn open(&self, found: &NodeContainer) -> Result<Container, Error> {
         let container = self.runtime()?.attach(found.id()).await?;

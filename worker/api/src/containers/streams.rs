@@ -9,6 +9,7 @@ use runtime::spec::TerminalSize;
 use tokio::sync::oneshot;
 
 use super::Containers;
+use super::lookup::NodeContainer;
 use crate::{Error, ErrorKind};
 
 /// The run of a container to which a client attaches.
@@ -81,13 +82,26 @@ impl Containers {
         Ok(container.into())
     }
 
+    /// A container for requests for its files without its mounts, running or not.
+    pub async fn layers(&self, key: &str) -> Result<Container, Error> {
+        self.layers_of(&self.any_container(key).await?).await
+    }
+
+    pub(super) async fn layers_of(&self, found: &NodeContainer) -> Result<Container, Error> {
+        let container = self.open(found).await?;
+        if found.task.is_local() {
+            self.local()?.make_working_dir(&container).await?;
+        }
+        Ok(container)
+    }
+
     /// Returns all files of a container as an archive, without volumes.
     pub async fn export(
         &self,
         key: &str,
     ) -> Result<BoxStream<'static, Result<Vec<u8>, Error>>, Error> {
         let transfer = self
-            .existing(key)
+            .layers(key)
             .await?
             .transfer_files(&FileRequest::Export)?;
         let chunks = stream::try_unfold(transfer, |mut transfer| async move {

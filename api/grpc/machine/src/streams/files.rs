@@ -92,7 +92,7 @@ impl Streams {
         &self,
         key: &str,
     ) -> Result<Responses<ListChangesResponse>, Status> {
-        let container = self.api.existing(key).await.map_err(status::of)?;
+        let container = self.api.layers(key).await.map_err(status::of)?;
         Ok(respond(&self.connections, |responses| async move {
             let transfer = container.transfer_files(&FileRequest::Changes);
             let mut transfer = transfer.map_err(status::of)?;

@@ -29,12 +29,9 @@ impl StageState {
     fn set_env(&mut self, name: &str, value: &str) {
         let prefix = format!("{name}=");
         let variable = prefix.clone() + value;
-        match self
-            .config
-            .env
-            .iter_mut()
-            .find(|old| old.starts_with(&prefix))
-        {
+        // An image can have a name twice, and the last one counts.
+        let mut variables = self.config.env.iter_mut();
+        match variables.rfind(|old| old.starts_with(&prefix)) {
             Some(old) => *old = variable,
             None => self.config.env.push(variable),
         }

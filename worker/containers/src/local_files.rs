@@ -137,7 +137,10 @@ impl ContainerExecutor {
         binds.retain(|mount| matches!(mount.source, MountSource::Bind { .. }));
         if preparing == Preparing::Always || mounts.volumes.iter().any(|volume| volume.copy) {
             let filling = container.clone().with_mounts(mounts.clone());
-            let request = FileRequest::Prepare { cwd: spec.cwd };
+            let request = match preparing {
+                Preparing::Always => FileRequest::Prepare { cwd: spec.cwd },
+                Preparing::IfFilling => FileRequest::Fill,
+            };
             let prepared = async { filling.transfer_files(&request)?.finish().await };
             prepared.await.map_err(|error| Error::fatal(&error))?;
         }
@@ -155,7 +158,7 @@ impl ContainerExecutor {
     }
 }
 
-/// The condition for [`FileRequest::Prepare`], which takes a process.
+/// The condition for preparing the files, which takes a process.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Preparing {
     Always,

@@ -45,8 +45,9 @@ pub struct FileMounts {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "op")]
 pub enum FileRequest {
-    /// Fill the empty volumes of a container that has not run yet, and create its mount points and its
-    /// working directory.
+    /// Fill the empty volumes of a container that has not run yet.
+    Fill,
+    /// The same, and create its mount points and its working directory.
     Prepare { cwd: String },
     /// Return a [`FileDescription`] as JSON.
     Describe { path: String },
@@ -131,6 +132,7 @@ pub(crate) fn serve(request: &str) -> Result<()> {
     let descriptors = Descriptors::open()?;
     let output = || -> Result<File> { Ok(stream(rustix::stdio::stdout())?) };
     match request {
+        FileRequest::Fill => ContainerFiles::open(Access::Fill).map(drop),
         FileRequest::Prepare { cwd } => {
             ContainerFiles::open(Access::Prepare { cwd: &cwd }).map(drop)
         }

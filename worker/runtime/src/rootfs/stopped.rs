@@ -32,6 +32,8 @@ const COPY_DIR: &str = "copy";
 pub(crate) enum Access<'a> {
     Read,
     Write,
+    /// Fills empty volumes, and makes no mount points.
+    Fill,
     /// Makes the directories that the first start would, including this working directory.
     Prepare {
         cwd: &'a str,
@@ -100,6 +102,7 @@ pub(crate) fn enter(
         let at = match access {
             // A container whose start has failed can have no directory for it.
             Access::Read => root.find(Step::Mount, target)?,
+            Access::Fill => None,
             Access::Write | Access::Prepare { .. } => Some(root.mount_point(target, leaf)?),
         };
         if let Some(at) = at {
@@ -123,7 +126,7 @@ fn enter_layers(files: &StoredFiles, access: Access<'_>) -> Result<ContainerRoot
         Access::Read => Upper::None,
         Access::Write => Upper::Durable,
         // After a crash of the machine, the start makes the directories again.
-        Access::Prepare { .. } => Upper::Volatile,
+        Access::Fill | Access::Prepare { .. } => Upper::Volatile,
     };
     if upper == Upper::None {
         overlay::mount_read_only(&all_layers(files)?)?;

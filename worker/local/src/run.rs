@@ -82,6 +82,7 @@ impl LocalContainers {
                 finished_at: before.finished_at,
                 restart_count,
                 activity: Activity::Starting,
+                is_disconnected: before.is_disconnected,
                 runs: before.runs + 1,
                 delay: before.delay,
                 // Until the program runs, the container shows how it ended before.
@@ -119,6 +120,7 @@ impl LocalContainers {
                     status.exit = exit;
                 }
                 status.started_at = before.started_at;
+                status.added_networks.clone_from(&before.added_networks);
                 status.ports.clear();
                 // A user may have stopped it in the meantime.
                 if status.goal == Goal::Running {

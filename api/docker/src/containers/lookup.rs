@@ -88,10 +88,8 @@ impl Described {
             options: config.clone().unwrap_or_default(),
         };
         // The node of the container may know options that this one does not.
-        if driver
-            .parse()
-            .is_ok_and(|settings| settings.files.is_none())
-        {
+        let parsed = driver.parse();
+        if driver.name == "none" || parsed.is_ok_and(|settings| settings.files.is_none()) {
             let problem = "configured logging driver does not support reading";
             return Err(Error::unsupported(problem));
         }

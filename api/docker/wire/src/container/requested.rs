@@ -26,6 +26,9 @@ impl NewContainer {
         for (name, value) in self.host_fields() {
             keep(name, given(name).map_or(Value::Null, |_| value));
         }
+        if host.log_config.driver == "none" && !host.log_config.options.is_empty() {
+            keep("LogConfig", json!(host.log_config));
+        }
         // It is never disabled. A copy of a container of `swarmctl` keeps its null.
         if oom_kill != Some(&Value::Null) {
             keep("OomKillDisable", json!(false));

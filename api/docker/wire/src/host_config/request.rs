@@ -102,7 +102,14 @@ impl HostConfig {
     }
 
     pub(crate) fn log_driver(&self) -> Result<Option<LogDriver>, Error> {
-        let LogConfig { driver, options } = self.log_config.clone();
+        let LogConfig {
+            driver,
+            mut options,
+        } = self.log_config.clone();
+        if driver == "none" {
+            // As in Docker, they only appear in descriptions.
+            options.clear();
+        }
         let name = match (driver.is_empty(), options.is_empty()) {
             (true, true) => return Ok(None),
             (true, false) => LogDriver::default().name,

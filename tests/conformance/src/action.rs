@@ -1,6 +1,7 @@
 //! Performs the action of a step on an engine.
 
 use std::collections::BTreeMap;
+use std::io;
 
 use anyhow::{Context, Result, bail};
 use serde_json::{Map, Value, json};
@@ -70,7 +71,11 @@ impl<'a> Actions<'a> {
             Some(file) => std::fs::read(self.engine.dir().join(file)).context(file.to_owned())?,
             None => merged(body).map_or(body.into(), |json| json.to_string().into()),
         };
-        Answer::of_response(target, &self.engine.request(method, target, &body)?)
+        let is_closed = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
+        match self.engine.request(method, target, &body) {
+            Err(error) if error.downcast_ref().is_some_and(is_closed) => Ok(Answer::of_closing()),
+            response => Answer::of_response(target, &response?),
+        }
     }
 
     fn shell(&self, line: &str) -> Result<Answer> {

@@ -48,6 +48,16 @@ impl Answer {
         })
     }
 
+    /// A connection that ends without a response, as when a call makes Docker panic.
+    pub(crate) fn of_closing() -> Self {
+        Self {
+            status: 0,
+            document: json!({ MESSAGE: "the engine closed the connection" }),
+            headers: vec![],
+            is_failure: true,
+        }
+    }
+
     pub(crate) fn of_program(code: i32, document: Value) -> Self {
         Self {
             status: code,

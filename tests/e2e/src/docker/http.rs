@@ -83,6 +83,9 @@ pub fn request(node: &Node, call: &str, body: impl AsRef<[u8]>) -> Result<Respon
         body.len()
     );
     let response = exchange(node, &[head.as_bytes(), body].concat())?;
+    if response.is_empty() {
+        return Err(io::Error::from(io::ErrorKind::UnexpectedEof)).context(call.to_owned());
+    }
     Response::parse(&response).with_context(|| call.to_owned())
 }
 

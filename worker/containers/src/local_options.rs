@@ -153,6 +153,9 @@ impl LocalOptions {
         if let Some(paths) = &self.system_paths {
             spec.masked_paths.clone_from(&paths.masked);
             spec.readonly_paths.clone_from(&paths.readonly);
+        } else if self.is_privileged {
+            spec.masked_paths.clear();
+            spec.readonly_paths.clear();
         }
         if self.shares_cgroups {
             self.share_cgroups(spec, task);
@@ -193,8 +196,6 @@ impl LocalOptions {
         }
         spec.selinux.disable = true;
         spec.writable_sys = true;
-        spec.masked_paths.clear();
-        spec.readonly_paths.clear();
         plan::add_all_devices(spec)
     }
 }

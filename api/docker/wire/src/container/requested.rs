@@ -26,8 +26,8 @@ impl NewContainer {
         for (name, value) in self.host_fields() {
             keep(name, given(name).map_or(Value::Null, |_| value));
         }
-        if host.log_config.driver == "none" && !host.log_config.options.is_empty() {
-            keep("LogConfig", json!(host.log_config));
+        for (name, value) in self.rare_host_fields() {
+            keep(name, value);
         }
         // It is never disabled. A copy of a container of `swarmctl` keeps its null.
         if oom_kill != Some(&Value::Null) {
@@ -82,6 +82,19 @@ impl NewContainer {
         keep("Shell", json!(self.shell));
         keep("MacAddress", json!(self.mac_address));
         requested
+    }
+
+    /// The fields of `HostConfig` that a description only lacks together with another setting.
+    fn rare_host_fields(&self) -> Vec<(&'static str, Value)> {
+        let (host, mut fields) = (&self.host_config, vec![]);
+        if host.log_config.driver == "none" && !host.log_config.options.is_empty() {
+            fields.push(("LogConfig", json!(host.log_config)));
+        }
+        if host.privileged {
+            fields.push(("MaskedPaths", json!(host.masked_paths)));
+            fields.push(("ReadonlyPaths", json!(host.readonly_paths)));
+        }
+        fields
     }
 
     /// The fields of `HostConfig` that no update changes, without unknown keys and with Docker's case.

@@ -58,10 +58,11 @@ impl HostConfig {
 
     /// The protected paths, unless they are the defaults, which clients send when they copy a container.
     pub(crate) fn system_paths(&self) -> Option<SystemPaths> {
-        let defaults = SystemPaths {
-            masked: MASKED_PATHS.map(String::from).to_vec(),
-            readonly: READONLY_PATHS.map(String::from).to_vec(),
-        };
+        let mut defaults = SystemPaths::default();
+        if !self.privileged {
+            defaults.masked = MASKED_PATHS.map(String::from).to_vec();
+            defaults.readonly = READONLY_PATHS.map(String::from).to_vec();
+        }
         let paths = SystemPaths {
             masked: self
                 .masked_paths

@@ -10,7 +10,7 @@ use crate::action::Compose;
 use crate::compare::{Difference, STATUS, compare, describe};
 use crate::engine::Daemon;
 use crate::files;
-use crate::known::{Known, call};
+use crate::known::{Precedents, call};
 use crate::run::Runner;
 use crate::scenario::first_word;
 
@@ -53,7 +53,7 @@ const CALLS: &[&str] = &[
 pub fn explore(first_seed: u64, time: Duration) -> Result<()> {
     let start = Instant::now();
     let accepted = files::accepted()?;
-    let known = Known::read()?;
+    let known = Precedents::read()?;
     let options = options(&files::read(&format!("scenarios/{OPTIONS}.txt"))?);
     let mut runners = [
         Runner::start(Daemon::Dockerd)?,

@@ -15,9 +15,9 @@ use crate::scenario::first_word;
 const CREATE: &str = r#"POST /containers/create?name=box {"Image":"bb"}"#;
 
 /// Docker's outcomes of all recorded scenarios, by `FILE/SCENARIO`.
-pub(crate) struct Known(Vec<(String, Vec<Outcome>)>);
+pub(crate) struct Precedents(Vec<(String, Vec<Outcome>)>);
 
-impl Known {
+impl Precedents {
     pub(crate) fn read() -> Result<Self> {
         let mut scenarios = vec![];
         for suite in files::suites(&[])? {
@@ -94,7 +94,7 @@ mod tests {
             docker: docker.to_owned(),
             ours: ours.to_owned(),
         };
-        let known = Known(Recording::parse(RECORDING).unwrap().scenarios);
+        let known = Precedents(Recording::parse(RECORDING).unwrap().scenarios);
         known.has(&Accepted::parse(ROWS).unwrap(), steps, &difference)
     }
 

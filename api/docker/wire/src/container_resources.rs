@@ -79,8 +79,8 @@ impl HostConfig {
         (self.nano_cpus == 0 && self.cpu_period != 0).then_some(self.cpu_period)
     }
 
-    /// Completes an update with the period and the quota of the container, unless it replaces them. Returns the
-    /// fields of the update that the resources cannot express.
+    /// Completes an update with the period, quota and swap of the container, unless it replaces them. Returns
+    /// the fields of the update that the resources cannot express.
     pub fn continue_from(&mut self, before: &LocalSpec) -> Requested {
         if self.nano_cpus == 0 {
             if self.cpu_period == 0 {
@@ -90,6 +90,12 @@ impl HostConfig {
                 let quota = cpu_quota_us(before.task.resources.limits.nano_cpus, period);
                 self.cpu_quota = i64::try_from(quota).unwrap_or(i64::MAX);
             }
+        }
+        // The resources only have unlimited swap together with a limit for the memory.
+        let had_memory_limit = before.task.resources.limits.memory_bytes > 0;
+        if self.memory_swap == 0 && !had_memory_limit && before.requested.contains_key("MemorySwap")
+        {
+            self.memory_swap = -1;
         }
         let mut requested = self.requested_quota();
         if self.pids_limit.is_some_and(|limit| limit <= 0) {

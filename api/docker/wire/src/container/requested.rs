@@ -90,6 +90,9 @@ impl NewContainer {
         if host.log_config.driver == "none" && !host.log_config.options.is_empty() {
             fields.push(("LogConfig", json!(host.log_config)));
         }
+        if host.memory == 0 && host.memory_swap == -1 {
+            fields.push(("MemorySwap", json!(host.memory_swap)));
+        }
         if host.privileged {
             fields.push(("MaskedPaths", json!(host.masked_paths)));
             fields.push(("ReadonlyPaths", json!(host.readonly_paths)));

@@ -33,6 +33,7 @@ impl ContainerDocument {
                     ("Config", !is_blank(value))
                 }
                 // An update can have set a limit since.
+                "MemorySwap" => ("HostConfig", self.host_config.memory == 0),
                 name if name == "PidsLimit" || BLOCK_LIMITS.contains(&name) => {
                     ("HostConfig", is_blank(&document["HostConfig"][name]))
                 }

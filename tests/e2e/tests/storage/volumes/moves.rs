@@ -31,17 +31,9 @@ impl<'a> Writer<'a> {
             .ctl(&[words(create), vec![SCRIPT]].concat())
             .unwrap();
         let writer = Self { lab };
-        let source = writer.nodes().0;
-        wait_for("the report of the volumes", || {
-            let described = lab
-                .node(0)
-                .try_run(&format!("node inspect {}", source.name()))?;
-            let has_all = VOLUMES
-                .iter()
-                .all(|name| described.contains(&format!("\"{name}\"")));
-            Ok(has_all.then_some(()).ok_or(described))
-        })
-        .unwrap();
+        for volume in VOLUMES {
+            wait_for_holder(lab, volume, writer.nodes().0);
+        }
         writer
     }
 
@@ -85,6 +77,17 @@ impl<'a> Writer<'a> {
         }
         assert_eq!(self.nodes().0.name(), target.name());
     }
+}
+
+/// Waits until the managers know that only this node has a volume, and that no move of it is unfinished.
+fn wait_for_holder(lab: &Lab, volume: &str, node: &Node) {
+    let line = format!("volume move {volume} --to {}", node.name());
+    wait_for("the report of the volume", || {
+        let errors = lab.node(0).finish(&line, "").errors;
+        let is_there = errors.contains("is already on node");
+        Ok(is_there.then_some(()).ok_or(errors))
+    })
+    .unwrap();
 }
 
 fn file(node: &Node, volume: &str, name: &str) -> PathBuf {

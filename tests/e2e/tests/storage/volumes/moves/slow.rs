@@ -10,7 +10,7 @@ use harness::image::ImageRecipe;
 use harness::{HostOptions, Lab, Node, has_containers, wait_for, words};
 
 use super::super::node_of;
-use super::{VOLUMES, Writer, file};
+use super::{VOLUMES, Writer, file, wait_for_holder};
 
 const SIGKILL: i32 = 9;
 
@@ -165,14 +165,7 @@ fn move_survives_a_kill_of_each_party_in_each_phase() {
             })
             .unwrap();
             writer.assert_moved(source, target);
-            wait_for("the confirmations of both nodes", || {
-                let errors = lab.node(0).finish(&line, "").errors;
-                Ok(errors
-                    .contains("is already on node")
-                    .then_some(())
-                    .ok_or(errors))
-            })
-            .unwrap();
+            wait_for_holder(&lab, "rows", target);
         }
     }
 }
@@ -235,6 +228,7 @@ fn only_one_of_two_moves_of_a_task_begins() {
     let source = writer.nodes().0;
     source.run("volume create other");
     std::fs::write(file(source, "other", "text"), "kept").unwrap();
+    wait_for_holder(&lab, "other", source);
     let stopping = hold(source);
     let workers = lab.nodes()[1..].iter();
     let targets = workers.filter(|node| node.name() != source.name());

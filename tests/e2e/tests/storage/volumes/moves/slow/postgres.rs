@@ -156,18 +156,24 @@ fn built_service_survives_its_node(lab: &mut Lab) {
     let lost = node_of(lab, "shop_web");
     let start = Instant::now();
     lab.node_mut(lost).power_off();
-    let on_lost = format!("{}:", lab.node(lost).name());
-    wait_for("the built service on another node", || {
-        let list = "service ps --format {{.Node}}:{{.CurrentState}} --filter desired-state=running";
-        let tasks = lab.node(0).try_run(&format!("{list} shop_web"))?;
-        let runs = |task: &str| task.contains(":Running") && !task.starts_with(&on_lost);
-        Ok(tasks.lines().any(runs).then_some(()).ok_or(tasks))
+    let on_lost = format!(":{}:", lab.node(lost).name());
+    let task = wait_for("the built service on another node", || {
+        let list = "service ps --no-trunc --format {{.ID}}:{{.Node}}:{{.CurrentState}} shop_web";
+        let tasks = lab.node(0).try_run(list)?;
+        let runs = |task: &&str| task.contains(":Running") && !task.contains(&on_lost);
+        let found = tasks
+            .lines()
+            .find(runs)
+            .and_then(|task| task.split_once(':'));
+        Ok(found
+            .map(|(id, _)| id.to_owned())
+            .ok_or_else(|| tasks.clone()))
     })
     .unwrap();
     let seconds = start.elapsed().as_secs_f64();
     println!("the built service runs again {seconds:.1} s after the loss of power");
     let built = lab
         .node(0)
-        .run("exec shop_web.1 /bin/busybox cat /stack.yaml");
+        .run(&format!("exec {task} /bin/busybox cat /stack.yaml"));
     assert_eq!(built.trim(), STACK.trim());
 }

@@ -12,6 +12,15 @@ impl LocalContainer {
         self.spec.network_mode == NetworkMode::None && !self.status.is_disconnected
     }
 
+    /// Whether it shows its ports: as in Docker, only while it runs on a network of its own.
+    pub fn has_ports(&self) -> bool {
+        let lacks_network = matches!(
+            self.spec.network_mode,
+            NetworkMode::Host | NetworkMode::None | NetworkMode::Container(_)
+        );
+        self.is_running() && !lacks_network
+    }
+
     /// The value of `Status::added_networks` after a change to this spec.
     fn added_networks(&self, spec: &LocalSpec) -> Result<Vec<String>, Error> {
         if self.is_running() {

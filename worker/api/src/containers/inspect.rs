@@ -132,7 +132,7 @@ fn describe_local(
         document.hosts_path.clear();
         document.resolv_conf_path.clear();
     }
-    if container.is_running() {
+    if container.has_ports() {
         for port in &container.spec.exposed_ports {
             document
                 .network_settings
@@ -140,6 +140,8 @@ fn describe_local(
                 .entry(port.clone())
                 .or_default();
         }
+    } else {
+        document.network_settings.ports.clear();
     }
     ContainerDocument {
         created: Timestamp(container.created_at),

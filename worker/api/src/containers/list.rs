@@ -183,7 +183,7 @@ fn container(
         } else {
             String::new()
         },
-        ports: match container.is_running() {
+        ports: match container.has_ports() {
             true => ports(&status.ports, &spec.exposed_ports),
             false => vec![],
         },

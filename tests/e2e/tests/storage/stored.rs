@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod level4;
+mod level5;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -271,7 +272,7 @@ fn locked_manager_continues(stored: &mut Stored) {
 fn stored_state_of_earlier_versions_opens() {
     // The crates that own the files open all archives in their own tests.
     let newest_first = stored::archives().into_iter().rev();
-    for archive in newest_first.take(short_or_long(1, usize::MAX)) {
+    for archive in newest_first.take(short_or_long(2, usize::MAX)) {
         let Some(lab) = swarm_e2e::lab() else {
             return;
         };
@@ -280,6 +281,11 @@ fn stored_state_of_earlier_versions_opens() {
         let manager = stored.add(1, "manager").unwrap();
         let worker = stored.add(2, "worker").unwrap();
         swarm_continues(&stored, manager, worker);
+        if stored.expected("stack-history.jsonl").exists() {
+            level5::histories_remain(&stored, manager);
+            level5::moved_volume_is_used(&stored, manager);
+            level5::backup_has_its_images(&stored, manager);
+        }
         if stored.expected("containers.json").exists() {
             level4::events_remain(&stored, manager);
             level4::local_containers_continue(&stored, worker);

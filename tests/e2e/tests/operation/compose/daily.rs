@@ -44,7 +44,9 @@ fn files_are_copied_and_mounted(user: &User) {
     assert_eq!(user.succeeds("exec --index 2 db cat /copy"), "A=2");
     user.succeeds("cp db.env web:/data/copy");
     let text = user.succeeds("run --rm --no-deps -v data:/other db cat /other/copy");
-    assert_eq!(text, "A=2");
+    let (output, warning) = text.split_once("warning: ").unwrap();
+    assert_eq!(output, "A=2");
+    assert!(warning.contains("Dockerfile does not exist"), "{warning}");
 }
 
 fn lists_describe_the_application(user: &User) {

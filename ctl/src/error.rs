@@ -8,6 +8,8 @@ use template::TemplateError;
 /// Exit code of `run` if the program of the container was not executed, so that it differs from those of
 /// most programs.
 pub(crate) const NOT_EXECUTED: u8 = 125;
+/// Maximum number of retries after concurrent changes to an object.
+pub(crate) const STALE_RETRIES_MAX: usize = 10;
 
 /// The reason why a command failed.
 #[derive(Debug, thiserror::Error)]

@@ -11,15 +11,12 @@ use types::{Timestamp, filter};
 use super::{COLUMNS, RestartFlags, change_labels, read, rows, show, wait};
 use crate::commands::service::WaitFlags;
 use crate::connection::connect::{Connection, Host};
-use crate::error::Error;
+use crate::error::{Error, STALE_RETRIES_MAX};
 use crate::flags::filter::checked;
 use crate::flags::list::{ListFlags, help};
 use crate::flags::parse::key_value;
 use crate::output;
 use crate::output::format::Format;
-
-/// Maximum number of retries after concurrent changes to the object.
-const STALE_RETRIES_MAX: usize = 10;
 
 /// The ID of a secret or config, and the requests for them.
 pub(crate) trait ContentKind: Copy + Display + Into<ContentId> {

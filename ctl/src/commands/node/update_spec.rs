@@ -4,11 +4,8 @@ use proto::control::{ChangePlan, GetNodeRequest, PlanNodeRequest, UpdateNodeRequ
 use types::{Node, NodeRole, NodeSpec};
 
 use crate::connection::connect::Connection;
-use crate::error::Error;
+use crate::error::{Error, STALE_RETRIES_MAX};
 use crate::output;
-
-/// Maximum number of retries after concurrent changes to the node.
-const STALE_RETRIES_MAX: usize = 10;
 
 /// Result of an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

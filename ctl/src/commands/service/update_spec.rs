@@ -6,11 +6,8 @@ use types::{Service, ServiceSpec};
 use super::local_ports;
 use crate::commands::registry::ImageFlags;
 use crate::connection::connect::Connection;
-use crate::error::Error;
+use crate::error::{Error, STALE_RETRIES_MAX};
 use crate::output;
-
-/// Maximum number of retries after concurrent changes to the service.
-const STALE_RETRIES_MAX: usize = 10;
 
 /// The new spec of a service.
 pub(crate) enum SpecUpdate<'a> {

@@ -10,8 +10,8 @@ use types::duration;
 
 use super::trusted_keys::TrustedKeyFlags;
 use super::unlock_instructions;
-use crate::connection::connect::Host;
-use crate::error::Error;
+use crate::connection::connect::{Connection, Host};
+use crate::error::{Error, STALE_RETRIES_MAX};
 use crate::flags::signing_keys;
 use crate::output;
 use crate::output::human::go_duration;
@@ -68,6 +68,17 @@ pub(crate) struct Update {
 impl Update {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let connection = host.connect().await?;
+        let mut tries = 0;
+        loop {
+            // The leader changes the same object, for example when it raises the feature level.
+            match self.update(&connection).await {
+                Err(error) if error.is_stale() && tries < STALE_RETRIES_MAX => tries += 1,
+                result => return result,
+            }
+        }
+    }
+
+    async fn update(&self, connection: &Connection) -> Result<(), Error> {
         let mut control = connection.control();
         let cluster = control
             .get_cluster(GetClusterRequest {})

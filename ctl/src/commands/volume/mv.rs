@@ -28,8 +28,8 @@ const OUTAGE_MAX: Duration = Duration::from_secs(60);
   swarmctl volume move cache --from n1 --to n3
   swarmctl volume move db --cancel
 
-The tasks stop only while the last changes are copied. Their other volumes move too. The old copy stays on its
-node under another name, until you remove it.")]
+The tasks stop only while the last changes are copied. Their other volumes move too. The old copy
+stays on its node under another name, until you remove it.")]
 pub(crate) struct Move {
     /// Volume name
     #[arg(value_name = "VOLUME")]

@@ -236,7 +236,7 @@ async fn node_descriptions_are_rate_limited() {
     };
     fixture.until(is_last).await;
     let written = fixture.store.state().version().index - before;
-    assert_eq!(written, 20);
+    assert_eq!(written, 18, "only the first three share a transaction");
     let took = start.elapsed();
     assert!(took > std::time::Duration::from_secs(4), "{took:?}");
 }

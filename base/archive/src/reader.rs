@@ -4,6 +4,7 @@
 //! and extended headers into memory at any size that the archive claims, and splits extended
 //! attributes at line breaks, which breaks binary ones such as `security.capability`.
 
+mod end;
 mod entry;
 mod fields;
 mod sparse;
@@ -135,23 +136,6 @@ impl<R: Read> TarReader<R> {
                 sparse.advance(bytes);
                 bytes
             }
-        }
-    }
-
-    /// Reads the rest of the stream, so that its digest is complete.
-    pub fn drain(&mut self) -> Result<(), Error> {
-        io::copy(&mut self.inner, &mut io::sink())
-            .map(drop)
-            .map_err(|e| self.read_error(e))
-    }
-
-    /// Rejects an archive without an end marker, because it may have been truncated between two
-    /// entries.
-    pub fn require_end_marker(&self) -> Result<(), Error> {
-        if self.has_end_marker {
-            Ok(())
-        } else {
-            Err(self.truncated())
         }
     }
 

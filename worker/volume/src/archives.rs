@@ -116,8 +116,8 @@ impl Import {
         let (data, replaced) = directory.begin_import(name)?;
         let mut tar = TarReader::new(archive, ARCHIVE).with_all_holes();
         archive::extract(&mut tar, Tree::exact(&data, &replaced, ARCHIVE)?, ARCHIVE)?;
-        // A client that fails after the end of the archive has not confirmed it.
-        tar.drain()?;
+        // This also waits for the client: one that fails after the end of the archive has not confirmed it.
+        tar.require_only_padding()?;
         Ok(directory.sync_import(name)?)
     }
 

@@ -181,6 +181,40 @@ async fn truncated_archive_changes_nothing() {
 }
 
 #[tokio::test]
+async fn block_of_zeros_in_other_data_changes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    create(&store, "backup", "old").await;
+    create(&store, "db", "new").await;
+    let (archive, zeros) = (export(&store, "backup"), vec![0_u8; 1024]);
+    for (file, expected) in [
+        (vec![0; 512], "is not a tar archive"),
+        ([&zeros[..], b"superblock"].concat(), "is not a tar archive"),
+        (
+            [&archive[..], &zeros[..], b"x"].concat(),
+            "more data follows",
+        ),
+        (archive.repeat(2), "more data follows"),
+    ] {
+        let refused = import(&store, "db", true, &file).unwrap_err();
+        assert!(refused.to_string().contains(expected), "{refused}");
+        assert_eq!(text(&store, "db"), "new");
+    }
+    import(&store, "db", true, &[archive, zeros].concat()).unwrap();
+    assert_eq!(text(&store, "db"), "old");
+}
+
+#[tokio::test]
+async fn archive_of_an_empty_volume_is_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    std::fs::remove_file(create(&store, "empty", "").await.join("text")).unwrap();
+    let data = create(&store, "db", "rows").await;
+    import(&store, "db", true, &export(&store, "empty")).unwrap();
+    assert_eq!(std::fs::read_dir(data).unwrap().count(), 0);
+}
+
+#[tokio::test]
 async fn entries_stay_in_the_volume() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());

@@ -1,0 +1,46 @@
+//! The end of an archive, and the bytes behind it.
+
+use std::io::{self, Read};
+
+use super::{BLOCK_BYTES, TarReader, fill};
+use crate::Error;
+
+impl<R: Read> TarReader<R> {
+    /// Reads the rest of the stream, so that its digest is complete.
+    pub fn drain(&mut self) -> Result<(), Error> {
+        io::copy(&mut self.inner, &mut io::sink())
+            .map(drop)
+            .map_err(|e| self.read_error(e))
+    }
+
+    /// Rejects an archive without an end marker, because it may have been truncated between two
+    /// entries.
+    pub fn require_end_marker(&self) -> Result<(), Error> {
+        if self.has_end_marker {
+            Ok(())
+        } else {
+            Err(self.truncated())
+        }
+    }
+
+    /// Reads the stream behind the last entry, and rejects it if the end marker was only a block of zeros in
+    /// other data. Disk images begin with one, and damaged archives can contain one.
+    pub fn require_only_padding(&mut self) -> Result<(), Error> {
+        // The count includes the end marker.
+        if self.entries <= 1 {
+            return Err(Error::NotTar {
+                what: self.what.clone(),
+            });
+        }
+        let mut block = [0; BLOCK_BYTES];
+        loop {
+            let filled = fill(&mut self.inner, &mut block).map_err(|e| self.read_error(e))?;
+            if block[..filled].iter().any(|&byte| byte != 0) {
+                return Err(self.bad_header("it marks the end, but more data follows"));
+            }
+            if filled < BLOCK_BYTES {
+                return Ok(());
+            }
+        }
+    }
+}

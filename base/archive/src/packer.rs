@@ -1,7 +1,7 @@
 //! Writes files to an archive, in a fixed order and with bounded memory.
 //!
-//! Headers have the format of GNU tar. Only extended attributes and large holes need extended headers
-//! (POSIX, pax), which programs without support for them ignore.
+//! Headers have the format of GNU tar, except those of sparse files. Only extended attributes and large
+//! holes need extended headers (POSIX, pax), which programs without support for them ignore.
 
 mod attributes;
 mod header;
@@ -48,6 +48,7 @@ pub struct Packer<W: Write> {
     is_layer: bool,
     /// Whether all attributes, all holes and the fractions of times are written.
     is_exact: bool,
+    has_only_gnu_headers: bool,
     buffer: Vec<u8>,
 }
 
@@ -62,8 +63,17 @@ impl<W: Write> Packer<W> {
             names_bytes: 0,
             is_layer: false,
             is_exact: false,
+            has_only_gnu_headers: false,
             buffer: Vec::new(),
         }
+    }
+
+    /// Gives sparse files a header of GNU tar, too, although that program then misreads them. This is for
+    /// the layer of a commit, whose digest must not depend on the version that wrote it.
+    #[must_use]
+    pub fn with_only_gnu_headers(mut self) -> Self {
+        self.has_only_gnu_headers = true;
+        self
     }
 
     /// Writes the archive of a layer, whose files have the format of overlayfs. `is_opaque` is true if
@@ -235,7 +245,7 @@ impl<W: Write> Packer<W> {
         records.extend(record(b"GNU.sparse.name", path));
         records.extend(record(b"GNU.sparse.realsize", size.to_string().as_bytes()));
         self.extended(&records)?;
-        self.header(path, EntryType::Regular, stat, b"", map_bytes + data)?;
+        self.sparse_header(path, stat, map_bytes + data)?;
         self.out.write_all(map.as_bytes())?;
         self.pad(map.len() as u64)?;
         for (offset, bytes) in parts {

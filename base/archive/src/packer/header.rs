@@ -17,7 +17,28 @@ impl<W: Write> Packer<W> {
         link: &[u8],
         size: u64,
     ) -> io::Result<()> {
-        let mut header = Header::new_gnu();
+        self.fill_header(Header::new_gnu(), path, kind, stat, link, size)
+    }
+
+    /// Writes the header of a sparse file. GNU tar applies its records only to a header of POSIX.
+    pub(super) fn sparse_header(&mut self, path: &[u8], stat: &Stat, size: u64) -> io::Result<()> {
+        let header = if self.has_only_gnu_headers {
+            Header::new_gnu()
+        } else {
+            Header::new_ustar()
+        };
+        self.fill_header(header, path, EntryType::Regular, stat, b"", size)
+    }
+
+    fn fill_header(
+        &mut self,
+        mut header: Header,
+        path: &[u8],
+        kind: EntryType,
+        stat: &Stat,
+        link: &[u8],
+        size: u64,
+    ) -> io::Result<()> {
         header.set_entry_type(kind);
         header.set_mode(stat.st_mode & 0o7777);
         header.set_uid(self.ids.in_archive(stat.st_uid).into());

@@ -89,6 +89,51 @@ fn extracted_files_are_equal() {
 }
 
 #[test]
+fn gnu_tar_extracts_sparse_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let from = dir.path().join("from");
+    std::fs::create_dir(&from).unwrap();
+    let long = "long".repeat(40);
+    for (name, size) in [
+        ("ends with data", (17 << 20) + 4),
+        (long.as_str(), 18 << 20),
+    ] {
+        let file = File::create(from.join(name)).unwrap();
+        file.write_all_at(b"data", 17 << 20).unwrap();
+        file.set_len(size).unwrap();
+    }
+    std::fs::write(from.join("plain"), "text").unwrap();
+    let packer = Packer::new(Vec::new(), Descriptors::open().unwrap(), Ids::default());
+    let exact = packer.exact(&open(&from)).unwrap();
+    for archive in [pack(b".", &from), exact] {
+        assert!(archive.len() < 1 << 20, "holes are not written");
+        let (to, path) = (tempfile::tempdir().unwrap(), dir.path().join("archive"));
+        std::fs::write(&path, archive).unwrap();
+        let mut command = std::process::Command::new("tar");
+        command.arg("-xf").arg(&path).arg("-C").arg(to.path());
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        for name in ["ends with data", long.as_str(), "plain"] {
+            let read = |directory: &Path| std::fs::read(directory.join(name)).unwrap();
+            assert!(read(&from) == read(to.path()), "{name}");
+        }
+    }
+}
+
+#[test]
+fn layer_of_a_commit_has_only_gnu_headers() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(32 << 20).unwrap();
+    let packer = Packer::new(Vec::new(), Descriptors::open().unwrap(), Ids::default());
+    let mut packer = packer.with_only_gnu_headers();
+    packer.entry(b"sparse", &open(file.path())).unwrap();
+    let archive = packer.finish().unwrap();
+    let mut blocks = archive.chunks(512);
+    let header = blocks.find(|block| block.starts_with(b"sparse\0")).unwrap();
+    assert!(tar::Header::from_byte_slice(header).as_gnu().is_some());
+}
+
+#[test]
 fn copies_replace_only_files_of_the_same_kind() {
     let dir = tempfile::tempdir().unwrap();
     let (from, to) = (dir.path().join("from"), dir.path().join("to"));

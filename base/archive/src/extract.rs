@@ -48,6 +48,13 @@ impl<R: Read> Extraction<'_, R> {
             let is_owned = self.tree.keeps_owners();
             let is_plain = matches!(entry.kind, Kind::File | Kind::Directory);
             let is_exact = self.tree.is_exact();
+            // Docker does not escape names in layers and copies.
+            if is_exact {
+                entry.xattrs = std::mem::take(&mut entry.xattrs)
+                    .into_iter()
+                    .map(|(key, value)| (xattrs::unescaped(&key), value))
+                    .collect();
+            }
             entry.xattrs.retain(|name, _| {
                 is_plain && is_exact && xattrs::is_of_file(name)
                     || is_plain && name.starts_with(b"user.")

@@ -207,11 +207,14 @@ impl<W: Write> Packer<W> {
         }
     }
 
-    /// The record for a time with a fraction of a second, if the archive needs one.
+    /// The record for a time before 1970 or with a fraction of a second, if the archive needs one.
     fn exact_time(&self, stat: &Stat) -> Vec<u8> {
-        let (secs, nanos) = (stat.st_mtime, stat.st_mtime_nsec);
-        if self.is_exact && secs >= 0 && nanos > 0 {
-            record(b"mtime", format!("{secs}.{nanos:09}").as_bytes())
+        const SECOND: i128 = 1_000_000_000;
+        let time = i128::from(stat.st_mtime) * SECOND + i128::from(stat.st_mtime_nsec);
+        if self.is_exact && (time < 0 || time % SECOND != 0) {
+            let sign = if time < 0 { "-" } else { "" };
+            let (secs, nanos) = (time.abs() / SECOND, time.abs() % SECOND);
+            record(b"mtime", format!("{sign}{secs}.{nanos:09}").as_bytes())
         } else {
             Vec::new()
         }

@@ -62,3 +62,31 @@ pub(crate) fn of_file(file: impl AsFd) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>>
     }
     Ok(attributes)
 }
+
+/// A name as GNU tar writes it to the key of a record, which ends at the first `=`.
+pub(crate) fn escaped(name: &[u8]) -> Vec<u8> {
+    let mut key = Vec::with_capacity(name.len());
+    for &byte in name {
+        match byte {
+            b'%' => key.extend_from_slice(b"%25"),
+            b'=' => key.extend_from_slice(b"%3D"),
+            other => key.push(other),
+        }
+    }
+    key
+}
+
+/// The reverse of [`escaped`].
+pub(crate) fn unescaped(mut key: &[u8]) -> Vec<u8> {
+    let mut name = Vec::with_capacity(key.len());
+    loop {
+        let (byte, rest) = match key {
+            [b'%', b'2', b'5', rest @ ..] => (b'%', rest),
+            [b'%', b'3', b'D', rest @ ..] => (b'=', rest),
+            [byte, rest @ ..] => (*byte, rest),
+            [] => return name,
+        };
+        name.push(byte);
+        key = rest;
+    }
+}

@@ -116,6 +116,40 @@ async fn attributes_owners_and_special_files_survive_an_archive() {
 }
 
 #[tokio::test]
+async fn names_of_attributes_are_escaped_as_by_gnu_tar() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let from = create(&store, "db", "rows").await.join("text");
+    let names = ["user.a=b", "user.a%3Db", "user.100%"];
+    for name in names {
+        setxattr(&from, name, name.as_bytes(), XattrFlags::empty()).unwrap();
+    }
+    let archive = export(&store, "db");
+    assert!(String::from_utf8_lossy(&archive).contains(".user.a%3Db=user.a=b\n"));
+    import(&store, "copy", false, &archive).unwrap();
+    let to = data(&store, "copy").join("text");
+    for name in names {
+        let mut value = [0; 16];
+        let length = getxattr(&to, name, &mut value).unwrap();
+        assert_eq!(&value[..length], name.as_bytes());
+    }
+}
+
+#[tokio::test]
+async fn times_before_1970_survive_an_archive() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let file = File::open(create(&store, "db", "rows").await.join("text")).unwrap();
+    for millis in [250, 1000, 86_400_250] {
+        let time = std::time::UNIX_EPOCH - std::time::Duration::from_millis(millis);
+        file.set_modified(time).unwrap();
+        import(&store, "copy", true, &export(&store, "db")).unwrap();
+        let copy = data(&store, "copy").join("text").metadata().unwrap();
+        assert_eq!(copy.modified().unwrap(), time);
+    }
+}
+
+#[tokio::test]
 async fn entries_replace_links_and_pipes_without_opening_them() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());

@@ -37,6 +37,7 @@ pub(super) fn is_opaque(directory: impl AsFd) -> io::Result<bool> {
 pub(super) fn exact_attributes(file: impl AsFd) -> io::Result<Vec<u8>> {
     let mut records = Vec::new();
     for (name, value) in xattrs::of_file(file)? {
+        let name = xattrs::escaped(&name);
         records.extend(record(
             &[b"SCHILY.xattr.", name.as_slice()].concat(),
             &value,

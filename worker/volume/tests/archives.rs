@@ -177,7 +177,8 @@ async fn entries_replace_links_and_pipes_without_opening_them() {
         assert_eq!(text(&store, "db"), "new", "{kind:?}");
     }
     let refused = import(&store, "db", true, &archive(tar::EntryType::Link)).unwrap_err();
-    assert!(refused.to_string().contains("hard link"), "{refused}");
+    let expected = "is a hard link to something that no earlier entry has created";
+    assert!(refused.to_string().contains(expected), "{refused}");
     assert_eq!(std::fs::read(&outside).unwrap(), b"kept");
     assert_eq!(outside.metadata().unwrap().mode(), owner.mode());
 }

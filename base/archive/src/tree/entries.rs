@@ -143,7 +143,7 @@ impl Tree {
         target: &[&[u8]],
         entry: &Entry,
     ) -> Result<(), Error> {
-        let missing = "is a hard link to something that is not in the layer";
+        let missing = "is a hard link to something that no earlier entry has created";
         let missing = self.bad_entry(&entry.path, missing);
         let Some((&target_name, target_parents)) = target.split_last() else {
             return Err(missing);

@@ -27,8 +27,8 @@ impl Volumes {
         exported.map_err(|error| ErrorKind::Internal.error(error.to_string()))?
     }
 
-    /// Creates a volume from an archive, completely or not at all. Only `replace` permits an existing one
-    /// with files.
+    /// Creates a volume from an archive, which may be compressed, completely or not at all. Only `replace`
+    /// permits an existing one with files.
     pub async fn import<R: Read + Send + 'static>(
         &self,
         name: String,
@@ -38,8 +38,14 @@ impl Volumes {
         self.note_idle_users().await?;
         let store = self.store.clone();
         let import = blocking(move || store.begin_import(&name, replace)).await?;
-        on_thread(move || import.read(archive)).await?;
-        Ok(())
+        on_thread(move || -> Result<(), Error> {
+            let archive = image::decompress(archive).map_err(|error| {
+                ErrorKind::Invalid.error(format!("could not read the archive: {error}"))
+            })?;
+            import.read(archive)?;
+            Ok(())
+        })
+        .await
     }
 
     async fn note_idle_users(&self) -> Result<(), Error> {

@@ -139,10 +139,16 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
     node.refuses(&import("--replace rows"), "is in use by task writer.1");
     manager.run(&import("saved"));
     manager.refuses(&import("saved"), "use --replace");
-    assert_eq!(
-        std::fs::read(file(manager, "saved", "log")).unwrap(),
-        paused
-    );
+    let gzip = std::process::Command::new("gzip")
+        .arg("-1")
+        .arg(&path)
+        .status();
+    assert!(gzip.unwrap().success());
+    manager.run(&format!("{}.gz", import("unzipped")));
+    for name in ["saved", "unzipped"] {
+        let log = std::fs::read(file(manager, name, "log")).unwrap();
+        assert_eq!(log, paused, "{name}");
+    }
 }
 
 pub(super) fn drain_moves_volumes(writer: &Writer<'_>) {

@@ -19,7 +19,7 @@ pub(crate) struct Export {
     /// Volume name
     #[arg(value_name = "VOLUME")]
     name: String,
-    /// Write to a file [default: standard output]
+    /// Write to a file [default: -, standard output]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// Pause the containers of the volume during the export, unless you give --pause=false
@@ -29,9 +29,10 @@ pub(crate) struct Export {
 
 impl Export {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let output = self.output.clone().filter(|path| path.as_os_str() != "-");
         // An export that fails must not destroy the archive of an earlier one.
-        let Some(path) = self.output.as_deref().filter(|path| is_replaceable(path)) else {
-            return self.write(host, self.output.clone()).await;
+        let Some(path) = output.as_deref().filter(|path| is_replaceable(path)) else {
+            return self.write(host, output.clone()).await;
         };
         let failed = |source| Error::File {
             path: path.to_owned(),

@@ -112,7 +112,7 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
     // The export reads this before the log, and waits because it fits into no buffer.
     let ballast = file(node, "rows", "ballast");
     std::fs::write(&ballast, vec![1_u8; 32 << 20]).unwrap();
-    let mut command = node.ctl_command(&words("volume export rows"));
+    let mut command = node.ctl_command(&words("volume export rows --output -"));
     let mut client = command
         .stdout(std::process::Stdio::piped())
         .spawn()

@@ -149,13 +149,18 @@ impl LocalContainers {
         let paused = async move {
             let _busy = entry.busy.lock().await;
             let container = entry.get();
+            let found = this.running_container(&container).await?;
+            // Either change would let it run during the export, or after it against the user's wish.
+            if found.as_ref().is_some_and(|found| found.is_held()) {
+                return Err(container.conflict("is paused for the export of a volume"));
+            }
             match (container.state(), is_paused) {
                 (State::Running, true) | (State::Paused, false) => {}
                 (State::Paused, true) => return Err(container.conflict("is already paused")),
                 (State::Running, false) => return Err(container.conflict("is not paused")),
                 _ => return Err(container.conflict("is not running")),
             }
-            if let Some(found) = this.running_container(&container).await? {
+            if let Some(found) = found {
                 found.pause(is_paused).await?;
             }
             entry

@@ -51,6 +51,7 @@ impl Containers {
         let local = self.local().ok().filter(|_| found.task.is_local());
         let local = local.map(|local| local.get(found.id())).transpose()?;
         let container = self.open(&found).await?;
+        let is_held = container.is_held();
         let (id, name) = (found.docker_id(), format!("/{}", found.docker_name()));
         let image = local.as_ref().map(|local| local.image);
         let mut task = found.task;
@@ -78,6 +79,10 @@ impl Containers {
             document.config.hostname = owner.hostname();
         }
         document.add_dns_names(&added);
+        if is_held && document.state.status == inspect::Status::Running {
+            document.state.status = inspect::Status::Paused;
+            document.state.paused = true;
+        }
         end_health(&mut document.state);
         Ok(document)
     }

@@ -155,6 +155,7 @@ fn container(
     let health = images.health(container.id, &spec.task.container, container.image);
     let image = images.name(&spec.task.container.image, container.image);
     let ancestors = images.executor.images().ancestors(container.image);
+    let is_held = images.executor.runtime().is_held(container.id.as_str());
     let (config, image_bytes) = images.get(container.image);
     let size_bytes = if with_size {
         local.size(container.id)
@@ -167,6 +168,10 @@ fn container(
         _ => Some(&spec.network_mode),
     };
     let mode = mode.map(ToString::to_string);
+    let state = match container.state() {
+        State::Running if is_held => listed::State::Paused,
+        other => state(other),
+    };
     Container {
         id: container.container_id(),
         name: container.name.clone(),
@@ -176,7 +181,7 @@ fn container(
         created: Timestamp(container.created_at),
         started: Timestamp(status.started_at),
         finished: Timestamp(status.finished_at),
-        state: state(container.state()),
+        state,
         exit_code: status.exit.code,
         health: if container.is_running() {
             health
@@ -232,6 +237,7 @@ fn of_task(task: &Task, images: &mut Images) -> Container {
         },
         state: match status.state {
             _ if has_ended => listed::State::Exited,
+            _ if images.executor.runtime().is_held(task.id.as_str()) => listed::State::Paused,
             _ if has_started => listed::State::Running,
             _ => listed::State::Created,
         },

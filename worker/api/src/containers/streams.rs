@@ -28,6 +28,12 @@ impl Containers {
                 let problem = format!("container {} is paused: unpause it first", local.name);
                 Err(ErrorKind::Conflict.error(problem))
             }
+            _ if container.is_held() => {
+                let name = self.any_container(key).await?.docker_name();
+                Err(ErrorKind::Conflict.error(format!(
+                    "container {name} is paused for the export of a volume: try again when that has ended"
+                )))
+            }
             _ => Ok(container),
         }
     }

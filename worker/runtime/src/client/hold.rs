@@ -36,8 +36,13 @@ impl Container {
 
     /// Whether the daemon has paused the container.
     pub fn is_held(&self) -> bool {
-        self.dir().join(HELD_FILE).exists()
+        is_held(self.shared(), self.id())
     }
+}
+
+/// Whether the daemon has paused the container with this ID.
+pub(super) fn is_held(shared: &Shared, id: &str) -> bool {
+    shared.dir(id).join(HELD_FILE).exists()
 }
 
 /// Continues a container if an earlier daemon has held it. Blocks.

@@ -271,6 +271,11 @@ impl Runtime {
         Ok(Some(container))
     }
 
+    /// Like [`Container::is_held`], without opening the container.
+    pub fn is_held(&self, id: &str) -> bool {
+        is_valid_id(id) && super::hold::is_held(&self.shared, id)
+    }
+
     /// The IDs of all containers with a directory, in any order.
     pub fn list(&self) -> Result<Vec<String>, Error> {
         let state_dir = &self.shared.state_dir;

@@ -107,6 +107,14 @@ pub(super) fn task_follows_both_of_its_volumes(writer: &Writer<'_>) {
     writer.assert_moved(source, target);
 }
 
+/// Checks the state of the writer in the list and in its description.
+fn assert_state(node: &Node, expected: &str) {
+    let listed = node.run("container ls --filter name=writer --format {{.State}}");
+    assert_eq!(listed.trim(), expected);
+    let described = node.run("container inspect --format {{.State.Status}} writer.1");
+    assert_eq!(described.trim(), expected);
+}
+
 pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writer<'_>) {
     let ((node, _), manager) = (writer.nodes(), writer.lab.node(0));
     // The export reads this before the log, and waits because it fits into no buffer.
@@ -122,8 +130,14 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
     std::io::Read::read_exact(&mut output, &mut archive).unwrap();
     let paused = std::fs::read(file(node, "rows", "log")).unwrap();
     node.refuses("volume export --pause=false rows", "it is being exported");
+    assert_state(node, "paused");
+    node.refuses(
+        "exec writer.1 /bin/busybox true",
+        "is paused for the export",
+    );
     std::io::copy(&mut output, &mut archive).unwrap();
     assert!(client.wait().unwrap().success());
+    assert_state(node, "running");
     std::fs::remove_file(ballast).unwrap();
     wait_for("the next write", || {
         let now = std::fs::read(file(node, "rows", "log"))?;

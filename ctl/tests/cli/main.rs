@@ -179,6 +179,7 @@ fn errors_have_message_and_exit_code() {
             "must be demoted to worker before removal",
         ),
         ("node update n1", 2, "nothing to change"),
+        ("node update --move-volumes n1", 2, "needs --availability"),
         ("node update --label-rm x n1", 1, "key \"x\" doesn't exist"),
         ("node promote n9", 1, "node n9 not found"),
         ("join 10.0.0.1", 2, "a token is required"),

@@ -1,12 +1,16 @@
 //! `swarmctl node update`
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use types::NodeSpec;
+use types::node::NodeVolume;
+use types::volume::is_old_copy_name;
 
 use super::drain;
-use super::update_spec::{change, plan};
+use super::update_spec::{change, plan, read};
 use crate::commands::swarm::{AvailabilityFlag, RoleFlag};
-use crate::commands::volume::mv::empty_node;
+use crate::commands::volume::mv::{empty_node, needed_volumes};
 use crate::connection::connect::Host;
 use crate::error::Error;
 use crate::flags::parse::key_value;
@@ -53,6 +57,10 @@ pub(crate) struct Update {
 impl Update {
     pub(crate) async fn run(mut self, host: &Host) -> Result<(), Error> {
         self.wait |= self.timeout.is_set();
+        if self.move_volumes && self.availability != Some(AvailabilityFlag::Drain) {
+            let problem = "--move-volumes needs --availability drain";
+            return Err(Error::Usage(problem.to_owned()));
+        }
         if self.availability.is_none()
             && self.role.is_none()
             && self.label_add.is_empty()
@@ -67,19 +75,16 @@ impl Update {
             let problem = "--wait needs --availability drain";
             return Err(Error::Usage(problem.to_owned()));
         }
-        if self.move_volumes && self.availability != Some(AvailabilityFlag::Drain) {
-            let problem = "--move-volumes needs --availability drain";
-            return Err(Error::Usage(problem.to_owned()));
-        }
         let apply = |spec: &mut NodeSpec| self.apply(spec);
         if self.plan.plan {
             return self.plan.print(plan(&connection, &self.node, apply).await?);
         }
+        let mut moved = BTreeSet::new();
         if self.move_volumes {
             // An invalid change must not move anything.
             plan(&connection, &self.node, apply).await?;
             // The node is still active, so services run during the copy, and start again if it fails.
-            empty_node(&connection, &self.node).await?;
+            moved = empty_node(&connection, &self.node).await?;
         }
         let mut warnings = vec![];
         if self.availability == Some(AvailabilityFlag::Drain) {
@@ -92,7 +97,18 @@ impl Update {
         change(&connection, &self.node, apply).await?;
         if self.move_volumes {
             // A task can have created a volume there until now.
-            empty_node(&connection, &self.node).await?;
+            moved.extend(empty_node(&connection, &self.node).await?);
+            let description = read(&connection, &self.node).await?.description;
+            let volumes = description.unwrap_or_default().volumes;
+            warnings.extend(remaining(&self.node, &volumes, &moved));
+        } else if !warnings.is_empty() {
+            // Managers of earlier versions move nothing.
+            let needed = needed_volumes(&connection, &self.node).await;
+            if needed.is_ok_and(|volumes| !volumes.is_empty()) {
+                let hint =
+                    "to move the volumes of services, repeat the command with --move-volumes";
+                warnings.push(hint.to_owned());
+            }
         }
         output::line(&self.node)?;
         for warning in warnings {
@@ -125,6 +141,21 @@ impl Update {
     }
 }
 
+/// A warning about the data that only this node has. Its report can still contain the volumes that have moved.
+fn remaining(node: &str, volumes: &[NodeVolume], moved: &BTreeSet<String>) -> Option<String> {
+    let staying = volumes.iter().filter(|volume| {
+        !volume.is_shared && !is_old_copy_name(&volume.name) && !moved.contains(&volume.name)
+    });
+    let names: Vec<&str> = staying.map(|volume| volume.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "these volumes stay on node {node}: {}; before you remove it, save them with `swarmctl \
+             volume move` or `swarmctl volume export`",
+            names.join(", ")
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
@@ -150,6 +181,21 @@ mod tests {
             .apply(&mut spec)
             .map(|()| spec)
             .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn warning_names_the_volumes_that_only_the_node_has() {
+        let old_copy = types::volume::old_copy_name("db", 7);
+        let names = ["db", old_copy.as_str(), "nfs", "cache", "unused"];
+        let volumes = names.map(|name| NodeVolume {
+            name: name.to_owned(),
+            is_shared: name == "nfs",
+            imported_at: types::Timestamp::default(),
+        });
+        let moved = BTreeSet::from(["db".to_owned()]);
+        let warning = remaining("n2", &volumes, &moved).unwrap();
+        assert!(warning.contains("on node n2: cache, unused;"), "{warning}");
+        assert_eq!(remaining("n2", &volumes[..3], &moved), None);
     }
 
     #[test]

@@ -68,18 +68,29 @@ impl Move {
     }
 }
 
-/// Moves all volumes that services need away from a node, one after the other. A failure does not prevent the
-/// other moves.
-pub(crate) async fn empty_node(connection: &Connection, key: &str) -> Result<(), Error> {
+/// The volumes of a node that services need, and that can move.
+pub(crate) async fn needed_volumes(
+    connection: &Connection,
+    key: &str,
+) -> Result<Vec<String>, Error> {
+    let request = ListNeededVolumesRequest {
+        key: key.to_owned(),
+    };
+    let needed = connection.control().list_needed_volumes(request).await?;
+    Ok(needed.into_inner().volumes)
+}
+
+/// Moves all volumes that services need away from a node, one after the other, and returns them. A failure does
+/// not prevent the other moves.
+pub(crate) async fn empty_node(
+    connection: &Connection,
+    key: &str,
+) -> Result<BTreeSet<String>, Error> {
     let (mut tried, mut errors) = (BTreeSet::new(), vec![]);
     loop {
-        let request = ListNeededVolumesRequest {
-            key: key.to_owned(),
-        };
-        let needed = connection.control().list_needed_volumes(request).await?;
-        let mut needed = needed.into_inner().volumes.into_iter();
+        let mut needed = needed_volumes(connection, key).await?.into_iter();
         let Some(volume) = needed.find(|volume| !tried.contains(volume)) else {
-            return Error::join(errors);
+            return Error::join(errors).map(|()| tried);
         };
         tried.insert(volume.clone());
         let request = MoveVolumeRequest {

@@ -10,12 +10,13 @@ use store::{Action, Earlier, Object, ObjectId, State};
 use transport::authorize::Caller;
 use types::change_plan::ChangePlan;
 use types::deployment::{Deployment, DeploymentView, Outcome};
-use types::image::ImageName;
+use types::image::{ImageName, Reference};
+use types::image_copies::Holders;
 use types::secret::ContentId;
 use types::service::ServiceMode;
 use types::task::RestartCondition;
 use types::update::{FailureAction, UpdateState};
-use types::{Service, ServiceSpec, Task, TaskState, Timestamp};
+use types::{Node, Service, ServiceSpec, Task, TaskState, Timestamp};
 
 use crate::{ControlApi, Error, ImageOptions};
 
@@ -80,7 +81,7 @@ impl ControlApi {
         }
     }
 
-    /// Fails if neither a node nor the registry still has the pinned image of an earlier spec.
+    /// Fails if neither a running node nor the registry still has the pinned image of an earlier spec.
     pub(crate) async fn check_earlier_image(&self, spec: &ServiceSpec) -> Result<(), Error> {
         let Ok(ImageName::Reference(name)) = spec.task.container.image.value() else {
             return Ok(());
@@ -89,12 +90,35 @@ impl ControlApi {
         if self.registry.is_none() || name.digest().is_none() {
             return Ok(());
         }
-        if self.digest_on_nodes(name.clone()).await.is_none() {
-            let (mut copy, options) = (spec.clone(), ImageOptions::default());
-            Box::pin(self.resolve_image(&mut copy, &options)).await?;
+        if check_holders(&self.state(), name).is_ok() {
+            return Ok(());
         }
-        Ok(())
+        let (mut copy, options) = (spec.clone(), ImageOptions::default());
+        let resolved = Box::pin(self.resolve_image(&mut copy, &options)).await;
+        let problem = match resolved {
+            Ok(_) if copy.task.image_without_registry().is_none() => return Ok(()),
+            // The lookup also accepts nodes that are down, and waits a moment for new reports.
+            Ok(_) => match check_holders(&self.state(), name) {
+                Ok(()) => return Ok(()),
+                Err(absent) => format!("only unavailable nodes have: {}", absent.join(", ")),
+            },
+            Err(Error::NoImage { reason, .. }) => format!("no node has: {reason}"),
+            Err(error) => return Err(error),
+        };
+        Err(Error::Precondition(format!(
+            "the earlier deployment needs a version of image {} that {problem}",
+            name.clone().without_digest()
+        )))
     }
+}
+
+/// Fails with the hostnames of the nodes that have an image, unless one of them is available.
+fn check_holders(state: &State, name: &Reference) -> Result<(), Vec<String>> {
+    let holders = Holders::of(name, state.nodes().map(|node| &**node));
+    if holders.available().next().is_some() {
+        return Ok(());
+    }
+    Err(holders.nodes().map(Node::hostname).collect())
 }
 
 /// The latest deployment with the spec to which a service is rolled back.
@@ -213,7 +237,12 @@ pub(crate) fn check_references(state: &State, spec: &ServiceSpec) -> Result<(), 
             ContentId::Config(id) => state.config(id).map(|config| &config.versions),
         };
         let name = format!("{} {}", used.id.kind(), used.name);
+        let is_name_taken = match used.id {
+            ContentId::Secret(_) => state.secret_by_name(used.name).is_some(),
+            ContentId::Config(_) => state.config_by_name(used.name).is_some(),
+        };
         match versions {
+            None if is_name_taken => gone.push(format!("{name} (another one has its name now)")),
             None => gone.push(name),
             // A driver provides the content.
             Some(versions) if versions.is_empty() => {}
@@ -231,7 +260,7 @@ pub(crate) fn check_references(state: &State, spec: &ServiceSpec) -> Result<(), 
         return Ok(());
     }
     Err(Error::Precondition(format!(
-        "the earlier deployment needs objects that were removed since: {}",
+        "the earlier deployment needs objects that were removed since: {}; deploy its settings again instead",
         gone.join(", ")
     )))
 }

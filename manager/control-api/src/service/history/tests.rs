@@ -5,10 +5,11 @@ use std::sync::Arc;
 use store::Action;
 use transport::authorize::Caller;
 use types::deployment::Outcome;
+use types::node::{NodeImage, NodeState};
 use types::secret::{ConfigReference, FileTarget, ReferenceTarget};
 use types::service::ServiceMode;
 use types::update::{FailureAction, UpdateState, UpdateStatus};
-use types::{Author, ConfigSpec, TaskState};
+use types::{Author, ConfigSpec, Node, TaskState};
 
 use super::*;
 use crate::testing::Fixture;
@@ -81,6 +82,7 @@ async fn rollback_names_valid_numbers_and_removed_objects() {
         ..ConfigSpec::default()
     };
     let site = fixture.api.create_config(site, vec![7]).await.unwrap();
+    let namesake = site.spec.clone();
     let reference = ConfigReference {
         config_id: site.id,
         config_name: "site".into(),
@@ -107,6 +109,38 @@ async fn rollback_names_valid_numbers_and_removed_objects() {
         let error = roll_back(&fixture, number).await.unwrap_err();
         assert!(error.contains(part), "{error}");
     }
+    fixture.api.create_config(namesake, vec![8]).await.unwrap();
+    let error = roll_back(&fixture, 2).await.unwrap_err();
+    assert!(error.contains("site (another one has its name"), "{error}");
+}
+
+/// The time is simulated.
+#[tokio::test(start_paused = true)]
+async fn earlier_image_needs_an_available_node() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let digest = format!("sha256:{}", "a".repeat(64));
+    let image = format!("{}/web:1@{digest}", silent.local_addr().unwrap());
+    let mut spec = crate::testing::spec("web");
+    Arc::make_mut(&mut spec.task).container.image = image.into();
+    let mut fixture = Fixture::new(1, 1).await;
+    let client = registry::Client::new(registry::Options::default());
+    fixture.api = fixture.api.with_registry(Some(client));
+    let error = fixture.api.check_earlier_image(&spec).await.unwrap_err();
+    assert!(error.to_string().contains("that no node has"), "{error}");
+
+    let mut node = Node::clone(&fixture.api.get_node("n2").unwrap().node);
+    node.description.as_mut().unwrap().images = vec![NodeImage {
+        digests: vec![digest],
+        ..NodeImage::default()
+    }];
+    fixture.act(Action::Update(node.into())).await;
+    fixture.api.check_earlier_image(&spec).await.unwrap();
+
+    let mut node = Node::clone(&fixture.api.get_node("n2").unwrap().node);
+    node.status.state = NodeState::Down;
+    fixture.act(Action::Update(node.into())).await;
+    let error = fixture.api.check_earlier_image(&spec).await.unwrap_err();
+    assert!(error.to_string().ends_with("nodes have: n2"), "{error}");
 }
 
 #[tokio::test]

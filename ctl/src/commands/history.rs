@@ -27,6 +27,9 @@ const COLUMNS: [Column; 6] = [
 /// Maximum number of objects or fields in a summary.
 const NAMES_MAX: usize = 4;
 
+/// Number of digits of a digest in a summary.
+const DIGEST_LEN: usize = 12;
+
 const IMAGE_FIELD: &str = "TaskTemplate.ContainerSpec.Image";
 
 #[derive(Args, Debug)]
@@ -136,20 +139,28 @@ fn summary(view: &DeploymentView, is_service: bool) -> String {
     }
 }
 
-/// The path without its common start, or the new image without its digest.
+/// The path without its common start, or the new image. It has the start of its digest if only that is new.
 fn field_name(change: &FieldChange) -> String {
     match &change.new {
         Some(image) if change.field == IMAGE_FIELD => {
-            let name = image
-                .split_once('@')
-                .map_or(image.as_str(), |(name, _)| name);
-            format!("image {name}")
+            let (name, digest) = split_image(image);
+            let old_name = change.old.as_deref().map(|old| split_image(old).0);
+            match digest.get(..DIGEST_LEN) {
+                Some(start) if old_name == Some(name) => format!("image {name} ({start})"),
+                Some(_) | None => format!("image {name}"),
+            }
         }
         _ => {
             let path = change.field.trim_start_matches("TaskTemplate.");
             path.trim_start_matches("ContainerSpec.").to_owned()
         }
     }
+}
+
+/// The name of an image, and the digits of its digest if it has one.
+fn split_image(image: &str) -> (&str, &str) {
+    let (name, digest) = image.split_once('@').unwrap_or((image, ""));
+    (name, digest.trim_start_matches("sha256:"))
 }
 
 fn object_name(object: &ObjectPlan) -> String {
@@ -174,6 +185,21 @@ fn listed(mut names: Vec<String>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn digest_distinguishes_images_with_the_same_tag() {
+        for (old, expected) in [
+            ("web:1@sha256:77", "image web:1 (0123456789ab)"),
+            ("web:0@sha256:77", "image web:1"),
+        ] {
+            let change = FieldChange {
+                field: IMAGE_FIELD.to_owned(),
+                old: Some(old.to_owned()),
+                new: Some("web:1@sha256:0123456789abcdef".to_owned()),
+            };
+            assert_eq!(field_name(&change), expected);
+        }
+    }
 
     #[test]
     fn summary_names_fields_objects_and_rollbacks() {

@@ -43,7 +43,7 @@ impl ControlApi {
         }
         Some(Deployment {
             restores: restored_number(state, new),
-            replaced: outcome(state, old, now),
+            replaced: outcome_without_scaling(state, old, now),
             ..self.deployment(old.present_deployment().number + 1, now)
         })
     }
@@ -121,7 +121,7 @@ fn check_holders(state: &State, name: &Reference) -> Result<(), Vec<String>> {
     Err(holders.nodes().map(Node::hostname).collect())
 }
 
-/// The latest deployment with the spec to which a service is rolled back.
+/// The deployment that has introduced the spec to which a service is rolled back.
 fn restored_number(state: &State, service: &Service) -> Option<u64> {
     if service.update_status.as_ref()?.state != UpdateState::RollbackStarted {
         return None;
@@ -131,7 +131,24 @@ fn restored_number(state: &State, service: &Service) -> Option<u64> {
         spec.is_some_and(|spec| spec.is_same_deployment(&service.spec))
     };
     let mut history = state.history(ObjectId::Service(service.id)).iter();
-    Some(history.rfind(is_restored)?.deployment.number)
+    Some(history.rfind(is_restored)?.deployment.origin())
+}
+
+/// The result for the history of a service itself, where tasks that a later scaling has added do not count.
+pub(crate) fn outcome_without_scaling(state: &State, service: &Service, now: Timestamp) -> Outcome {
+    let present = outcome(state, service, now);
+    match &service.previous_spec {
+        Some(previous)
+            if present == Outcome::Unfinished
+                && matches!(previous.mode, ServiceMode::Replicated { replicas: 1.. })
+                && previous.is_same_deployment(&service.spec) =>
+        {
+            let mut unscaled = service.clone();
+            unscaled.spec.mode = previous.mode;
+            outcome(state, &unscaled, now)
+        }
+        Some(_) | None => present,
+    }
 }
 
 /// The result of the present deployment of a service.

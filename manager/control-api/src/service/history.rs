@@ -17,7 +17,7 @@ impl ControlApi {
         let earlier = earlier.map(|entry| (entry.deployment.clone(), entry.outcome, entry.spec()));
         let present = (
             service.present_deployment(),
-            history::outcome(&state, service, self.system.now()),
+            history::outcome_without_scaling(&state, service, self.system.now()),
             Some(service.spec.clone()),
         );
         let mut views: Vec<DeploymentView> = vec![];
@@ -70,6 +70,11 @@ fn changes(
         let warning = "the spec before it is no longer known: these are all of its settings";
         plan.warnings.push(warning.to_owned());
     }
+    // Each spec has the scale with which its deployment ended.
+    let old = old.map(|old| ServiceSpec {
+        mode: new.mode,
+        ..old
+    });
     let object = |spec: ServiceSpec| Object::from(Service::new(ServiceId::MIN, spec));
     let name = new.name.clone();
     plan.objects.push(ObjectPlan {

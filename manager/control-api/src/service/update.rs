@@ -109,7 +109,8 @@ impl ControlApi {
             }
             UpdateTo::Deployment(number) => {
                 let spec = self.earlier_spec(&state, stored, *number).await?;
-                let warnings = validate::warnings(&spec);
+                let mut warnings = validate::warnings(&spec);
+                warnings.extend(scale_warning(&stored.spec, &spec));
                 return Ok((rolled_back(stored, spec, self.system.now()), warnings));
             }
         };
@@ -142,6 +143,21 @@ impl ControlApi {
         // A change of a secret does not repeat a job, but one by a user does.
         changed.job_status = stored.updated_job(&changed.spec, self.system.now());
         Ok(changed)
+    }
+}
+
+/// A history does not show the scale, so its change would surprise.
+fn scale_warning(present: &ServiceSpec, earlier: &ServiceSpec) -> Option<String> {
+    use types::service::ServiceMode::Replicated;
+
+    match (present.mode, earlier.mode) {
+        (Replicated { replicas: from }, Replicated { replicas: to }) if from != to => {
+            Some(format!(
+                "the rollback also scales service {} from {from} to {to}",
+                present.name
+            ))
+        }
+        _ => None,
     }
 }
 

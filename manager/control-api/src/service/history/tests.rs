@@ -74,6 +74,50 @@ async fn scaling_is_not_a_deployment() {
 }
 
 #[tokio::test]
+async fn scaling_changes_neither_result_nor_fields_of_a_deployment() {
+    let fixture = Fixture::new(1, 0).await;
+    fixture.service("web").await;
+    set_image(&fixture, "web:2").await;
+    fixture
+        .task(1, &web(&fixture), 1, 1, TaskState::Running)
+        .await;
+    let scaled = ServiceMode::Replicated { replicas: 5 };
+    change(&fixture, |spec| spec.mode = scaled).await;
+    let views = fixture.api.service_history("web").unwrap();
+    assert_eq!(views[1].outcome, Outcome::Succeeded);
+    assert_eq!(views[1].changes.objects[0].fields.len(), 1);
+}
+
+#[tokio::test]
+async fn rollback_warns_of_another_scale() {
+    let fixture = Fixture::new(1, 0).await;
+    fixture.service("web").await;
+    set_image(&fixture, "web:2").await;
+    let scaled = ServiceMode::Replicated { replicas: 5 };
+    change(&fixture, |spec| spec.mode = scaled).await;
+    let service = web(&fixture);
+    let update = UpdateService {
+        to: UpdateTo::Deployment(1),
+        ..UpdateService::rollback(service.id, service.meta.version)
+    };
+    let changed = fixture.api.update_service(update).await.unwrap();
+    let warnings = changed.warnings.concat();
+    assert!(warnings.contains("web from 5 to 1"), "{warnings}");
+}
+
+#[tokio::test]
+async fn repeated_rollback_names_the_original_deployment() {
+    let fixture = Fixture::new(1, 0).await;
+    fixture.service("web").await;
+    for image in ["web:2", "web:3"] {
+        set_image(&fixture, image).await;
+        roll_back(&fixture, 1).await.unwrap();
+    }
+    let views = fixture.api.service_history("web").unwrap();
+    assert_eq!(views[4].restores, Some(1));
+}
+
+#[tokio::test]
 async fn rollback_names_valid_numbers_and_removed_objects() {
     let fixture = Fixture::new(1, 0).await;
     fixture.service("web").await;

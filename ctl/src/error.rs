@@ -155,6 +155,9 @@ fn message(status: &tonic::Status) -> String {
         message if message.starts_with("h2 protocol error") || message == "transport error" => {
             "lost the connection to the daemon: containers keep running".to_owned()
         }
+        message if message.starts_with("a remote reader may not call ") => {
+            format!("{message}: use a client with the role operator, or run it on a manager")
+        }
         message if is_of_connection => format!("lost the connection to the daemon: {message}"),
         message => message.to_owned(),
     }
@@ -171,6 +174,12 @@ fn lines(errors: &[Error]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reader_learns_the_role_that_it_needs() {
+        let denied = tonic::Status::permission_denied("a remote reader may not call /a.B/C");
+        assert!(message(&denied).contains("/a.B/C: use a client with the role operator"));
+    }
 
     #[test]
     fn failed_reconnection_names_the_daemon() {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use scheduler::MoveRequest;
+use store::State;
 use types::NodeId;
 use types::feature_level::VOLUME_MOVE_LEVEL;
 use types::node::NodeState;
@@ -46,8 +47,11 @@ impl ControlApi {
         };
         let id = (u64::from(self.system.random_u32()) << 32) | u64::from(self.system.random_u32());
         let plan = || {
-            scheduler::plan_move(&self.state(), request, id, self.system.now())
-                .map_err(Error::Precondition)
+            let state = self.state();
+            scheduler::plan_move(&state, request, id, self.system.now()).map_err(|problem| {
+                let cause = absent_holder(&state, request).unwrap_or_default();
+                Error::Precondition(format!("{problem}{cause}"))
+            })
         };
         // A refused request must not raise the feature level.
         let planned = plan()?.id;
@@ -79,6 +83,12 @@ impl ControlApi {
         };
         // A concurrent switch conflicts in the version of the cluster, so only one of both decides.
         self.change_cluster(|cluster| {
+            let mut moves = cluster.volume_moves.iter();
+            if !moves.any(|moving| moving.volumes.contains(volume)) {
+                return Err(Error::Precondition(format!(
+                    "volume {volume} is not moving"
+                )));
+            }
             scheduler::cancel_move(&mut cluster.volume_moves, request, self.system.now())
                 .map_err(Error::Precondition)
         })
@@ -135,5 +145,60 @@ impl ControlApi {
         Ok(Some(
             key::node(&self.state(), key, self.status.self_id())?.id,
         ))
+    }
+}
+
+/// The end of an error, if the last move of a volume cannot end because the node with its data is not ready.
+fn absent_holder(state: &State, request: MoveRequest<'_>) -> Option<String> {
+    state.volume_moves().iter().find_map(|moving| {
+        let node = state.node(moving.holder())?;
+        let waits = moving.volumes.contains(request.volume)
+            && request.from.is_none_or(|from| from == node.id)
+            && moving.pending.contains(&node.id)
+            && node.status.state != NodeState::Ready;
+        waits.then(|| {
+            let (name, status) = (node.hostname(), node.status.state);
+            format!("; its last move waits for node {name}, which is {status}")
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use store::Action;
+    use types::volume_move::MovePhase;
+    use types::{Cluster, Timestamp};
+
+    use super::*;
+    use crate::testing::Fixture;
+
+    #[tokio::test]
+    async fn refusal_names_the_node_for_which_the_last_move_waits() {
+        let fixture = Fixture::new(1, 2).await;
+        let source = NodeId::from_number(2);
+        let mut cluster = Cluster::clone(fixture.store.state().cluster().unwrap());
+        cluster.volume_moves.push(VolumeMove {
+            id: 7,
+            volumes: ["db".to_owned()].into(),
+            from: source,
+            to: NodeId::from_number(3),
+            phase: MovePhase::Canceled,
+            pending: [source].into(),
+            tasks: BTreeSet::new(),
+            error: String::new(),
+            changed_at: Timestamp::default(),
+        });
+        fixture.act(Action::Update(cluster.into())).await;
+        fixture.node_state(2, NodeState::Down).await;
+        let error = fixture.api.move_volume("db", "", "n3").await.unwrap_err();
+        let expected = "waits for node n2, which is down";
+        assert!(error.to_string().ends_with(expected), "{error}");
+    }
+
+    #[tokio::test]
+    async fn volume_without_a_move_has_not_switched() {
+        let fixture = Fixture::new(1, 0).await;
+        let error = fixture.api.cancel_volume_move("db", "").await.unwrap_err();
+        assert_eq!(error.to_string(), "volume db is not moving");
     }
 }

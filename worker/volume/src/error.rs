@@ -37,7 +37,7 @@ pub enum Error {
         is_local: bool,
     },
     /// Another operation must end first.
-    #[error("waiting for volume {volume}: {reason}")]
+    #[error("volume {volume} is busy: {reason}")]
     Busy { volume: String, reason: String },
     /// The files of the volume are not in the directory of the store.
     #[error(
@@ -54,7 +54,9 @@ pub enum Error {
     #[error("volume {0} already exists on the target: remove it first")]
     Occupied(String),
     /// The target of a move has too little space.
-    #[error("the volumes need {needed_mib} MiB, but the target has only {free_mib} MiB free")]
+    #[error(
+        "the volumes need {needed_mib} MiB with a reserve, but the target has only {free_mib} MiB free"
+    )]
     NoSpace { needed_mib: u64, free_mib: u64 },
     /// The verification of a move failed.
     #[error(
@@ -102,6 +104,6 @@ fn describe_user(name: &str, is_local: bool) -> String {
     if is_local {
         format!("container {name}: remove the container first")
     } else {
-        format!("task {name}: remove its service, or wait until it has stopped")
+        format!("task {name}: scale its service to 0 or remove it, and wait for the task")
     }
 }

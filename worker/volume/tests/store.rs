@@ -100,8 +100,7 @@ async fn volume_in_use_is_not_removed() {
     store.attach(task, "db.1", &[request("db")]).await.unwrap();
     store.complete(task).unwrap();
     let refused = store.remove("db").await.unwrap_err();
-    let expected =
-        "volume db is in use by task db.1: remove its service, or wait until it has stopped";
+    let expected = "volume db is in use by task db.1: scale its service to 0 or remove it, and wait for the task";
     assert_eq!(refused.to_string(), expected);
 
     // The next daemon learns about the container from its record.
@@ -125,7 +124,7 @@ async fn only_one_container_copies_files_of_its_image() {
         .await
         .unwrap_err();
     assert!(waiting.is_temporary());
-    let expected = "waiting for volume db: task db.1 copies the files of its image to it";
+    let expected = "volume db is busy: task db.1 copies the files of its image to it";
     assert_eq!(waiting.to_string(), expected);
     std::fs::write(
         store.get("db").unwrap().mountpoint.unwrap().join("file"),

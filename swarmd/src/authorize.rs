@@ -205,7 +205,7 @@ pub const RULES: &[Rule] = &[
     ("/swarm.builds.v1.Builds/GetUsage", ANY_NODE),
     ("/swarm.builds.v1.Builds/Prune", ANY_NODE),
     ("/swarm.daemon.v1.Images/Load", ANY_NODE),
-    ("/swarm.daemon.v1.Images/Import", LOCAL),
+    ("/swarm.daemon.v1.Images/Import", ANY_NODE),
     ("/swarm.daemon.v1.Images/List", ANY_NODE),
     ("/swarm.daemon.v1.Images/Inspect", ANY_NODE),
     ("/swarm.daemon.v1.Images/Remove", ANY_NODE),

@@ -34,7 +34,11 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let upload = Upload::open(&self.file).await?;
-        let connection = host.connect().await?;
+        let mut connection = host.connect().await?;
+        if connection.is_remote() && connection.node().is_none() {
+            // Any manager will do: tasks receive the image from the node that has it.
+            connection = connection.on_node("self");
+        }
         self.platform.check_node(&connection).await?;
         let mut images = connection.images()?;
         let name = self.name.unwrap_or_default();

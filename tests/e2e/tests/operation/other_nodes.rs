@@ -80,6 +80,7 @@ fn check_remote_clients(lab: &Lab) {
     for args in [
         &["image", "load", archive][..],
         &["image", "load", "--node", "n4", archive],
+        &["image", "import", archive, "imported:1"],
         &["build", "--tag", "shipped:2", context],
         &["system", "df", "--node", "n4"],
         &["commit", "web.1"],

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use compose::{PROJECT_LABEL, SERVICE_LABEL};
+use compose::{ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL};
 use selection::container::Container;
 
 use super::project::{ProjectFlags, is_named};
@@ -61,6 +61,12 @@ impl Ps {
             list = list.with_filter("status", status);
         }
         let mut containers = list.containers(host).await?;
+        if !list.shows_all() && self.status.is_empty() {
+            containers.retain(|container| {
+                let label = container.labels.get(ONE_OFF_LABEL);
+                label.is_none_or(|value| value != "True")
+            });
+        }
         containers.retain(|container| {
             let service = service_of(container);
             let is_known = project

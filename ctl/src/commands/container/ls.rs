@@ -115,6 +115,11 @@ impl Ls {
         self
     }
 
+    /// Whether the user has given `--all`.
+    pub(crate) fn shows_all(&self) -> bool {
+        self.all
+    }
+
     /// The containers that the flags select.
     pub(crate) async fn containers(&self, host: &Host) -> Result<Vec<Container>, Error> {
         let selection = self.selection()?;

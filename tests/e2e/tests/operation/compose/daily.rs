@@ -12,6 +12,7 @@ pub(super) fn check(user: &User) {
     std::fs::write(user.directory.join("db.env"), "A=1").unwrap();
     flags_of_up_select_containers(user);
     files_are_copied_and_mounted(user);
+    one_off_containers_are_only_listed_with_all(user);
     // The other commands do not need it.
     std::fs::remove_file(user.directory.join("db.env")).unwrap();
     lists_describe_the_application(user);
@@ -47,6 +48,14 @@ fn files_are_copied_and_mounted(user: &User) {
     let (output, warning) = text.split_once("warning: ").unwrap();
     assert_eq!(output, "A=2");
     assert!(warning.contains("Dockerfile does not exist"), "{warning}");
+}
+
+fn one_off_containers_are_only_listed_with_all(user: &User) {
+    user.succeeds("run --detach --no-deps --name once db");
+    assert!(running(user).contains("once"));
+    assert!(!user.succeeds("ps --format {{.Names}}").contains("once"));
+    assert!(user.succeeds("ps -a --format {{.Names}}").contains("once"));
+    user.ctl("rm --force once");
 }
 
 fn lists_describe_the_application(user: &User) {

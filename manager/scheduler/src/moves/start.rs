@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use store::State;
+use types::constraint::all_match;
 use types::feature_level::{VOLUME_MOVE_LEVEL, supports};
 use types::network::PublishedPort;
 use types::node::{Availability, NodeState};
@@ -268,11 +269,14 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<User<'s>> {
         if task.is_runnable() || is_current && !service.spec.mode.is_global() {
             let mounts = named_volumes(&task.spec).filter(|mount| !is_of_one_task(mount));
             let names = mounts.filter_map(|mount| name_on(node, mount, task));
-            // The successor of an earlier task has the present requirements.
-            let spec = if task.is_runnable() {
+            // Only the successor of a task that still waits for its update has the earlier requirements.
+            let present_spec = &service.spec.task;
+            let is_up_to_date = task.spec.is_same_work(present_spec)
+                && all_match(&present_spec.placement.constraints, node);
+            let spec = if task.is_runnable() && !is_up_to_date {
                 &task.spec
             } else {
-                &service.spec.task
+                present_spec
             };
             users.push(User {
                 service,

@@ -238,6 +238,18 @@ fn move_is_refused_if_a_task_could_not_follow() {
 }
 
 #[test]
+fn removed_constraint_does_not_prevent_a_move() {
+    let mut bench = Bench::new();
+    let mut pinned = Task::clone(bench.0.task(TaskId::from_number(1)).unwrap());
+    let id = store::ObjectId::Task(pinned.id);
+    bench.apply(vec![Action::Remove { id, version: None }]);
+    Arc::make_mut(&mut pinned.spec).placement.constraints = vec!["node.hostname==n1".into()];
+    pinned.spec_version = Version { index: 999 };
+    bench.apply(vec![Action::Create(pinned.into())]);
+    bench.start(2).unwrap();
+}
+
+#[test]
 fn volumes_of_one_task_move_together() {
     let mut bench = Bench::new();
     bench.start(2).unwrap();

@@ -7,6 +7,7 @@
 //!
 //! [`VolumeMover`] decides which copy of a moving volume is the valid one.
 
+mod copies;
 mod failures;
 mod filter;
 mod holders;

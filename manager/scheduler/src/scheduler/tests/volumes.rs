@@ -45,6 +45,27 @@ impl Bench {
         });
     }
 
+    /// Makes a node report an import of the volume `db`.
+    fn has_import(&mut self, node: u128, secs: u64) {
+        self.has_volumes(node, &[("db", false)]);
+        self.node_is(node, |node| {
+            let volumes = &mut node.description.as_mut().unwrap().volumes;
+            volumes[0].imported_at = Timestamp::from_secs(secs);
+        });
+    }
+
+    /// A restored backup in which slot 1 ran on node 2, which reports no volume. Task 1 is its successor.
+    fn restored(volume: &str) -> Self {
+        let (mut bench, spec) = (Self::new(4), with_volume(volume, ""));
+        bench.create(vec![ended(2, 1, &spec, 2)]);
+        bench.now = Timestamp::from_secs(2000);
+        let mut cluster = types::testing::cluster();
+        cluster.access.recovered_at = bench.now;
+        bench.apply(vec![Action::Create(cluster.into())]);
+        bench.create(vec![task(1, 1, &spec)]);
+        bench
+    }
+
     fn create(&mut self, tasks: Vec<Task>) {
         self.apply(
             { tasks.into_iter() }
@@ -178,13 +199,94 @@ fn waiting_task_starts_where_its_volume_is_imported() {
     ] {
         let (mut bench, spec) = (Bench::new(3), with_volume("db", ""));
         bench.has_volumes(2, &[("db", false)]);
-        bench.has_volumes(3, &[("db", false)]);
+        bench.has_import(3, imported_at);
         bench.node_is(2, |node| node.status.state = holder);
-        bench.node_is(3, |node| {
-            let volumes = &mut node.description.as_mut().unwrap().volumes;
-            volumes[0].imported_at = Timestamp::from_secs(imported_at);
-        });
         bench.create(vec![ended(2, 1, &spec, 2), task(1, 1, &spec)]);
         assert_eq!(bench.node_of(1), expected, "{what}");
     }
+}
+
+#[test]
+fn task_follows_a_move_that_the_restored_backup_lacks() {
+    let mut bench = Bench::restored("db");
+    bench.has_volumes(3, &[("db", false)]);
+    bench.node_is(4, |node| node.status.state = NodeState::Unknown);
+    assert_eq!(bench.node_of(1), None, "node 4 may have a copy, too");
+    bench.node_is(4, |node| node.status.state = NodeState::Down);
+    assert_eq!(bench.node_of(1), Some(3));
+}
+
+#[test]
+fn restored_task_waits_for_an_import_unless_one_copy_is_left() {
+    type Edit = fn(&mut Bench);
+    let table: [(Edit, &str); 3] = [
+        (|_| {}, "(no other node reports it)"),
+        (|bench| bench.has_import(3, 1500), "(it is on n3)"),
+        (
+            |bench| (3..=4).for_each(|node| bench.has_volumes(node, &[("db", false)])),
+            "(it is on n3, n4)",
+        ),
+    ];
+    for (edit, expected) in table {
+        let mut bench = Bench::restored("db");
+        edit(&mut bench);
+        assert_eq!(bench.node_of(1), None, "{expected}");
+        let reason = bench.status(1).1;
+        assert!(
+            reason.contains(expected) && reason.contains("--replace db FILE"),
+            "{reason}"
+        );
+        bench.has_import(4, 2001);
+        assert_eq!(bench.node_of(1), Some(4), "{expected}");
+    }
+}
+
+#[test]
+fn restored_task_returns_unless_its_volume_has_left() {
+    let mut bench = Bench::restored("db");
+    (2..=3).for_each(|node| bench.has_volumes(node, &[("db", false)]));
+    assert_eq!(bench.node_of(1), Some(2));
+    assert_eq!(Bench::restored("tmp-{{.Task.ID}}").node_of(1), Some(2));
+}
+
+#[test]
+fn new_service_does_not_guess_between_a_volume_and_its_import() {
+    type Edit = fn(&mut Bench);
+    let ways_out: [(Edit, u128); 2] = [
+        (|bench| bench.has_volumes(1, &[]), 3),
+        (|bench| bench.has_import(1, 1001), 1),
+    ];
+    for (decide, expected) in ways_out {
+        let mut bench = Bench::new(3);
+        bench.has_import(1, 999);
+        bench.has_volumes(3, &[("db", false)]);
+        bench.create(vec![task(1, 1, &with_volume("db", ""))]);
+        assert_eq!(bench.node_of(1), None);
+        let reason = bench.status(1).1;
+        assert!(reason.contains("different copies on n1, n3"), "{reason}");
+        decide(&mut bench);
+        assert_eq!(bench.node_of(1), Some(expected));
+    }
+}
+
+#[test]
+fn new_service_takes_an_import_that_followed_the_loss_of_a_node() {
+    for (imported_at, expected) in [(999, None), (1001, Some(1))] {
+        let mut bench = Bench::new(3);
+        bench.has_volumes(3, &[("db", false)]);
+        bench.node_is(3, |node| node.status.state = NodeState::Down);
+        bench.has_import(1, imported_at);
+        bench.now = Timestamp::from_secs(2000);
+        bench.create(vec![task(1, 1, &with_volume("db", ""))]);
+        assert_eq!(bench.node_of(1), expected, "{imported_at}");
+    }
+}
+
+#[test]
+fn new_replicas_take_one_import_each() {
+    let (mut bench, spec) = (Bench::new(3), with_volume("db", ""));
+    (2..=3).for_each(|node| bench.has_import(node, 999));
+    bench.create(vec![task(1, 1, &spec), task(2, 1, &spec)]);
+    let nodes = BTreeSet::from([bench.node_of(1), bench.node_of(2)]);
+    assert_eq!(nodes, BTreeSet::from([Some(2), Some(3)]));
 }

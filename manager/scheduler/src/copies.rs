@@ -1,0 +1,164 @@
+//! Selects among the copies of a volume when no stored move says which one is valid. If the reports of the nodes
+//! leave a doubt, the task waits, and its reason tells how the user decides.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use store::State;
+use types::constraint::all_match;
+use types::feature_level::{VOLUME_MOVE_LEVEL, supports};
+use types::node::{Availability, NODE_VOLUMES_MAX, NodeState, NodeVolume};
+use types::volume_move::MovePhase;
+use types::{Node, NodeId, Task, Timestamp};
+
+/// Tasks that begin to wait within this time after a recovery of the cluster do so because of it.
+const RECOVERY_EFFECT_MAX: Duration = Duration::from_secs(600);
+/// Maximum number of nodes that a reason names.
+const NAMES_MAX: usize = 5;
+
+/// The copies of a volume that no other slot of a service uses.
+pub(crate) struct Copies<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) name: &'a str,
+    pub(crate) nodes: &'a BTreeSet<NodeId>,
+}
+
+impl Copies<'_> {
+    /// The node on which the volume was imported last, if a task already waited for it then. An earlier import, such
+    /// as a test of a backup, has old data.
+    pub(crate) fn latest_import(&self, waits_since: Timestamp) -> Option<NodeId> {
+        // After a recovery, the user may be faster than the detection of the lost nodes.
+        let recovered_at = Some(self.recovered_at())
+            .filter(|at| at.is_set() && waits_since.since(*at) < RECOVERY_EFFECT_MAX);
+        let since = recovered_at.map_or(waits_since, |at| at.min(waits_since));
+        let imports = self
+            .described()
+            .map(|(node, copy)| (copy.imported_at, node.id));
+        let latest = imports.filter(|(at, _)| *at > since).max();
+        latest.map(|(_, node)| node)
+    }
+
+    /// Whether a task from a restored backup had the volume on a node that now reports that it has none.
+    pub(crate) fn has_left(&self, earlier: &Task, node: &Node) -> bool {
+        let Some(description) = &node.description else {
+            return false;
+        };
+        // The stored move then says where it is.
+        let is_switching = self
+            .pending_phases(node.id)
+            .any(|phase| matches!(phase, MovePhase::Stopping | MovePhase::Switched));
+        let volumes = &description.volumes;
+        earlier.meta.created_at < self.recovered_at()
+            && node.status.state == NodeState::Ready
+            && supports(node, VOLUME_MOVE_LEVEL)
+            && volumes.len() < NODE_VOLUMES_MAX
+            && !volumes.iter().any(|volume| volume.name == self.name)
+            && !is_switching
+    }
+
+    /// The node to which the volume has gone after [`Self::has_left`].
+    ///
+    /// # Errors
+    /// The reason to wait, unless there is a new import, or a single copy that is no import.
+    pub(crate) fn find_moved(&self, left: &Node, waits_since: Timestamp) -> Result<NodeId, String> {
+        if let Some(node) = self.latest_import(waits_since) {
+            return Ok(node);
+        }
+        // The description of a node is that of the backup until it connects.
+        let mut nodes = self.state.nodes();
+        let are_known = nodes.all(|node| node.status.state != NodeState::Unknown)
+            && self.pending_phases(left.id).next().is_none();
+        let copies: Vec<_> = self.described().collect();
+        if let [(node, copy)] = copies.as_slice()
+            && are_known
+            && !copy.imported_at.is_set()
+        {
+            return Ok(node.id);
+        }
+        let (name, left) = (self.name, left.hostname());
+        let found = match hostnames(&copies).as_str() {
+            "" => "no other node reports it".to_owned(),
+            names => format!("it is on {names}"),
+        };
+        Err(format!(
+            "waiting for volume {name}, which node {left} had in the restored backup but no longer has ({found}): \
+             import the valid data with `swarmctl volume import --node NODE --replace {name} FILE`, or start \
+             without it after `swarmctl volume create --node {left} {name}`"
+        ))
+    }
+
+    /// The nodes for a task without a predecessor.
+    ///
+    /// # Errors
+    /// The reason to wait, if an import has left more copies than there are tasks for them.
+    pub(crate) fn for_first_task(&self, task: &Task) -> Result<BTreeSet<NodeId>, String> {
+        let constraints = &task.spec.placement.constraints;
+        let mut copies: Vec<_> = self.described().collect();
+        copies.retain(|(node, _)| all_match(constraints, node));
+        let latest = copies.iter().map(|(_, copy)| copy.imported_at).max();
+        let Some(imported_at) = latest.filter(|at| at.is_set()) else {
+            return Ok(self.nodes.clone());
+        };
+        // An import replaces the copy on a node that the user could no longer use.
+        copies.retain(|(node, _)| {
+            let is_out = node.status.state == NodeState::Down
+                || node.spec.availability == Availability::Drain;
+            !is_out || node.meta.updated_at >= imported_at
+        });
+        if copies.len() <= self.takers(task).max(1) {
+            return Ok(self.nodes.clone());
+        }
+        if let Some(node) = self.latest_import(task.meta.created_at) {
+            return Ok([node].into());
+        }
+        let (name, nodes) = (self.name, hostnames(&copies));
+        Err(format!(
+            "waiting for volume {name}, which has different copies on {nodes} since an import: remove the outdated \
+             ones with `swarmctl volume rm --node NODE {name}`, or select one with a constraint"
+        ))
+    }
+
+    /// The number of tasks of a service that still need a node with this volume.
+    fn takers(&self, task: &Task) -> usize {
+        let mut mounts = task.spec.container.mounts.iter();
+        // A name with placeholders belongs to one slot.
+        if !mounts.any(|mount| mount.source == self.name) {
+            return 1;
+        }
+        let tasks = self.state.tasks_of_service(task.service_id);
+        tasks
+            .filter(|other| other.is_runnable() && other.node_id.is_none())
+            .count()
+    }
+
+    fn described(&self) -> impl Iterator<Item = (&Node, &NodeVolume)> {
+        self.nodes.iter().filter_map(|id| {
+            let node: &Node = self.state.node(*id)?;
+            let mut volumes = node.description.as_ref()?.volumes.iter();
+            Some((node, volumes.find(|volume| volume.name == self.name)?))
+        })
+    }
+
+    /// The phases of the moves of the volume that a node has not finished.
+    fn pending_phases(&self, node: NodeId) -> impl Iterator<Item = MovePhase> {
+        let moves = self.state.volume_moves().iter();
+        moves
+            .filter(move |moving| {
+                moving.pending.contains(&node) && moving.volumes.contains(self.name)
+            })
+            .map(|moving| moving.phase)
+    }
+
+    fn recovered_at(&self) -> Timestamp {
+        let cluster = self.state.cluster();
+        cluster.map_or(Timestamp::default(), |cluster| cluster.access.recovered_at)
+    }
+}
+
+fn hostnames(copies: &[(&Node, &NodeVolume)]) -> String {
+    let names = copies
+        .iter()
+        .take(NAMES_MAX)
+        .map(|(node, _)| node.hostname());
+    names.collect::<Vec<_>>().join(", ")
+}

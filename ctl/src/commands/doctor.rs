@@ -4,6 +4,7 @@ mod cluster;
 mod images;
 mod node;
 mod services;
+mod volumes;
 
 use std::path::Path;
 

@@ -3,14 +3,11 @@
 use std::collections::BTreeMap;
 
 use proto::control::{JobView, ListServicesRequest, ListTasksRequest};
-use types::container_spec::MountKind;
 use types::host_check::Finding;
-use types::node::NodeState;
 use types::update::UpdateState;
-use types::volume::can_name;
 use types::{Node, Service, Task, TaskState};
 
-use super::{OfNode, images};
+use super::{OfNode, images, volumes};
 use crate::connection::connect::{Connection, Control};
 use crate::error::Error;
 use crate::output::natural;
@@ -21,7 +18,7 @@ pub(super) async fn check(connection: &Connection, nodes: &[Node]) -> Result<Vec
     let list = control
         .list_services(ListServicesRequest::default())
         .await?;
-    let (mut findings, mut services) = (vec![], vec![]);
+    let (mut findings, mut services, mut users) = (vec![], vec![], vec![]);
     for view in list.into_inner().services {
         let service = Service::try_from(view.service.unwrap_or_default())?;
         let counts = [view.running_tasks, view.desired_tasks];
@@ -35,13 +32,19 @@ pub(super) async fn check(connection: &Connection, nodes: &[Node]) -> Result<Vec
         };
         let own = of_tasks.into_iter().chain(paused_update(&service));
         findings.extend(own.map(|finding| (service.spec.name.clone(), finding)));
+        if volumes::has_volumes(&service)
+            && let Some(tasks) = tasks(&mut control, &service).await?
+        {
+            let service = service.clone();
+            users.push(volumes::User { service, tasks });
+        }
         services.push(service);
     }
     findings.extend(images::check(&services, nodes));
     findings.sort_by(|a, b| natural::order(&a.0, &b.0));
     for node in nodes {
-        let volumes = unreachable_volumes(node, &services).into_iter();
-        findings.extend(volumes.map(|finding| (node.hostname(), finding)));
+        let found = volumes::check(node, nodes, &users).into_iter();
+        findings.extend(found.map(|finding| (node.hostname(), finding)));
     }
     Ok(findings)
 }
@@ -145,46 +148,9 @@ fn failed_job(service: &Service, job: &JobView) -> Option<Finding> {
     })
 }
 
-/// The volumes of services whose data only this node has, if it does not run.
-fn unreachable_volumes(node: &Node, services: &[Service]) -> Vec<Finding> {
-    let state = node.status.state;
-    if matches!(state, NodeState::Ready | NodeState::Unknown) {
-        return vec![];
-    }
-    let volumes = node
-        .description
-        .iter()
-        .flat_map(|description| &description.volumes);
-    let findings = volumes.filter(|volume| !volume.is_shared).filter_map(|volume| {
-        let name = &volume.name;
-        let service = services.iter().find(|service| waits_for(service, name))?;
-        let problem = format!("volume {name} of service {} is on this node, which is {state}", service.spec.name);
-        let remedy = format!(
-            "start the node, or restore a backup with `swarmctl volume import --node NODE {name} FILE`"
-        );
-        Some(Finding::error("volumes", problem, remedy))
-    });
-    findings.collect()
-}
-
-/// Tasks of global services belong to their node, so they never wait for its volumes.
-fn waits_for(service: &Service, volume: &str) -> bool {
-    let mut mounts = service.spec.task.container.mounts.iter();
-    !service.spec.mode.is_global()
-        && mounts.any(|mount| {
-            mount.kind == MountKind::Volume
-                && mount.volume.driver_config.binds_to_node() != Some(false)
-                && can_name(&mount.source, volume)
-        })
-}
-
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use types::container_spec::Mount;
-    use types::node::NodeVolume;
-    use types::testing::{node, service, task};
+    use types::testing::{service, task};
     use types::update::UpdateStatus;
     use types::{Schedule, Timestamp};
 
@@ -269,32 +235,5 @@ mod tests {
             };
             assert_eq!(failed_job(&job, &view).is_some(), expected);
         }
-    }
-
-    #[test]
-    fn volumes_of_services_are_reported_while_their_node_does_not_run() {
-        let mut db = service(1);
-        Arc::make_mut(&mut db.spec.task).container.mounts = vec![Mount {
-            kind: MountKind::Volume,
-            source: "db-{{.Task.Slot}}".into(),
-            ..Mount::default()
-        }];
-        let volume = |(name, is_shared): (&str, bool)| NodeVolume {
-            name: name.to_owned(),
-            is_shared,
-            ..NodeVolume::default()
-        };
-        let mut node = node(2);
-        let volumes = [("db-1", false), ("db-2", true), ("unused", false)];
-        node.description.as_mut().unwrap().volumes = volumes.map(volume).into();
-        let services = [db];
-        assert!(unreachable_volumes(&node, &services).is_empty());
-        node.status.state = NodeState::Down;
-        let found = unreachable_volumes(&node, &services).into_iter();
-        let problems: Vec<String> = found.map(|finding| finding.problem).collect();
-        assert_eq!(
-            problems,
-            ["volume db-1 of service web is on this node, which is down"]
-        );
     }
 }

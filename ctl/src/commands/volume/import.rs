@@ -1,16 +1,23 @@
 //! `swarmctl volume import`
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use proto::control::{GetNodeRequest, ListNodesRequest};
 use proto::daemon::ImportVolumeRequest;
+use types::Node;
+use types::node::NodeState;
 
 use super::progress::Progress;
 use crate::commands::image::upload::Upload;
-use crate::connection::connect::Host;
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::output;
+
+/// How long the managers may take to name the other copies.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 /// Create a volume from a tar archive
 #[derive(Args, Debug)]
@@ -34,7 +41,8 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let upload = Upload::open(&self.file).await?;
-        let mut volumes = host.connect().await?.volumes()?;
+        let connection = host.connect().await?;
+        let mut volumes = connection.volumes()?;
         let (progress, activity) = (Progress::new(), format!("importing volume {}", self.name));
         let message = |chunk: Option<Bytes>| match chunk {
             None => ImportVolumeRequest {
@@ -54,6 +62,68 @@ impl Import {
             .run(message, async |messages| volumes.import(messages).await)
             .await?;
         drop(progress);
+        // An import also works on a worker, without a swarm and without a leader.
+        let others = tokio::time::timeout(ANSWER_MAX, Box::pin(other_nodes(&connection))).await;
+        if let Ok(Ok(others)) = others
+            && let Some(warning) = other_copy(&self.name, &others)
+        {
+            output::note(warning);
+        }
         Ok(output::line(&self.name)?)
+    }
+}
+
+/// All nodes but the one that has received the archive.
+async fn other_nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
+    let mut control = connection.control();
+    let key = connection.node().unwrap_or("self").to_owned();
+    let own = control.get_node(GetNodeRequest { key }).await?.into_inner();
+    let own = own.node.and_then(|view| view.node).unwrap_or_default();
+    let list = control.list_nodes(ListNodesRequest::default()).await?;
+    let views = list.into_inner().nodes.into_iter();
+    let nodes = views.filter_map(|view| view.node);
+    let others = nodes.filter(|node| node.id != own.id).map(Node::try_from);
+    Ok(others.collect::<Result<Vec<_>, _>>()?)
+}
+
+/// The warning about a copy that tasks keep using. Those of a node that is down take the import.
+fn other_copy(name: &str, others: &[Node]) -> Option<String> {
+    let holder = others.iter().find(|node| {
+        let mut volumes = node.description.iter().flat_map(|found| &found.volumes);
+        node.status.state != NodeState::Down
+            && volumes.any(|volume| volume.name == name && !volume.is_shared)
+    });
+    let node = holder?.hostname();
+    Some(format!(
+        "warning: node {node} also has a volume {name}, and tasks there keep using it. To restore that one, stop \
+         them and import with --node {node} --replace. If the node is lost and its task still waits when it is \
+         down, repeat this import with --replace."
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::node::NodeVolume;
+
+    use super::*;
+
+    #[test]
+    fn copy_on_another_node_is_named_unless_that_is_down() {
+        for (name, state, expected) in [
+            ("db", NodeState::Ready, Some(true)),
+            ("db", NodeState::Unknown, Some(true)),
+            ("db", NodeState::Down, None),
+            ("other", NodeState::Ready, None),
+        ] {
+            let mut node = types::testing::node(4);
+            node.status.state = state;
+            node.description.as_mut().unwrap().volumes = vec![NodeVolume {
+                name: name.to_owned(),
+                ..NodeVolume::default()
+            }];
+            let warning = other_copy("db", &[node]);
+            let names_it = warning.map(|text| text.contains("--node n4 --replace"));
+            assert_eq!(names_it, expected, "{name} {state}");
+        }
     }
 }

@@ -1,0 +1,219 @@
+//! Volumes that a service cannot reach, and copies that an import has left beside the used one.
+
+use template::task::{TaskNode, expand};
+use types::container_spec::{Mount, MountKind};
+use types::host_check::Finding;
+use types::node::{NodeState, NodeVolume};
+use types::volume::can_name;
+use types::{Node, Service, Task};
+
+/// A service with named volumes.
+pub(super) struct User {
+    pub(super) service: Service,
+    pub(super) tasks: Vec<Task>,
+}
+
+/// Whether the tasks of a service depend on the volumes of nodes.
+pub(super) fn has_volumes(service: &Service) -> bool {
+    mounts(service).next().is_some()
+}
+
+/// The problems of the volumes whose data only this node has.
+pub(super) fn check(node: &Node, nodes: &[Node], users: &[User]) -> Vec<Finding> {
+    let findings = own_volumes(node).filter_map(|volume| {
+        if is_running(node) {
+            unused_copy(node, volume, nodes, users)
+        } else {
+            unreachable(node, &volume.name, nodes, users)
+        }
+    });
+    findings.collect()
+}
+
+fn unreachable(node: &Node, name: &str, nodes: &[Node], users: &[User]) -> Option<Finding> {
+    let user = users.iter().find(|user| user.lacks(name, nodes))?;
+    let (service, state) = (&user.service.spec.name, node.status.state);
+    let problem = format!("volume {name} of service {service} is on this node, which is {state}");
+    let remedy = format!(
+        "start the node, or restore a backup with `swarmctl volume import --node NODE --replace {name} FILE`"
+    );
+    Some(Finding::error("volumes", problem, remedy))
+}
+
+/// Without an import, such copies are those of earlier replicas.
+fn unused_copy(
+    node: &Node,
+    volume: &NodeVolume,
+    nodes: &[Node],
+    users: &[User],
+) -> Option<Finding> {
+    let name = &volume.name;
+    let user = users.iter().find(|user| user.mounts(name))?;
+    let is_here = |task: &Task| task.is_runnable() && uses(task, node, name);
+    if users.iter().flat_map(|user| &user.tasks).any(is_here) {
+        return None;
+    }
+    let is_rival = |copy: &NodeVolume| {
+        copy.name == *name && (copy.imported_at.is_set() || volume.imported_at.is_set())
+    };
+    let other = nodes.iter().find(|other| {
+        other.id != node.id && is_running(other) && own_volumes(other).any(is_rival)
+    })?;
+    let problem = format!(
+        "no task uses this copy of volume {name} of service {}, and node {} has another one",
+        user.service.spec.name,
+        other.hostname()
+    );
+    let remedy = format!(
+        "if it is outdated, remove it with `swarmctl volume rm --node {} {name}`",
+        node.hostname()
+    );
+    Some(Finding::warning("volumes", problem, remedy))
+}
+
+impl User {
+    fn mounts(&self, volume: &str) -> bool {
+        mounts(&self.service).any(|mount| can_name(&mount.source, volume))
+    }
+
+    /// Whether the service needs a volume, and has no replacement for it on the nodes that run.
+    fn lacks(&self, volume: &str, nodes: &[Node]) -> bool {
+        let is_served = |task: &Task| {
+            let mut running = nodes.iter().filter(|node| is_running(node));
+            running.any(|node| uses(task, node, volume))
+        };
+        let tasks = || self.tasks.iter().filter(|task| task.is_runnable());
+        // A name with placeholders belongs to one slot. Otherwise each slot needs such a volume.
+        let is_of_all = mounts(&self.service).any(|mount| mount.source == volume);
+        let is_replaced = tasks().any(is_served) && (!is_of_all || tasks().all(is_served));
+        self.mounts(volume) && !is_replaced
+    }
+}
+
+/// Whether a task is on this node, and mounts this volume there.
+fn uses(task: &Task, node: &Node, volume: &str) -> bool {
+    let is_here = task.node_id == Some(node.id);
+    let Some(description) = node.description.as_ref().filter(|_| is_here) else {
+        return false;
+    };
+    task.spec.container.mounts.iter().any(|mount| {
+        let task_node = TaskNode {
+            hostname: &description.hostname,
+            platform: &description.platform,
+        };
+        expand(&mount.source, task, task_node).is_ok_and(|name| name == volume)
+    })
+}
+
+/// Tasks of global services belong to their node, so they never wait for its volumes.
+fn mounts(service: &Service) -> impl Iterator<Item = &Mount> {
+    let is_global = service.spec.mode.is_global();
+    service
+        .spec
+        .task
+        .container
+        .mounts
+        .iter()
+        .filter(move |mount| {
+            !is_global
+                && mount.kind == MountKind::Volume
+                && !mount.source.is_empty()
+                && mount.volume.driver_config.binds_to_node() != Some(false)
+        })
+}
+
+fn own_volumes(node: &Node) -> impl Iterator<Item = &NodeVolume> {
+    let volumes = node.description.iter().flat_map(|found| &found.volumes);
+    volumes.filter(|volume| !volume.is_shared)
+}
+
+fn is_running(node: &Node) -> bool {
+    matches!(node.status.state, NodeState::Ready | NodeState::Unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use types::testing::{node, service, task};
+    use types::{NodeId, TaskState, Timestamp};
+
+    use super::*;
+
+    /// A service with a volume, and the node of the task in each slot.
+    fn user(source: &str, placed: &[Option<u128>]) -> User {
+        let mut service = service(1);
+        Arc::make_mut(&mut service.spec.task).container.mounts = vec![Mount {
+            kind: MountKind::Volume,
+            source: source.to_owned(),
+            ..Mount::default()
+        }];
+        let tasks = (1_u64..).zip(placed).map(|(slot, on)| Task {
+            slot,
+            node_id: on.map(NodeId::from_number),
+            spec: Arc::clone(&service.spec.task),
+            desired_state: TaskState::Running,
+            ..task(slot.into())
+        });
+        let tasks = tasks.collect();
+        User { service, tasks }
+    }
+
+    fn holder(number: u128, names: &[&str], imported_at: u64) -> Node {
+        let volume = |name: &&str| NodeVolume {
+            name: (*name).to_owned(),
+            is_shared: false,
+            imported_at: Timestamp(imported_at),
+        };
+        let mut node = node(number);
+        node.description.as_mut().unwrap().volumes = names.iter().map(volume).collect();
+        node
+    }
+
+    /// The problems of the first node.
+    fn problems(nodes: &[Node], user: User) -> Vec<String> {
+        let found = check(&nodes[0], nodes, &[user]).into_iter();
+        found.map(|finding| finding.problem).collect()
+    }
+
+    #[test]
+    fn volumes_of_services_are_reported_while_their_node_does_not_run() {
+        let mut nodes = [holder(1, &["db-1", "db-2", "unused"], 0)];
+        nodes[0].description.as_mut().unwrap().volumes[1].is_shared = true;
+        let db = || user("db-{{.Task.Slot}}", &[None, None]);
+        assert!(problems(&nodes, db()).is_empty());
+        nodes[0].status.state = NodeState::Down;
+        assert_eq!(
+            problems(&nodes, db()),
+            ["volume db-1 of service web is on this node, which is down"]
+        );
+    }
+
+    #[test]
+    fn volume_is_not_missing_once_its_task_uses_an_import() {
+        for (source, name, placed, expected) in [
+            ("db", "db", vec![Some(2)], 0),
+            ("db", "db", vec![None], 1),
+            ("db", "db", vec![None, Some(2)], 1),
+            ("db-{{.Task.Slot}}", "db-1", vec![Some(2), None], 0),
+            ("db-{{.Task.Slot}}", "db-1", vec![None, Some(2)], 1),
+        ] {
+            let mut nodes = [holder(1, &[name], 0), holder(2, &[name], 5)];
+            nodes[0].status.state = NodeState::Down;
+            let found = problems(&nodes, user(source, &placed));
+            assert_eq!(found.len(), expected, "{source} {placed:?}");
+        }
+    }
+
+    #[test]
+    fn import_beside_the_used_copy_is_reported() {
+        let nodes = [holder(1, &["db"], 5), holder(2, &["db"], 0)];
+        assert_eq!(
+            problems(&nodes, user("db", &[Some(2)])),
+            ["no task uses this copy of volume db of service web, and node n2 has another one"]
+        );
+        assert!(problems(&nodes, user("db", &[Some(1), Some(2)])).is_empty());
+        let of_replicas = [holder(1, &["db"], 0), holder(2, &["db"], 0)];
+        assert!(problems(&of_replicas, user("db", &[Some(2)])).is_empty());
+    }
+}

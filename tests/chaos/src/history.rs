@@ -1,0 +1,194 @@
+//! The record of a run. Nodes are indexes: 0 is `n1`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::schedule::{FaultKind, Schedule, WorkKind};
+
+/// Time since the application first ran completely. Earlier events have the time zero.
+pub type Time = Duration;
+
+/// All lists are sorted by their start.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct History {
+    pub schedule: Schedule,
+    /// The time zero, since 1970.
+    pub epoch: Duration,
+    /// The last fault and the last work have ended.
+    pub healed: Time,
+    /// Clients have stopped. Only the removal of the application follows, which is not recorded.
+    pub finished: Time,
+    /// Faults that this machine cannot inject, with the reason.
+    pub skipped: Vec<String>,
+    pub faults: Vec<Fault>,
+    pub work: Vec<Work>,
+    pub operations: Vec<Operation>,
+    pub requests: Vec<Request>,
+    pub containers: Vec<Container>,
+    pub job_runs: Vec<JobRun>,
+    pub leaders: Vec<LeaderSample>,
+    /// The audit log at the end.
+    pub audit: Vec<AuditEntry>,
+    pub end: End,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Span {
+    pub start: Time,
+    pub end: Time,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    Done,
+    /// It certainly had no effect.
+    Failed(String),
+    /// It may have taken effect, also after its end.
+    Unknown(String),
+}
+
+/// A fault that was injected. It ends when it is undone, for example when the daemon is launched.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Fault {
+    pub step: usize,
+    pub kind: FaultKind,
+    pub nodes: Vec<usize>,
+    pub span: Span,
+    /// [`Container::name`], for faults of a container or its shim.
+    pub container: Option<String>,
+}
+
+/// Work of the operator, who waits for its result for a limited time.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Work {
+    pub step: usize,
+    pub kind: WorkKind,
+    /// The manager that received the commands.
+    pub manager: usize,
+    /// The node that is drained, promoted, demoted, removed or joined, or receives the volume.
+    pub node: Option<usize>,
+    pub span: Span,
+    pub outcome: Outcome,
+}
+
+/// A call to the store through one manager.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Operation {
+    pub client: usize,
+    pub manager: usize,
+    pub call: Call,
+    pub span: Span,
+    pub outcome: Outcome,
+}
+
+/// The register is a label of a config, and starts with 0. Each number is written only once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Call {
+    /// The value, if the read is done. An answer with a warning about its age counts as failed.
+    Read(Option<u64>),
+    Write(u64),
+    /// Creates the config `mark-NUMBER`, which nothing removes during the run.
+    Mark(u64),
+}
+
+/// A request of a client outside the swarm, on a new connection to a published port.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Request {
+    /// The node whose address the client used. It is a member, but may have a fault.
+    pub node: usize,
+    pub kind: RequestKind,
+    pub span: Span,
+    pub outcome: Outcome,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RequestKind {
+    /// Only needs the web service, which is start-first and has no data.
+    Page,
+    /// The web service passes this row to the database, which synchronizes it before it answers.
+    Write(u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Role {
+    Web,
+    Database,
+    Worker,
+    /// A task of the job that is scheduled for every minute. It exits at once.
+    Job,
+    /// A local container with the restart policy `always`, one on each node.
+    Local,
+}
+
+/// The life of a container's process. It is connected to the test while it lives, so this does not
+/// depend on reports of the product.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Container {
+    /// The ID of the task, or `local-NODE`, which repeats after each restart.
+    pub name: String,
+    pub role: Role,
+    pub node: usize,
+    pub start: Time,
+    /// The arrival of SIGTERM.
+    pub terminated: Option<Time>,
+    /// `None` if it still ran at [`History::finished`].
+    pub end: Option<Time>,
+    /// It exited by its own decision: a job or a bad version.
+    pub has_exited: bool,
+}
+
+/// A run of the scheduled job, as any manager has listed it at any time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobRun {
+    /// Different for each run.
+    pub id: String,
+    /// The scheduled time, since 1970.
+    pub scheduled: Duration,
+}
+
+/// The result of a query for the leader, about once per second.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct LeaderSample {
+    pub at: Time,
+    /// `None` if the manager that was asked gave no answer that a quorum had confirmed.
+    pub leader: Option<usize>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AuditEntry {
+    /// The entry of [`Call::Mark`].
+    Mark(u64),
+    /// A record of lost entries, with its time and text.
+    Gap(Time, String),
+}
+
+/// Observations after the faults have ended.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct End {
+    /// Differences between the store and the nodes' tasks, DNS, rules and routes that remained
+    /// until the timeout, and observations that failed. Empty if the swarm has converged.
+    pub unsettled: Vec<String>,
+    /// The marks that each manager lists.
+    pub marks: BTreeMap<usize, BTreeSet<u64>>,
+    /// The rows of the database, if it answered.
+    pub rows: Option<BTreeSet<u64>>,
+    pub resources: Vec<Resource>,
+    /// Files on the nodes' disks that contain a secret.
+    pub secrets_on_disk: Vec<String>,
+    /// Panics in the logs, and daemons that exited without a signal from the test.
+    pub crashes: Vec<String>,
+}
+
+/// A number before the deployment of the application, and after its removal.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Resource {
+    pub node: usize,
+    /// `processes`, `mounts`, `links`, `cgroups`, `descriptors` or `files`.
+    pub name: String,
+    pub before: usize,
+    pub after: usize,
+    /// The growth that is no leak, such as connections of a node that has become the leader.
+    pub tolerance: usize,
+}

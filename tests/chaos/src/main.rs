@@ -1,0 +1,3 @@
+//! The program of `cargo xtask chaos`.
+
+fn main() {}

@@ -1,0 +1,103 @@
+//! The steps of a run. They follow from a seed, and any subset of them can run.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::history::Time;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    pub seed: u64,
+    /// Number of nodes. The first three start as managers.
+    pub nodes: usize,
+    /// Clients work at least for this time, and until the last step has ended.
+    pub length: Duration,
+    /// Sorted by time.
+    pub steps: Vec<Step>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Step {
+    /// Position in the complete schedule, which `--steps` selects.
+    pub id: usize,
+    /// Faults start at this time. Work also waits for earlier work.
+    pub at: Time,
+    pub action: Action,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    Fault {
+        kind: FaultKind,
+        target: Target,
+        lasts: Duration,
+    },
+    /// `choice` selects the manager, the API, and the node or number that the work needs.
+    Work { kind: WorkKind, choice: usize },
+}
+
+/// The nodes of a fault. Roles are resolved when it starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Target {
+    Node(usize),
+    Leader,
+    /// The node on which the database has started last.
+    Database,
+    All,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FaultKind {
+    /// SIGKILL, and a start at the end of the fault.
+    KillDaemon,
+    /// SIGTERM, and a start at the end of the fault.
+    StopDaemon,
+    /// SIGSTOP, and SIGCONT at the end of the fault, as for the other pauses.
+    PauseDaemon,
+    KillShim,
+    PauseShim,
+    KillDataPath,
+    PauseDataPath,
+    KillContainer,
+    PauseContainer,
+    /// Also drops what was not synchronized to the disk.
+    PowerLoss,
+    /// Separates the node from all others. Clients still reach it.
+    Partition,
+    /// The node receives packets of other nodes, but its own are lost.
+    OneWayPartition,
+    /// Separates the node from a set of others that changes every two seconds.
+    ChangingPartition,
+    /// A tenth of the packets from other nodes is lost.
+    Loss,
+    Delay,
+    FullDisk,
+    ClockJump,
+}
+
+/// Planned work of the operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WorkKind {
+    /// Builds a new version of the web service on one node, and deploys it.
+    Deploy,
+    /// Deploys a version of the web service that exits with 1 before it listens.
+    DeployBad,
+    Rollback,
+    /// Scales the web service to between two and four tasks.
+    Scale,
+    /// Replaces the secret, which the web service and the worker use.
+    RotateSecret,
+    RotateCa,
+    /// Drains a node, moves its volumes, and activates it again.
+    Drain,
+    MoveVolume,
+    Promote,
+    Demote,
+    /// Drains a node and removes it from the swarm.
+    Remove,
+    /// Joins a node that was removed.
+    Join,
+    Prune,
+    Backup,
+}

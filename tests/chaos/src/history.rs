@@ -19,6 +19,7 @@ pub struct History {
     /// The last fault and the last work have ended.
     pub healed: Time,
     /// Clients have stopped. Only the removal of the application follows, which is not recorded.
+    /// Before, they continue on the converged swarm until each kind of call and request is done.
     pub finished: Time,
     /// Faults that this machine cannot inject, with the reason.
     pub skipped: Vec<String>,
@@ -38,6 +39,24 @@ pub struct History {
 pub struct Span {
     pub start: Time,
     pub end: Time,
+}
+
+impl Span {
+    pub fn new(start: Time, end: Time) -> Self {
+        Self { start, end }
+    }
+
+    pub fn length(self) -> Duration {
+        self.end.saturating_sub(self.start)
+    }
+
+    pub fn contains(self, at: Time) -> bool {
+        self.start <= at && at <= self.end
+    }
+
+    pub fn overlaps(self, other: Self) -> bool {
+        self.start <= other.end && other.start <= self.end
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +86,8 @@ pub struct Work {
     pub kind: WorkKind,
     /// The manager that received the commands.
     pub manager: usize,
-    /// The node that is drained, promoted, demoted, removed or joined, or receives the volume.
+    /// The node that is drained, promoted, demoted, removed or joined, receives the volume, or has
+    /// the local container.
     pub node: Option<usize>,
     pub span: Span,
     pub outcome: Outcome,
@@ -116,9 +136,10 @@ pub enum Role {
     Web,
     Database,
     Worker,
-    /// A task of the job that is scheduled for every minute. It exits at once.
+    /// A task of the job that is scheduled for every minute, with the overlap policy `allow`. It
+    /// exits at once.
     Job,
-    /// A local container with the restart policy `always`, one on each node.
+    /// A local container with the restart policy `unless-stopped`, one on each node.
     Local,
 }
 

@@ -4,7 +4,10 @@
 //! finds the violations in it.
 
 pub mod check;
+mod describe;
 pub mod history;
+pub mod repeat;
+pub mod report;
 mod run;
 pub mod schedule;
 

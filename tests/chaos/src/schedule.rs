@@ -100,4 +100,8 @@ pub enum WorkKind {
     Join,
     Prune,
     Backup,
+    /// Stops the local container of a node, preferably of one whose disk is full.
+    StopLocal,
+    /// Starts a local container that was stopped.
+    StartLocal,
 }

@@ -1,0 +1,182 @@
+//! Checks when containers run: never two on a volume, and no stop without a reason or a replacement.
+
+use super::Findings;
+use super::limits::{LINK_FAILURE, OBSERVATION, RECONNECTION, RESTART, SLACK, WITHDRAWAL};
+use super::outages::{self, Effect};
+use crate::history::{Container, Fault, History, Outcome, Role, Span, Time, Work};
+use crate::schedule::{FaultKind, WorkKind};
+
+/// The smallest number of containers that the operator requests.
+const REPLICAS_MIN: [(Role, usize); 3] = [(Role::Web, 2), (Role::Worker, 1), (Role::Database, 1)];
+
+/// The database never runs twice.
+pub(super) fn volume(history: &History) -> Findings {
+    let databases: Vec<&Container> = outages::with_role(history, Role::Database).collect();
+    let mut findings = Vec::new();
+    for (index, first) in databases.iter().enumerate() {
+        for second in &databases[index + 1..] {
+            if second.start + OBSERVATION < outages::life(history, first).end {
+                findings.push((second.start, format!("{second} started while {first} ran")));
+            }
+        }
+    }
+    findings
+}
+
+/// A container stops only for a reason that the manual names.
+pub(super) fn stops(history: &History) -> Findings {
+    let mut findings = Vec::new();
+    for container in &history.containers {
+        let Some(at) = container.terminated.or(container.end) else {
+            continue;
+        };
+        let mut faults = history.faults.iter();
+        let mut work = history.work.iter();
+        let has_reason = (container.has_exited && container.terminated.is_none())
+            || faults.any(|fault| is_stopped_by_fault(history, container, at, fault))
+            || work.any(|work| is_stopped_by_work(history, container, at, work))
+            || was_given_up(history, container, at);
+        if !has_reason {
+            let text = format!("{container} stopped without a reason; {LINK_FAILURE}");
+            findings.push((at, text));
+        }
+    }
+    findings
+}
+
+/// The last time at which a container stops because of an event.
+fn last_stop(history: &History, event: Time) -> Time {
+    outages::reaction_of_all(history, event) + WITHDRAWAL.time
+}
+
+fn is_stopped_by_fault(history: &History, container: &Container, at: Time, fault: &Fault) -> bool {
+    let (span, is_own_node) = (fault.span, fault.nodes.contains(&container.node));
+    if at < span.start {
+        return false;
+    }
+    let applies = match outages::effect(fault) {
+        // A pause can fail the health check.
+        Effect::Container => {
+            fault.container.as_ref() == Some(&container.name)
+                && container.start <= span.start + OBSERVATION
+        }
+        Effect::Unreachable | Effect::NoDaemon => {
+            if fault.kind == FaultKind::PowerLoss && is_own_node && at <= span.end + OBSERVATION {
+                return true;
+            }
+            // Tasks that were not reported as running are replaced, and early replacements are removed
+            // when the node returns.
+            let can_be_surplus = matches!(container.role, Role::Web | Role::Worker);
+            (is_own_node || can_be_surplus) && container.start + SLACK >= span.start
+        }
+        Effect::NoDataPath | Effect::Lossy | Effect::Impaired => false,
+    };
+    applies && at <= last_stop(history, span.end)
+}
+
+fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: &Work) -> bool {
+    let (role, is_own_node) = (container.role, work.node == Some(container.node));
+    let applies = match work.kind {
+        WorkKind::Deploy | WorkKind::DeployBad | WorkKind::Rollback | WorkKind::RotateSecret => {
+            matches!(role, Role::Web | Role::Worker)
+        }
+        WorkKind::Scale => role == Role::Web,
+        WorkKind::Drain | WorkKind::Remove => is_own_node && role != Role::Local,
+        WorkKind::MoveVolume => role == Role::Database,
+        WorkKind::StopLocal => is_own_node && role == Role::Local,
+        WorkKind::RotateCa
+        | WorkKind::Promote
+        | WorkKind::Demote
+        | WorkKind::Join
+        | WorkKind::Prune
+        | WorkKind::Backup
+        | WorkKind::StartLocal => false,
+    };
+    applies
+        && outages::effective(history, work)
+            .is_some_and(|span| span.start <= at && at <= last_stop(history, span.end))
+}
+
+/// Whether the node of a task may have been down: it had no session for long enough, and its machine did
+/// not answer gossip at some time. The loss of only the daemon or only the data path stops nothing.
+fn was_given_up(history: &History, container: &Container, at: Time) -> bool {
+    let node = container.node;
+    let sessionless = outages::spans(history, node, &[Effect::Unreachable, Effect::NoDaemon]);
+    let silent = outages::spans(history, node, &[Effect::Unreachable, Effect::NoDataPath]);
+    let absences = outages::merge(sessionless.into_iter().map(outages::with_reconnection));
+    let tolerated = LINK_FAILURE.time - SLACK;
+    container.role != Role::Local
+        && absences.iter().any(|absence| {
+            absence.length() > tolerated + RECONNECTION.time
+                && silent.iter().any(|span| span.overlaps(*absence))
+                && absence.start + tolerated <= at
+                && at <= last_stop(history, absence.end)
+        })
+}
+
+/// Missing tasks are replaced in time. Those without data do not wait for a node that has lost power,
+/// even if it had the database or built their image.
+pub(super) fn replacements(history: &History) -> Findings {
+    let mut findings = Vec::new();
+    for (role, count) in REPLICAS_MIN {
+        let mut obstacles = outages::troubles(history, |fault| {
+            role == Role::Database || fault.kind != FaultKind::PowerLoss
+        });
+        obstacles.extend(history.work.iter().map(|work| work.span));
+        // Each further failure can hit the replacement, and a bad version fails again and again.
+        let faults = history.faults.iter().map(|fault| fault.span.start);
+        let ends = outages::with_role(history, role).filter_map(|container| container.end);
+        obstacles.extend(faults.chain(ends).map(|at| Span::new(at, at)));
+        // A node that returns before its tasks are replaced first has to report their end.
+        let returns = history.faults.iter().map(|fault| fault.span.end);
+        obstacles.extend(returns.map(|at| outages::with_reconnection(Span::new(at, at))));
+        for span in outages::shortages(history, role, count) {
+            let deadline = outages::deadline(span.start, RESTART.with_slack(), &obstacles);
+            if span.end > deadline {
+                let text = format!("fewer than {count} of {role:?} ran from {span}; {RESTART}");
+                findings.push((deadline, text));
+            }
+        }
+    }
+    findings
+}
+
+/// A local container stays stopped after `stop`, and otherwise runs at the end.
+pub(super) fn local(history: &History) -> Findings {
+    let mut findings = Vec::new();
+    for node in 0..history.schedule.nodes {
+        let locals = outages::with_role(history, Role::Local);
+        let runs: Vec<&Container> = locals.filter(|run| run.node == node).collect();
+        let is_command = |work: &&Work| {
+            matches!(work.kind, WorkKind::StopLocal | WorkKind::StartLocal)
+                && work.node == Some(node)
+                && !matches!(work.outcome, Outcome::Failed(_))
+        };
+        let commands: Vec<&Work> = history.work.iter().filter(is_command).collect();
+        for (index, stop) in commands.iter().enumerate() {
+            if stop.kind != WorkKind::StopLocal || stop.outcome != Outcome::Done {
+                continue;
+            }
+            let mut later = commands[index..].iter();
+            let start = later.find(|work| work.kind == WorkKind::StartLocal);
+            let until = start.map_or(history.finished, |start| start.span.start);
+            let from = stop.span.end + OBSERVATION;
+            for run in &runs {
+                let at = run.start.max(from);
+                if at < until.min(outages::life(history, run).end) {
+                    findings.push((at, format!("{run} ran after {stop}")));
+                }
+            }
+        }
+        let must_run = commands
+            .last()
+            .is_none_or(|work| work.kind == WorkKind::StartLocal && work.outcome == Outcome::Done);
+        if let Some(last) = runs.last().filter(|last| must_run && last.end.is_some()) {
+            findings.push((history.finished, format!("{last} was not restarted")));
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests;

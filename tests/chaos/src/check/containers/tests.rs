@@ -1,0 +1,118 @@
+//! Histories of containers that the checkers accept and reject.
+
+use super::*;
+use crate::check::testing::{accepts, failed, fault, lose_leader, start, stop, unknown, work};
+
+#[test]
+fn second_database_is_rejected() {
+    for (first_end, expected) in [(20, true), (21, false)] {
+        let is_accepted = accepts(volume, |history| {
+            stop(history, 3, first_end);
+            start(history, Role::Database, 4, 20);
+        });
+        assert_eq!(is_accepted, expected, "{first_end}");
+    }
+}
+
+#[test]
+fn only_some_faults_stop_a_container() {
+    use FaultKind::{KillContainer, KillDaemon, KillDataPath, Partition, PowerLoss};
+    // The faults of node 1 begin at 10 s.
+    for (kinds, end, container, at, expected) in [
+        (vec![], 10, 1, 10, false),
+        (vec![KillContainer], 10, 1, 10, true),
+        (vec![KillContainer], 10, 0, 10, false),
+        (vec![PowerLoss], 12, 1, 10, true),
+        (vec![PowerLoss], 30, 0, 31, false),
+        (vec![KillDaemon], 30, 1, 31, false),
+        (vec![KillDataPath], 30, 1, 31, false),
+        (vec![KillDaemon, KillDataPath], 30, 1, 31, true),
+        (vec![Partition], 14, 1, 16, false),
+        (vec![Partition], 30, 1, 31, true),
+        (vec![Partition], 30, 1, 60, false),
+    ] {
+        let is_accepted = accepts(stops, |history| {
+            for kind in &kinds {
+                fault(history, *kind, 1, 10, end);
+            }
+            stop(history, container, at);
+        });
+        assert_eq!(is_accepted, expected, "{kinds:?} {end} {container} {at}");
+    }
+}
+
+#[test]
+fn early_replacement_may_stop_when_the_node_returns() {
+    assert!(accepts(stops, |history| {
+        fault(history, FaultKind::Partition, 1, 10, 14);
+        start(history, Role::Web, 2, 12);
+        stop(history, 5, 16);
+    }));
+}
+
+#[test]
+fn work_stops_only_its_containers() {
+    for (kind, outcome, container, at, expected) in [
+        (WorkKind::Deploy, Outcome::Done, 0, 12, true),
+        (WorkKind::Deploy, Outcome::Done, 3, 12, false),
+        (WorkKind::Deploy, Outcome::Done, 0, 60, false),
+        (WorkKind::Deploy, unknown(), 0, 60, true),
+        (WorkKind::Deploy, failed(), 0, 12, false),
+        (WorkKind::Drain, Outcome::Done, 1, 12, true),
+        (WorkKind::Drain, Outcome::Done, 0, 12, false),
+        (WorkKind::RotateCa, Outcome::Done, 1, 12, false),
+    ] {
+        let is_accepted = accepts(stops, |history| {
+            work(history, kind, 1, 10, 15).outcome = outcome.clone();
+            stop(history, container, at);
+        });
+        assert_eq!(is_accepted, expected, "{kind:?} {outcome} {container} {at}");
+    }
+}
+
+#[test]
+fn only_the_database_waits_for_a_lost_node() {
+    for (role, node, has_leader, replaced, expected) in [
+        (Role::Worker, 2, true, 13, true),
+        (Role::Worker, 2, true, 42, false),
+        (Role::Worker, 2, false, 42, true),
+        (Role::Web, 1, true, 42, false),
+        (Role::Database, 3, true, 42, true),
+        (Role::Database, 3, true, 70, false),
+    ] {
+        let is_accepted = accepts(replacements, |history| {
+            fault(history, FaultKind::PowerLoss, node, 10, 40);
+            stop(history, node, 10);
+            start(history, role, node, replaced);
+            if !has_leader {
+                lose_leader(history, 10, 40);
+            }
+        });
+        assert_eq!(is_accepted, expected, "{role:?} {has_leader} {replaced}");
+    }
+}
+
+#[test]
+fn stopped_local_container_must_not_return() {
+    for (outcome, is_started, returns, expected) in [
+        (Outcome::Done, false, false, true),
+        (Outcome::Done, false, true, false),
+        (Outcome::Done, true, true, true),
+        (Outcome::Done, true, false, false),
+        (unknown(), false, true, true),
+        (unknown(), false, false, true),
+        (failed(), false, false, false),
+    ] {
+        let is_accepted = accepts(local, |history| {
+            work(history, WorkKind::StopLocal, 4, 10, 11).outcome = outcome.clone();
+            stop(history, 4, 11);
+            if is_started {
+                work(history, WorkKind::StartLocal, 4, 29, 31);
+            }
+            if returns {
+                start(history, Role::Local, 4, 30);
+            }
+        });
+        assert_eq!(is_accepted, expected, "{outcome} {is_started} {returns}");
+    }
+}

@@ -1,0 +1,187 @@
+//! Compares what was acknowledged with what exists at the end: changes, rows and audit entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Findings;
+use crate::history::{AuditEntry, Call, History, Outcome, RequestKind, Span, Time};
+
+/// The attempts to store a number.
+type Attempts<'a> = BTreeMap<u64, (Span, &'a Outcome)>;
+
+/// Every manager has the acknowledged changes, and all agree on those with an unknown result.
+pub(super) fn changes(history: &History) -> Findings {
+    let (attempts, lists) = (marks(history), &history.end.marks);
+    let Some((first, expected)) = lists.first_key_value() else {
+        return vec![(history.finished, "no manager listed its marks".to_owned())];
+    };
+    let mut findings = compare(&format!("the store of n{}", first + 1), &attempts, expected);
+    for (manager, stored) in lists {
+        if let Some(mark) = stored.symmetric_difference(expected).next() {
+            let (first, manager) = (first + 1, manager + 1);
+            let text = format!("only one of n{first} and n{manager} has mark {mark}");
+            findings.push((history.finished, text));
+        }
+    }
+    findings
+}
+
+/// The database has the acknowledged rows.
+pub(super) fn rows(history: &History) -> Findings {
+    let Some(stored) = &history.end.rows else {
+        return vec![(history.finished, "the database did not answer".to_owned())];
+    };
+    let mut attempts = Attempts::new();
+    for request in &history.requests {
+        if let RequestKind::Write(row) = request.kind {
+            attempts.insert(row, (request.span, &request.outcome));
+        }
+    }
+    compare("the database", &attempts, stored)
+}
+
+/// Each change has its audit entry, or a record of a gap where the entry belongs. A gap elsewhere in the
+/// log excuses nothing.
+pub(super) fn audit(history: &History) -> Findings {
+    let attempts = marks(history);
+    // A change with an unknown result can take effect at any later time.
+    let period = |mark: &u64| match attempts.get(mark) {
+        Some((span, Outcome::Done)) => *span,
+        Some((span, _)) => Span::new(span.start, Time::MAX),
+        None => Span::new(Time::ZERO, Time::MAX),
+    };
+    let mut missing: BTreeSet<u64> = history.end.marks.values().flatten().copied().collect();
+    // The periods of the entries, and `None` for gaps.
+    let mut log: Vec<Option<Span>> = Vec::new();
+    for entry in &history.audit {
+        match entry {
+            AuditEntry::Mark(mark) => {
+                missing.remove(mark);
+                log.push(Some(period(mark)));
+            }
+            AuditEntry::Gap(..) => log.push(None),
+        }
+    }
+    let mut findings = Vec::new();
+    for mark in missing {
+        let own = period(&mark);
+        let is_earlier = |entry: &Option<Span>| entry.is_some_and(|other| other.end < own.start);
+        let is_later = |entry: &Option<Span>| entry.is_some_and(|other| other.start > own.end);
+        let first = log.iter().rposition(is_earlier).unwrap_or(0);
+        let mut between = log[first..].iter().take_while(|entry| !is_later(entry));
+        if !between.any(Option::is_none) {
+            let text = format!("the audit log has neither mark {mark} nor a gap in its place");
+            findings.push((own.start, text));
+        }
+    }
+    findings
+}
+
+fn marks(history: &History) -> Attempts<'_> {
+    let mut attempts = Attempts::new();
+    for operation in &history.operations {
+        if let Call::Mark(mark) = operation.call {
+            attempts.insert(mark, (operation.span, &operation.outcome));
+        }
+    }
+    attempts
+}
+
+fn compare(owner: &str, attempts: &Attempts<'_>, stored: &BTreeSet<u64>) -> Findings {
+    let mut findings = Vec::new();
+    for (number, (span, outcome)) in attempts {
+        let text = match (outcome, stored.contains(number)) {
+            (Outcome::Done, false) => format!("{owner} has lost the acknowledged number {number}"),
+            (Outcome::Failed(error), true) => format!("{owner} has {number} despite: {error}"),
+            _ => continue,
+        };
+        findings.push((span.end, text));
+    }
+    for number in stored {
+        if !attempts.contains_key(number) {
+            let text = format!("{owner} has {number}, which no client sent");
+            findings.push((Time::ZERO, text));
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::testing::{accepts, call, failed, request, secs, unknown};
+
+    /// The result of an attempt, whether its number exists at the end, and whether that is correct.
+    fn cases() -> [(Outcome, bool, bool); 6] {
+        [
+            (Outcome::Done, true, true),
+            (Outcome::Done, false, false),
+            (unknown(), true, true),
+            (unknown(), false, true),
+            (failed(), true, false),
+            (failed(), false, true),
+        ]
+    }
+
+    fn store(history: &mut History, mark: u64) {
+        for marks in history.end.marks.values_mut() {
+            marks.insert(mark);
+        }
+    }
+
+    #[test]
+    fn lost_changes_are_rejected() {
+        for (outcome, exists, expected) in cases() {
+            let is_accepted = accepts(changes, |history| {
+                call(history, Call::Mark(2), 1, 2, outcome.clone());
+                if exists {
+                    store(history, 2);
+                }
+            });
+            assert_eq!(is_accepted, expected, "{outcome} {exists}");
+        }
+        assert!(!accepts(changes, |history| store(history, 9)));
+        assert!(!accepts(changes, |history| history.end.marks.clear()));
+        assert!(!accepts(changes, |history| {
+            history.end.marks.insert(2, BTreeSet::new());
+        }));
+    }
+
+    #[test]
+    fn lost_rows_are_rejected() {
+        for (outcome, exists, expected) in cases() {
+            let is_accepted = accepts(rows, |history| {
+                request(history, RequestKind::Write(2), 0, 1, outcome.clone());
+                if exists {
+                    history.end.rows = Some([1, 2].into());
+                }
+            });
+            assert_eq!(is_accepted, expected, "{outcome} {exists}");
+        }
+        assert!(!accepts(rows, |history| history.end.rows = None));
+    }
+
+    #[test]
+    fn missing_audit_entry_needs_a_gap_in_its_place() {
+        for (outcome, position, expected) in [
+            (Outcome::Done, None, false),
+            (Outcome::Done, Some(0), false),
+            (Outcome::Done, Some(1), true),
+            (Outcome::Done, Some(2), false),
+            (unknown(), None, false),
+            (unknown(), Some(2), true),
+        ] {
+            let is_accepted = accepts(audit, |history| {
+                call(history, Call::Mark(2), 1, 2, Outcome::Done);
+                call(history, Call::Mark(3), 3, 4, outcome.clone());
+                store(history, 2);
+                store(history, 3);
+                history.audit.insert(0, AuditEntry::Mark(2));
+                if let Some(position) = position {
+                    let gap = AuditEntry::Gap(secs(5), "a snapshot".to_owned());
+                    history.audit.insert(position, gap);
+                }
+            });
+            assert_eq!(is_accepted, expected, "{outcome} {position:?}");
+        }
+    }
+}

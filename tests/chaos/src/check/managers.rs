@@ -1,0 +1,133 @@
+//! Checks that the managers have a leader, and that it starts scheduled jobs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::Findings;
+use super::limits::{ELECTION, SLACK};
+use super::outages::{self, Effect};
+use crate::history::{History, Span, Time};
+use crate::schedule::{FaultKind, WorkKind};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// The failure of one node leaves a quorum. Other checkers excuse much while there is no leader, so
+/// this one limits that time.
+pub(super) fn leader(history: &History) -> Findings {
+    let mut obstacles: Vec<Span> = Vec::new();
+    let mut failures: Vec<(usize, Span)> = Vec::new();
+    for fault in &history.faults {
+        if outages::is_partial(fault) {
+            obstacles.push(outages::with_reconnection(fault.span));
+        } else if !matches!(
+            outages::effect(fault),
+            Effect::Container | Effect::NoDataPath
+        ) {
+            let span = outages::with_reconnection(fault.span);
+            failures.extend(fault.nodes.iter().map(|node| (*node, span)));
+            // A query to the failed manager has to time out first.
+            let start = Span::new(span.start, span.start);
+            obstacles.push(outages::with_reconnection(start));
+        }
+    }
+    let edges = failures.iter().map(|(_, span)| *span);
+    obstacles.extend(outages::periods(history, edges, |at| {
+        let current = failures.iter().filter(|(_, span)| span.contains(at));
+        let nodes: BTreeSet<usize> = current.map(|(node, _)| *node).collect();
+        nodes.len() > 1
+    }));
+    for work in &history.work {
+        if matches!(
+            work.kind,
+            WorkKind::Promote | WorkKind::Demote | WorkKind::Remove
+        ) {
+            obstacles.push(work.span);
+        }
+    }
+    let mut findings = Vec::new();
+    for span in outages::leaderless(history) {
+        let deadline = outages::deadline(span.start, ELECTION.with_slack(), &obstacles);
+        if span.end > deadline {
+            let text = format!("no leader from {span} despite a quorum; {ELECTION}");
+            findings.push((deadline, text));
+        }
+    }
+    findings
+}
+
+/// Each minute starts at most one run, and exactly one if there was a leader before the next minute:
+/// after an outage, only the last missed run starts.
+pub(super) fn schedule(history: &History) -> Findings {
+    let mut runs: BTreeMap<Duration, BTreeSet<&str>> = BTreeMap::new();
+    for run in &history.job_runs {
+        runs.entry(run.scheduled).or_default().insert(&run.id);
+    }
+    let mut findings = Vec::new();
+    for (scheduled, ids) in &runs {
+        if ids.len() > 1 {
+            let at = scheduled.saturating_sub(history.epoch);
+            findings.push((at, format!("one minute started the runs {ids:?}")));
+        }
+    }
+    let mut obstacles = outages::leaderless(history);
+    for fault in &history.faults {
+        // A leader whose clock was ahead has already passed later minutes.
+        if fault.kind == FaultKind::ClockJump {
+            obstacles.push(Span::new(fault.span.start, history.finished));
+        }
+    }
+    let first = Time::from_secs((history.epoch.as_secs() / 60 + 1) * 60);
+    let mut at = first - history.epoch;
+    while at < history.finished {
+        // The run has to start, and a manager has to list it.
+        let deadline = outages::deadline(at, SLACK * 2, &obstacles);
+        let is_due = deadline < history.finished.min(at + MINUTE);
+        if is_due && !runs.contains_key(&(history.epoch + at)) {
+            let text = "this minute started no run, although the swarm had a leader";
+            findings.push((at, text.to_owned()));
+        }
+        at += MINUTE;
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::testing::{accepts, fault, lose_leader};
+
+    #[test]
+    fn leader_may_be_missing_only_without_a_quorum() {
+        for (nodes, until, expected) in
+            [(1, 12, true), (1, 30, false), (2, 30, true), (2, 50, false)]
+        {
+            let is_accepted = accepts(leader, |history| {
+                for node in 0..nodes {
+                    fault(history, FaultKind::KillDaemon, node, 10, 30);
+                }
+                lose_leader(history, 10, until);
+            });
+            assert_eq!(is_accepted, expected, "{nodes} nodes until {until}");
+        }
+    }
+
+    #[test]
+    fn second_run_of_a_minute_is_rejected() {
+        assert!(!accepts(schedule, |history| {
+            let mut second = history.job_runs[0].clone();
+            second.id.push('b');
+            history.job_runs.push(second);
+        }));
+    }
+
+    #[test]
+    fn run_may_be_missing_only_if_its_minute_had_no_leader() {
+        for (until, expected) in [(25, false), (60, false), (89, true)] {
+            let is_accepted = accepts(schedule, |history| {
+                history.job_runs.remove(0);
+                lose_leader(history, 20, until);
+            });
+            assert_eq!(is_accepted, expected, "until {until}");
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Derives from a history when parts of the swarm could not work, and so when a limit runs out.
+
+use std::time::Duration;
+
+use super::limits::{DETECTION, RECONNECTION, SLACK};
+use crate::history::{Container, Fault, History, Outcome, Role, Span, Time, Work};
+use crate::schedule::FaultKind;
+
+/// The effect of a fault on its nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Effect {
+    /// Other nodes do not reach the machine.
+    Unreachable,
+    NoDaemon,
+    /// No gossip, DNS and encryption.
+    NoDataPath,
+    /// Packets arrive late or not at all.
+    Lossy,
+    /// One container or its shim fails.
+    Container,
+    /// The daemon runs, but may be unable to start containers or to lead.
+    Impaired,
+}
+
+pub(super) fn effect(fault: &Fault) -> Effect {
+    use FaultKind as Kind;
+    match fault.kind {
+        Kind::PowerLoss | Kind::Partition | Kind::OneWayPartition | Kind::ChangingPartition => {
+            Effect::Unreachable
+        }
+        Kind::KillDaemon | Kind::StopDaemon | Kind::PauseDaemon => Effect::NoDaemon,
+        Kind::KillDataPath | Kind::PauseDataPath => Effect::NoDataPath,
+        Kind::Loss | Kind::Delay => Effect::Lossy,
+        Kind::KillShim | Kind::PauseShim | Kind::KillContainer | Kind::PauseContainer => {
+            Effect::Container
+        }
+        Kind::FullDisk | Kind::ClockJump => Effect::Impaired,
+    }
+}
+
+/// Whether a fault disturbs connections without making a node fail, so that the swarm cannot avoid it.
+pub(super) fn is_partial(fault: &Fault) -> bool {
+    fault.kind == FaultKind::ChangingPartition || effect(fault) == Effect::Lossy
+}
+
+/// The periods of the faults with one of these effects on a node.
+pub(super) fn spans(history: &History, node: usize, effects: &[Effect]) -> Vec<Span> {
+    let faults = history.faults.iter();
+    faults
+        .filter(|fault| fault.nodes.contains(&node) && effects.contains(&effect(fault)))
+        .map(|fault| fault.span)
+        .collect()
+}
+
+/// The end of a limit that begins again after each obstacle.
+pub(super) fn deadline(mut start: Time, limit: Duration, obstacles: &[Span]) -> Time {
+    while let Some(obstacle) = obstacles
+        .iter()
+        .find(|obstacle| obstacle.end > start && obstacle.start <= start + limit)
+    {
+        start = obstacle.end;
+    }
+    start + limit
+}
+
+/// Adds the time in which nodes connect again.
+pub(super) fn with_reconnection(span: Span) -> Span {
+    Span::new(span.start, span.end + RECONNECTION.time)
+}
+
+/// The periods in which no leader was confirmed, or it changed.
+pub(super) fn leaderless(history: &History) -> Vec<Span> {
+    let mut spans = Vec::new();
+    let (mut since, mut leader) = (Time::ZERO, None);
+    for sample in &history.leaders {
+        let Some(current) = sample.leader else {
+            continue;
+        };
+        let span = Span::new(since, sample.at);
+        if span.length() > SLACK || leader.is_some_and(|previous| previous != current) {
+            spans.push(span);
+        }
+        (since, leader) = (sample.at, Some(current));
+    }
+    if history.finished > since + SLACK {
+        spans.push(Span::new(since, history.finished));
+    }
+    spans
+}
+
+/// The periods in which the nodes of the selected faults may be unable to report or to follow changes.
+pub(super) fn troubles(history: &History, selects: impl Fn(&Fault) -> bool) -> Vec<Span> {
+    let hinders =
+        |fault: &Fault| effect(fault) != Effect::Container || fault.kind == FaultKind::PauseShim;
+    let faults = history.faults.iter();
+    let faults = faults.filter(|fault| is_partial(fault) || (hinders(fault) && selects(fault)));
+    let spans = faults.map(|fault| fault.span).chain(leaderless(history));
+    spans.map(with_reconnection).collect()
+}
+
+/// The time by which these nodes have reported an event and received its consequences.
+pub(super) fn reaction(history: &History, event: Time, nodes: &[usize]) -> Time {
+    let concerns = |fault: &Fault| fault.nodes.iter().any(|node| nodes.contains(node));
+    deadline(event, DETECTION.with_slack(), &troubles(history, concerns))
+}
+
+/// Like [`reaction`], for all nodes.
+pub(super) fn reaction_of_all(history: &History, event: Time) -> Time {
+    deadline(event, DETECTION.with_slack(), &troubles(history, |_| true))
+}
+
+/// The period in which work can take effect. With an unknown result, it lasts until the same work
+/// succeeds.
+pub(super) fn effective(history: &History, work: &Work) -> Option<Span> {
+    if matches!(work.outcome, Outcome::Failed(_)) {
+        return None;
+    }
+    let done = history.work.iter().find(|other| {
+        (other.kind, other.node) == (work.kind, work.node)
+            && other.span.start >= work.span.start
+            && other.outcome == Outcome::Done
+    });
+    let end = done.map_or(history.finished, |done| done.span.end);
+    Some(Span::new(work.span.start, end))
+}
+
+pub(super) fn life(history: &History, container: &Container) -> Span {
+    Span::new(container.start, container.end.unwrap_or(history.finished))
+}
+
+pub(super) fn with_role(history: &History, role: Role) -> impl Iterator<Item = &Container> {
+    let containers = history.containers.iter();
+    containers.filter(move |container| container.role == role)
+}
+
+/// The periods in which a condition holds that changes only at these times.
+pub(super) fn periods(
+    history: &History,
+    edges: impl Iterator<Item = Span>,
+    holds: impl Fn(Time) -> bool,
+) -> Vec<Span> {
+    let mut times: Vec<Time> = edges.flat_map(|span| [span.start, span.end]).collect();
+    times.extend([Time::ZERO, history.finished]);
+    times.retain(|time| *time <= history.finished);
+    times.sort();
+    times.dedup();
+    let parts = times.windows(2).map(|pair| Span::new(pair[0], pair[1]));
+    merge(parts.filter(|part| holds(part.start + part.length() / 2)))
+}
+
+/// The periods in which fewer containers of a role ran.
+pub(super) fn shortages(history: &History, role: Role, count: usize) -> Vec<Span> {
+    let lives = || with_role(history, role).map(|container| life(history, container));
+    periods(history, lives(), |at| {
+        lives().filter(|life| life.contains(at)).count() < count
+    })
+}
+
+/// Joins periods that overlap. They must be sorted by their start.
+pub(super) fn merge(spans: impl Iterator<Item = Span>) -> Vec<Span> {
+    let mut merged: Vec<Span> = Vec::new();
+    for span in spans {
+        match merged.last_mut() {
+            Some(last) if last.overlaps(span) => last.end = last.end.max(span.end),
+            _ => merged.push(span),
+        }
+    }
+    merged
+}

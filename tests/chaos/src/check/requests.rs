@@ -1,0 +1,225 @@
+//! Checks that requests fail only when a fault explains it, and pages never because of planned work.
+
+use std::collections::BTreeMap;
+
+use super::Findings;
+use super::limits::{DETECTION, WITHDRAWAL};
+use super::outages::{self, Effect};
+use crate::history::{Container, Fault, History, Outcome, RequestKind, Role, Span, Time};
+use crate::schedule::{FaultKind, WorkKind};
+
+pub(super) fn check(history: &History) -> Findings {
+    let mut excuses: BTreeMap<(usize, bool), Vec<Span>> = BTreeMap::new();
+    let mut findings = Vec::new();
+    for request in &history.requests {
+        let (node, kind, outcome) = (request.node, request.kind, &request.outcome);
+        if *outcome == Outcome::Done {
+            continue;
+        }
+        let is_write = kind != RequestKind::Page;
+        let route = Route {
+            history,
+            node,
+            is_write,
+        };
+        let spans = excuses.entry((node, is_write));
+        let spans = spans.or_insert_with(|| route.excuses());
+        if !spans.iter().any(|span| span.overlaps(request.span)) {
+            let text = format!("{kind:?} through n{}: {outcome}; {DETECTION}", node + 1);
+            findings.push((request.span.start, text));
+        }
+    }
+    findings
+}
+
+/// The requests of one kind through one node.
+struct Route<'a> {
+    history: &'a History,
+    node: usize,
+    is_write: bool,
+}
+
+impl Route<'_> {
+    /// The periods in which these requests may fail.
+    fn excuses(&self) -> Vec<Span> {
+        let history = self.history;
+        let faults = history.faults.iter();
+        let mut spans: Vec<Span> = faults.flat_map(|fault| self.of_fault(fault)).collect();
+        spans.extend(self.without_web_tasks());
+        // A node without a session does not learn that a task has stopped.
+        let troubles = outages::troubles(history, |fault| fault.nodes.contains(&self.node));
+        for container in outages::with_role(history, Role::Web) {
+            let stop = container.terminated.or(container.end);
+            if let Some(at) = stop.filter(|at| troubles.iter().any(|span| span.contains(*at))) {
+                spans.push(self.until_known(Span::new(at, at), &[]));
+            }
+        }
+        for work in &history.work {
+            let is_own_node = work.node == Some(self.node);
+            if is_own_node && matches!(work.kind, WorkKind::Join | WorkKind::Remove) {
+                let span = outages::effective(history, work).unwrap_or(work.span);
+                let end = outages::reaction_of_all(history, span.end);
+                spans.push(Span::new(span.start, end));
+            }
+        }
+        if self.is_write {
+            // The database leaves DNS and load balancing before it stops.
+            for span in outages::shortages(history, Role::Database, 1) {
+                let start = span.start.saturating_sub(WITHDRAWAL.with_slack());
+                spans.push(self.until_known(Span::new(start, span.end), &[]));
+            }
+        }
+        spans
+    }
+
+    /// Extends a period until its end is known on the way of the requests. A write can pass any node.
+    fn until_known(&self, span: Span, nodes: &[usize]) -> Span {
+        let end = if self.is_write {
+            outages::reaction_of_all(self.history, span.end)
+        } else {
+            let mut nodes = nodes.to_vec();
+            nodes.push(self.node);
+            outages::reaction(self.history, span.end, &nodes)
+        };
+        Span::new(span.start, end)
+    }
+
+    fn of_fault(&self, fault: &Fault) -> Vec<Span> {
+        let (history, span) = (self.history, fault.span);
+        let whole = self.until_known(span, &fault.nodes);
+        let ending = Span::new(span.end, whole.end);
+        let overlaps = |node: usize, effects: &[Effect]| {
+            let others = outages::spans(history, node, effects);
+            others.iter().any(|other| other.overlaps(span))
+        };
+        let hits_database = self.is_write
+            && outages::with_role(history, Role::Database).any(|database| {
+                fault.nodes.contains(&database.node)
+                    && outages::life(history, database).overlaps(span)
+            });
+        let applies = match outages::effect(fault) {
+            Effect::Unreachable => {
+                // The node needs gossip and its daemon to avoid the tasks of another one.
+                let can_avoid = !outages::is_partial(fault)
+                    && !hits_database
+                    && !fault.nodes.contains(&self.node)
+                    && !overlaps(self.node, &[Effect::NoDaemon, Effect::NoDataPath]);
+                if can_avoid {
+                    let detected = span.start + DETECTION.with_slack();
+                    return vec![Span::new(span.start, detected), ending];
+                }
+                true
+            }
+            // A daemon that starts on a full disk pauses the containers.
+            Effect::NoDaemon => {
+                let is_full = |node: &usize| overlaps(*node, &[Effect::Impaired]);
+                if fault.nodes.iter().any(is_full) {
+                    return vec![ending];
+                }
+                false
+            }
+            // Only the network of the database is encrypted and needs DNS.
+            Effect::NoDataPath => self.is_write,
+            Effect::Lossy => true,
+            Effect::Container => history.containers.iter().any(|container| {
+                fault.container.as_ref() == Some(&container.name) && self.needs(container)
+            }),
+            Effect::Impaired => fault.kind == FaultKind::FullDisk && hits_database,
+        };
+        if applies { vec![whole] } else { Vec::new() }
+    }
+
+    fn needs(&self, container: &Container) -> bool {
+        container.role == Role::Web || (self.is_write && container.role == Role::Database)
+    }
+
+    /// The periods in which faults left no web task that gossip reaches. Another checker limits their
+    /// length.
+    fn without_web_tasks(&self) -> Vec<Span> {
+        let history = self.history;
+        let is_hidden = |node: usize, at: Time| {
+            let spans = outages::spans(history, node, &[Effect::Unreachable, Effect::NoDataPath]);
+            spans.iter().any(|span| span.contains(at))
+        };
+        let life = |container: &Container| outages::life(history, container);
+        let faults = || history.faults.iter().map(|fault| fault.span);
+        let edges = outages::with_role(history, Role::Web).map(life);
+        let spans = outages::periods(history, edges.chain(faults()), |at| {
+            !outages::with_role(history, Role::Web)
+                .any(|task| life(task).contains(at) && !is_hidden(task.node, at))
+        });
+        let is_explained = |span: &Span| {
+            faults().any(|fault| outages::with_reconnection(fault).contains(span.start))
+        };
+        let spans = spans.into_iter().filter(is_explained);
+        spans
+            .map(|span| Span::new(span.start, outages::reaction_of_all(history, span.end)))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::testing::{accepts, failed, fault, request, start, stop, work};
+
+    const PAGE: RequestKind = RequestKind::Page;
+    const WRITE: RequestKind = RequestKind::Write(2);
+
+    #[test]
+    fn requests_fail_only_while_a_fault_explains_it() {
+        use FaultKind::{KillDaemon, KillDataPath, Partition, PauseContainer};
+        // The fault lasts from 10 to 40 s, and the request uses node 4.
+        for (fault_kind, node, kind, at, expected) in [
+            (Partition, 1, PAGE, 9, false),
+            (Partition, 1, PAGE, 11, true),
+            (Partition, 1, PAGE, 20, false),
+            (Partition, 1, PAGE, 42, true),
+            (Partition, 1, PAGE, 60, false),
+            (Partition, 4, PAGE, 20, true),
+            (Partition, 3, PAGE, 20, false),
+            (Partition, 3, WRITE, 20, true),
+            (KillDaemon, 4, PAGE, 11, false),
+            (KillDaemon, 3, WRITE, 11, false),
+            (KillDataPath, 1, PAGE, 11, false),
+            (KillDataPath, 1, WRITE, 11, true),
+            (PauseContainer, 1, PAGE, 20, true),
+            (PauseContainer, 3, PAGE, 20, false),
+        ] {
+            let is_accepted = accepts(check, |history| {
+                fault(history, fault_kind, node, 10, 40);
+                request(history, kind, 4, at, failed());
+            });
+            assert_eq!(is_accepted, expected, "{fault_kind:?} {node} {kind:?} {at}");
+        }
+    }
+
+    #[test]
+    fn planned_work_must_not_fail_a_page() {
+        for (has_daemon, expected) in [(true, false), (false, true)] {
+            let is_accepted = accepts(check, |history| {
+                work(history, WorkKind::Deploy, 0, 10, 20);
+                stop(history, 0, 12);
+                stop(history, 1, 12);
+                start(history, Role::Web, 0, 15);
+                request(history, PAGE, 4, 13, failed());
+                if !has_daemon {
+                    fault(history, FaultKind::KillDaemon, 4, 5, 30);
+                }
+            });
+            assert_eq!(is_accepted, expected, "{has_daemon}");
+        }
+    }
+
+    #[test]
+    fn moving_database_fails_only_writes() {
+        for (kind, expected) in [(WRITE, true), (PAGE, false)] {
+            let is_accepted = accepts(check, |history| {
+                stop(history, 3, 12);
+                start(history, Role::Database, 4, 15);
+                request(history, kind, 4, 13, failed());
+            });
+            assert_eq!(is_accepted, expected, "{kind:?}");
+        }
+    }
+}

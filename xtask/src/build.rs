@@ -67,11 +67,11 @@ pub(crate) fn programs() -> Result<PathBuf> {
     directory(&executables(&mut build)?)
 }
 
-/// Like [`programs`], with the program that compares them with Docker.
-pub(crate) fn conformance() -> Result<PathBuf> {
+/// Like [`programs`], with those of a package that tests them.
+pub(crate) fn programs_with(package: &str) -> Result<PathBuf> {
     announce("the programs", PROGRAMS_SECONDS);
     let mut build = cargo_with_progress("build");
-    build.args(["--bins", "-p", "swarm-conformance"]);
+    build.args(["--bins", "-p", package]);
     directory(&executables(build.args(program_packages()))?)
 }
 

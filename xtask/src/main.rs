@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 mod architecture;
 mod bench;
 mod build;
+mod chaos;
 mod check;
 mod circles;
 mod demo;
@@ -34,6 +35,14 @@ Usage: cargo xtask COMMAND
                                    repetitions
                     NAME...        Only run the tests whose names contain NAME
                     -p PACKAGE     Only run the tests of this package
+  chaos           Run an application and an operator under overlapping faults, and check the history
+                    --seed N       Seed of the schedule [default: a new one]
+                    --minutes N    Duration of the schedule [default: 10]
+                    --nodes N      Number of nodes, three of which start as managers [default: 5]
+                    --faults LIST  Only these faults, such as power-loss,partition, or none
+                    --steps LIST   Only these steps of the schedule, such as 0-4,7
+                    --shrink       After a failure, drop steps while it still fails
+                    --check DIR    Only check the history of an earlier run again
   vm              Run the tests of real kernels and hosts on three virtual machines, for Debian 12,
                   11 and 13
                     NAME...        Only run the tests whose names contain NAME
@@ -80,6 +89,7 @@ fn run(args: &[&str]) -> Result<()> {
         ["rules"] => check::rules(),
         ["fix"] => check::fix(),
         ["test", arguments @ ..] => test::run(arguments),
+        ["chaos", options @ ..] => chaos::run(options),
         ["demo", options @ ..] => demo::run(options),
         ["record", options @ ..] => record::run(options),
         ["recording"] => recording::run(),

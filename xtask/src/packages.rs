@@ -46,6 +46,21 @@ pub(crate) const BENCH: &[Tool] = &[IP, BUSYBOX, CRUN, DEBIAN_KEYS];
 /// The tools of `cargo xtask record`.
 pub(crate) const RECORD: &[Tool] = &[IP, BUSYBOX, DEBIAN_KEYS];
 
+const NFT: Tool = Tool {
+    program: "nft",
+    package: "nftables",
+    purpose: "lists and changes firewall rules in tests",
+};
+
+const MKFS: Tool = Tool {
+    program: "mkfs.ext4",
+    package: "e2fsprogs",
+    purpose: "creates disks that tests fill",
+};
+
+/// The tools of `cargo xtask chaos`.
+pub(crate) const CHAOS: &[Tool] = &[IP, NFT, MKFS];
+
 const MMDEBSTRAP: Tool = Tool {
     program: "mmdebstrap",
     package: "mmdebstrap",
@@ -72,11 +87,7 @@ pub(crate) const TEST: &[Tool] = &[
     IP,
     BUSYBOX,
     DEBIAN_KEYS,
-    Tool {
-        program: "nft",
-        package: "nftables",
-        purpose: "lists and changes firewall rules in tests",
-    },
+    NFT,
     CRUN,
     Tool {
         program: "runc",
@@ -123,11 +134,7 @@ pub(crate) const TEST: &[Tool] = &[
         package: "bsdutils",
         purpose: "runs commands in a terminal",
     },
-    Tool {
-        program: "mkfs.ext4",
-        package: "e2fsprogs",
-        purpose: "creates disks that tests fill",
-    },
+    MKFS,
 ];
 
 /// The additional tools of `cargo xtask test --all`.

@@ -10,6 +10,7 @@ pub mod repeat;
 pub mod report;
 mod run;
 pub mod schedule;
+pub mod verdict;
 
 pub use check::{Violation, check};
 pub use history::History;

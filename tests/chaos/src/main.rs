@@ -1,3 +1,101 @@
 //! The program of `cargo xtask chaos`.
 
-fn main() {}
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::UNIX_EPOCH;
+
+use anyhow::{Context, Result, bail};
+use swarm_chaos::{History, Schedule, Violation, repeat, verdict};
+
+struct Options {
+    seed: u64,
+    minutes: u64,
+    nodes: u64,
+    faults: Option<String>,
+    steps: Option<String>,
+    shrinks: bool,
+    /// The directory of an earlier run.
+    check: Option<PathBuf>,
+}
+
+fn main() -> Result<ExitCode> {
+    let options = parse(std::env::args().skip(1))?;
+    let violations = match &options.check {
+        Some(dir) => {
+            let file = dir.join("history.json");
+            let bytes = std::fs::read(&file).with_context(|| file.display().to_string())?;
+            let history: History = serde_json::from_slice(&bytes)?;
+            verdict::conclude(&history, dir)?
+        }
+        None => run_and_shrink(&options)?,
+    };
+    Ok(ExitCode::from(u8::from(!violations.is_empty())))
+}
+
+fn parse(mut words: impl Iterator<Item = String>) -> Result<Options> {
+    let mut options = Options {
+        seed: u64::from(UNIX_EPOCH.elapsed()?.subsec_micros()),
+        minutes: 10,
+        nodes: 5,
+        faults: None,
+        steps: None,
+        shrinks: false,
+        check: None,
+    };
+    while let Some(word) = words.next() {
+        let (name, attached) = match word.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            None => (word.as_str(), None),
+        };
+        let mut value = || {
+            let value = attached.map(str::to_owned).or_else(|| words.next());
+            value.with_context(|| format!("{name} needs a value"))
+        };
+        match name {
+            "--seed" => options.seed = number(name, &value()?, 0..=u64::MAX)?,
+            "--minutes" => options.minutes = number(name, &value()?, 1..=1440)?,
+            "--nodes" => options.nodes = number(name, &value()?, 3..=20)?,
+            "--faults" => options.faults = Some(value()?),
+            "--steps" => options.steps = Some(value()?),
+            "--check" => options.check = Some(PathBuf::from(value()?)),
+            "--shrink" if attached.is_none() => options.shrinks = true,
+            _ => bail!("unknown option {word:?}: `cargo xtask help` lists the valid ones"),
+        }
+    }
+    Ok(options)
+}
+
+fn number(name: &str, value: &str, range: RangeInclusive<u64>) -> Result<u64> {
+    let number = value.parse::<u64>().ok();
+    let (min, max) = (range.start(), range.end());
+    number
+        .filter(|number| range.contains(number))
+        .with_context(|| format!("invalid {name} {value:?}: use a number from {min} to {max}"))
+}
+
+fn run_and_shrink(options: &Options) -> Result<Vec<Violation>> {
+    let (nodes, faults) = (usize::try_from(options.nodes)?, options.faults.as_deref());
+    let mut schedule = Schedule::generate(options.seed, nodes, options.minutes, faults)?;
+    if let Some(steps) = &options.steps {
+        repeat::select(&mut schedule, steps)?;
+    }
+    let dir = verdict::directory(&schedule)?;
+    let violations = run(&schedule, &dir)?;
+    if let Some(first) = violations.first().filter(|_| options.shrinks) {
+        let mut attempt = 0;
+        let shortest = repeat::shrink(schedule, |shorter| {
+            attempt += 1;
+            let found = run(shorter, &dir.join(format!("shrink-{attempt}")))?;
+            anyhow::Ok(found.iter().any(|other| other.checker == first.checker))
+        })?;
+        let (checker, command) = (first.checker, repeat::command(&shortest));
+        println!("The shortest run in which `{checker}` has failed:\n  {command}");
+    }
+    Ok(violations)
+}
+
+fn run(schedule: &Schedule, dir: &Path) -> Result<Vec<Violation>> {
+    println!("{}", repeat::command(schedule));
+    verdict::conclude(&swarm_chaos::run(schedule, dir)?, dir)
+}

@@ -10,8 +10,10 @@ pub fn command(schedule: &Schedule) -> String {
         [first, .., last] => format!("{first}-{last}"),
         _ => range[0].to_string(),
     });
+    let faults = schedule.faults.as_ref();
+    let faults = faults.map_or_else(String::new, |list| format!(" --faults {list}"));
     format!(
-        "cargo xtask chaos --seed {} --minutes {} --nodes {} --steps={}",
+        "cargo xtask chaos --seed {} --minutes {} --nodes {}{faults} --steps={}",
         schedule.seed,
         schedule.length.as_secs().div_ceil(60),
         schedule.nodes,
@@ -86,6 +88,7 @@ mod tests {
             seed: 7,
             nodes: 5,
             length: Duration::from_secs(120),
+            faults: None,
             steps: ids.into_iter().map(step).collect(),
         }
     }

@@ -1,16 +1,118 @@
 //! Executes a schedule on real daemons.
+//!
+//! One thread injects the faults, two do the operator's work, and others are clients. All of them
+//! run in the network namespace of the lab's hub.
+
+mod application;
+mod clients;
+mod cluster;
+mod convergence;
+mod end;
+mod faults;
+mod machine;
+mod operator;
+mod resources;
+mod witness;
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::UNIX_EPOCH;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
-use crate::{History, Schedule};
+use self::cluster::Cluster;
+use self::faults::Injector;
+use self::operator::Operator;
+use crate::history::History;
+use crate::schedule::Schedule;
 
 /// Executes a schedule in a new lab, and removes the lab. `dir` receives `history.json`, the logs
 /// of the nodes and their disks.
 ///
 /// # Errors
-/// If the lab itself fails. Failures of the product are part of the history.
-pub fn run(_schedule: &Schedule, _dir: &Path) -> Result<History> {
-    Ok(History::default())
+/// If the lab itself fails, or the application does not start. Later failures of the product are
+/// part of the history.
+pub fn run(schedule: &Schedule, dir: &Path) -> Result<History> {
+    std::fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
+    println!("Starting {} nodes", schedule.nodes);
+    let cluster = Cluster::start(schedule)?;
+    let result = cluster.hub.inside(|| execute(&cluster, schedule));
+    let examined = end::examine_disks(&cluster, dir);
+
+    let mut history = cluster.history().clone();
+    history.faults.sort_by_key(|fault| fault.span.start);
+    history.work.sort_by_key(|work| work.span.start);
+    history.operations.sort_by_key(|call| call.span.start);
+    history.requests.sort_by_key(|request| request.span.start);
+    history.containers.sort_by_key(|container| container.start);
+    std::fs::write(dir.join("history.json"), serde_json::to_vec(&history)?)?;
+    let result = result.and(examined).map(|()| history);
+    result.with_context(|| format!("the run has failed; its logs are in {}", dir.display()))
+}
+
+fn execute(cluster: &Cluster, schedule: &Schedule) -> Result<()> {
+    application::prepare(cluster)?;
+    let before = resources::baseline(cluster)?;
+    println!("Deploying the application");
+    application::install(cluster)?;
+    cluster.retry(harness::TIMEOUT, || convergence::check(cluster))?;
+    let mut injector = Injector::new(cluster)?;
+    cluster.history().epoch = UNIX_EPOCH.elapsed()?;
+    cluster.clock.start();
+
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        clients::start(scope, cluster, &is_over);
+        let _end = SetOnDrop(&is_over);
+        disturb(cluster, schedule, &mut injector)?;
+        let healed = cluster.clock.now();
+        cluster.history().healed = healed;
+        cluster.print("faults and work have ended");
+        convergence::wait(cluster);
+        clients::wait_for_success(cluster);
+        anyhow::Ok(())
+    })?;
+    cluster.proceed()?;
+    end::collect(cluster);
+    injector.restore_nodes()?;
+
+    cluster.print("removing the application");
+    cluster.observe("removal", application::remove(cluster));
+    resources::compare(cluster, &before);
+    cluster.proceed()
+}
+
+/// Runs all steps, and reverts what would keep the swarm from converging.
+fn disturb(cluster: &Cluster, schedule: &Schedule, injector: &mut Injector<'_>) -> Result<()> {
+    let operators = std::thread::scope(|scope| {
+        // Commands for local containers need no manager, so they do not wait for other work.
+        let threads = [false, true].map(|is_local| {
+            scope.spawn(move || {
+                let mut operator = Operator::new(cluster);
+                operator.run(schedule, is_local);
+                operator
+            })
+        });
+        let is_done = || threads.iter().all(|thread| thread.is_finished());
+        let result = injector.run(schedule, is_done);
+        if result.is_err() {
+            cluster.abort();
+        }
+        let operators = threads.map(|thread| thread.join().expect("an operator does not panic"));
+        result.map(|()| operators)
+    })?;
+    let step = schedule.steps.last().map_or(0, |last| last.id + 1);
+    for mut operator in operators {
+        cluster.observe("the operator's last work", operator.finish(step));
+    }
+    Ok(())
+}
+
+/// Ends the clients, also after an error or a panic.
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }

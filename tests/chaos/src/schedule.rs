@@ -1,5 +1,7 @@
 //! The steps of a run. They follow from a seed, and any subset of them can run.
 
+mod generate;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -13,6 +15,8 @@ pub struct Schedule {
     pub nodes: usize,
     /// Clients work at least for this time, and until the last step has ended.
     pub length: Duration,
+    /// The value of `--faults`.
+    pub faults: Option<String>,
     /// Sorted by time.
     pub steps: Vec<Step>,
 }

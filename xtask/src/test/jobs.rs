@@ -24,6 +24,7 @@ const SLOW: &str = "slow::";
 /// at the end.
 const LONGEST: &[&str] = &[
     "membership::five_daemons_survive_random_membership_commands",
+    "swarm-chaos",
     "swarm-conformance",
     "swarm-shim",
     "partition::cluster_converges_after_every_partition",

@@ -1,7 +1,6 @@
 //! End-to-end tests of membership, failures, recovery and upgrades.
 
 mod certificates;
-mod chaos;
 mod links;
 mod liveness;
 mod lock;

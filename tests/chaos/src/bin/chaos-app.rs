@@ -1,0 +1,124 @@
+//! The application of the chaos tests. `ROLE` selects its part.
+//!
+//! A request is one line: `page`, `write NUMBER` or `rows`. The response ends with `ok` if it has
+//! succeeded. Each process stays connected to the test, which so sees when it starts and ends.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream, ToSocketAddrs};
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use signal_hook::consts::SIGTERM;
+use signal_hook::iterator::Signals;
+
+const PORT: u16 = 8080;
+const ROWS: &str = "/data/rows";
+
+/// Timeout of each step of a request.
+const STEP_MAX: Duration = Duration::from_secs(2);
+
+/// Maximum time for open requests after SIGTERM.
+const STOP_MAX: Duration = Duration::from_secs(3);
+
+static OPEN_REQUESTS: AtomicUsize = AtomicUsize::new(0);
+
+type Handler = fn(&str) -> io::Result<String>;
+
+fn variable(name: &str) -> String {
+    std::env::var(name).unwrap_or_default()
+}
+
+fn main() -> io::Result<()> {
+    let mut signals = Signals::new([SIGTERM])?;
+    let role = variable("ROLE");
+    let mut witness = UnixStream::connect("/witness/socket")?;
+    let greeting = format!("{role} {} {}\n", variable("NODE"), variable("TASK"));
+    witness.write_all(greeting.as_bytes())?;
+    let is_bad = variable("BAD") == "true";
+    if role == "Job" || is_bad {
+        witness.write_all(b"exit\n")?;
+        std::process::exit(i32::from(is_bad));
+    }
+    if role == "Web" || role == "Worker" {
+        std::fs::read("/run/secrets/key")?;
+    }
+    if role == "Worker" {
+        std::thread::spawn(poll_database);
+    }
+    let handler: Handler = if role == "Database" { database } else { web };
+    let listener = TcpListener::bind(("0.0.0.0", PORT))?;
+    std::thread::spawn(move || serve(&listener, handler));
+
+    signals.forever().next();
+    // The test may have closed the connection.
+    drop(witness.write_all(b"terminated\n"));
+    let start = Instant::now();
+    while OPEN_REQUESTS.load(Ordering::SeqCst) > 0 && start.elapsed() < STOP_MAX {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    Ok(())
+}
+
+fn serve(listener: &TcpListener, handler: Handler) {
+    for client in listener.incoming().flatten() {
+        OPEN_REQUESTS.fetch_add(1, Ordering::SeqCst);
+        std::thread::spawn(move || {
+            // The client notices a missing response.
+            drop(respond(client, handler));
+            OPEN_REQUESTS.fetch_sub(1, Ordering::SeqCst);
+        });
+    }
+}
+
+fn respond(mut client: TcpStream, handler: Handler) -> io::Result<()> {
+    client.set_read_timeout(Some(STEP_MAX))?;
+    let mut request = String::new();
+    BufReader::new(&client).read_line(&mut request)?;
+    let response = handler(request.trim_end());
+    let response = response.unwrap_or_else(|error| format!("{}: {error}.", variable("TASK")));
+    client.write_all(response.as_bytes())
+}
+
+fn web(request: &str) -> io::Result<String> {
+    if request == "page" {
+        return Ok(format!("version {} ok", variable("VERSION")));
+    }
+    query_database(request)
+}
+
+fn poll_database() {
+    loop {
+        if let Err(error) = query_database("page") {
+            // The log may be on a full disk.
+            drop(writeln!(io::stderr(), "database: {error}"));
+        }
+        std::thread::sleep(Duration::from_secs(1));
+    }
+}
+
+fn query_database(request: &str) -> io::Result<String> {
+    let address = ("db", PORT).to_socket_addrs()?.next();
+    let address = address.ok_or_else(|| io::Error::other("the database has no address"))?;
+    let mut stream = TcpStream::connect_timeout(&address, STEP_MAX)?;
+    stream.set_read_timeout(Some(STEP_MAX * 2))?;
+    stream.write_all(format!("{request}\n").as_bytes())?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
+}
+
+fn database(request: &str) -> io::Result<String> {
+    if request == "rows" {
+        return Ok(std::fs::read_to_string(ROWS)? + "\nok");
+    }
+    if let Some(row) = request.strip_prefix("write ") {
+        let mut file = OpenOptions::new().create(true).append(true).open(ROWS)?;
+        // A row without its period is incomplete, and does not damage the next one.
+        file.write_all(format!("\n{row}.").as_bytes())?;
+        file.sync_data()?;
+        File::open("/data")?.sync_all()?;
+    }
+    Ok("ok".to_owned())
+}

@@ -1,0 +1,180 @@
+//! Builds, deploys and removes the application.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use harness::TIMEOUT;
+use harness::image::ImageRecipe;
+
+use super::cluster::{Cluster, items};
+
+/// The published port.
+pub(super) const PORT: u16 = 8080;
+pub(super) const VOLUME: &str = "shop_data";
+
+/// The start of every version of the secret.
+pub(super) const SECRET: &str = "secret-of-the-shop-";
+
+/// Timeout of a command that waits for tasks. The option makes it explain for which.
+pub(super) const WORK_MAX: Duration = Duration::from_secs(45);
+pub(super) const WAIT: &str = "--wait-timeout 40s";
+
+/// The time in which the managers have to learn of a new image.
+const REPORT_MAX: Duration = Duration::from_secs(10);
+
+/// The program of all containers, next to the other programs.
+pub(super) const PROGRAM: &str = "chaos-app";
+
+/// The image of the local containers. No registry listens at this name.
+const LOCAL_IMAGE: &str = "localhost/local:1";
+
+const DOCKERFILE: &str =
+    "FROM scratch\nCOPY app /\nARG VERSION\nENV VERSION=$VERSION\nENTRYPOINT [\"/app\"]\n";
+
+/// The variable parts of the compose file.
+#[derive(Clone, Copy)]
+pub(super) struct Deployment {
+    pub(super) version: usize,
+    pub(super) replicas: usize,
+    pub(super) is_bad: bool,
+}
+
+impl Deployment {
+    pub(super) const FIRST: Self = Self {
+        version: 1,
+        replicas: 3,
+        is_bad: false,
+    };
+
+    /// Deploys the stack, without waiting for its tasks.
+    pub(super) fn submit(self, cluster: &Cluster, manager: usize) -> Result<()> {
+        let file = include_str!("shop.yaml")
+            .replace("$VERSION", &self.version.to_string())
+            .replace("$REPLICAS", &self.replicas.to_string())
+            .replace("$BAD", &self.is_bad.to_string())
+            .replace("$WITNESS", &witness_dir(cluster));
+        std::fs::write(cluster.dir.join("shop.yaml"), file)?;
+        let deploy = || cluster.ctl(manager, &deploy_command(cluster));
+        cluster.retry(REPORT_MAX, deploy).map(drop)
+    }
+
+    /// Deploys the stack, and waits as users do.
+    pub(super) fn deploy(self, cluster: &Cluster, manager: usize) -> Result<()> {
+        self.submit(cluster, manager)?;
+        let wait = format!("{} --quiet --wait {WAIT}", deploy_command(cluster));
+        cluster.ctl_within(WORK_MAX, manager, &wait).map(drop)
+    }
+}
+
+fn deploy_command(cluster: &Cluster) -> String {
+    let dir = cluster.dir.display();
+    format!("stack deploy shop --resolve-image changed -c {dir}/shop.yaml")
+}
+
+fn witness_dir(cluster: &Cluster) -> String {
+    format!("{}/witness", cluster.dir.display())
+}
+
+fn witness_mount(cluster: &Cluster) -> String {
+    let source = witness_dir(cluster);
+    format!("--mount type=bind,source={source},target=/witness,readonly")
+}
+
+/// Starts the local containers. Runs a service once on all nodes, so that they have everything
+/// that they create at its first use.
+pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
+    let program = cluster.lab().programs().web.with_file_name(PROGRAM);
+    let context = cluster.dir.join("context");
+    std::fs::create_dir_all(&context)?;
+    std::fs::copy(&program, context.join("app")).with_context(|| program.display().to_string())?;
+    std::fs::write(context.join("Dockerfile"), DOCKERFILE)?;
+    cluster.lab().load_image(&ImageRecipe {
+        name: LOCAL_IMAGE,
+        program: &program,
+        command: &["/bin/chaos-app"],
+        env: &[],
+        check: &[],
+    })?;
+    let mount = witness_mount(cluster);
+    for node in cluster.all() {
+        let name = format!("n{}", node + 1);
+        let run = format!(
+            "run -d --name local --restart unless-stopped --env ROLE=Local --env NODE={name} \
+             --env TASK=local-{name} {mount} {LOCAL_IMAGE}"
+        );
+        cluster.ctl_within(TIMEOUT, node, &run)?;
+    }
+    let network = "network create -d overlay --opt encrypted first";
+    cluster.ctl_within(TIMEOUT, 0, network)?;
+    let create = format!(
+        "service create --name first --mode global --network first --publish {PORT}:{PORT} \
+         --update-monitor 0s --volume /scratch {mount} {LOCAL_IMAGE}"
+    );
+    cluster.retry(REPORT_MAX, || cluster.ctl_within(TIMEOUT, 0, &create))?;
+    cluster.ctl_within(TIMEOUT, 0, "service rm first")?;
+    cluster.retry(TIMEOUT, || cluster.ctl(0, "network rm first"))?;
+    Ok(())
+}
+
+/// Builds the first version on the last node, and creates everything that runs in the swarm.
+pub(super) fn install(cluster: &Cluster) -> Result<()> {
+    build(cluster, cluster.addresses.len() - 1, 1)?;
+    write_secret(cluster, "first")?;
+    // The limit of the operator may be too short for a busy machine.
+    cluster.retry(TIMEOUT, || Deployment::FIRST.deploy(cluster, 0))?;
+    let dir = cluster.dir.display();
+    let register = format!("config create --label value=0 register {dir}/context/Dockerfile");
+    cluster.ctl_within(TIMEOUT, 0, &register)?;
+    let job = format!(
+        "service create -d --name tick --mode replicated-job --schedule-overlap allow \
+         --restart-delay 1s --env ROLE=Job {} {}",
+        "--env NODE={{.Node.Hostname}} --env TASK={{.Task.ID}}",
+        witness_mount(cluster)
+    );
+    let mut job = harness::words(&job);
+    job.extend(["--schedule", "* * * * *", "localhost/shop:1"]);
+    cluster.lab().node(0).ctl(&job).map(drop)
+}
+
+pub(super) fn build(cluster: &Cluster, node: usize, version: usize) -> Result<()> {
+    let dir = cluster.dir.display();
+    let build =
+        format!("build -q --build-arg VERSION={version} -t localhost/shop:{version} {dir}/context");
+    cluster.ctl_within(WORK_MAX, node, &build).map(drop)
+}
+
+/// Changes the file of the secret, which the next deployment reads.
+pub(super) fn write_secret(cluster: &Cluster, version: &str) -> Result<()> {
+    let secret = format!("{SECRET}{version}");
+    Ok(std::fs::write(cluster.dir.join("key"), secret)?)
+}
+
+/// Whether the web service has a good version. Fails while an update or a rollback proceeds.
+pub(super) fn is_web_good(cluster: &Cluster) -> Result<bool> {
+    let web = cluster.get(cluster.manager()?, "services/shop_web")?;
+    let status = &web["UpdateStatus"];
+    let state = status["State"].as_str().unwrap_or("completed");
+    ensure!(
+        !matches!(state, "updating" | "rollback_started"),
+        "the update of the web service has not ended: {status}"
+    );
+    let variables = items(&web["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]);
+    let is_bad = variables.iter().any(|variable| variable == "BAD=true");
+    Ok(!is_bad && state.ends_with("completed"))
+}
+
+/// Removes everything that [`install`] and the operator have created on the nodes.
+pub(super) fn remove(cluster: &Cluster) -> Result<()> {
+    let manager = cluster.retry(TIMEOUT, || cluster.manager())?;
+    cluster.ctl_within(TIMEOUT, manager, "service rm tick")?;
+    cluster.ctl_within(TIMEOUT, manager, "stack rm --wait shop")?;
+    for node in cluster.all() {
+        cluster.retry(WORK_MAX, || {
+            cluster.ctl(node, "volume prune --all --force")?;
+            let left = cluster.ctl(node, "volume ls --quiet")?;
+            ensure!(left.trim().is_empty(), "n{} keeps {left}", node + 1);
+            Ok(())
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,222 @@
+//! The clients of the application and of the store, and the observer of the managers.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::Scope;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use e2e::Random;
+use serde_json::json;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::application::{PORT, WORK_MAX};
+use super::cluster::{Cluster, text};
+use crate::history::{Call, JobRun, LeaderSample, Operation, Outcome, Request, RequestKind, Span};
+
+const STORE_CLIENTS: usize = 2;
+
+/// The pauses leave the processors to the daemons, also if several runs share a small machine.
+const REQUEST_PAUSE: Duration = Duration::from_millis(250);
+const CALL_PAUSE: Duration = Duration::from_millis(600);
+const SURVEY_PAUSE: Duration = Duration::from_millis(800);
+
+/// Timeout of connecting to the application, and of its response.
+const REQUEST_MAX: Duration = Duration::from_secs(5);
+
+/// Starts all clients. They run until `is_over` is set.
+pub(super) fn start<'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    cluster: &'scope Cluster,
+    is_over: &'scope AtomicBool,
+) {
+    for node in cluster.all() {
+        let act = move |turn| use_application(cluster, node, turn);
+        scope.spawn(move || repeat(is_over, REQUEST_PAUSE, act));
+    }
+    let seed = cluster.history().schedule.seed;
+    for client in 0..STORE_CLIENTS {
+        let mut random = Random::new(seed.wrapping_add(client as u64));
+        let act = move |turn| use_store(cluster, client, turn, &mut random);
+        scope.spawn(move || repeat(is_over, CALL_PAUSE, act));
+    }
+    let mut manager = 0;
+    let act = move |_| observe_managers(cluster, &mut manager);
+    scope.spawn(move || repeat(is_over, SURVEY_PAUSE, act));
+}
+
+fn repeat(is_over: &AtomicBool, pause: Duration, mut act: impl FnMut(u64)) {
+    let mut turn = 0;
+    while !is_over.load(Ordering::Relaxed) {
+        turn += 1;
+        act(turn);
+        std::thread::sleep(pause);
+    }
+}
+
+/// Waits until each kind of call and request has succeeded once more. If one does not, a checker
+/// reports it.
+pub(super) fn wait_for_success(cluster: &Cluster) {
+    let since = cluster.clock.now();
+    let is_new = |span: Span, outcome: &Outcome| span.start >= since && *outcome == Outcome::Done;
+    drop(cluster.retry(WORK_MAX, || {
+        let history = cluster.history();
+        let mut kinds = [false; 5];
+        for operation in &history.operations {
+            let kind = match operation.call {
+                Call::Read(_) => 0,
+                Call::Write(_) => 1,
+                Call::Mark(_) => 2,
+            };
+            kinds[kind] |= is_new(operation.span, &operation.outcome);
+        }
+        for request in &history.requests {
+            let kind = 3 + usize::from(request.kind == RequestKind::Page);
+            kinds[kind] |= is_new(request.span, &request.outcome);
+        }
+        ensure!(!kinds.contains(&false), "a client has had no success");
+        Ok(())
+    }));
+}
+
+/// A number that no other client uses.
+fn unique(client: usize, turn: u64) -> u64 {
+    turn * 100 + client as u64
+}
+
+fn use_application(cluster: &Cluster, node: usize, turn: u64) {
+    if cluster.roles().absent.contains(&node) {
+        return;
+    }
+    let (kind, line) = if turn.is_multiple_of(2) {
+        let row = unique(node, turn);
+        (RequestKind::Write(row), format!("write {row}"))
+    } else {
+        (RequestKind::Page, "page".to_owned())
+    };
+    let start = cluster.clock.now();
+    let outcome = match request(cluster, node, &line) {
+        Ok(_) => Outcome::Done,
+        Err(error) if kind == RequestKind::Page => Outcome::Failed(format!("{error:#}")),
+        Err(error) => Outcome::Unknown(format!("{error:#}")),
+    };
+    let span = Span::new(start, cluster.clock.now());
+    cluster.history().requests.push(Request {
+        node,
+        kind,
+        span,
+        outcome,
+    });
+}
+
+/// Sends a request to the published port of a node, and returns the response.
+pub(super) fn request(cluster: &Cluster, node: usize, line: &str) -> Result<String> {
+    let address = SocketAddr::new(cluster.addresses[node], PORT);
+    let mut stream = TcpStream::connect_timeout(&address, REQUEST_MAX)?;
+    stream.set_read_timeout(Some(REQUEST_MAX))?;
+    stream.write_all(format!("{line}\n").as_bytes())?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    ensure!(response.ends_with("ok"), "the response is {response:?}");
+    Ok(response)
+}
+
+fn use_store(cluster: &Cluster, client: usize, turn: u64, random: &mut Random) {
+    let managers = cluster.roles().managers.clone();
+    let Some(&manager) = managers.get(random.below(managers.len().max(1))) else {
+        return;
+    };
+    // Starting swarmctl costs much more than a call of Docker's API.
+    let uses_docker = random.below(4) > 0;
+    let number = unique(client, turn);
+    let failed = |error: anyhow::Error| Outcome::Failed(format!("{error:#}"));
+    let sent = |result: Result<()>| match result {
+        Ok(()) => Outcome::Done,
+        Err(error) => Outcome::Unknown(format!("{error:#}")),
+    };
+    let start = cluster.clock.now();
+    let (call, outcome) = match random.below(5) {
+        0 => {
+            let result = mark(cluster, manager, uses_docker, number);
+            (Call::Mark(number), sent(result))
+        }
+        1 | 2 => match cluster.get(manager, "configs/register") {
+            Ok(mut register) => {
+                register["Spec"]["Labels"]["value"] = json!(number.to_string());
+                let result = cluster.put(manager, "configs", &register);
+                (Call::Write(number), sent(result))
+            }
+            Err(error) => (Call::Write(number), failed(error)),
+        },
+        _ => match read(cluster, manager, uses_docker) {
+            Ok(value) => (Call::Read(Some(value)), Outcome::Done),
+            Err(error) => (Call::Read(None), failed(error)),
+        },
+    };
+    let span = Span::new(start, cluster.clock.now());
+    cluster.history().operations.push(Operation {
+        client,
+        manager,
+        call,
+        span,
+        outcome,
+    });
+}
+
+fn read(cluster: &Cluster, manager: usize, uses_docker: bool) -> Result<u64> {
+    if uses_docker {
+        let register = cluster.get(manager, "configs/register")?;
+        return Ok(text(&register["Spec"]["Labels"]["value"]).parse()?);
+    }
+    let inspect = "config inspect --format {{.Spec.Labels.value}} register";
+    Ok(cluster.ctl(manager, inspect)?.trim().parse()?)
+}
+
+fn mark(cluster: &Cluster, manager: usize, uses_docker: bool, number: u64) -> Result<()> {
+    let name = format!("mark-{number}");
+    if uses_docker {
+        let spec = json!({ "Name": name, "Data": "eA==" });
+        let created = cluster.api(manager, "POST /configs/create", &spec);
+        return created.map(drop);
+    }
+    let dir = cluster.dir.display();
+    let create = format!("config create {name} {dir}/context/Dockerfile");
+    cluster.ctl(manager, &create).map(drop)
+}
+
+/// Records the leader and the last run of the job. Stays with a manager while it responds, because
+/// the time for a failed one would look like a time without a leader.
+fn observe_managers(cluster: &Cluster, manager: &mut usize) {
+    let mut leader = None;
+    if let Ok((responding, nodes)) = cluster.survey(*manager) {
+        *manager = responding;
+        let found = nodes.iter().find(|node| node.is_leader);
+        leader = found.map(|node| node.index);
+    }
+    let at = cluster.clock.now();
+    cluster.history().leaders.push(LeaderSample { at, leader });
+    let Some(leader) = leader else {
+        return;
+    };
+    cluster.roles().leader = leader;
+    if let Some(run) = last_job_run(cluster, *manager) {
+        let mut history = cluster.history();
+        // If a later time is skipped, the run stays the same.
+        if history.job_runs.iter().all(|known| known.id != run.id) {
+            history.job_runs.push(run);
+        }
+    }
+}
+
+fn last_job_run(cluster: &Cluster, manager: usize) -> Option<JobRun> {
+    let job = cluster.get(manager, "services/tick").ok()?;
+    let status = &job["JobStatus"];
+    let index = status["JobIteration"]["Index"].as_u64();
+    let scheduled = OffsetDateTime::parse(text(&status["ScheduledAt"]), &Rfc3339).ok()?;
+    Some(JobRun {
+        id: index.filter(|index| *index > 0)?.to_string(),
+        scheduled: Duration::from_secs(u64::try_from(scheduled.unix_timestamp()).ok()?),
+    })
+}

@@ -1,0 +1,296 @@
+//! The lab of a run as all threads share it, and calls to its daemons that end in time.
+
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::IpAddr;
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use e2e::docker::http::Response;
+use harness::{Lab, LabOptions, Namespace, Programs, words};
+use serde_json::Value;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use super::witness::{Clock, UNPOISONED, Witness, node_index};
+use crate::history::History;
+use crate::schedule::Schedule;
+
+const MANAGERS: usize = 3;
+pub(super) const DISK_MIB: u32 = 512;
+
+/// Timeouts of a read through Docker's API, and of other calls that wait for no task.
+const READ_MAX: Duration = Duration::from_secs(3);
+const CALL_MAX: Duration = Duration::from_secs(10);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) struct Cluster {
+    /// Dropped before the lab, which contains its socket.
+    pub(super) witness: Witness,
+    /// Locked for writing only to switch a node on or off, so readers must not wait for daemons.
+    lab: RwLock<Lab>,
+    pub(super) hub: Namespace,
+    pub(super) dir: PathBuf,
+    pub(super) addresses: Vec<IpAddr>,
+    /// The reason why the nodes have no disks of their own.
+    pub(super) disk_obstacle: Option<String>,
+    pub(super) clock: Clock,
+    history: Mutex<History>,
+    roles: Mutex<Roles>,
+    is_aborted: Arc<AtomicBool>,
+}
+
+/// The last known roles of the nodes.
+#[derive(Default)]
+pub(super) struct Roles {
+    pub(super) managers: Vec<usize>,
+    pub(super) leader: usize,
+    /// Nodes that the operator has removed, or has begun to.
+    pub(super) absent: BTreeSet<usize>,
+    pub(super) full_disks: BTreeSet<usize>,
+}
+
+/// A node as a manager lists it.
+pub(super) struct ListedNode {
+    pub(super) index: usize,
+    pub(super) id: String,
+    /// The declared role.
+    pub(super) is_manager: bool,
+    /// Whether it is in the Raft group, and responds.
+    pub(super) is_reachable: Option<bool>,
+    pub(super) is_leader: bool,
+    pub(super) is_ready: bool,
+    pub(super) is_active: bool,
+}
+
+/// The items of a JSON array.
+pub(super) fn items(value: &Value) -> &[Value] {
+    value.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+/// The content of a JSON string.
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+impl Cluster {
+    /// Forms a swarm. From now on, SIGINT and SIGTERM end the run, so that the lab is removed.
+    pub(super) fn start(schedule: &Schedule) -> Result<Self> {
+        let is_aborted = Arc::new(AtomicBool::new(false));
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register(signal, Arc::clone(&is_aborted))?;
+        }
+        let mut options = LabOptions::new(Programs::find()?);
+        options.host.state_disk_mib = Some(DISK_MIB);
+        let disk_obstacle = options.host.unavailable();
+        if disk_obstacle.is_some() {
+            options.host.state_disk_mib = None;
+        }
+        let mut lab = Lab::new(options)?;
+        let hub = lab.namespaces().pop().context("a lab has a hub")?;
+        let hub = Namespace::open(format!("/run/netns/{hub}"))?;
+        let workers = schedule.nodes.saturating_sub(MANAGERS);
+        // With frequent snapshots, managers that return also receive some.
+        let init = ["--snapshot-interval", "200"];
+        hub.inside(|| lab.form_swarm_with(MANAGERS, workers, &init))?;
+        let clock = Clock::default();
+        Ok(Self {
+            witness: Witness::start(&lab.dir().join("witness"), clock.clone())?,
+            hub,
+            dir: lab.dir().to_owned(),
+            addresses: lab.nodes().iter().map(harness::Node::address).collect(),
+            lab: RwLock::new(lab),
+            disk_obstacle,
+            clock,
+            history: Mutex::new(History {
+                schedule: schedule.clone(),
+                ..History::default()
+            }),
+            roles: Mutex::new(Roles {
+                managers: (0..MANAGERS).collect(),
+                ..Roles::default()
+            }),
+            is_aborted,
+        })
+    }
+
+    pub(super) fn lab(&self) -> RwLockReadGuard<'_, Lab> {
+        self.lab.read().expect(UNPOISONED)
+    }
+
+    pub(super) fn lab_mut(&self) -> RwLockWriteGuard<'_, Lab> {
+        self.lab.write().expect(UNPOISONED)
+    }
+
+    pub(super) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().expect(UNPOISONED)
+    }
+
+    pub(super) fn roles(&self) -> MutexGuard<'_, Roles> {
+        self.roles.lock().expect(UNPOISONED)
+    }
+
+    /// The indexes of all nodes.
+    pub(super) fn all(&self) -> std::ops::Range<usize> {
+        0..self.addresses.len()
+    }
+
+    pub(super) fn print(&self, line: &str) {
+        println!("{:6.1} s  {line}", self.clock.now().as_secs_f64());
+    }
+
+    /// Records a failed observation after the faults.
+    pub(super) fn observe<T>(&self, subject: &str, result: Result<T>) -> Option<T> {
+        if let Err(error) = &result {
+            let problem = format!("{subject}: {error:#}");
+            self.history().end.unsettled.push(problem);
+        }
+        result.ok()
+    }
+
+    pub(super) fn abort(&self) {
+        self.is_aborted.store(true, Ordering::Relaxed);
+    }
+
+    /// Fails if the run has to end early.
+    pub(super) fn proceed(&self) -> Result<()> {
+        ensure!(!self.is_aborted.load(Ordering::Relaxed), "interrupted");
+        Ok(())
+    }
+
+    /// Repeats an attempt until it succeeds. After the limit, returns its last error.
+    pub(super) fn retry<T>(
+        &self,
+        limit: Duration,
+        mut attempt: impl FnMut() -> Result<T>,
+    ) -> Result<T> {
+        let start = Instant::now();
+        loop {
+            self.proceed()?;
+            let result = attempt();
+            if result.is_ok() || start.elapsed() > limit {
+                return result;
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    /// Runs `swarmctl` with the words of a line. An answer that may be old is an error.
+    pub(super) fn ctl(&self, node: usize, line: &str) -> Result<String> {
+        self.ctl_within(CALL_MAX, node, line)
+    }
+
+    pub(super) fn ctl_within(&self, limit: Duration, node: usize, line: &str) -> Result<String> {
+        let swarmctl = self.lab().node(node).ctl_command(&words(line));
+        let output = Command::new("timeout")
+            .args(["--foreground", "--signal=KILL"])
+            .arg(limit.as_secs().to_string())
+            .arg(swarmctl.get_program())
+            .args(swarmctl.get_args())
+            .output()
+            .context("failed to run timeout")?;
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        let (name, status) = (node + 1, output.status);
+        ensure!(
+            status.success() && !errors.contains("the data can be old"),
+            "`{line}` on n{name}: {status}: {} {}",
+            printed.trim(),
+            errors.trim()
+        );
+        Ok(printed)
+    }
+
+    /// Calls Docker's API, for example `POST /configs/create`. `null` is an empty body.
+    pub(super) fn api(&self, node: usize, call: &str, body: &Value) -> Result<Value> {
+        let result = self.exchange(node, call, body);
+        result.with_context(|| format!("{call} on n{}", node + 1))
+    }
+
+    fn exchange(&self, node: usize, call: &str, body: &Value) -> Result<Value> {
+        let lab = self.lab();
+        ensure!(lab.node(node).is_on(), "the node has no power");
+        let socket = e2e::docker::socket(lab.node(node));
+        drop(lab);
+        let mut stream = UnixStream::connect(socket)?;
+        let is_read = call.starts_with("GET");
+        stream.set_read_timeout(Some(if is_read { READ_MAX } else { CALL_MAX }))?;
+        let body = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
+        let request = format!(
+            "{call} HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\
+             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        stream.write_all(request.as_bytes())?;
+        let mut bytes = Vec::new();
+        stream.read_to_end(&mut bytes)?;
+        let response = Response::parse(&bytes)?;
+        let status = response.status;
+        ensure!(status < 400, "{status} {}", response.text().trim());
+        if response.body.is_empty() {
+            return Ok(Value::Null);
+        }
+        response.json()
+    }
+
+    pub(super) fn get(&self, node: usize, path: &str) -> Result<Value> {
+        self.api(node, &format!("GET /{path}"), &Value::Null)
+    }
+
+    /// Stores the spec of an object of Docker's API, unless its version has changed.
+    pub(super) fn put(&self, manager: usize, kind: &str, object: &Value) -> Result<()> {
+        let (id, version) = (text(&object["ID"]), &object["Version"]["Index"]);
+        let call = format!("POST /{kind}/{id}/update?version={version}");
+        self.api(manager, &call, &object["Spec"]).map(drop)
+    }
+
+    /// Finds a manager with a quorum, and its list of nodes. Tries the node `first`, or the next
+    /// manager after it, before the others.
+    pub(super) fn survey(&self, first: usize) -> Result<(usize, Vec<ListedNode>)> {
+        let mut managers = self.roles().managers.clone();
+        managers.sort_by_key(|manager| (*manager < first, *manager));
+        let mut last_error = anyhow!("no node is a manager");
+        for manager in managers {
+            match self.get(manager, "nodes") {
+                Ok(list) => {
+                    let nodes = items(&list).iter().filter_map(ListedNode::parse);
+                    let nodes: Vec<ListedNode> = nodes.collect();
+                    let managers = nodes.iter().filter(|node| node.is_manager);
+                    self.roles().managers = managers.map(|node| node.index).collect();
+                    return Ok((manager, nodes));
+                }
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
+    }
+
+    /// Any manager with a quorum.
+    pub(super) fn manager(&self) -> Result<usize> {
+        self.survey(0).map(|(manager, _)| manager)
+    }
+}
+
+impl ListedNode {
+    fn parse(node: &Value) -> Option<Self> {
+        let reachability = node["ManagerStatus"]["Reachability"].as_str();
+        Some(Self {
+            index: node_index(text(&node["Description"]["Hostname"]))?,
+            id: text(&node["ID"]).to_owned(),
+            is_manager: node["Spec"]["Role"] == "manager",
+            is_reachable: reachability.map(|state| state == "reachable"),
+            is_leader: node["ManagerStatus"]["Leader"] == true,
+            is_ready: node["Status"]["State"] == "ready",
+            is_active: node["Spec"]["Availability"] == "active",
+        })
+    }
+}

@@ -1,0 +1,142 @@
+//! Compares the store with what runs on the nodes: tasks, DNS, rules and routes.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use anyhow::{Context, Result, ensure};
+use harness::{Probe, TIMEOUT};
+use serde_json::Value;
+
+use super::application::{self, WORK_MAX};
+use super::clients;
+use super::cluster::{Cluster, ListedNode, items, text};
+use crate::history::Role;
+
+/// Waits until the swarm has converged, and records what still differs.
+pub(super) fn wait(cluster: &Cluster) {
+    let converged = cluster.retry(TIMEOUT, || check(cluster));
+    if cluster.observe("no convergence", converged).is_some() {
+        cluster.print("the swarm has converged");
+    }
+    // The command also repairs what it finds, so a second attempt would hide the differences.
+    let verified = cluster.retry(WORK_MAX, || cluster.manager());
+    let verified = verified
+        .and_then(|manager| cluster.ctl_within(WORK_MAX, manager, "network verify --format json"));
+    cluster.observe("rules and routes", verified);
+}
+
+/// Fails with the first difference.
+pub(super) fn check(cluster: &Cluster) -> Result<()> {
+    let (manager, nodes) = cluster.survey(0)?;
+    check_nodes(cluster, &nodes)?;
+    let swarm = cluster.get(manager, "swarm")?;
+    let is_rotating = swarm["RootRotationInProgress"] == true;
+    ensure!(!is_rotating, "the rotation of the CA has not ended");
+    application::is_web_good(cluster)?;
+    let services = cluster.get(manager, "services")?;
+    let tasks = cluster.get(manager, "tasks")?;
+    let mut running: Vec<(&str, &Value)> = Vec::new();
+    for service in items(&services) {
+        let spec = &service["Spec"];
+        // The tasks of the job come and go.
+        let Some(replicas) = spec["Mode"]["Replicated"]["Replicas"].as_u64() else {
+            continue;
+        };
+        let name = text(&spec["Name"]);
+        let own = items(&tasks).iter();
+        let own = own.filter(|task| task["ServiceID"] == service["ID"]);
+        let mut count = 0;
+        for task in own {
+            let (desired, status) = (&task["DesiredState"], &task["Status"]);
+            let is_running = status["State"] == "running";
+            ensure!(
+                is_running == (desired == "running"),
+                "a task of {name} should be {desired}, but has the status {status}"
+            );
+            if is_running {
+                count += 1;
+                running.push((name, task));
+            }
+        }
+        ensure!(count == replicas, "{name} has {count} of {replicas} tasks");
+    }
+    check_containers(cluster, &nodes, &running)?;
+    check_names(cluster, &running)?;
+    for node in cluster.all() {
+        // The row 0 belongs to no client.
+        let written = clients::request(cluster, node, "write 0");
+        written.with_context(|| format!("a write through n{}", node + 1))?;
+    }
+    Ok(())
+}
+
+fn check_nodes(cluster: &Cluster, nodes: &[ListedNode]) -> Result<()> {
+    let (count, expected) = (nodes.len(), cluster.addresses.len());
+    ensure!(count == expected, "{count} of {expected} nodes are listed");
+    for node in nodes {
+        let name = node.index + 1;
+        ensure!(node.is_ready, "n{name} is not ready");
+        ensure!(
+            node.is_reachable == node.is_manager.then_some(true),
+            "the membership of n{name} in the Raft group differs from its role"
+        );
+    }
+    Ok(())
+}
+
+/// Exactly the running tasks and one local container for each node have a process.
+fn check_containers(
+    cluster: &Cluster,
+    nodes: &[ListedNode],
+    tasks: &[(&str, &Value)],
+) -> Result<()> {
+    let mut expected: Vec<(usize, String)> = Vec::new();
+    for node in nodes {
+        expected.push((node.index + 1, format!("local-n{}", node.index + 1)));
+    }
+    for (_, task) in tasks {
+        let node = nodes.iter().find(|node| node.id == text(&task["NodeID"]));
+        let node = node.context("a task runs on a node that is not listed")?;
+        expected.push((node.index + 1, text(&task["ID"]).to_owned()));
+    }
+    let processes = cluster.witness.running().into_iter();
+    let mut found: Vec<(usize, String)> = processes
+        .map(|process| (process.container.node + 1, process.container.name))
+        .collect();
+    expected.sort();
+    found.sort();
+    ensure!(
+        found == expected,
+        "the nodes run {found:?}, but should run {expected:?}"
+    );
+    Ok(())
+}
+
+/// Each task resolves the addresses of exactly the running tasks of the web service.
+fn check_names(cluster: &Cluster, tasks: &[(&str, &Value)]) -> Result<()> {
+    let mut expected: BTreeSet<IpAddr> = BTreeSet::new();
+    for (_, task) in tasks.iter().filter(|(name, _)| *name == "shop_web") {
+        for attachment in items(&task["NetworksAttachments"]) {
+            if attachment["Network"]["Spec"]["Name"] == "shop_back" {
+                for address in items(&attachment["Addresses"]) {
+                    let address = text(address).split('/').next().unwrap_or_default();
+                    expected.insert(address.parse()?);
+                }
+            }
+        }
+    }
+    for process in cluster.witness.running() {
+        let container = process.container;
+        if container.role == Role::Local {
+            continue;
+        }
+        let name = container.to_string();
+        let probe = Probe::of_task(&cluster.lab(), container.node, &container.name, &name)?;
+        let found = BTreeSet::from_iter(probe.addresses_of("tasks.shop_web")?);
+        ensure!(
+            found == expected,
+            "{name} resolves the web service to {found:?}, but its tasks have {expected:?}"
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,113 @@
+//! Collects what the swarm has stored at the end, and examines the disks and logs of its nodes.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use serde_json::Value;
+
+use super::application::{SECRET, WORK_MAX};
+use super::cluster::{Cluster, text};
+use super::{clients, machine};
+use crate::history::{AuditEntry, Time};
+
+/// Records containers, rows, marks and the audit log. The clients must have stopped.
+pub(super) fn collect(cluster: &Cluster) {
+    let processes = cluster.witness.all().into_iter();
+    cluster.history().containers = processes.map(|process| process.container).collect();
+    cluster.history().finished = cluster.clock.now();
+
+    let rows = cluster.retry(WORK_MAX, || clients::request(cluster, 0, "rows"));
+    let rows = cluster.observe("the rows", rows).map(|response| {
+        let complete = response.lines().filter_map(|line| line.strip_suffix('.'));
+        let numbers = complete.filter_map(|row| row.parse::<u64>().ok());
+        // The check of convergence has written the row 0.
+        numbers.filter(|row| *row > 0).collect::<BTreeSet<u64>>()
+    });
+    cluster.history().end.rows = rows;
+
+    let managers = cluster.roles().managers.clone();
+    let mut all_marks: BTreeSet<u64> = BTreeSet::new();
+    for manager in managers {
+        let list = || cluster.ctl(manager, "config ls --format {{.Name}}");
+        if let Some(names) = cluster.observe("the marks", cluster.retry(WORK_MAX, list)) {
+            let marks: BTreeSet<u64> = names.lines().filter_map(mark_number).collect();
+            all_marks.extend(&marks);
+            cluster.history().end.marks.insert(manager, marks);
+        }
+    }
+
+    let mut audit = Ok(Vec::new());
+    // Entries arrive after their changes. A checker reports those that never do.
+    drop(cluster.retry(WORK_MAX, || {
+        audit = audit_log(cluster);
+        let is_complete = audit.as_ref().is_ok_and(|entries| {
+            let mut marks = all_marks.iter();
+            marks.all(|mark| entries.contains(&AuditEntry::Mark(*mark)))
+        });
+        ensure!(is_complete, "entries are missing");
+        Ok(())
+    }));
+    let audit = cluster.observe("the audit log", audit).unwrap_or_default();
+    cluster.history().audit = audit;
+}
+
+fn mark_number(name: &str) -> Option<u64> {
+    name.strip_prefix("mark-")?.parse().ok()
+}
+
+fn audit_log(cluster: &Cluster) -> Result<Vec<AuditEntry>> {
+    let list = "events --filter=type=audit --since=240h --until=0s --format=json";
+    let events = cluster.ctl_within(WORK_MAX, cluster.manager()?, list)?;
+    let epoch = cluster.history().epoch;
+    let mut entries = Vec::new();
+    for line in events.lines() {
+        let event: Value = serde_json::from_str(line)?;
+        let attributes = &event["Actor"]["Attributes"];
+        if event["Action"] == "missed" {
+            let at = Time::from_nanos(event["timeNano"].as_u64().unwrap_or_default());
+            let cause = attributes.to_string();
+            entries.push(AuditEntry::Gap(at.saturating_sub(epoch), cause));
+        } else if event["Action"] == "create" {
+            entries.extend(mark_number(text(&attributes["name"])).map(AuditEntry::Mark));
+        }
+    }
+    Ok(entries)
+}
+
+/// Switches the nodes off, searches their logs and disks, and moves these to `dir`.
+pub(super) fn examine_disks(cluster: &Cluster, dir: &Path) -> Result<()> {
+    for node in cluster.all() {
+        machine::switch_off(cluster.lab_mut().node_mut(node));
+    }
+    for node in cluster.all() {
+        machine::wait_for_disk(cluster, node)?;
+        let name = format!("n{}", node + 1);
+        let log = std::fs::read(cluster.dir.join(&name).join("swarmd.log"))?;
+        for line in String::from_utf8_lossy(&log).lines() {
+            if line.contains("panicked") {
+                let crash = format!("{name}: {line}");
+                cluster.history().end.crashes.push(crash);
+            }
+        }
+        // The image of a disk also contains deleted files.
+        let search = Command::new("grep")
+            .args(["-r", "-l", "-F", SECRET, &name])
+            .current_dir(&cluster.dir)
+            .output()?;
+        // The exit code is 1 if nothing matches.
+        let has_searched = matches!(search.status.code(), Some(0 | 1));
+        ensure!(has_searched, "failed to search for secrets: {search:?}");
+        let files = String::from_utf8_lossy(&search.stdout);
+        let files = files.lines().map(str::to_owned);
+        cluster.history().end.secrets_on_disk.extend(files);
+
+        let kept = dir.join(&name);
+        if kept.exists() {
+            std::fs::remove_dir_all(&kept)?;
+        }
+        harness::run(Command::new("mv").arg(cluster.dir.join(&name)).arg(kept))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,392 @@
+//! Injects the faults of a schedule and ends them.
+//!
+//! The state of a node follows from all faults that are active on it, so any of them can overlap.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use e2e::Random;
+use signal_hook::consts::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
+
+use super::cluster::Cluster;
+use super::machine;
+use crate::history::{Fault, Role, Span, Time};
+use crate::schedule::{Action, FaultKind, Schedule, Target};
+
+const TICK: Duration = Duration::from_millis(50);
+
+/// Time between two forms of a changing partition, and before the start of a crashed daemon.
+const CHANGE_PERIOD: Duration = Duration::from_secs(2);
+
+pub(super) struct Injector<'a> {
+    cluster: &'a Cluster,
+    active: Vec<ActiveFault>,
+    daemons: Vec<Daemon>,
+}
+
+#[derive(Clone, Copy)]
+enum Daemon {
+    /// With its PID in the node.
+    Running(u32),
+    /// It starts at this time, unless a fault prevents that.
+    Stopped(Time),
+}
+
+struct ActiveFault {
+    /// Its end is the planned one.
+    fault: Fault,
+    random: Random,
+    changed: Time,
+    /// Nodes and PIDs of paused processes.
+    paused: Vec<(usize, u32)>,
+}
+
+impl<'a> Injector<'a> {
+    pub(super) fn new(cluster: &'a Cluster) -> Result<Self> {
+        let mut daemons = Vec::new();
+        for node in cluster.all() {
+            let pids = cluster.lab().node(node).pids_of("swarmd")?;
+            let pid = pids.into_iter().min().context("a daemon has exited")?;
+            daemons.push(Daemon::Running(pid));
+        }
+        Ok(Self {
+            cluster,
+            active: Vec::new(),
+            daemons,
+        })
+    }
+
+    /// Runs until the schedule, all faults and the operator's work have ended.
+    pub(super) fn run(&mut self, schedule: &Schedule, is_done: impl Fn() -> bool) -> Result<()> {
+        let mut steps = schedule.steps.iter().peekable();
+        loop {
+            self.cluster.proceed()?;
+            let now = self.cluster.clock.now();
+            while let Some(step) = steps.next_if(|step| step.at <= now) {
+                if let Action::Fault {
+                    kind,
+                    target,
+                    lasts,
+                } = step.action
+                {
+                    let random = Random::new(schedule.seed.wrapping_add(step.id as u64));
+                    self.start(step.id, kind, target, lasts, random);
+                }
+            }
+            self.advance()?;
+            let is_calm = steps.peek().is_none() && self.active.is_empty();
+            if is_calm && now >= schedule.length && is_done() {
+                return Ok(());
+            }
+            std::thread::sleep(TICK);
+        }
+    }
+
+    fn start(
+        &mut self,
+        step: usize,
+        kind: FaultKind,
+        target: Target,
+        lasts: Duration,
+        random: Random,
+    ) {
+        let cluster = self.cluster;
+        let mut nodes: Vec<usize> = match target {
+            Target::Node(node) => vec![node],
+            Target::Leader => vec![cluster.roles().leader],
+            Target::Database => cluster.witness.database_node().into_iter().collect(),
+            Target::All => cluster.all().collect(),
+        };
+        if kind == FaultKind::FullDisk {
+            nodes.retain(|node| cluster.lab().node(*node).is_on());
+        }
+        let now = cluster.clock.now();
+        let fault = Fault {
+            step,
+            kind,
+            nodes,
+            span: Span::new(now, now + lasts),
+            container: None,
+        };
+        let mut active = ActiveFault {
+            fault,
+            random,
+            changed: now,
+            paused: Vec::new(),
+        };
+        if let Err(error) = self.inject(&mut active, target) {
+            skip(cluster, format!("{kind:?}: {error:#}"));
+            if kind != FaultKind::PowerLoss {
+                return;
+            }
+        }
+        if !active.fault.nodes.is_empty() {
+            cluster.print(&active.fault.to_string());
+            for &node in &active.fault.nodes {
+                // The line only helps to read the log.
+                drop(cluster.lab().node(node).remark(&active.fault.to_string()));
+            }
+            self.active.push(active);
+        }
+    }
+
+    /// Leaves the fault without nodes if it finds no victim.
+    fn inject(&mut self, active: &mut ActiveFault, target: Target) -> Result<()> {
+        use FaultKind as Kind;
+        let (cluster, nodes) = (self.cluster, active.fault.nodes.clone());
+        let mut each = nodes.iter().copied();
+        match active.fault.kind {
+            Kind::KillDaemon => self.signal_daemons(active, SIGKILL),
+            Kind::StopDaemon => self.signal_daemons(active, SIGTERM),
+            Kind::PauseDaemon => self.signal_daemons(active, SIGSTOP),
+            Kind::KillDataPath => active.signal_data_paths(cluster, SIGKILL),
+            Kind::PauseDataPath => active.signal_data_paths(cluster, SIGSTOP),
+            Kind::KillShim | Kind::KillContainer => active.signal_one(cluster, target, SIGKILL),
+            Kind::PauseShim | Kind::PauseContainer => active.signal_one(cluster, target, SIGSTOP),
+            Kind::PowerLoss => {
+                for node in each {
+                    self.daemons[node] = Daemon::Stopped(Time::ZERO);
+                }
+                machine::cut_power(cluster, &nodes)?;
+            }
+            Kind::Partition | Kind::OneWayPartition | Kind::ChangingPartition | Kind::Loss => {
+                active.filter_packets(cluster)?;
+            }
+            Kind::Delay => each.try_for_each(|node| delay(cluster, node))?,
+            Kind::FullDisk => each.try_for_each(|node| machine::fill_disk(cluster, node))?,
+            Kind::ClockJump => {
+                bail!("all nodes share the kernel's date, which no time namespace can shift");
+            }
+        }
+        Ok(())
+    }
+
+    fn signal_daemons(&mut self, active: &mut ActiveFault, signal: i32) {
+        for node in active.fault.nodes.clone() {
+            if let Daemon::Running(pid) = self.daemons[node] {
+                active.signal(self.cluster, node, pid, signal);
+                if signal != SIGSTOP {
+                    self.daemons[node] = Daemon::Stopped(Time::ZERO);
+                }
+            }
+        }
+    }
+
+    /// Ends the faults whose time is over, and changes partitions.
+    fn advance(&mut self) -> Result<()> {
+        let cluster = self.cluster;
+        let now = cluster.clock.now();
+        let is_over = |active: &mut ActiveFault| active.fault.span.end <= now;
+        let ended: Vec<ActiveFault> = self.active.extract_if(.., is_over).collect();
+        for active in &ended {
+            active.revert(cluster)?;
+        }
+        for active in &mut self.active {
+            let changes = active.fault.kind == FaultKind::ChangingPartition;
+            if changes && now >= active.changed + CHANGE_PERIOD {
+                active.changed = now;
+                active.filter_packets(cluster)?;
+            }
+        }
+        self.restore_nodes()?;
+        for ActiveFault { mut fault, .. } in ended {
+            fault.span.end = cluster.clock.now();
+            cluster.history().faults.push(fault);
+        }
+        Ok(())
+    }
+
+    fn is_active(&self, node: usize, kinds: &[FaultKind]) -> bool {
+        let mut faults = self.active.iter().map(|active| &active.fault);
+        faults.any(|fault| kinds.contains(&fault.kind) && fault.nodes.contains(&node))
+    }
+
+    /// Gives each node its power, its free space and its daemon, unless a fault is active. Records
+    /// daemons that have exited by themselves.
+    pub(super) fn restore_nodes(&mut self) -> Result<()> {
+        let cluster = self.cluster;
+        for node in cluster.all() {
+            if self.is_active(node, &[FaultKind::PowerLoss]) {
+                continue;
+            }
+            let is_on = cluster.lab().node(node).is_on();
+            if !is_on {
+                machine::restore_power(cluster, node)?;
+            }
+            let is_full = cluster.roles().full_disks.contains(&node);
+            if is_full && !self.is_active(node, &[FaultKind::FullDisk]) {
+                machine::free_disk(cluster, node)?;
+            }
+            if !self.is_active(node, &[FaultKind::KillDaemon, FaultKind::StopDaemon]) {
+                self.restore_daemon(node)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn restore_daemon(&mut self, index: usize) -> Result<()> {
+        let cluster = self.cluster;
+        let (lab, now) = (cluster.lab(), cluster.clock.now());
+        let node = lab.node(index);
+        match self.daemons[index] {
+            Daemon::Running(pid) if !machine::path_in(node, &format!("/proc/{pid}"))?.exists() => {
+                let (name, log) = (node.name(), node.log_tail(3));
+                let crash = format!("the daemon of {name} had exited at {now:.1?}: {log}");
+                cluster.print(&crash);
+                cluster.history().end.crashes.push(crash);
+                self.daemons[index] = Daemon::Stopped(now + CHANGE_PERIOD);
+            }
+            Daemon::Stopped(until) if now >= until => {
+                // The last daemon may still be stopping. After a power loss, there is none.
+                drop(node.stop_daemon(SIGKILL));
+                self.daemons[index] = Daemon::Running(node.launch_daemon()?);
+            }
+            Daemon::Running(_) | Daemon::Stopped(_) => {}
+        }
+        Ok(())
+    }
+}
+
+impl ActiveFault {
+    fn signal(&mut self, cluster: &Cluster, node: usize, pid: u32, signal: i32) {
+        // The process may have exited in the meantime.
+        drop(cluster.lab().node(node).signal(pid, signal));
+        if signal == SIGSTOP {
+            self.paused.push((node, pid));
+        }
+    }
+
+    fn signal_data_paths(&mut self, cluster: &Cluster, signal: i32) {
+        for node in self.fault.nodes.clone() {
+            let pids = cluster.lab().node(node).pids_of("swarm-datapath");
+            for pid in pids.unwrap_or_default() {
+                self.signal(cluster, node, pid, signal);
+            }
+        }
+    }
+
+    /// Sends a signal to one container of the nodes, or to its shim.
+    fn signal_one(&mut self, cluster: &Cluster, target: Target, signal: i32) {
+        let nodes = std::mem::take(&mut self.fault.nodes);
+        let mut victims = cluster.witness.running();
+        victims.retain(|victim| {
+            let is_database = victim.container.role == Role::Database;
+            nodes.contains(&victim.container.node) && (is_database || target != Target::Database)
+        });
+        let Some(victim) = victims.get(self.random.below(victims.len().max(1))) else {
+            return;
+        };
+        let mut process = Some(victim.pid);
+        // A container has one more PID namespace than its node.
+        let mut depth = 1;
+        if matches!(self.fault.kind, FaultKind::KillShim | FaultKind::PauseShim) {
+            (process, depth) = (shim_of(victim.pid), 0);
+        }
+        let pid = process.and_then(|pid| status_number(pid, "NSpid:", depth));
+        if let Some(pid) = pid.and_then(|pid| u32::try_from(pid).ok()) {
+            self.signal(cluster, victim.container.node, pid, signal);
+            self.fault.nodes = vec![victim.container.node];
+            self.fault.container = Some(victim.container.name.clone());
+        }
+    }
+
+    /// Drops packets between nodes in the hub, with a table for this fault. ARP still works, so
+    /// senders receive no errors.
+    fn filter_packets(&mut self, cluster: &Cluster) -> Result<()> {
+        let mut matches = Vec::new();
+        for node in &self.fault.nodes {
+            let (from, to) = (port("iifname", *node), port("oifname", *node));
+            match self.fault.kind {
+                FaultKind::OneWayPartition => matches.push(from),
+                FaultKind::Loss => matches.push(format!("{to} numgen random mod 10 0")),
+                FaultKind::ChangingPartition => {
+                    for other in cluster.all().filter(|_| self.random.below(2) == 0) {
+                        matches.push(format!("{from} {}", port("oifname", other)));
+                        matches.push(format!("{} {to}", port("iifname", other)));
+                    }
+                }
+                _ => matches.extend([from, to]),
+            }
+        }
+        let table = format!("bridge step{}", self.fault.step);
+        let mut script = format!(
+            "add table {table}; flush table {table}; \
+             add chain {table} forward {{ type filter hook forward priority 0; }}"
+        );
+        for condition in matches {
+            write!(
+                script,
+                "; add rule {table} forward ether type != arp {condition} drop"
+            )?;
+        }
+        cluster.hub.run("nft", &script).map(drop)
+    }
+
+    /// Reverts what [`Injector::restore_nodes`] does not.
+    fn revert(&self, cluster: &Cluster) -> Result<()> {
+        for &(node, pid) in &self.paused {
+            // Another fault may have ended the process.
+            drop(cluster.lab().node(node).signal(pid, SIGCONT));
+        }
+        match self.fault.kind {
+            FaultKind::Partition
+            | FaultKind::OneWayPartition
+            | FaultKind::ChangingPartition
+            | FaultKind::Loss => {
+                let delete = format!("delete table bridge step{}", self.fault.step);
+                cluster.hub.run("nft", &delete)?;
+            }
+            FaultKind::Delay => {
+                for node in &self.fault.nodes {
+                    // Another delay may have removed it.
+                    let delete = format!("qdisc del dev v{} root", node + 1);
+                    drop(cluster.hub.run("tc", &delete));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// A condition for the interface of a node in the hub.
+fn port(direction: &str, node: usize) -> String {
+    format!("{direction} v{}", node + 1)
+}
+
+/// Delays the packets to a node. Without netem, they wait in the queue of a slow link.
+fn delay(cluster: &Cluster, node: usize) -> Result<()> {
+    let replace = |queue: &str| {
+        let words = format!("qdisc replace dev v{} root {queue}", node + 1);
+        cluster.hub.run("tc", &words)
+    };
+    if replace("netem delay 50ms 30ms").is_err() {
+        replace("tbf rate 1mbit burst 16kb latency 200ms")?;
+        let reason = "Delay: the kernel lacks netem, so a link of 1 Mbit/s replaces it";
+        skip(cluster, reason.to_owned());
+    }
+    Ok(())
+}
+
+fn skip(cluster: &Cluster, reason: String) {
+    cluster.print(&format!("cannot inject {reason}"));
+    let mut history = cluster.history();
+    if !history.skipped.contains(&reason) {
+        history.skipped.push(reason);
+    }
+}
+
+/// The parent of a container's process, unless the shim has been killed.
+fn shim_of(pid: i32) -> Option<i32> {
+    let parent = status_number(pid, "PPid:", 0)?;
+    let name = std::fs::read_to_string(format!("/proc/{parent}/comm")).ok()?;
+    (name.trim_end() == "swarm-shim").then_some(parent)
+}
+
+/// A number in a line of a process's status, counted from the end of the line.
+fn status_number(pid: i32, field: &str, position: usize) -> Option<i32> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let numbers = status.lines().find_map(|line| line.strip_prefix(field))?;
+    numbers.split_whitespace().nth_back(position)?.parse().ok()
+}

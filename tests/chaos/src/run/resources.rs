@@ -1,0 +1,111 @@
+//! Counts the resources of each node before the application and after it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use harness::{Node, TIMEOUT};
+
+use super::application::PROGRAM;
+use super::cluster::Cluster;
+use super::machine::{cgroups, path_in, tree};
+use crate::history::Resource;
+
+/// The resources and their tolerances. A worker that became a manager or the leader has more
+/// descriptors, and an agent creates a few records only when it needs them.
+const RESOURCES: [(&str, usize); 6] = [
+    ("processes", 0),
+    ("mounts", 0),
+    ("links", 0),
+    ("cgroups", 0),
+    ("descriptors", 40),
+    ("files", 4),
+];
+
+/// Time in which nodes have to remove the remains of their tasks.
+const REMOVAL_MAX: Duration = Duration::from_secs(90);
+
+/// The numbers of one node, in the order of [`RESOURCES`].
+pub(super) type Counts = [usize; RESOURCES.len()];
+
+/// The numbers when only the local containers run, and nothing changes.
+pub(super) fn baseline(cluster: &Cluster) -> Result<Vec<Counts>> {
+    let mut last = Vec::new();
+    cluster.retry(TIMEOUT, || {
+        let lab = cluster.lab();
+        let mut counts = Vec::new();
+        for node in lab.nodes() {
+            let pids = node.pids_of(PROGRAM)?;
+            ensure!(pids.len() == 1, "{} runs {pids:?}", node.name());
+            counts.push(count(node)?);
+        }
+        let previous = std::mem::replace(&mut last, counts.clone());
+        ensure!(previous == counts, "{previous:?} have become {counts:?}");
+        Ok(counts)
+    })
+}
+
+/// Waits until the numbers have returned, and records them.
+pub(super) fn compare(cluster: &Cluster, before: &[Counts]) {
+    let mut counted = Ok(Vec::new());
+    // A checker reports the numbers that remain too high.
+    drop(cluster.retry(REMOVAL_MAX, || {
+        counted = differences(cluster, before);
+        let has_returned = counted.as_ref().is_ok_and(|resources| {
+            let mut resources = resources.iter();
+            resources.all(|resource| resource.after <= resource.before + resource.tolerance)
+        });
+        ensure!(has_returned, "resources remain");
+        Ok(())
+    }));
+    let resources = cluster.observe("resources", counted).unwrap_or_default();
+    cluster.history().end.resources = resources;
+}
+
+fn differences(cluster: &Cluster, before: &[Counts]) -> Result<Vec<Resource>> {
+    let mut resources = Vec::new();
+    for (node, before) in before.iter().enumerate() {
+        let after = count(cluster.lab().node(node))?;
+        for (index, (name, tolerance)) in RESOURCES.into_iter().enumerate() {
+            resources.push(Resource {
+                node,
+                name: name.to_owned(),
+                before: before[index],
+                after: after[index],
+                tolerance,
+            });
+        }
+    }
+    Ok(resources)
+}
+
+fn count(node: &Node) -> Result<Counts> {
+    let proc = path_in(node, "/proc")?;
+    let lines = |file: &str| -> Result<usize> {
+        Ok(std::fs::read_to_string(proc.join(file))?.lines().count())
+    };
+    let entries = std::fs::read_dir(&proc)?.flatten();
+    let processes = entries.filter(|entry| {
+        let name = entry.file_name();
+        name.to_string_lossy().parse::<u32>().is_ok()
+    });
+    let daemon = node.pids_of("swarmd")?.into_iter().min();
+    let daemon = daemon.with_context(|| format!("{} has no daemon", node.name()))?;
+    let descriptors = std::fs::read_dir(proc.join(format!("{daemon}/fd")))?;
+    // Images and the cache of builds stay by design.
+    let state = node.state_dir();
+    let builds = state.join("worker/builds");
+    let files = |dir: &Path| {
+        let paths = tree(dir).into_iter();
+        paths.filter(|path| !path.starts_with(&builds)).count()
+    };
+    let run_dir = path_in(node, "/run/swarm")?;
+    Ok([
+        processes.count(),
+        lines("1/mountinfo")?,
+        lines("1/net/dev")?,
+        cgroups(node).len(),
+        descriptors.count(),
+        files(&state.join("worker")) + files(&state.join("volumes")) + files(&run_dir),
+    ])
+}

@@ -1,0 +1,139 @@
+//! Records when containers start and end. Each of them keeps a connection to a socket, which the
+//! kernel closes when its process ends for any reason.
+
+use std::io::{BufRead, BufReader};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Instant;
+
+use anyhow::Result;
+
+use crate::history::{Container, Role, Time};
+
+pub(super) const UNPOISONED: &str = "no code panics while it holds the lock";
+
+/// The time of the history. It is zero until it starts.
+#[derive(Clone, Default)]
+pub(super) struct Clock(Arc<OnceLock<Instant>>);
+
+impl Clock {
+    pub(super) fn start(&self) {
+        self.0.get_or_init(Instant::now);
+    }
+
+    pub(super) fn now(&self) -> Time {
+        self.0.get().map_or(Time::ZERO, Instant::elapsed)
+    }
+}
+
+/// The index of the node with this hostname.
+pub(super) fn node_index(name: &str) -> Option<usize> {
+    let number: usize = name.strip_prefix('n')?.parse().ok()?;
+    number.checked_sub(1)
+}
+
+#[derive(Clone)]
+pub(super) struct Process {
+    pub(super) container: Container,
+    /// In the PID namespace of the test.
+    pub(super) pid: i32,
+}
+
+pub(super) struct Witness {
+    socket: PathBuf,
+    processes: Arc<Mutex<Vec<Process>>>,
+    is_closed: Arc<AtomicBool>,
+}
+
+impl Witness {
+    /// Listens in a new directory, which the containers mount.
+    pub(super) fn start(dir: &Path, clock: Clock) -> Result<Self> {
+        std::fs::create_dir_all(dir)?;
+        let witness = Self {
+            socket: dir.join("socket"),
+            processes: Arc::default(),
+            is_closed: Arc::default(),
+        };
+        let listener = UnixListener::bind(&witness.socket)?;
+        let processes = Arc::clone(&witness.processes);
+        let is_closed = Arc::clone(&witness.is_closed);
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                if is_closed.load(Ordering::SeqCst) {
+                    break;
+                }
+                let (processes, clock) = (Arc::clone(&processes), clock.clone());
+                std::thread::spawn(move || follow(stream, &processes, &clock));
+            }
+        });
+        Ok(witness)
+    }
+
+    /// All processes, except those that ended before the time zero.
+    pub(super) fn all(&self) -> Vec<Process> {
+        let mut processes = self.processes.lock().expect(UNPOISONED).clone();
+        processes.retain(|process| process.container.end != Some(Time::ZERO));
+        processes
+    }
+
+    /// The running processes, except those of the job.
+    pub(super) fn running(&self) -> Vec<Process> {
+        let mut processes = self.all();
+        processes.retain(|process| {
+            process.container.end.is_none() && process.container.role != Role::Job
+        });
+        processes
+    }
+
+    /// The node on which the database has started last.
+    pub(super) fn database_node(&self) -> Option<usize> {
+        let mut containers = self.all().into_iter().map(|process| process.container);
+        let last = containers.rfind(|container| container.role == Role::Database);
+        last.map(|container| container.node)
+    }
+}
+
+impl Drop for Witness {
+    fn drop(&mut self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+        // This wakes the listening thread.
+        drop(UnixStream::connect(&self.socket));
+    }
+}
+
+/// Records one process. Returns `None` if it has no role in the application.
+fn follow(stream: UnixStream, processes: &Mutex<Vec<Process>>, clock: &Clock) -> Option<()> {
+    let peer = rustix::net::sockopt::socket_peercred(&stream).ok()?;
+    let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
+    let greeting = lines.next()?;
+    let mut words = greeting.split(' ');
+    let (role, node, name) = (words.next()?, words.next()?, words.next()?);
+    let container = Container {
+        name: name.to_owned(),
+        role: serde_json::from_value(serde_json::Value::from(role)).ok()?,
+        node: node_index(node)?,
+        start: clock.now(),
+        terminated: None,
+        end: None,
+        has_exited: false,
+    };
+    let pid = peer.pid.as_raw_nonzero().get();
+    let index = {
+        let mut processes = processes.lock().expect(UNPOISONED);
+        processes.push(Process { container, pid });
+        processes.len() - 1
+    };
+    for line in lines {
+        let mut processes = processes.lock().expect(UNPOISONED);
+        if line == "exit" {
+            processes[index].container.has_exited = true;
+        } else {
+            processes[index].container.terminated = Some(clock.now());
+        }
+    }
+    let end = clock.now();
+    processes.lock().expect(UNPOISONED)[index].container.end = Some(end);
+    Some(())
+}

@@ -1,0 +1,230 @@
+//! Derives a schedule from a seed.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use e2e::Random;
+
+use super::{Action, FaultKind, Schedule, Step, Target, WorkKind};
+
+/// The names of `--faults`.
+const FAULTS: [(&str, FaultKind); 17] = [
+    ("kill-daemon", FaultKind::KillDaemon),
+    ("stop-daemon", FaultKind::StopDaemon),
+    ("pause-daemon", FaultKind::PauseDaemon),
+    ("kill-shim", FaultKind::KillShim),
+    ("pause-shim", FaultKind::PauseShim),
+    ("kill-data-path", FaultKind::KillDataPath),
+    ("pause-data-path", FaultKind::PauseDataPath),
+    ("kill-container", FaultKind::KillContainer),
+    ("pause-container", FaultKind::PauseContainer),
+    ("power-loss", FaultKind::PowerLoss),
+    ("partition", FaultKind::Partition),
+    ("one-way-partition", FaultKind::OneWayPartition),
+    ("changing-partition", FaultKind::ChangingPartition),
+    ("loss", FaultKind::Loss),
+    ("delay", FaultKind::Delay),
+    ("full-disk", FaultKind::FullDisk),
+    ("clock-jump", FaultKind::ClockJump),
+];
+
+/// Each entry is work, and the work that reverts it when the entry is drawn again.
+const WORK: [&[WorkKind]; 13] = [
+    &[WorkKind::Deploy],
+    &[WorkKind::DeployBad],
+    &[WorkKind::Rollback],
+    &[WorkKind::Scale],
+    &[WorkKind::RotateSecret],
+    &[WorkKind::RotateCa],
+    &[WorkKind::Drain],
+    &[WorkKind::MoveVolume],
+    &[WorkKind::Promote, WorkKind::Demote],
+    &[WorkKind::Remove, WorkKind::Join],
+    &[WorkKind::Prune],
+    &[WorkKind::Backup],
+    &[WorkKind::StopLocal, WorkKind::StartLocal],
+];
+
+impl Schedule {
+    /// The schedule of a seed. `faults` is a list of names with commas; by default, all are used.
+    ///
+    /// # Errors
+    /// If a name is unknown.
+    pub fn generate(seed: u64, nodes: usize, minutes: u64, faults: Option<&str>) -> Result<Self> {
+        let mut generator = Generator {
+            random: Random::new(seed),
+            nodes,
+            steps: Vec::new(),
+        };
+        generator.add_work(minutes);
+        generator.add_faults(minutes, &parse_faults(faults)?);
+        let mut steps = generator.steps;
+        steps.sort_by_key(|step| step.at);
+        for (id, step) in steps.iter_mut().enumerate() {
+            step.id = id;
+        }
+        Ok(Self {
+            seed,
+            nodes,
+            length: Duration::from_secs(minutes * 60),
+            faults: faults.map(str::to_owned),
+            steps,
+        })
+    }
+}
+
+fn parse_faults(list: Option<&str>) -> Result<Vec<FaultKind>> {
+    let parse = |name: &str| {
+        let found = FAULTS.iter().find(|(known, _)| *known == name);
+        found.map(|(_, kind)| *kind).with_context(|| {
+            let names = FAULTS.map(|(known, _)| known).join(", ");
+            format!("invalid --faults {name:?}: use none, or some of {names}")
+        })
+    };
+    match list {
+        Some("none") => Ok(Vec::new()),
+        Some(list) => list.split(',').map(parse).collect(),
+        None => {
+            // Power losses have the most variants.
+            let mut kinds = vec![FaultKind::PowerLoss; 3];
+            kinds.extend(FAULTS.map(|(_, kind)| kind));
+            Ok(kinds)
+        }
+    }
+}
+
+struct Generator {
+    random: Random,
+    nodes: usize,
+    steps: Vec<Step>,
+}
+
+impl Generator {
+    fn seconds(&mut self, from: u64, to: usize) -> Duration {
+        let tenths = self.random.below(to * 10) as u64;
+        Duration::from_millis(tenths * 100).max(Duration::from_secs(from))
+    }
+
+    /// An index below `count`. None repeats before all were drawn, so that short runs cover much.
+    fn draw(&mut self, deck: &mut Vec<usize>, count: usize) -> usize {
+        if deck.is_empty() {
+            deck.extend(0..count);
+        }
+        let position = self.random.below(deck.len());
+        deck.swap_remove(position)
+    }
+
+    fn push(&mut self, at: Duration, action: Action) {
+        self.steps.push(Step { id: 0, at, action });
+    }
+
+    fn push_work(&mut self, at: Duration, kind: WorkKind) {
+        let choice = self.random.below(1 << 20);
+        self.push(at, Action::Work { kind, choice });
+    }
+
+    fn push_fault(&mut self, at: Duration, kind: FaultKind, target: Target, lasts: Duration) {
+        let action = Action::Fault {
+            kind,
+            target,
+            lasts,
+        };
+        self.push(at, action);
+    }
+
+    fn add_work(&mut self, minutes: u64) {
+        let (mut deck, mut draws) = (Vec::new(), [0_usize; WORK.len()]);
+        let mut at = Duration::from_secs(2);
+        while at.as_secs() + 5 < minutes * 60 {
+            let index = self.draw(&mut deck, WORK.len());
+            self.push_work(at, WORK[index][draws[index] % WORK[index].len()]);
+            draws[index] += 1;
+            at += self.seconds(5, 16);
+        }
+    }
+
+    /// Faults come in groups, so that they overlap. Every third minute has none: most promises
+    /// about requests and containers can only be checked between faults.
+    fn add_faults(&mut self, minutes: u64, kinds: &[FaultKind]) {
+        let mut deck = Vec::new();
+        for minute in (0..minutes).filter(|minute| minute % 3 != 2 && !kinds.is_empty()) {
+            for _ in 0..3 + self.random.below(4) {
+                let kind = kinds[self.draw(&mut deck, kinds.len())];
+                let at = Duration::from_secs(minute * 60 + 3) + self.seconds(0, 20);
+                self.add_fault(at, kind, kinds.contains(&FaultKind::KillDaemon));
+            }
+        }
+    }
+
+    fn add_fault(&mut self, at: Duration, kind: FaultKind, may_kill: bool) {
+        let target = match self.random.below(8) {
+            0 => Target::All,
+            1 | 2 => Target::Leader,
+            3 | 4 => Target::Database,
+            _ => Target::Node(self.random.below(self.nodes)),
+        };
+        let seconds = Duration::from_secs;
+        let lasts = match kind {
+            FaultKind::KillShim | FaultKind::KillDataPath | FaultKind::KillContainer => seconds(0),
+            FaultKind::FullDisk => self.seconds(12, 20),
+            _ => self.seconds(2, 20),
+        };
+        self.push_fault(at, kind, target, lasts);
+        if kind == FaultKind::FullDisk {
+            // Only a restart shows whether a change on a full disk was stored.
+            self.push_work(at + seconds(2), WorkKind::StopLocal);
+            if may_kill {
+                self.push_fault(at + seconds(7), FaultKind::KillDaemon, target, seconds(1));
+            }
+            self.push_work(at + lasts + seconds(10), WorkKind::StartLocal);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn faults(schedule: &Schedule) -> Vec<FaultKind> {
+        let kinds = schedule.steps.iter().filter_map(|step| match step.action {
+            Action::Fault { kind, .. } => Some(kind),
+            Action::Work { .. } => None,
+        });
+        kinds.collect()
+    }
+
+    #[test]
+    fn schedule_follows_from_the_seed() {
+        let steps = |seed| Schedule::generate(seed, 5, 2, None).unwrap().steps;
+        assert_eq!(steps(1), steps(1));
+        assert_ne!(steps(1), steps(2));
+    }
+
+    #[test]
+    fn ten_minutes_contain_all_faults_and_all_work() {
+        for seed in 0..20 {
+            let schedule = Schedule::generate(seed, 5, 10, None).unwrap();
+            let injected = faults(&schedule);
+            for (name, kind) in FAULTS {
+                assert!(injected.contains(&kind), "seed {seed} lacks {name}");
+            }
+            for expected in WORK.concat() {
+                let has_it = schedule.steps.iter().any(
+                    |step| matches!(step.action, Action::Work { kind, .. } if kind == expected),
+                );
+                assert!(has_it, "seed {seed} lacks {expected:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn list_selects_the_faults() {
+        let generate = |list| Schedule::generate(1, 5, 1, Some(list));
+        let injected = faults(&generate("full-disk").unwrap());
+        assert!(injected.len() >= 3);
+        assert!(injected.iter().all(|kind| *kind == FaultKind::FullDisk));
+        assert!(faults(&generate("none").unwrap()).is_empty());
+        let error = generate("loss,fire").unwrap_err().to_string();
+        assert!(error.contains("\"fire\"") && error.contains("partition"));
+    }
+}

@@ -1,0 +1,45 @@
+//! Checks a history, writes its report and prints the verdict.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use harness::Programs;
+
+use crate::check::{Violation, check};
+use crate::history::History;
+use crate::schedule::Schedule;
+use crate::{repeat, report};
+
+/// The directory for the files of a run, next to the programs.
+pub fn directory(schedule: &Schedule) -> Result<PathBuf> {
+    let parent = Programs::find()?.swarmd.with_file_name("chaos");
+    Ok(parent.join(format!("{}-{}", schedule.seed, std::process::id())))
+}
+
+/// Returns the violations. Without any, it removes logs and disks from `dir`, and keeps the report.
+pub fn conclude(history: &History, dir: &Path) -> Result<Vec<Violation>> {
+    let violations = check(history);
+    let page = dir.join("report.html");
+    std::fs::write(&page, report::html(history, &violations))?;
+    println!("{}", report::totals(history));
+    for reason in &history.skipped {
+        println!("Skipped {reason}");
+    }
+    for violation in &violations {
+        let (at, checker) = (violation.at.as_secs_f64(), violation.checker);
+        println!("{at:6.1} s  {checker}: {}", violation.message);
+    }
+    println!("Report: {}", page.display());
+    if violations.is_empty() {
+        for node in 1..=history.schedule.nodes {
+            // An earlier verdict may have removed it.
+            drop(std::fs::remove_dir_all(dir.join(format!("n{node}"))));
+        }
+        println!("Seed {} has passed", history.schedule.seed);
+    } else {
+        println!("Logs and disks: {}", dir.display());
+        let (count, command) = (violations.len(), repeat::command(&history.schedule));
+        println!("Failed with {count} violations. To repeat the run:\n  {command}");
+    }
+    Ok(violations)
+}

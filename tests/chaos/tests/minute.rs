@@ -1,0 +1,23 @@
+//! One minute of faults, with a fixed seed.
+
+use swarm_chaos::{Schedule, verdict};
+
+/// Its faults overlap: a killed daemon and container, a paused shim, a power loss and a partition.
+const SEED: u64 = 175;
+
+#[test]
+fn swarm_keeps_its_guarantees_in_a_minute_of_chaos() {
+    if !harness::has_namespaces() || !harness::has_package("nft", "nftables") {
+        return;
+    }
+    if let Err(error) = harness::Programs::find() {
+        harness::missing(&format!("{error:#}; run `cargo xtask test`"));
+        return;
+    }
+    let schedule = Schedule::generate(SEED, 5, 1, None).unwrap();
+    let dir = verdict::directory(&schedule).unwrap();
+    let history = swarm_chaos::run(&schedule, &dir).unwrap();
+    assert_eq!(verdict::conclude(&history, &dir).unwrap(), Vec::new());
+    assert!(!history.faults.is_empty() && !history.work.is_empty());
+    std::fs::remove_dir_all(dir).unwrap();
+}

@@ -30,6 +30,8 @@ pub struct History {
     pub containers: Vec<Container>,
     pub job_runs: Vec<JobRun>,
     pub leaders: Vec<LeaderSample>,
+    /// The replicas in the spec of the web service, from the query that first showed each number.
+    pub web_replicas: Vec<(Time, usize)>,
     /// The audit log at the end.
     pub audit: Vec<AuditEntry>,
     pub end: End,
@@ -173,7 +175,7 @@ pub struct JobRun {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct LeaderSample {
     pub at: Time,
-    /// `None` if the manager that was asked gave no answer that a quorum had confirmed.
+    /// `None` if no manager gave an answer that a quorum had confirmed.
     pub leader: Option<usize>,
 }
 

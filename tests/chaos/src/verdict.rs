@@ -21,6 +21,7 @@ pub fn conclude(history: &History, dir: &Path) -> Result<Vec<Violation>> {
     let violations = check(history);
     let page = dir.join("report.html");
     std::fs::write(&page, report::html(history, &violations))?;
+    std::fs::write(dir.join("timeline.svg"), report::svg(history, &violations))?;
     println!("{}", report::totals(history));
     for reason in &history.skipped {
         println!("Skipped {reason}");

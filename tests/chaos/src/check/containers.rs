@@ -1,13 +1,10 @@
 //! Checks when containers run: never two on a volume, and no stop without a reason or a replacement.
 
 use super::Findings;
-use super::limits::{LINK_FAILURE, OBSERVATION, RECONNECTION, RESTART, SLACK, WITHDRAWAL};
+use super::limits::{LINK_FAILURE, OBSERVATION, RECONNECTION, REPLACEMENT, SLACK, WITHDRAWAL};
 use super::outages::{self, Effect};
 use crate::history::{Container, Fault, History, Outcome, Role, Span, Time, Work};
 use crate::schedule::{FaultKind, WorkKind};
-
-/// The smallest number of containers that the operator requests.
-const REPLICAS_MIN: [(Role, usize); 3] = [(Role::Web, 2), (Role::Worker, 1), (Role::Database, 1)];
 
 /// The database never runs twice.
 pub(super) fn volume(history: &History) -> Findings {
@@ -118,11 +115,18 @@ fn was_given_up(history: &History, container: &Container, at: Time) -> bool {
 /// even if it had the database or built their image.
 pub(super) fn replacements(history: &History) -> Findings {
     let mut findings = Vec::new();
-    for (role, count) in REPLICAS_MIN {
+    for role in [Role::Web, Role::Worker, Role::Database] {
         let mut obstacles = outages::troubles(history, |fault| {
             role == Role::Database || fault.kind != FaultKind::PowerLoss
         });
-        obstacles.extend(history.work.iter().map(|work| work.span));
+        // A new image may be only on a lost node, and a volume is locked while it moves.
+        let delaying: &[WorkKind] = match role {
+            Role::Database => &[WorkKind::MoveVolume, WorkKind::Drain, WorkKind::Remove],
+            _ => &[WorkKind::Deploy],
+        };
+        let work = history.work.iter();
+        let work = work.filter(|work| delaying.contains(&work.kind));
+        obstacles.extend(work.map(|work| work.span));
         // Each further failure can hit the replacement, and a bad version fails again and again.
         let faults = history.faults.iter().map(|fault| fault.span.start);
         let ends = outages::with_role(history, role).filter_map(|container| container.end);
@@ -130,10 +134,12 @@ pub(super) fn replacements(history: &History) -> Findings {
         // A node that returns before its tasks are replaced first has to report their end.
         let returns = history.faults.iter().map(|fault| fault.span.end);
         obstacles.extend(returns.map(|at| outages::with_reconnection(Span::new(at, at))));
-        for span in outages::shortages(history, role, count) {
-            let deadline = outages::deadline(span.start, RESTART.with_slack(), &obstacles);
+        for span in outages::shortages(history, role) {
+            // The second allowance is for the transfer of the image. The restart delay is shorter.
+            let limit = REPLACEMENT.with_slack() + SLACK;
+            let deadline = outages::deadline(span.start, limit, &obstacles);
             if span.end > deadline {
-                let text = format!("fewer than {count} of {role:?} ran from {span}; {RESTART}");
+                let text = format!("{role:?} lacked a task from {span}; {REPLACEMENT}");
                 findings.push((deadline, text));
             }
         }

@@ -33,11 +33,10 @@ pub(super) const LINK_FAILURE: Limit = Limit {
     sentence: "Link failures of up to 8 s stop no container of the node",
 };
 
-/// A lost node's tasks are replaced earlier, after `--replace-after`.
-pub(super) const RESTART: Limit = Limit {
-    time: Duration::from_secs(5),
-    page: "reference/commands.md",
-    sentence: "Delay between restart attempts [default: 5s]",
+pub(super) const REPLACEMENT: Limit = Limit {
+    time: Duration::from_secs(2),
+    page: "design/failure-detection.md",
+    sentence: "After `--replace-after` (2 s), replacements start",
 };
 
 /// From the decision to stop a task to its signal.
@@ -75,7 +74,7 @@ mod tests {
             DETECTION,
             RECONNECTION,
             LINK_FAILURE,
-            RESTART,
+            REPLACEMENT,
             WITHDRAWAL,
             ELECTION,
         ] {

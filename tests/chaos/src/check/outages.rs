@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::limits::{DETECTION, RECONNECTION, SLACK};
 use crate::history::{Container, Fault, History, Outcome, Role, Span, Time, Work};
-use crate::schedule::FaultKind;
+use crate::schedule::{FaultKind, WorkKind};
 
 /// The effect of a fault on its nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,14 +109,23 @@ pub(super) fn reaction_of_all(history: &History, event: Time) -> Time {
     deadline(event, DETECTION.with_slack(), &troubles(history, |_| true))
 }
 
-/// The period in which work can take effect. With an unknown result, it lasts until the same work
-/// succeeds.
+/// Whether work can change the tasks of the web service and the worker.
+fn is_update(kind: WorkKind) -> bool {
+    matches!(
+        kind,
+        WorkKind::Deploy | WorkKind::DeployBad | WorkKind::Rollback | WorkKind::RotateSecret
+    )
+}
+
+/// The period in which work can take effect. With an unknown result, it lasts until work of the same
+/// kind succeeds.
 pub(super) fn effective(history: &History, work: &Work) -> Option<Span> {
     if matches!(work.outcome, Outcome::Failed(_)) {
         return None;
     }
     let done = history.work.iter().find(|other| {
-        (other.kind, other.node) == (work.kind, work.node)
+        (other.kind == work.kind || (is_update(other.kind) && is_update(work.kind)))
+            && other.node == work.node
             && other.span.start >= work.span.start
             && other.outcome == Outcome::Done
     });
@@ -133,11 +142,11 @@ pub(super) fn with_role(history: &History, role: Role) -> impl Iterator<Item = &
     containers.filter(move |container| container.role == role)
 }
 
-/// The periods in which a condition holds that changes only at these times.
+/// The periods in which a condition holds that changes only at these times. Evaluates it in their order.
 pub(super) fn periods(
     history: &History,
     edges: impl Iterator<Item = Span>,
-    holds: impl Fn(Time) -> bool,
+    mut holds: impl FnMut(Time) -> bool,
 ) -> Vec<Span> {
     let mut times: Vec<Time> = edges.flat_map(|span| [span.start, span.end]).collect();
     times.extend([Time::ZERO, history.finished]);
@@ -148,11 +157,22 @@ pub(super) fn periods(
     merge(parts.filter(|part| holds(part.start + part.length() / 2)))
 }
 
-/// The periods in which fewer containers of a role ran.
-pub(super) fn shortages(history: &History, role: Role, count: usize) -> Vec<Span> {
-    let lives = || with_role(history, role).map(|container| life(history, container));
-    periods(history, lives(), |at| {
-        lives().filter(|life| life.contains(at)).count() < count
+/// The periods in which a service lacked a task. A new replica counts from its first start, because that
+/// may wait for the database.
+pub(super) fn shortages(history: &History, role: Role) -> Vec<Span> {
+    let lives = with_role(history, role).map(|container| life(history, container));
+    let lives: Vec<Span> = lives.collect();
+    let replicas = &history.web_replicas;
+    let changes = replicas.iter().map(|(at, _)| Span::new(*at, *at));
+    let mut reached = 0_usize;
+    periods(history, lives.iter().copied().chain(changes), |at| {
+        let running = lives.iter().filter(|span| span.contains(at)).count();
+        let desired = match replicas.iter().rfind(|(since, _)| *since <= at) {
+            Some((_, count)) if role == Role::Web => *count,
+            _ => 1,
+        };
+        reached = reached.max(running).min(desired);
+        running < reached
     })
 }
 

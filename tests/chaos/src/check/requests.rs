@@ -64,7 +64,7 @@ impl Route<'_> {
         }
         if self.is_write {
             // The database leaves DNS and load balancing before it stops.
-            for span in outages::shortages(history, Role::Database, 1) {
+            for span in outages::shortages(history, Role::Database) {
                 let start = span.start.saturating_sub(WITHDRAWAL.with_slack());
                 spans.push(self.until_known(Span::new(start, span.end), &[]));
             }
@@ -110,13 +110,16 @@ impl Route<'_> {
                 }
                 true
             }
-            // A daemon that starts on a full disk pauses the containers.
             Effect::NoDaemon => {
+                // Without gossip too, the node counts as down.
+                let is_down =
+                    fault.nodes.contains(&self.node) && overlaps(self.node, &[Effect::NoDataPath]);
+                // A daemon that starts on a full disk pauses the containers.
                 let is_full = |node: &usize| overlaps(*node, &[Effect::Impaired]);
-                if fault.nodes.iter().any(is_full) {
+                if !is_down && fault.nodes.iter().any(is_full) {
                     return vec![ending];
                 }
-                false
+                is_down
             }
             // Only the network of the database is encrypted and needs DNS.
             Effect::NoDataPath => self.is_write,

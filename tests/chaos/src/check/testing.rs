@@ -14,6 +14,7 @@ pub(crate) fn healthy() -> History {
         epoch: secs(6030),
         healed: secs(90),
         finished: secs(100),
+        web_replicas: vec![(Time::ZERO, 2)],
         audit: vec![AuditEntry::Mark(1)],
         ..History::default()
     };

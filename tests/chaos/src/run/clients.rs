@@ -186,8 +186,8 @@ fn mark(cluster: &Cluster, manager: usize, uses_docker: bool, number: u64) -> Re
     cluster.ctl(manager, &create).map(drop)
 }
 
-/// Records the leader and the last run of the job. Stays with a manager while it responds, because
-/// the time for a failed one would look like a time without a leader.
+/// Records the leader, the last run of the job and the replicas of the web service. Stays with a manager
+/// while it responds, because the time for a failed one would look like a time without a leader.
 fn observe_managers(cluster: &Cluster, manager: &mut usize) {
     let mut leader = None;
     if let Ok((responding, nodes)) = cluster.survey(*manager) {
@@ -208,6 +208,16 @@ fn observe_managers(cluster: &Cluster, manager: &mut usize) {
             history.job_runs.push(run);
         }
     }
+    if let Some(replicas) = web_replicas(cluster, *manager) {
+        let mut history = cluster.history();
+        history.web_replicas.push((at, replicas));
+        history.web_replicas.dedup_by_key(|(_, count)| *count);
+    }
+}
+
+fn web_replicas(cluster: &Cluster, manager: usize) -> Option<usize> {
+    let web = cluster.get(manager, "services/shop_web").ok()?;
+    usize::try_from(web["Spec"]["Mode"]["Replicated"]["Replicas"].as_u64()?).ok()
 }
 
 fn last_job_run(cluster: &Cluster, manager: usize) -> Option<JobRun> {

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::application::{SECRET, WORK_MAX};
 use super::cluster::{Cluster, text};
 use super::{clients, machine};
-use crate::history::{AuditEntry, Time};
+use crate::history::{AuditEntry, Call, Operation, Outcome, Time};
 
 /// Records containers, rows, marks and the audit log. The clients must have stopped.
 pub(super) fn collect(cluster: &Cluster) {
@@ -28,29 +28,35 @@ pub(super) fn collect(cluster: &Cluster) {
     cluster.history().end.rows = rows;
 
     let managers = cluster.roles().managers.clone();
-    let mut all_marks: BTreeSet<u64> = BTreeSet::new();
     for manager in managers {
         let list = || cluster.ctl(manager, "config ls --format {{.Name}}");
         if let Some(names) = cluster.observe("the marks", cluster.retry(WORK_MAX, list)) {
             let marks: BTreeSet<u64> = names.lines().filter_map(mark_number).collect();
-            all_marks.extend(&marks);
             cluster.history().end.marks.insert(manager, marks);
         }
     }
 
-    let mut audit = Ok(Vec::new());
-    // Entries arrive after their changes. A checker reports those that never do.
+    let newest = newest_mark(&cluster.history().operations);
+    let mut audit: Result<Vec<AuditEntry>> = Ok(Vec::new());
+    // Entries arrive in order, after their changes. A checker reports those that never do.
     drop(cluster.retry(WORK_MAX, || {
         audit = audit_log(cluster);
-        let is_complete = audit.as_ref().is_ok_and(|entries| {
-            let mut marks = all_marks.iter();
-            marks.all(|mark| entries.contains(&AuditEntry::Mark(*mark)))
-        });
+        let is_complete = match (&audit, &newest) {
+            (Ok(entries), Some(entry)) => entries.contains(entry),
+            (result, _) => result.is_ok(),
+        };
         ensure!(is_complete, "entries are missing");
         Ok(())
     }));
     let audit = cluster.observe("the audit log", audit).unwrap_or_default();
     cluster.history().audit = audit;
+}
+
+fn newest_mark(operations: &[Operation]) -> Option<AuditEntry> {
+    operations.iter().rev().find_map(|done| match done.call {
+        Call::Mark(mark) if done.outcome == Outcome::Done => Some(AuditEntry::Mark(mark)),
+        _ => None,
+    })
 }
 
 fn mark_number(name: &str) -> Option<u64> {

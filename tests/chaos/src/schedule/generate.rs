@@ -143,8 +143,8 @@ impl Generator {
         }
     }
 
-    /// Faults come in groups, so that they overlap. Every third minute has none: most promises
-    /// about requests and containers can only be checked between faults.
+    /// Faults come in groups, so that they overlap. Every third minute only has one, near its end:
+    /// most promises about requests and containers can only be checked without other faults.
     fn add_faults(&mut self, minutes: u64, kinds: &[FaultKind]) {
         let mut deck = Vec::new();
         for minute in (0..minutes).filter(|minute| minute % 3 != 2 && !kinds.is_empty()) {
@@ -152,6 +152,14 @@ impl Generator {
                 let kind = kinds[self.draw(&mut deck, kinds.len())];
                 let at = Duration::from_secs(minute * 60 + 3) + self.seconds(0, 20);
                 self.add_fault(at, kind, kinds.contains(&FaultKind::KillDaemon));
+            }
+        }
+        if kinds.contains(&FaultKind::PowerLoss) {
+            // Other services must heal while the database waits for its node.
+            for minute in (2..minutes).step_by(3) {
+                let at = Duration::from_secs(minute * 60 + 35);
+                let lasts = Duration::from_secs(20);
+                self.push_fault(at, FaultKind::PowerLoss, Target::Database, lasts);
             }
         }
     }

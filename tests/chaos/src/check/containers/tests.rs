@@ -1,7 +1,9 @@
 //! Histories of containers that the checkers accept and reject.
 
 use super::*;
-use crate::check::testing::{accepts, failed, fault, lose_leader, start, stop, unknown, work};
+use crate::check::testing::{
+    accepts, failed, fault, lose_leader, secs, start, stop, unknown, work,
+};
 
 #[test]
 fn second_database_is_rejected() {
@@ -90,6 +92,14 @@ fn only_the_database_waits_for_a_lost_node() {
         });
         assert_eq!(is_accepted, expected, "{role:?} {has_leader} {replaced}");
     }
+}
+
+#[test]
+fn scaling_is_not_a_shortage() {
+    assert!(accepts(replacements, |history| {
+        history.web_replicas.extend([(secs(10), 4), (secs(40), 1)]);
+        stop(history, 1, 41);
+    }));
 }
 
 #[test]

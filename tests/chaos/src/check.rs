@@ -9,6 +9,7 @@ mod outages;
 mod requests;
 #[cfg(test)]
 pub(crate) mod testing;
+mod work;
 
 use crate::history::{Call, History, Outcome, RequestKind, Time};
 
@@ -40,6 +41,7 @@ const CHECKERS: &[(&str, Checker)] = &[
     ("replacements", containers::replacements),
     ("local", containers::local),
     ("requests", requests::check),
+    ("work", work::check),
     ("progress", progress),
     ("convergence", convergence),
     ("leaks", leaks),

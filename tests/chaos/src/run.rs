@@ -88,8 +88,8 @@ fn disturb(cluster: &Cluster, schedule: &Schedule, injector: &mut Injector<'_>) 
         // Commands for local containers need no manager, so they do not wait for other work.
         let threads = [false, true].map(|is_local| {
             scope.spawn(move || {
-                let mut operator = Operator::new(cluster);
-                operator.run(schedule, is_local);
+                let mut operator = Operator::new(cluster, is_local);
+                operator.run(schedule);
                 operator
             })
         });

@@ -1,26 +1,25 @@
 //! The planned work of an operator, through all managers and both APIs.
 
+mod commands;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use harness::TIMEOUT;
-use serde_json::{Value, json};
 
-use super::application::{self, Deployment, VOLUME, WAIT, WORK_MAX};
-use super::clients;
-use super::cluster::{Cluster, ListedNode, items};
+use super::application::{self, Deployment, WORK_MAX};
+use super::cluster::{Cluster, ListedNode};
 use crate::history::{Outcome, Span, Work};
 use crate::schedule::{Action, Schedule, WorkKind};
 
 /// With three managers or more, a single failure leaves a quorum.
 const MANAGERS_MIN: usize = 3;
 
-/// The time for which an update is repeated after conflicts.
-const CONFLICTS_MAX: Duration = Duration::from_secs(5);
-
 pub(super) struct Operator<'a> {
     cluster: &'a Cluster,
+    /// Whether it does the work on local containers, or all other work.
+    is_local: bool,
     deployment: Deployment,
     /// Nodes whose local container may be stopped.
     stopped: BTreeSet<usize>,
@@ -42,24 +41,24 @@ fn is_local(kind: WorkKind) -> bool {
 }
 
 impl<'a> Operator<'a> {
-    pub(super) fn new(cluster: &'a Cluster) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, is_local: bool) -> Self {
         Self {
             cluster,
+            is_local,
             deployment: Deployment::FIRST,
             stopped: BTreeSet::new(),
             has_begun: false,
         }
     }
 
-    /// Does either the work on local containers, or all other work. Omits what earlier work has
-    /// delayed beyond the end of the schedule.
-    pub(super) fn run(&mut self, schedule: &Schedule, selects_local: bool) {
+    /// Omits what earlier work has delayed beyond the end of the schedule.
+    pub(super) fn run(&mut self, schedule: &Schedule) {
         let cluster = self.cluster;
         for step in &schedule.steps {
             let Action::Work { kind, choice } = step.action else {
                 continue;
             };
-            if is_local(kind) != selects_local {
+            if is_local(kind) != self.is_local {
                 continue;
             }
             while cluster.clock.now() < step.at && cluster.proceed().is_ok() {
@@ -72,8 +71,27 @@ impl<'a> Operator<'a> {
         }
     }
 
-    /// Reverts unfinished work, as an operator would after an outage. `step` is its number.
+    /// Reverts unfinished work, and repeats each kind that has only failed, as an operator would after
+    /// an outage. `step` is the number of this work.
     pub(super) fn finish(&mut self, step: usize) -> Result<()> {
+        self.revert(step)?;
+        let tried = self.cluster.history().work.clone();
+        for kind in tried.iter().map(|work| work.kind) {
+            if is_local(kind) == self.is_local && !self.has_succeeded(kind) {
+                self.cluster.retry(WORK_MAX, || {
+                    if kind == WorkKind::Demote {
+                        self.perform(step, WorkKind::Promote, 0);
+                    }
+                    self.perform(step, kind, 0);
+                    ensure!(self.has_succeeded(kind), "{kind:?} fails");
+                    Ok(())
+                })?;
+            }
+        }
+        self.revert(step)
+    }
+
+    fn revert(&mut self, step: usize) -> Result<()> {
         let cluster = self.cluster;
         cluster.retry(TIMEOUT, || {
             self.perform(step, WorkKind::StartLocal, 0);
@@ -94,6 +112,12 @@ impl<'a> Operator<'a> {
             }
             Ok(())
         })
+    }
+
+    fn has_succeeded(&self, kind: WorkKind) -> bool {
+        let history = self.cluster.history();
+        let mut work = history.work.iter();
+        work.any(|work| work.kind == kind && work.outcome == Outcome::Done)
     }
 
     /// Does work and records it, unless no node is suitable.
@@ -166,205 +190,6 @@ impl<'a> Operator<'a> {
             WorkKind::StopLocal => full.into_iter().collect(),
             _ => nodes.iter().filter(suits).map(|node| node.index).collect(),
         }
-    }
-
-    fn execute(&mut self, kind: WorkKind, order: Order) -> Result<()> {
-        let (cluster, manager, node) = (self.cluster, order.manager, order.node);
-        if kind == WorkKind::Deploy {
-            // The number of a step is unique, and the first version is 1.
-            application::build(cluster, node, order.step + 2)?;
-            self.deployment.version = order.step + 2;
-        }
-        self.has_begun = true;
-        let name = format!("n{}", node + 1);
-        match kind {
-            WorkKind::Deploy => self.deployment.deploy(cluster, manager),
-            WorkKind::DeployBad => self.deploy_bad(manager),
-            WorkKind::Rollback => self.run_ctl(
-                manager,
-                &format!("stack rollback --quiet --wait {WAIT} shop"),
-            ),
-            WorkKind::Scale => self.scale(order),
-            WorkKind::RotateSecret => {
-                application::write_secret(cluster, &order.step.to_string())?;
-                self.deployment.deploy(cluster, manager)
-            }
-            WorkKind::RotateCa => self.run_ctl(manager, &format!("swarm ca --rotate -q {WAIT}")),
-            WorkKind::Drain => {
-                let drained = self.drain(order);
-                drained.and(cluster.retry(WORK_MAX, || self.activate(node)))
-            }
-            WorkKind::MoveVolume => {
-                self.run_ctl(manager, &format!("volume move {VOLUME} --to {name}"))
-            }
-            WorkKind::Promote => self.change_role(order, "manager", Some(true)),
-            WorkKind::Demote => self.change_role(order, "worker", None),
-            WorkKind::Remove => self.remove(order),
-            WorkKind::Join => self.join(order),
-            WorkKind::Prune => {
-                let call = "POST /images/prune?filters=%7B%22dangling%22:%5B%22false%22%5D%7D";
-                self.call_node(order, call, "image prune --all --force")
-            }
-            WorkKind::Backup => self.back_up(order),
-            WorkKind::StopLocal => {
-                self.stopped.insert(node);
-                self.call_node(order, "POST /containers/local/stop", "stop local")
-            }
-            WorkKind::StartLocal => {
-                self.call_node(order, "POST /containers/local/start", "start local")?;
-                self.stopped.remove(&node);
-                Ok(())
-            }
-        }
-    }
-
-    fn run_ctl(&self, node: usize, line: &str) -> Result<()> {
-        self.cluster.ctl_within(WORK_MAX, node, line).map(drop)
-    }
-
-    /// Sends a command to the node itself, in the form of one of the APIs.
-    fn call_node(&self, order: Order, call: &str, line: &str) -> Result<()> {
-        if order.uses_docker {
-            self.cluster.api(order.node, call, &Value::Null).map(drop)
-        } else {
-            self.cluster.ctl(order.node, line).map(drop)
-        }
-    }
-
-    /// Changes a spec through Docker's API.
-    fn update(
-        &self,
-        manager: usize,
-        kind: &str,
-        name: &str,
-        change: impl Fn(&mut Value),
-    ) -> Result<()> {
-        let cluster = self.cluster;
-        cluster.retry(CONFLICTS_MAX, || {
-            let mut object = cluster.get(manager, &format!("{kind}/{name}"))?;
-            change(&mut object["Spec"]);
-            cluster.put(manager, kind, &object)
-        })
-    }
-
-    fn deploy_bad(&self, manager: usize) -> Result<()> {
-        let cluster = self.cluster;
-        let bad = Deployment {
-            is_bad: true,
-            ..self.deployment
-        };
-        bad.submit(cluster, manager)?;
-        cluster.retry(WORK_MAX, || {
-            ensure!(application::is_web_good(cluster)?, "no rollback follows");
-            Ok(())
-        })
-    }
-
-    fn scale(&mut self, order: Order) -> Result<()> {
-        // One of the two other numbers from 2 to 4.
-        let replicas = 2 + (self.deployment.replicas - 1 + order.node % 2) % 3;
-        self.deployment.replicas = replicas;
-        if order.uses_docker {
-            self.update(order.manager, "services", "shop_web", |spec| {
-                spec["Mode"]["Replicated"]["Replicas"] = json!(replicas);
-            })?;
-        }
-        // After a call of Docker's API, this only waits.
-        let scale = format!("service scale --quiet {WAIT} shop_web={replicas}");
-        self.run_ctl(order.manager, &scale)
-    }
-
-    fn drain(&self, order: Order) -> Result<()> {
-        let drain = format!(
-            "node update --availability drain --move-volumes --wait {WAIT} n{}",
-            order.node + 1
-        );
-        self.run_ctl(order.manager, &drain)
-    }
-
-    fn activate(&self, node: usize) -> Result<()> {
-        let name = format!("n{}", node + 1);
-        self.update(self.cluster.manager()?, "nodes", &name, |spec| {
-            spec["Availability"] = json!("active");
-        })
-    }
-
-    /// The node as any manager lists it now.
-    fn listed(&self, node: usize) -> Result<Option<ListedNode>> {
-        let (_, nodes) = self.cluster.survey(0)?;
-        Ok(nodes.into_iter().find(|listed| listed.index == node))
-    }
-
-    fn change_role(&self, order: Order, role: &str, is_reachable: Option<bool>) -> Result<()> {
-        let name = format!("n{}", order.node + 1);
-        if order.uses_docker {
-            self.update(order.manager, "nodes", &name, |spec| {
-                spec["Role"] = json!(role);
-            })?;
-        } else {
-            self.run_ctl(order.manager, &format!("node update --role {role} {name}"))?;
-        }
-        self.cluster.retry(WORK_MAX, || {
-            let node = self.listed(order.node)?.context("the node is not listed")?;
-            ensure!(node.is_reachable == is_reachable, "it is not a {role} yet");
-            Ok(())
-        })
-    }
-
-    fn remove(&self, order: Order) -> Result<()> {
-        let cluster = self.cluster;
-        let emptied = self.drain(order).and_then(|()| {
-            // An earlier move may have ended after its client.
-            let volumes = cluster.get(order.node, "volumes")?;
-            let mut volumes = items(&volumes["Volumes"]).iter();
-            let has_data = volumes.any(|volume| volume["Name"] == VOLUME);
-            ensure!(!has_data, "the volume is still on the node");
-            Ok(())
-        });
-        if emptied.is_err() {
-            return emptied.and(cluster.retry(WORK_MAX, || self.activate(order.node)));
-        }
-        cluster.roles().absent.insert(order.node);
-        cluster.retry(WORK_MAX, || self.detach(order.node))
-    }
-
-    /// Makes a node leave, and deletes its object. Continues an interrupted attempt.
-    fn detach(&self, node: usize) -> Result<()> {
-        let cluster = self.cluster;
-        if cluster.get(node, "info")?["Swarm"]["LocalNodeState"] != "inactive" {
-            cluster.ctl(node, "leave")?;
-        }
-        // A node that failed while it joined may be listed twice.
-        while let Some(listed) = self.listed(node)? {
-            cluster.ctl(cluster.manager()?, &format!("node rm {}", listed.id))?;
-        }
-        Ok(())
-    }
-
-    fn join(&self, order: Order) -> Result<()> {
-        let (cluster, manager, node) = (self.cluster, order.manager, order.node);
-        let listed = self.listed(node)?;
-        // An earlier attempt may have succeeded after its timeout.
-        if !listed.is_some_and(|listed| listed.is_ready && listed.is_active) {
-            cluster.retry(WORK_MAX, || self.detach(node))?;
-            let token = cluster.ctl(manager, "join-token -q worker")?;
-            let (own, remote) = (cluster.addresses[node], cluster.addresses[manager]);
-            let token = token.trim();
-            let join = format!("join --token {token} --advertise-addr {own} {remote}:2377");
-            self.run_ctl(node, &join)?;
-        }
-        cluster.retry(WORK_MAX, || clients::request(cluster, node, "page"))?;
-        cluster.roles().absent.remove(&node);
-        Ok(())
-    }
-
-    fn back_up(&self, order: Order) -> Result<()> {
-        let key = self.cluster.dir.join("backup.key");
-        std::fs::write(&key, "a passphrase that is long enough")?;
-        let file = self.cluster.dir.join(format!("{}.backup", order.step));
-        let files = format!("--key-file {} {}", key.display(), file.display());
-        self.run_ctl(order.manager, &format!("backup --images {files}"))?;
-        self.run_ctl(order.manager, &format!("backup verify {files}"))
     }
 }
 

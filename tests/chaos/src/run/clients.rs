@@ -134,6 +134,8 @@ fn use_store(cluster: &Cluster, client: usize, turn: u64, random: &mut Random) {
     let failed = |error: anyhow::Error| Outcome::Failed(format!("{error:#}"));
     let sent = |result: Result<()>| match result {
         Ok(()) => Outcome::Done,
+        // Docker's API has no status code for this conflict.
+        Err(error) if format!("{error:#}").contains("update out of sequence") => failed(error),
         Err(error) => Outcome::Unknown(format!("{error:#}")),
     };
     let start = cluster.clock.now();

@@ -22,6 +22,8 @@ const RESOURCES: [(&str, usize); 6] = [
     ("files", 4),
 ];
 
+const RUN_DIR: &str = "/run/swarm";
+
 /// Time in which nodes have to remove the remains of their tasks.
 const REMOVAL_MAX: Duration = Duration::from_secs(90);
 
@@ -81,9 +83,13 @@ fn differences(cluster: &Cluster, before: &[Counts]) -> Result<Vec<Resource>> {
 
 fn count(node: &Node) -> Result<Counts> {
     let proc = path_in(node, "/proc")?;
-    let lines = |file: &str| -> Result<usize> {
-        Ok(std::fs::read_to_string(proc.join(file))?.lines().count())
-    };
+    let read = |file: &str| std::fs::read_to_string(proc.join(file));
+    // A node also inherits the mounts of the host, which other tests change.
+    let dir = node.dir().to_string_lossy();
+    let own: [&str; 2] = [&dir, RUN_DIR];
+    let mounts = read("1/mountinfo")?;
+    let mounts = mounts.lines();
+    let mounts = mounts.filter(|line| own.iter().any(|dir| line.contains(dir)));
     let entries = std::fs::read_dir(&proc)?.flatten();
     let processes = entries.filter(|entry| {
         let name = entry.file_name();
@@ -99,11 +105,11 @@ fn count(node: &Node) -> Result<Counts> {
         let paths = tree(dir).into_iter();
         paths.filter(|path| !path.starts_with(&builds)).count()
     };
-    let run_dir = path_in(node, "/run/swarm")?;
+    let run_dir = path_in(node, RUN_DIR)?;
     Ok([
         processes.count(),
-        lines("1/mountinfo")?,
-        lines("1/net/dev")?,
+        mounts.count(),
+        read("1/net/dev")?.lines().count(),
         cgroups(node).len(),
         descriptors.count(),
         files(&state.join("worker")) + files(&state.join("volumes")) + files(&run_dir),

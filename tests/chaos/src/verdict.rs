@@ -16,7 +16,7 @@ pub fn directory(schedule: &Schedule) -> Result<PathBuf> {
     Ok(parent.join(format!("{}-{}", schedule.seed, std::process::id())))
 }
 
-/// Returns the violations. Without any, it removes logs and disks from `dir`, and keeps the report.
+/// Returns the violations. Without any, it removes the disks from `dir`, and keeps report and logs.
 pub fn conclude(history: &History, dir: &Path) -> Result<Vec<Violation>> {
     let violations = check(history);
     let page = dir.join("report.html");
@@ -33,8 +33,11 @@ pub fn conclude(history: &History, dir: &Path) -> Result<Vec<Violation>> {
     println!("Report: {}", page.display());
     if violations.is_empty() {
         for node in 1..=history.schedule.nodes {
-            // An earlier verdict may have removed it.
-            drop(std::fs::remove_dir_all(dir.join(format!("n{node}"))));
+            // An earlier verdict may have removed them.
+            drop(std::fs::remove_file(
+                dir.join(format!("n{node}/state.ext4")),
+            ));
+            drop(std::fs::remove_dir_all(dir.join(format!("n{node}/state"))));
         }
         println!("Seed {} has passed", history.schedule.seed);
     } else {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use harness::TIMEOUT;
 use harness::image::ImageRecipe;
 
@@ -149,8 +149,8 @@ pub(super) fn write_secret(cluster: &Cluster, version: &str) -> Result<()> {
     Ok(std::fs::write(cluster.dir.join("key"), secret)?)
 }
 
-/// Whether the web service has a good version. Fails while an update or a rollback proceeds.
-pub(super) fn is_web_good(cluster: &Cluster) -> Result<bool> {
+/// The reason why the web service lacks a good version. Fails while an update or a rollback proceeds.
+pub(super) fn web_problem(cluster: &Cluster) -> Result<Option<String>> {
     let web = cluster.get(cluster.manager()?, "services/shop_web")?;
     let status = &web["UpdateStatus"];
     let state = status["State"].as_str().unwrap_or("completed");
@@ -160,7 +160,17 @@ pub(super) fn is_web_good(cluster: &Cluster) -> Result<bool> {
     );
     let variables = items(&web["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]);
     let is_bad = variables.iter().any(|variable| variable == "BAD=true");
-    Ok(!is_bad && state.ends_with("completed"))
+    let version = if is_bad { "bad" } else { "good" };
+    let has_problem = is_bad || !state.ends_with("completed");
+    Ok(
+        has_problem
+            .then(|| format!("the web service has a {version} spec and the status {status}")),
+    )
+}
+
+/// Fails unless all tasks of the web service have a good version.
+pub(super) fn expect_good_web(cluster: &Cluster) -> Result<()> {
+    web_problem(cluster)?.map_or(Ok(()), |problem| Err(anyhow!(problem)))
 }
 
 /// Removes everything that [`install`] and the operator have created on the nodes.

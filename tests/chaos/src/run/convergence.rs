@@ -32,7 +32,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
     let swarm = cluster.get(manager, "swarm")?;
     let is_rotating = swarm["RootRotationInProgress"] == true;
     ensure!(!is_rotating, "the rotation of the CA has not ended");
-    application::is_web_good(cluster)?;
+    application::expect_good_web(cluster)?;
     let services = cluster.get(manager, "services")?;
     let tasks = cluster.get(manager, "tasks")?;
     let mut running: Vec<(&str, &Value)> = Vec::new();

@@ -106,9 +106,9 @@ impl<'a> Operator<'a> {
             for node in cluster.survey(0)?.1.iter().filter(|node| !node.is_active) {
                 self.activate(node.index)?;
             }
-            if !application::is_web_good(cluster)? {
+            if application::web_problem(cluster)?.is_some() {
                 self.perform(step, WorkKind::Deploy, 0);
-                ensure!(application::is_web_good(cluster)?, "no deployment works");
+                application::expect_good_web(cluster)?;
             }
             Ok(())
         })

@@ -101,10 +101,7 @@ impl Operator<'_> {
             ..self.deployment
         };
         bad.submit(cluster, manager)?;
-        cluster.retry(WORK_MAX, || {
-            ensure!(application::is_web_good(cluster)?, "no rollback follows");
-            Ok(())
-        })
+        cluster.retry(WORK_MAX, || application::expect_good_web(cluster))
     }
 
     fn scale(&mut self, order: Order) -> Result<()> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Findings;
 use super::limits::{ELECTION, SLACK};
 use super::outages::{self, Effect};
-use crate::history::{History, Span, Time};
+use crate::history::{History, Outcome, Span, Time};
 use crate::schedule::{FaultKind, WorkKind};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -46,13 +46,27 @@ pub(super) fn leader(history: &History) -> Findings {
     }
     let mut findings = Vec::new();
     for span in outages::leaderless(history) {
-        let deadline = outages::deadline(span.start, ELECTION.with_slack(), &obstacles);
-        if span.end > deadline {
-            let text = format!("no leader from {span} despite a quorum; {ELECTION}");
-            findings.push((deadline, text));
+        for span in between_successes(history, span) {
+            let deadline = outages::deadline(span.start, ELECTION.with_slack(), &obstacles);
+            if span.end > deadline {
+                let text = format!("no leader from {span} despite a quorum; {ELECTION}");
+                findings.push((deadline, text));
+            }
         }
     }
     findings
+}
+
+/// Divides a period at the calls that succeeded. Each of them needed a leader, even if the queries for it
+/// were slow.
+fn between_successes(history: &History, span: Span) -> Vec<Span> {
+    let calls = history.operations.iter();
+    let done = calls.filter(|call| call.outcome == Outcome::Done && span.contains(call.span.end));
+    let mut times: Vec<Time> = done.map(|call| call.span.end).collect();
+    times.extend([span.start, span.end]);
+    times.sort();
+    let parts = times.windows(2).map(|pair| Span::new(pair[0], pair[1]));
+    parts.collect()
 }
 
 /// Each minute starts at most one run, and exactly one if there was a leader before the next minute:
@@ -94,7 +108,8 @@ pub(super) fn schedule(history: &History) -> Findings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::testing::{accepts, fault, lose_leader};
+    use crate::check::testing::{accepts, call, failed, fault, lose_leader};
+    use crate::history::Call;
 
     #[test]
     fn leader_may_be_missing_only_without_a_quorum() {
@@ -108,6 +123,17 @@ mod tests {
                 lose_leader(history, 10, until);
             });
             assert_eq!(is_accepted, expected, "{nodes} nodes until {until}");
+        }
+    }
+
+    #[test]
+    fn successful_call_proves_a_leader() {
+        for (outcome, expected) in [(Outcome::Done, true), (failed(), false)] {
+            let is_accepted = accepts(leader, |history| {
+                lose_leader(history, 10, 14);
+                call(history, Call::Write(2), 11, 12, outcome.clone());
+            });
+            assert_eq!(is_accepted, expected, "{outcome}");
         }
     }
 

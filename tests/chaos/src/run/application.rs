@@ -116,9 +116,11 @@ pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Builds the first version on the last node, and creates everything that runs in the swarm.
+/// Builds the first versions on the last node, and creates everything that runs in the swarm.
 pub(super) fn install(cluster: &Cluster) -> Result<()> {
-    build(cluster, cluster.addresses.len() - 1, 1)?;
+    for version in [0, 1] {
+        build(cluster, cluster.addresses.len() - 1, version)?;
+    }
     write_secret(cluster, "first")?;
     // The limit of the operator may be too short for a busy machine.
     cluster.retry(TIMEOUT, || Deployment::FIRST.deploy(cluster, 0))?;

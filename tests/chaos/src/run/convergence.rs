@@ -1,4 +1,4 @@
-//! Compares the store with what runs on the nodes: tasks, DNS, rules and routes.
+//! Compares the store with what runs on the nodes: tasks, DNS, images, rules and routes.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -18,6 +18,8 @@ pub(super) fn wait(cluster: &Cluster) {
     if cluster.observe("no convergence", converged).is_some() {
         cluster.print("the swarm has converged");
     }
+    let copied = cluster.retry(WORK_MAX, || check_copies(cluster));
+    cluster.observe("copies of images", copied);
     // The command also repairs what it finds, so a second attempt would hide the differences.
     let verified = cluster.retry(WORK_MAX, || cluster.manager());
     let verified = verified
@@ -66,6 +68,22 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
         // The row 0 belongs to no client.
         let written = clients::request(cluster, node, "write 0");
         written.with_context(|| format!("a write through n{}", node + 1))?;
+    }
+    Ok(())
+}
+
+/// Every manager has the image of each service, because no registry has it.
+fn check_copies(cluster: &Cluster) -> Result<()> {
+    let (manager, nodes) = cluster.survey(0)?;
+    let services = cluster.get(manager, "services")?;
+    for node in nodes.iter().filter(|node| node.is_manager) {
+        let images = cluster.get(node.index, "images/json?all=1")?.to_string();
+        for service in items(&services) {
+            let image = text(&service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]);
+            let digest = image.split_once('@').map(|(_, digest)| digest);
+            let digest = digest.with_context(|| format!("{image} is not pinned"))?;
+            ensure!(images.contains(digest), "n{} lacks {image}", node.index + 1);
+        }
     }
     Ok(())
 }

@@ -29,7 +29,8 @@ services:
     deploy:
       restart_policy: { delay: 1s }
   worker:
-    image: localhost/shop:1
+    # No other task spreads this image, so it depends on the copies that the swarm makes.
+    image: localhost/shop:0
     environment:
       ROLE: Worker
       NODE: "{{.Node.Hostname}}"

@@ -48,7 +48,6 @@ pub struct Packer<W: Write> {
     is_layer: bool,
     /// Whether all attributes, all holes and the fractions of times are written.
     is_exact: bool,
-    has_only_gnu_headers: bool,
     buffer: Vec<u8>,
 }
 
@@ -63,17 +62,8 @@ impl<W: Write> Packer<W> {
             names_bytes: 0,
             is_layer: false,
             is_exact: false,
-            has_only_gnu_headers: false,
             buffer: Vec::new(),
         }
-    }
-
-    /// Gives sparse files a header of GNU tar, too, although that program then misreads them. This is for
-    /// the layer of a commit, whose digest must not depend on the version that wrote it.
-    #[must_use]
-    pub fn with_only_gnu_headers(mut self) -> Self {
-        self.has_only_gnu_headers = true;
-        self
     }
 
     /// Writes the archive of a layer, whose files have the format of overlayfs. `is_opaque` is true if

@@ -173,8 +173,7 @@ pub(crate) fn serve(request: &str) -> Result<()> {
         FileRequest::Changes => list_changes(output()?, &descriptors),
         FileRequest::Layer => {
             let stored = Stored::open(&Stored::read()?)?;
-            let mut packer =
-                Packer::new(output()?, Descriptors::open()?, stored.ids).with_only_gnu_headers();
+            let mut packer = Packer::new(output()?, Descriptors::open()?, stored.ids);
             compare(&stored, &descriptors, &mut |_, path, node| match node {
                 Some(node) => packer.entry(&path[1..], node),
                 None => packer.whiteout(&path[1..]),

@@ -22,11 +22,7 @@ impl<W: Write> Packer<W> {
 
     /// Writes the header of a sparse file. GNU tar applies its records only to a header of POSIX.
     pub(super) fn sparse_header(&mut self, path: &[u8], stat: &Stat, size: u64) -> io::Result<()> {
-        let header = if self.has_only_gnu_headers {
-            Header::new_gnu()
-        } else {
-            Header::new_ustar()
-        };
+        let header = Header::new_ustar();
         self.fill_header(header, path, EntryType::Regular, stat, b"", size)
     }
 

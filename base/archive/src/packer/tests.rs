@@ -121,19 +121,6 @@ fn gnu_tar_extracts_sparse_files() {
 }
 
 #[test]
-fn layer_of_a_commit_has_only_gnu_headers() {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    file.as_file().set_len(32 << 20).unwrap();
-    let packer = Packer::new(Vec::new(), Descriptors::open().unwrap(), Ids::default());
-    let mut packer = packer.with_only_gnu_headers();
-    packer.entry(b"sparse", &open(file.path())).unwrap();
-    let archive = packer.finish().unwrap();
-    let mut blocks = archive.chunks(512);
-    let header = blocks.find(|block| block.starts_with(b"sparse\0")).unwrap();
-    assert!(tar::Header::from_byte_slice(header).as_gnu().is_some());
-}
-
-#[test]
 fn copies_replace_only_files_of_the_same_kind() {
     let dir = tempfile::tempdir().unwrap();
     let (from, to) = (dir.path().join("from"), dir.path().join("to"));

@@ -169,6 +169,8 @@ impl<'a> Injector<'a> {
                 if signal != SIGSTOP {
                     self.daemons[node] = Daemon::Stopped(Time::ZERO);
                 }
+            } else if signal == SIGSTOP {
+                active.fault.nodes.retain(|other| *other != node);
             }
         }
     }
@@ -258,12 +260,14 @@ impl ActiveFault {
     }
 
     fn signal_data_paths(&mut self, cluster: &Cluster, signal: i32) {
-        for node in self.fault.nodes.clone() {
+        for node in std::mem::take(&mut self.fault.nodes) {
             let pids = cluster.lab().node(node).pids_of("swarm-datapath");
             for pid in pids.unwrap_or_default() {
                 self.signal(cluster, node, pid, signal);
+                self.fault.nodes.push(node);
             }
         }
+        self.fault.nodes.dedup();
     }
 
     /// Sends a signal to one container of the nodes, or to its shim.

@@ -4,7 +4,7 @@
 //! their own files, so that busy containers do not displace them.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
@@ -28,6 +28,8 @@ const AUDIT: &str = "audit";
 const BLOCK_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of events in a block.
 const BLOCK_EVENTS_MAX: usize = 500;
+/// Number of zeros with which no encrypted block ends by chance.
+const ZEROS_MIN: usize = 8;
 
 const TOO_SLOW: &str = "they arrived faster than this manager could store them";
 const NOT_STORED: &str = "this manager failed to store them";
@@ -297,19 +299,25 @@ fn ends_before(path: &Path, time: Timestamp) -> bool {
 
 /// Reads the complete blocks of a file.
 fn blocks(path: &Path, keys: &[StoreKey]) -> io::Result<Vec<Zeroizing<Vec<u8>>>> {
-    let mut file = io::BufReader::new(File::open(path)?);
-    let mut blocks = vec![];
-    let mut length = [0; 4];
-    while file.read_exact(&mut length).is_ok() {
-        let length = usize::try_from(u32::from_le_bytes(length)).map_err(io::Error::other)?;
-        let mut block = vec![0; length.min(BLOCK_BYTES_MAX)];
-        if file.read_exact(&mut block).is_err() {
+    let content = std::fs::read(path)?;
+    let (mut blocks, mut unread) = (vec![], &content[..]);
+    while let Some((length, after)) = unread.split_first_chunk() {
+        let length = usize::try_from(u32::from_le_bytes(*length)).map_err(io::Error::other)?;
+        let Some((block, rest)) = after.split_at_checked(length.min(BLOCK_BYTES_MAX)) else {
             // The manager has crashed while it wrote this block.
             break;
-        }
-        let mut opened = keys.iter().map(|key| key.open(EVENTS.as_bytes(), &block));
-        let opened = opened.find_map(Result::ok);
-        blocks.push(opened.ok_or_else(|| io::Error::other("a block is damaged"))?);
+        };
+        let mut opened = keys.iter().map(|key| key.open(EVENTS.as_bytes(), block));
+        let Some(opened) = opened.find_map(Result::ok) else {
+            // After a power loss, a file can be longer than its data, and then ends with zeros.
+            let end = block.iter().rev().take(ZEROS_MIN);
+            if end.chain(rest).all(|byte| *byte == 0) {
+                break;
+            }
+            return Err(io::Error::other("a block is damaged"));
+        };
+        blocks.push(opened);
+        unread = rest;
     }
     Ok(blocks)
 }

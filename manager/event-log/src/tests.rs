@@ -129,6 +129,33 @@ async fn incomplete_writes_of_a_crash_are_skipped() {
 }
 
 #[tokio::test]
+async fn zeros_of_a_power_loss_only_end_a_file() {
+    // The zeros follow the last block, or begin inside of it.
+    for (lost, last) in [(0, 3), (20, 2)] {
+        let dir = tempfile::tempdir().unwrap();
+        let log = EventLog::open(options(dir.path(), &[1])).unwrap();
+        for entry in 1..3 {
+            record(&log, entry..entry + 1);
+            write(&log).await;
+        }
+        for file in std::fs::read_dir(dir.path().join("events")).unwrap() {
+            let path = file.unwrap().path();
+            if !path.ends_with("format") {
+                let mut content = std::fs::read(&path).unwrap();
+                content.truncate(content.len() - lost);
+                content.resize(4096, 0);
+                std::fs::write(&path, content).unwrap();
+            }
+        }
+        let log = EventLog::open(options(dir.path(), &[1])).unwrap();
+        assert_eq!(read(&log, "0.0", true).await, (indexes(1..last, 0..2), 0));
+        log.rotate_key(Zeroizing::new([2; 32])).await.unwrap();
+        record(&log, 1..4);
+        assert_eq!(read(&log, "0.0", true).await, (indexes(1..4, 0..2), 0));
+    }
+}
+
+#[tokio::test]
 async fn old_events_are_deleted_but_not_the_audit_log() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path(), &[1]);

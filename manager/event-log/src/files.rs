@@ -219,7 +219,11 @@ impl State {
     fn write_next(&mut self) -> io::Result<()> {
         let count = self.unwritten.events().len().min(BLOCK_EVENTS_MAX);
         let ends = self.series.each_ref().map(Series::end);
-        let written = (0..ends.len()).try_for_each(|series| self.write_block(series, count));
+        // The audit log is first, so that a crash between the two does not cost its entries.
+        let mut order = (0..ends.len()).rev();
+        let written = order.try_for_each(|series| self.write_block(series, count));
+        let written =
+            written.and_then(|()| self.series.iter_mut().rev().try_for_each(Series::sync));
         if written.is_ok() {
             self.unwritten.remove(count);
             return written;
@@ -245,12 +249,7 @@ impl State {
             events: events.collect(),
         };
         let block = sealed(&self.keys, message.encode_to_vec())?;
-        let series = &mut self.series[series];
-        series.append(first, &block)?;
-        match series.name {
-            AUDIT => series.sync(),
-            _ => Ok(()),
-        }
+        self.series[series].append(first, &block)
     }
 }
 

@@ -22,6 +22,8 @@ pub(crate) struct Series {
     segments: BTreeMap<u64, Segment>,
     /// The last file, if this process has created it. Another one can end with an incomplete block.
     current: Option<File>,
+    /// Whether the last file has changed since it was synchronized.
+    is_dirty: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -51,6 +53,7 @@ impl Series {
             limit,
             segments,
             current: None,
+            is_dirty: false,
         })
     }
 
@@ -100,6 +103,7 @@ impl Series {
                 self.current.insert(file)
             }
         };
+        self.is_dirty = true;
         file.write_all(block)?;
         if let Some(segment) = self.segments.get_mut(&number) {
             segment.bytes += u64::try_from(block.len()).unwrap_or(u64::MAX);
@@ -142,8 +146,12 @@ impl Series {
     }
 
     /// Writes everything to disk.
-    pub(crate) fn sync(&self) -> io::Result<()> {
-        self.current.as_ref().map_or(Ok(()), File::sync_data)
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
+        if let Some(file) = self.current.as_ref().filter(|_| self.is_dirty) {
+            file.sync_data()?;
+        }
+        self.is_dirty = false;
+        Ok(())
     }
 
     /// Deletes the oldest files beyond the limits, but never the last one.

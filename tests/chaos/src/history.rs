@@ -200,7 +200,7 @@ pub struct End {
     pub resources: Vec<Resource>,
     /// Files on the nodes' disks that contain a secret.
     pub secrets_on_disk: Vec<String>,
-    /// Panics in the logs, and daemons that exited without a signal from the test.
+    /// Panics and damaged files in the logs, and daemons that exited without a signal from the test.
     pub crashes: Vec<String>,
 }
 

@@ -92,7 +92,8 @@ pub(super) fn examine_disks(cluster: &Cluster, dir: &Path) -> Result<()> {
         let name = format!("n{}", node + 1);
         let log = std::fs::read(cluster.dir.join(&name).join("swarmd.log"))?;
         for line in String::from_utf8_lossy(&log).lines() {
-            if line.contains("panicked") {
+            // No fault damages what was written, so the daemon must cope with all that it finds.
+            if line.contains("panicked") || line.contains("is damaged") {
                 let crash = format!("{name}: {line}");
                 cluster.history().end.crashes.push(crash);
             }

@@ -201,11 +201,15 @@ fn block(dir: &Path, name: &str) -> std::path::PathBuf {
 
 #[tokio::test]
 async fn failed_writes_are_repeated_also_after_a_restart() {
-    for is_restarted in [false, true] {
+    let files = ["audit-00000000-1.1", "events-00000000-1.0"];
+    for (file, is_restarted) in files
+        .into_iter()
+        .flat_map(|file| [(file, false), (file, true)])
+    {
         let dir = tempfile::tempdir().unwrap();
         let open = || EventLog::open(options(dir.path(), &[1])).unwrap();
         let mut log = open();
-        let obstacle = block(dir.path(), "audit-00000000-1.1");
+        let obstacle = block(dir.path(), file);
         record(&log, 1..4);
         write(&log).await;
         std::fs::remove_dir(obstacle).unwrap();

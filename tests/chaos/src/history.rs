@@ -32,8 +32,8 @@ pub struct History {
     pub leaders: Vec<LeaderSample>,
     /// The replicas in the spec of the web service, from the query that first showed each number.
     pub web_replicas: Vec<(Time, usize)>,
-    /// The audit log at the end.
-    pub audit: Vec<AuditEntry>,
+    /// The audit log of each manager at the end.
+    pub audit: BTreeMap<usize, Vec<AuditEntry>>,
     pub end: End,
 }
 

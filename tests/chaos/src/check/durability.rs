@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Findings;
 use crate::history::{AuditEntry, Call, History, Outcome, RequestKind, Span, Time};
+use crate::schedule::WorkKind;
 
 /// The attempts to store a number.
 type Attempts<'a> = BTreeMap<u64, (Span, &'a Outcome)>;
@@ -42,6 +43,12 @@ pub(super) fn rows(history: &History) -> Findings {
 /// Each change has its audit entry, or a record of a gap where the entry belongs. A gap elsewhere in the
 /// log excuses nothing.
 pub(super) fn audit(history: &History) -> Findings {
+    let logs = history.audit.iter();
+    logs.flat_map(|(manager, entries)| audit_of(history, *manager, entries))
+        .collect()
+}
+
+fn audit_of(history: &History, manager: usize, entries: &[AuditEntry]) -> Findings {
     let attempts = marks(history);
     // A change with an unknown result can take effect at any later time.
     let period = |mark: &u64| match attempts.get(mark) {
@@ -52,7 +59,12 @@ pub(super) fn audit(history: &History) -> Findings {
     let mut missing: BTreeSet<u64> = history.end.marks.values().flatten().copied().collect();
     // The periods of the entries, and `None` for gaps.
     let mut log: Vec<Option<Span>> = Vec::new();
-    for entry in &history.audit {
+    // "A manager that joins knows only events since the last snapshot" (docs/design/streams.md).
+    let mut work = history.work.iter();
+    if work.any(|work| work.kind == WorkKind::Promote && work.node == Some(manager)) {
+        log.push(None);
+    }
+    for entry in entries {
         match entry {
             AuditEntry::Mark(mark) => {
                 missing.remove(mark);
@@ -69,7 +81,10 @@ pub(super) fn audit(history: &History) -> Findings {
         let first = log.iter().rposition(is_earlier).unwrap_or(0);
         let mut between = log[first..].iter().take_while(|entry| !is_later(entry));
         if !between.any(Option::is_none) {
-            let text = format!("the audit log has neither mark {mark} nor a gap in its place");
+            let text = format!(
+                "n{} has neither mark {mark} nor a gap in its place",
+                manager + 1
+            );
             findings.push((own.start, text));
         }
     }
@@ -108,7 +123,7 @@ fn compare(owner: &str, attempts: &Attempts<'_>, stored: &BTreeSet<u64>) -> Find
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::testing::{accepts, call, failed, request, secs, unknown};
+    use crate::check::testing::{accepts, call, failed, request, secs, unknown, work};
 
     /// The result of an attempt, whether its number exists at the end, and whether that is correct.
     fn cases() -> [(Outcome, bool, bool); 6] {
@@ -161,6 +176,18 @@ mod tests {
     }
 
     #[test]
+    fn only_a_new_manager_may_lack_the_start_of_the_audit_log() {
+        for (promoted, at, expected) in [(0, 1, true), (1, 1, false), (0, 97, false)] {
+            let is_accepted = accepts(audit, |history| {
+                work(history, WorkKind::Promote, promoted, 10, 11);
+                call(history, Call::Mark(2), at, at + 1, Outcome::Done);
+                store(history, 2);
+            });
+            assert_eq!(is_accepted, expected, "{promoted} {at}");
+        }
+    }
+
+    #[test]
     fn missing_audit_entry_needs_a_gap_in_its_place() {
         for (outcome, position, expected) in [
             (Outcome::Done, None, false),
@@ -175,10 +202,11 @@ mod tests {
                 call(history, Call::Mark(3), 3, 4, outcome.clone());
                 store(history, 2);
                 store(history, 3);
-                history.audit.insert(0, AuditEntry::Mark(2));
+                let log = history.audit.get_mut(&0).unwrap();
+                log.insert(0, AuditEntry::Mark(2));
                 if let Some(position) = position {
                     let gap = AuditEntry::Gap(secs(5), "a snapshot".to_owned());
-                    history.audit.insert(position, gap);
+                    log.insert(position, gap);
                 }
             });
             assert_eq!(is_accepted, expected, "{outcome} {position:?}");

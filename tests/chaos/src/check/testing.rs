@@ -15,7 +15,7 @@ pub(crate) fn healthy() -> History {
         healed: secs(90),
         finished: secs(100),
         web_replicas: vec![(Time::ZERO, 2)],
-        audit: vec![AuditEntry::Mark(1)],
+        audit: [(0, vec![AuditEntry::Mark(1)])].into(),
         ..History::default()
     };
     history.schedule.nodes = 5;

@@ -34,13 +34,16 @@ pub(super) fn collect(cluster: &Cluster) {
             let marks: BTreeSet<u64> = names.lines().filter_map(mark_number).collect();
             cluster.history().end.marks.insert(manager, marks);
         }
+        collect_audit_log(cluster, manager);
     }
+}
 
+fn collect_audit_log(cluster: &Cluster, manager: usize) {
     let newest = newest_mark(&cluster.history().operations);
     let mut audit: Result<Vec<AuditEntry>> = Ok(Vec::new());
     // Entries arrive in order, after their changes. A checker reports those that never do.
     drop(cluster.retry(WORK_MAX, || {
-        audit = audit_log(cluster);
+        audit = audit_log(cluster, manager);
         let is_complete = match (&audit, &newest) {
             (Ok(entries), Some(entry)) => entries.contains(entry),
             (result, _) => result.is_ok(),
@@ -48,8 +51,9 @@ pub(super) fn collect(cluster: &Cluster) {
         ensure!(is_complete, "entries are missing");
         Ok(())
     }));
-    let audit = cluster.observe("the audit log", audit).unwrap_or_default();
-    cluster.history().audit = audit;
+    if let Some(entries) = cluster.observe("the audit log", audit) {
+        cluster.history().audit.insert(manager, entries);
+    }
 }
 
 fn newest_mark(operations: &[Operation]) -> Option<AuditEntry> {
@@ -63,9 +67,9 @@ fn mark_number(name: &str) -> Option<u64> {
     name.strip_prefix("mark-")?.parse().ok()
 }
 
-fn audit_log(cluster: &Cluster) -> Result<Vec<AuditEntry>> {
+fn audit_log(cluster: &Cluster, manager: usize) -> Result<Vec<AuditEntry>> {
     let list = "events --filter=type=audit --since=240h --until=0s --format=json";
-    let events = cluster.ctl_within(WORK_MAX, cluster.manager()?, list)?;
+    let events = cluster.ctl_within(WORK_MAX, manager, list)?;
     let epoch = cluster.history().epoch;
     let mut entries = Vec::new();
     for line in events.lines() {

@@ -175,7 +175,7 @@ pub struct JobRun {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct LeaderSample {
     pub at: Time,
-    /// `None` if no manager gave an answer that a quorum had confirmed.
+    /// `None` if a manager gave no answer that a quorum had confirmed.
     pub leader: Option<usize>,
 }
 

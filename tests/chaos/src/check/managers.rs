@@ -45,7 +45,15 @@ pub(super) fn leader(history: &History) -> Findings {
         }
     }
     let mut findings = Vec::new();
-    for span in outages::leaderless(history) {
+    // Queries that succeed late only show a busy machine.
+    let has_failed_query = |span: &Span| {
+        let mut samples = history.leaders.iter();
+        samples.any(|sample| sample.leader.is_none() && span.contains(sample.at))
+    };
+    for span in outages::leaderless(history)
+        .into_iter()
+        .filter(has_failed_query)
+    {
         for span in between_successes(history, span) {
             let deadline = outages::deadline(span.start, ELECTION.with_slack(), &obstacles);
             if span.end > deadline {
@@ -135,6 +143,14 @@ mod tests {
             });
             assert_eq!(is_accepted, expected, "{outcome}");
         }
+    }
+
+    #[test]
+    fn slow_queries_prove_no_lack_of_a_leader() {
+        assert!(accepts(leader, |history| {
+            lose_leader(history, 10, 14);
+            history.leaders.retain(|sample| sample.leader.is_some());
+        }));
     }
 
     #[test]

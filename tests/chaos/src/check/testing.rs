@@ -146,5 +146,7 @@ pub(super) fn stop(history: &mut History, container: usize, at: u64) {
 
 pub(super) fn lose_leader(history: &mut History, start: u64, end: u64) {
     let span = Span::new(secs(start), secs(end));
-    history.leaders.retain(|sample| !span.contains(sample.at));
+    for sample in &mut history.leaders {
+        sample.leader = sample.leader.filter(|_| !span.contains(sample.at));
+    }
 }

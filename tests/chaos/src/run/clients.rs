@@ -193,6 +193,10 @@ fn mark(cluster: &Cluster, manager: usize, uses_docker: bool, number: u64) -> Re
 fn observe_managers(cluster: &Cluster, manager: &mut usize) {
     let mut leader = None;
     if let Ok((responding, nodes)) = cluster.survey(*manager) {
+        if responding != *manager {
+            let at = cluster.clock.now();
+            cluster.history().leaders.push(LeaderSample { at, leader });
+        }
         *manager = responding;
         let found = nodes.iter().find(|node| node.is_leader);
         leader = found.map(|node| node.index);

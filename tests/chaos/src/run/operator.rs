@@ -40,6 +40,17 @@ fn is_local(kind: WorkKind) -> bool {
     matches!(kind, WorkKind::StopLocal | WorkKind::StartLocal)
 }
 
+/// The work that makes other work possible.
+fn preparation(kind: WorkKind) -> Option<WorkKind> {
+    match kind {
+        WorkKind::Demote => Some(WorkKind::Promote),
+        WorkKind::Promote | WorkKind::Remove => Some(WorkKind::Demote),
+        WorkKind::Join => Some(WorkKind::Remove),
+        WorkKind::Rollback => Some(WorkKind::Deploy),
+        _ => None,
+    }
+}
+
 impl<'a> Operator<'a> {
     pub(super) fn new(cluster: &'a Cluster, is_local: bool) -> Self {
         Self {
@@ -74,21 +85,28 @@ impl<'a> Operator<'a> {
     /// Reverts unfinished work, and repeats each kind that has only failed, as an operator would after
     /// an outage. `step` is the number of this work.
     pub(super) fn finish(&mut self, step: usize) -> Result<()> {
-        self.revert(step)?;
         let tried = self.cluster.history().work.clone();
         for kind in tried.iter().map(|work| work.kind) {
             if is_local(kind) == self.is_local && !self.has_succeeded(kind) {
-                self.cluster.retry(WORK_MAX, || {
-                    if kind == WorkKind::Demote {
-                        self.perform(step, WorkKind::Promote, 0);
-                    }
-                    self.perform(step, kind, 0);
-                    ensure!(self.has_succeeded(kind), "{kind:?} fails");
-                    Ok(())
-                })?;
+                self.revert(step)?;
+                self.cluster.retry(WORK_MAX, || self.repeat(step, kind))?;
             }
         }
         self.revert(step)
+    }
+
+    /// Does work unless it has succeeded. If no node suits it, does the work that changes this.
+    fn repeat(&mut self, step: usize, kind: WorkKind) -> Result<()> {
+        let mut next = Some(kind).filter(|kind| !self.has_succeeded(*kind));
+        // The longest chain is a demotion for a removal for a join.
+        for _ in 0..3 {
+            let Some(kind) = next else { break };
+            let count = self.cluster.history().work.len();
+            self.perform(step, kind, 0);
+            next = preparation(kind).filter(|_| self.cluster.history().work.len() == count);
+        }
+        ensure!(self.has_succeeded(kind), "{kind:?} fails");
+        Ok(())
     }
 
     fn revert(&mut self, step: usize) -> Result<()> {
@@ -184,6 +202,12 @@ impl<'a> Operator<'a> {
                 }
         };
         match kind {
+            WorkKind::Rollback
+                if !self.has_succeeded(WorkKind::Deploy)
+                    && !self.has_succeeded(WorkKind::RotateSecret) =>
+            {
+                Vec::new()
+            }
             WorkKind::Join => absent.iter().copied().collect(),
             WorkKind::StartLocal => self.stopped.iter().copied().collect(),
             WorkKind::StopLocal if full.is_empty() => cluster.all().collect(),

@@ -137,6 +137,10 @@ impl Generator {
         let mut at = Duration::from_secs(2);
         while at.as_secs() + 5 < minutes * 60 {
             let index = self.draw(&mut deck, WORK.len());
+            // The first three nodes stay managers if there are no others.
+            if self.nodes <= 3 && matches!(WORK[index][0], WorkKind::Promote | WorkKind::Remove) {
+                continue;
+            }
             self.push_work(at, WORK[index][draws[index] % WORK[index].len()]);
             draws[index] += 1;
             at += self.seconds(5, 16);

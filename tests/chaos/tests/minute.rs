@@ -2,7 +2,7 @@
 
 use swarm_chaos::{Schedule, verdict};
 
-/// Its faults overlap: a killed daemon and container, a paused shim, a power loss and a partition.
+/// Its faults overlap: a killed daemon and container, a power loss and a partition.
 const SEED: u64 = 175;
 
 #[test]

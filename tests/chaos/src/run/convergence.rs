@@ -77,12 +77,10 @@ fn check_copies(cluster: &Cluster) -> Result<()> {
     let (manager, nodes) = cluster.survey(0)?;
     let services = cluster.get(manager, "services")?;
     for node in nodes.iter().filter(|node| node.is_manager) {
-        let images = cluster.get(node.index, "images/json?all=1")?.to_string();
         for service in items(&services) {
             let image = text(&service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]);
-            let digest = image.split_once('@').map(|(_, digest)| digest);
-            let digest = digest.with_context(|| format!("{image} is not pinned"))?;
-            ensure!(images.contains(digest), "n{} lacks {image}", node.index + 1);
+            ensure!(image.contains('@'), "{image} is not pinned");
+            cluster.get(node.index, &format!("images/{image}/json"))?;
         }
     }
     Ok(())

@@ -338,6 +338,10 @@ mod tests {
             Database::read(&dir).unwrap().write(&dir).unwrap();
             let lost = stored::lost_fields(&old, &read(), &[]);
             assert!(lost.is_empty(), "{version}: {lost:?}");
+            // Only records without this list derive it from their names.
+            if old.to_string().contains("repo_digests") {
+                continue;
+            }
             let database = Database::read(&dir).unwrap();
             for (name, id) in &database.names {
                 let image = &database.images[id];

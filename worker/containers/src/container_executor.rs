@@ -320,11 +320,16 @@ impl Executor for ContainerExecutor {
         while let Some(removed) = removals.next().await {
             result = result.and(removed.map_err(failed));
         }
-        // The record of an existing container keeps its image.
-        result?;
         let of_record = |task| self.shared.records.get(task).map(|record| record.dns);
         let dns = |task| of_record(task).unwrap_or_default();
-        self.shared.networks.retain(known, dns).await?;
+        // The other containers need DNS also if one cannot be removed.
+        let mut existing = known.clone();
+        if result.is_err() {
+            existing.extend(self.shared.records.tasks());
+        }
+        self.shared.networks.retain(&existing, dns).await?;
+        // The record of an existing container keeps its image.
+        result?;
         let (shared, known) = (Arc::clone(&self.shared), known.clone());
         blocking(move || {
             let retained = shared.records.retain(|task| known.contains(&task));

@@ -101,6 +101,14 @@ impl LocalSubnets {
         Ok(true)
     }
 
+    /// Reverts a choice.
+    pub(crate) fn forget(&mut self, purpose: SubnetPurpose<'_>) {
+        match purpose {
+            SubnetPurpose::Outbound => self.outbound.clear(),
+            SubnetPurpose::Network(network) => drop(self.networks.remove(&network.id)),
+        }
+    }
+
     /// Removes the subnets of unused networks, so that they can get others. `None` is the outbound
     /// bridge. Returns whether there were any.
     pub(crate) fn retain(&mut self, is_used: impl Fn(Option<NetworkId>) -> bool) -> bool {

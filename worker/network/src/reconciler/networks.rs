@@ -87,7 +87,7 @@ impl Reservations {
             return self.networks.put(network).map(drop);
         }
         // An unused default bridge gives way.
-        self.release_subnets()?;
+        self.release_subnets();
         let taken = self.taken_subnets(view);
         if network.spec.driver == NetworkDriver::Bridge {
             for pool in &network.spec.pools {
@@ -116,7 +116,8 @@ impl Reservations {
             });
         }
         self.networks.remove(id)?;
-        self.release_subnets()
+        self.release_subnets();
+        Ok(())
     }
 
     /// Subnets that a new network cannot have, and their users.

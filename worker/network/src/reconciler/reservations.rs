@@ -277,8 +277,12 @@ impl Reservations {
         taken.extend(overlays.map(|subnet| subnet.subnet));
         taken.extend(self.networks.subnets());
         let subnets = &mut self.records.subnets;
-        if subnets.choose(purpose, view.node, &taken)? {
-            self.records.save_subnets()?;
+        if subnets.choose(purpose, view.node, &taken)?
+            && let Err(error) = self.records.save_subnets()
+        {
+            // The next attempt must choose and save them again.
+            self.records.subnets.forget(purpose);
+            return Err(error.into());
         }
         Ok(())
     }
@@ -303,11 +307,12 @@ impl Reservations {
         for task in unknown.copied().collect::<Vec<_>>() {
             self.records.remove(task)?;
         }
-        self.release_subnets()
+        self.release_subnets();
+        Ok(())
     }
 
     /// Releases the subnets of unused networks.
-    pub(super) fn release_subnets(&mut self) -> Result<(), Error> {
+    pub(super) fn release_subnets(&mut self) {
         let records = self.records.all().values();
         let interfaces = records.flat_map(|record| &record.sandbox.interfaces);
         let used: BTreeSet<Option<NetworkId>> = interfaces.map(|one| one.network).collect();
@@ -315,9 +320,10 @@ impl Reservations {
             .records
             .subnets
             .retain(|network| used.contains(&network))
+            && let Err(error) = self.records.save_subnets()
         {
-            self.records.save_subnets()?;
+            // The next daemon releases them again, and a full disk must not prevent its start.
+            tracing::warn!(%error, "failed to save the release of unused subnets");
         }
-        Ok(())
     }
 }

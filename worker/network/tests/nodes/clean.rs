@@ -159,6 +159,39 @@ async fn crashed_daemon_leaves_no_resources() {
     }
 }
 
+/// A daemon that starts on a full disk must learn of its containers, but give out no subnet that it could forget.
+#[tokio::test]
+async fn subnets_that_cannot_be_saved_are_released_but_not_used() {
+    if !has_namespaces() {
+        return;
+    }
+    let mut lab = Lab::new(1, "4");
+    let web = lab.add_overlay(&["10.0.1.0/24"], |_| {});
+    lab.update_nodes();
+    let reserve = async || {
+        let attachment = types::network::NetworkAttachment {
+            network: web,
+            addresses: vec!["10.0.1.5/24".parse().unwrap()],
+            aliases: vec![],
+        };
+        let task = types::TaskId::from_number(1);
+        let request = request(vec![attachment], vec![]);
+        lab.network(0).reserve(task, request).await
+    };
+    reserve().await.unwrap();
+    let file = lab.nodes[0].dir.join("subnets.json");
+    std::fs::remove_file(&file).unwrap();
+    std::fs::create_dir(&file).unwrap();
+    let known = std::collections::BTreeSet::new();
+    lab.network(0).retain(known).await.unwrap();
+    for attempt in 0..2 {
+        assert!(reserve().await.is_err(), "attempt {attempt}");
+    }
+    std::fs::remove_dir(&file).unwrap();
+    reserve().await.unwrap();
+    assert!(file.is_file());
+}
+
 /// A daemon outside a swarm has no inputs, possibly for months.
 #[test]
 fn node_without_inputs_is_idle() {

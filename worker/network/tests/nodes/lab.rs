@@ -125,7 +125,7 @@ pub(crate) struct Node {
     pub(crate) key: PrivateKey,
     /// Applies from its next start.
     pub(crate) uses_egress_hook: bool,
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
 }
 
 /// Nodes on one physical network.

@@ -30,6 +30,8 @@ pub struct History {
     pub containers: Vec<Container>,
     pub job_runs: Vec<JobRun>,
     pub leaders: Vec<LeaderSample>,
+    /// The changes of the factor of Raft's timeouts, which starts with 1.
+    pub timeout_factors: Vec<(Time, u32)>,
     /// The replicas in the spec of the web service, from the query that first showed each number.
     pub web_replicas: Vec<(Time, usize)>,
     /// The audit log of each manager at the end.

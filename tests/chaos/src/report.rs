@@ -42,15 +42,16 @@ pub fn html(history: &History, violations: &[Violation]) -> String {
     )
 }
 
-/// The size of a run in one sentence.
+/// The size of a run, and how busy its machine was.
 pub fn totals(history: &History) -> String {
     let calls = history.operations.iter();
     let calls = calls.filter(|operation| operation.outcome == Outcome::Done);
     let requests = history.requests.iter();
     let requests = requests.filter(|request| request.outcome == Outcome::Done);
+    let factors = history.timeout_factors.iter().map(|(_, factor)| *factor);
     format!(
         "{} s with {} faults, {} operator steps and {} containers; {} of {} calls to the store and \
-         {} of {} requests succeeded.",
+         {} of {} requests succeeded. Load multiplied the timeouts of Raft by up to {}.",
         history.finished.as_secs(),
         history.faults.len(),
         history.work.len(),
@@ -59,6 +60,7 @@ pub fn totals(history: &History) -> String {
         history.operations.len(),
         requests.count(),
         history.requests.len(),
+        factors.max().unwrap_or(1),
     )
 }
 

@@ -41,6 +41,7 @@ pub fn run(schedule: &Schedule, dir: &Path) -> Result<History> {
 
     let mut history = cluster.history().clone();
     history.faults.sort_by_key(|fault| fault.span.start);
+    history.timeout_factors.sort();
     history.work.sort_by_key(|work| work.span.start);
     history.operations.sort_by_key(|call| call.span.start);
     history.requests.sort_by_key(|request| request.span.start);

@@ -55,7 +55,8 @@ pub(super) fn leader(history: &History) -> Findings {
         .filter(has_failed_query)
     {
         for span in between_successes(history, span) {
-            let deadline = outages::deadline(span.start, ELECTION.with_slack(), &obstacles);
+            let limit = ELECTION.time * timeout_factor(history, span) + SLACK;
+            let deadline = outages::deadline(span.start, limit, &obstacles);
             if span.end > deadline {
                 let text = format!("no leader from {span} despite a quorum; {ELECTION}");
                 findings.push((deadline, text));
@@ -63,6 +64,16 @@ pub(super) fn leader(history: &History) -> Findings {
         }
     }
     findings
+}
+
+/// The highest factor in a period: "one distant or overloaded manager slows the failover of all"
+/// (docs/design/raft.md).
+fn timeout_factor(history: &History, span: Span) -> u32 {
+    let changes = &history.timeout_factors;
+    let first = changes.iter().rfind(|(at, _)| *at < span.start);
+    let later = changes.iter().filter(|(at, _)| span.contains(*at));
+    let factors = later.chain(first).map(|(_, factor)| *factor);
+    factors.max().unwrap_or(1)
 }
 
 /// Divides a period at the calls that succeeded. Each of them needed a leader, even if the queries for it
@@ -116,7 +127,7 @@ pub(super) fn schedule(history: &History) -> Findings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::testing::{accepts, call, failed, fault, lose_leader};
+    use crate::check::testing::{accepts, call, failed, fault, lose_leader, secs};
     use crate::history::Call;
 
     #[test]
@@ -151,6 +162,17 @@ mod tests {
             lose_leader(history, 10, 14);
             history.leaders.retain(|sample| sample.leader.is_some());
         }));
+    }
+
+    #[test]
+    fn election_takes_longer_only_while_the_timeouts_are_longer() {
+        for (reset, expected) in [(8, false), (30, true)] {
+            let is_accepted = accepts(leader, |history| {
+                history.timeout_factors = vec![(secs(5), 10), (secs(reset), 1)];
+                lose_leader(history, 10, 18);
+            });
+            assert_eq!(is_accepted, expected, "{reset}");
+        }
     }
 
     #[test]

@@ -6,6 +6,8 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use super::application::{SECRET, WORK_MAX};
 use super::cluster::{Cluster, text};
@@ -86,6 +88,14 @@ fn audit_log(cluster: &Cluster, manager: usize) -> Result<Vec<AuditEntry>> {
     Ok(entries)
 }
 
+/// The time and the new value, if a line of a log reports a change. Queries would miss short ones.
+fn timeout_factor(line: &str, epoch: Time) -> Option<(Time, u32)> {
+    let factor = line.split_once(" timeout_factor=")?.1.parse().ok()?;
+    let time = OffsetDateTime::parse(line.split(' ').next()?, &Rfc3339).ok()?;
+    let time = Time::try_from(time - OffsetDateTime::UNIX_EPOCH).ok()?;
+    Some((time.saturating_sub(epoch), factor))
+}
+
 /// Switches the nodes off, searches their logs and disks, and moves these to `dir`.
 pub(super) fn examine_disks(cluster: &Cluster, dir: &Path) -> Result<()> {
     for node in cluster.all() {
@@ -96,6 +106,11 @@ pub(super) fn examine_disks(cluster: &Cluster, dir: &Path) -> Result<()> {
         let name = format!("n{}", node + 1);
         let log = std::fs::read(cluster.dir.join(&name).join("swarmd.log"))?;
         for line in String::from_utf8_lossy(&log).lines() {
+            let epoch = cluster.history().epoch;
+            cluster
+                .history()
+                .timeout_factors
+                .extend(timeout_factor(line, epoch));
             // No fault damages what was written, so the daemon must cope with all that it finds.
             if line.contains("panicked") || line.contains("is damaged") {
                 let crash = format!("{name}: {line}");

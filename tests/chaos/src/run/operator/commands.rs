@@ -27,10 +27,7 @@ impl Operator<'_> {
         match kind {
             WorkKind::Deploy => self.deployment.deploy(cluster, manager),
             WorkKind::DeployBad => self.deploy_bad(manager),
-            WorkKind::Rollback => self.run_ctl(
-                manager,
-                &format!("stack rollback --quiet --wait {WAIT} shop"),
-            ),
+            WorkKind::Rollback => self.roll_back(manager),
             WorkKind::Scale => self.scale(order),
             WorkKind::RotateSecret => {
                 application::write_secret(cluster, &order.step.to_string())?;
@@ -102,6 +99,21 @@ impl Operator<'_> {
         };
         bad.submit(cluster, manager)?;
         cluster.retry(WORK_MAX, || application::expect_good_web(cluster))
+    }
+
+    fn roll_back(&self, manager: usize) -> Result<()> {
+        let rollback = format!("stack rollback --quiet --wait {WAIT} shop");
+        match self.run_ctl(manager, &rollback) {
+            // A deployment that is replaced during an outage does not count as having worked.
+            Err(error)
+                if error
+                    .to_string()
+                    .contains("no other deployment of the stack") =>
+            {
+                self.run_ctl(manager, &format!("{rollback} --to 1"))
+            }
+            result => result,
+        }
     }
 
     fn scale(&mut self, order: Order) -> Result<()> {

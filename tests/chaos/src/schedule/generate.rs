@@ -158,6 +158,17 @@ impl Generator {
                 self.add_fault(at, kind, kinds.contains(&FaultKind::KillDaemon));
             }
         }
+        if kinds.contains(&FaultKind::FullDisk) {
+            // After the group, so that no other fault prevents the stop of the local container.
+            for minute in (1..minutes).step_by(3) {
+                let at = Duration::from_secs(minute * 60 + 46);
+                self.add_fault(
+                    at,
+                    FaultKind::FullDisk,
+                    kinds.contains(&FaultKind::KillDaemon),
+                );
+            }
+        }
         if kinds.contains(&FaultKind::PowerLoss) {
             // Other services must heal while the database waits for its node.
             for minute in (2..minutes).step_by(3) {

@@ -65,11 +65,11 @@ impl BuildResources {
         let format = files::require_format(directory, FORMAT);
         format.map_err(|error| failed(std::io::Error::other(error)))?;
         let work = directory.join("work");
-        // Those of a daemon that has crashed.
-        files::remove_tree(&work).map_err(failed)?;
         for directory in [&work, &directory.join("contexts")] {
             files::create_private_dir(directory).map_err(failed)?;
         }
+        // Those of a daemon that has crashed.
+        remove_entries(&work).map_err(failed)?;
         let resources = Arc::new(Self {
             cache: StepCache::open(directory, images),
             programs: Programs::new(&directory.join("containers"), programs),
@@ -191,4 +191,24 @@ fn size(directory: &Path) -> u64 {
         }
     }
     bytes
+}
+
+/// Keeps the directory itself, which a full disk might not let the daemon create again.
+fn remove_entries(directory: &Path) -> std::io::Result<()> {
+    std::fs::read_dir(directory)?.try_for_each(|entry| files::remove_tree(&entry?.path()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    #[test]
+    fn emptied_directory_is_not_created_again() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join("step-1/upper")).unwrap();
+        let opened = std::fs::File::open(dir.path()).unwrap();
+        super::remove_entries(dir.path()).unwrap();
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+        assert_ne!(opened.metadata().unwrap().nlink(), 0);
+    }
 }

@@ -12,9 +12,12 @@ pub(super) fn histories_remain(stored: &Stored, manager: usize) {
         };
         let old = stored.expected_text(&format!("{kind}-history.jsonl"));
         let list = format!("{kind} history --format json {name}");
-        let new = stored.ctl(manager, &list).unwrap();
-        let lost = stored::lost_fields(&parse(&old), &parse(&new), &["CreatedSince"]);
-        assert!(lost.is_empty(), "{kind} {name}: {lost:#?}");
+        // The result of the present deployment is not stored. It follows from tasks, which have just restarted.
+        super::wait_for_text(&list, "", || {
+            let new = stored.ctl(manager, &list)?;
+            let lost = stored::lost_fields(&parse(&old), &parse(&new), &["CreatedSince"]);
+            Ok(lost.join("\n"))
+        });
     }
 }
 

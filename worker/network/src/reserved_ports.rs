@@ -133,11 +133,14 @@ fn noun(protocol: Protocol) -> types::network::Protocol {
 
 #[cfg(test)]
 mod tests {
+    use test_machine::eventually;
+
     use super::*;
 
     #[test]
     fn port_conflict_names_program_and_free_port_is_reserved() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        // Other tests could take the free port of the usual address.
+        let listener = std::net::TcpListener::bind("127.0.7.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let port = Frontend::port(address.ip(), Protocol::Tcp, address.port());
         let has = |held: &ReservedPorts| held.has(types::network::Protocol::Tcp, address.port());
@@ -151,10 +154,17 @@ mod tests {
         assert!(held.hold([port].iter()).is_empty(), "it conflicts once");
         assert!(!has(&held));
         drop(listener);
-        assert!(held.hold([port].iter()).is_empty());
-        assert!(has(&held));
+        // A process that another test starts has copies of all sockets until it executes its program.
+        eventually("the reservation", || {
+            assert!(held.hold([port].iter()).is_empty());
+            Ok(has(&held))
+        })
+        .unwrap();
         std::net::TcpListener::bind(address).expect_err("it is held");
         held.hold([].iter());
-        std::net::TcpListener::bind(address).expect("it is released");
+        eventually("its release", || {
+            Ok(std::net::TcpListener::bind(address).is_ok())
+        })
+        .unwrap();
     }
 }

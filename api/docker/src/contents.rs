@@ -23,6 +23,15 @@ pub(crate) trait ContentKind: Copy + ToString {
     /// The content that clients receive.
     fn shown(content: &Content<Self>) -> &[u8];
 
+    /// Whether an update with this data leaves the content as it is.
+    async fn is_unchanged(
+        _: &ControlApi,
+        content: &Content<Self>,
+        data: Vec<u8>,
+    ) -> Result<bool, Error> {
+        Ok(data == Self::shown(content))
+    }
+
     fn list(api: &ControlApi, filters: &[Filter]) -> Result<Vec<Arc<Content<Self>>>, Error>;
 
     fn get(api: &ControlApi, key: &str) -> Result<Arc<Content<Self>>, Error>;
@@ -67,8 +76,10 @@ pub(crate) async fn update<Id: ContentKind>(mut request: Request) -> Answer {
     let version = request.query.version(Id::NAME)?;
     let (spec, data) = request.json::<Spec>().await?.into_parts()?;
     let stored = Id::get(&api, request.key())?;
-    // Clients send back what they have received.
-    if data.is_some_and(|data| data != Id::shown(&stored)) {
+    // Clients send back what they have received, and `stack deploy` sends its files again.
+    if let Some(data) = data
+        && !Box::pin(Id::is_unchanged(&api, &stored, data)).await?
+    {
         return Err(Error::invalid(
             "rpc error: code = InvalidArgument desc = only updates to Labels are allowed",
         ));
@@ -95,6 +106,10 @@ impl ContentKind for SecretId {
 
     fn shown(_secret: &Secret) -> &[u8] {
         &[]
+    }
+
+    async fn is_unchanged(api: &ControlApi, secret: &Secret, data: Vec<u8>) -> Result<bool, Error> {
+        Ok(data.is_empty() || api.secret_has_content(secret.id, &Plain::new(data)).await?)
     }
 
     fn list(api: &ControlApi, filters: &[Filter]) -> Result<Vec<Arc<Secret>>, Error> {

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use seal::Plain;
 use types::filter::Filter;
 use types::secret::SECRET_BYTES_MAX;
 use types::{Secret, SecretId, SecretSpec};
 
 use crate::content::{ContentChanged, UpdateContent, Vault, list, view};
-use crate::{ControlApi, Error, validate};
+use crate::{ControlApi, Error, key, validate};
 
 impl ControlApi {
     /// Creates a secret. The content is sealed with [`ControlApi::seal_key`] and bound to the name
@@ -66,6 +67,15 @@ impl ControlApi {
         }
         self.write_update(update, &read, services, new_version)
             .await
+    }
+
+    /// Whether the newest version of a secret has this content. Only for callers that may update it.
+    pub async fn secret_has_content(&self, id: SecretId, plain: &Plain) -> Result<bool, Error> {
+        let state = self.state();
+        let Some(newest) = key::secret(&state, id.as_str())?.versions.last() else {
+            return Ok(false);
+        };
+        Vault::new(Some(self.store_key().await?)).contains(id.into(), newest, plain)
     }
 
     /// Removes a secret by name, ID or unique ID prefix.

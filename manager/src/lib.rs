@@ -13,6 +13,7 @@
 //! If one of them fails, [`Manager::ended`] returns, and the caller starts the manager again.
 
 mod announcer;
+mod autoscaler;
 mod bootstrap;
 mod error;
 mod feed;

@@ -6,7 +6,8 @@
 //! node abandon n2 db                                     (a volume of a removed node)
 //! node label n2 k=v      node unlabel n2 k      node resources n2 --cpus 1
 //! service create web [flags]      service update web [flags]      service scale web 5
-//! service rollback web      service rm web
+//! service rollback web      service rm web      service promote web [--all]
+//! service rebalance web      service load web 1.5        (CPUs that its tasks share)
 //! task fail web.1      task exit web.1      history 5      leader change
 //! settle      advance 5s      tasks [web]      nodes      services
 //! ```
@@ -14,10 +15,11 @@
 //! Every command is printed after `> `. After a command that changes something, all leader loops run
 //! until nothing changes without time passing, unless the command ends in ` …`. The name of an image
 //! determines the behavior of its containers: `web:2+fail@3s` fails after three seconds, `+exit@3s`
-//! completes, `+start@3s` and `+stop@3s` take three seconds to start or stop, and `+reject` cannot be
-//! prepared.
+//! completes, `+start@3s` and `+stop@3s` take three seconds to start or stop, `+busy@3s` uses two CPUs at
+//! first, and `+reject` cannot be prepared. `task fail web.1/v2` selects a task by its image.
 
 mod audit;
+mod load;
 mod service_flags;
 mod tables;
 mod values;
@@ -197,6 +199,17 @@ fn service(world: &mut World, words: &[&str]) -> anyhow::Result<()> {
             let id = service_named(world, name)?;
             ensure!(world.roll_back_service(id), "{name} has no previous spec");
         }
+        ["promote", name, flags @ ..] => {
+            let id = service_named(world, name)?;
+            ensure!(
+                world.promote_service(id, flags == ["--all"]),
+                "no step of {name} can end"
+            );
+        }
+        ["rebalance", name] => world.rebalance_service(service_named(world, name)?),
+        ["load", name, cpus] => {
+            world.set_load(service_named(world, name)?, values::nano_cpus(cpus)?)
+        }
         ["rm", name] => {
             let id = service_named(world, name)?;
             world.remove_service(id);
@@ -219,7 +232,12 @@ fn end(world: &mut World, name: &str, state: TaskState, err: &str) -> anyhow::Re
 
 /// The running task shown under this name.
 fn running_task(world: &World, name: &str) -> anyhow::Result<TaskId> {
-    let runs = |task: &Task| task.is_runnable() && task.status.state == TaskState::Running;
+    let (name, image) = name.split_once('/').unwrap_or((name, ""));
+    let runs = |task: &Task| {
+        task.is_runnable()
+            && task.status.state == TaskState::Running
+            && task.spec.container.image.starts_with(image)
+    };
     let state = world.state();
     let task = state
         .tasks()

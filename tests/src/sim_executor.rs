@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use executor::testing::{NoNetworks, SimulatedExecutor};
 use executor::{Controller, Error, Exit, LogStream};
 use futures::StreamExt as _;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use types::logs::{LogLine, LogOptions, LogStreamName};
 use types::node::NodeDescription;
 use types::resources::Resources;
@@ -27,6 +29,7 @@ struct Container {
     /// `None` until the container is started.
     ended: Option<watch::Sender<Option<Exit>>>,
     number: u32,
+    created_at: Instant,
 }
 
 impl SimExecutor {
@@ -102,6 +105,15 @@ impl SimulatedExecutor for SimExecutor {
         })
     }
 
+    /// Each container uses half of a CPU.
+    fn cpu_times(&self) -> BTreeMap<TaskId, Duration> {
+        let containers = self.lock();
+        containers
+            .iter()
+            .map(|(task, it)| (*task, it.created_at.elapsed() / 2))
+            .collect()
+    }
+
     fn retain(&self, known: &BTreeSet<TaskId>) {
         self.lock().retain(|task, _| known.contains(task));
     }
@@ -129,6 +141,7 @@ impl Controller for SimController {
         let number = containers.values().map(|it| it.number).max().unwrap_or(0) + 1;
         containers.entry(self.task).or_insert(Container {
             ended: None,
+            created_at: Instant::now(),
             number,
         });
         Ok(())

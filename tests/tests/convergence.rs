@@ -12,11 +12,12 @@ use swarm_tests::scenario::{Audit, Machine, World};
 use test_machine::{number_from_env, short_or_long};
 use types::node::{Availability, NodeState};
 use types::service::ServiceMode;
+use types::service::labels::{AUTOSCALE, REBALANCE, UPDATE_STEPS};
 use types::task::RestartCondition;
 use types::update::{FailureAction, UpdateOrder, UpdateState};
 use types::{NodeId, Schedule, ServiceId, ServiceSpec, TaskState};
 
-const STEPS: usize = 60;
+const STEPS: usize = 80;
 
 /// A reproducible random number generator (splitmix64).
 struct Random(u64);
@@ -61,7 +62,19 @@ fn image(random: &mut Random) -> String {
 }
 
 fn change(spec: &mut ServiceSpec, random: &mut Random) {
-    match random.roll(8) {
+    match random.roll(12) {
+        8..=10 if !spec.mode.is_global() => {
+            let (key, value) = random.one([
+                (UPDATE_STEPS, "10%:3s,50%"),
+                (UPDATE_STEPS, "0%,100%:5s"),
+                (UPDATE_STEPS, "50%:2s"),
+                (UPDATE_STEPS, ""),
+                (AUTOSCALE, "max=5,cpu=1,cooldown=10s"),
+                (AUTOSCALE, ""),
+                (REBALANCE, "true"),
+            ]);
+            spec.labels.insert(key.into(), value.into());
+        }
         0 => drop(spec.labels.insert("a".into(), random.roll(9).to_string())),
         1 => {
             let task = Arc::make_mut(&mut spec.task);
@@ -134,7 +147,13 @@ fn services(world: &World) -> Vec<ServiceId> {
 fn step(world: &mut World, random: &mut Random, number: usize) {
     let node = random.pick(&nodes(world)).expect("there is always a node");
     let service = random.pick(&services(world));
-    match random.roll(16) {
+    match random.roll(20) {
+        16..=19 => match (service, random.roll(4)) {
+            (Some(service), 0) => world.rebalance_service(service),
+            (Some(service), 1) => world.set_load(service, random.roll(7) * 1_000_000_000),
+            (Some(service), _) => drop(world.promote_service(service, random.chance(4))),
+            (None, _) => {}
+        },
         0 | 1 if services(world).len() < 6 => new_service(world, random, number),
         2..=4 => {
             if let Some(service) = service {
@@ -204,6 +223,10 @@ fn heal(world: &mut World) {
     }
     for service in services(world) {
         world.update_service(service, |spec| {
+            spec.labels.remove(AUTOSCALE);
+            spec.labels
+                .entry(UPDATE_STEPS.into())
+                .and_modify(|steps| *steps = "50%:1s".into());
             let task = Arc::make_mut(&mut spec.task);
             task.container.image = "good".into();
             task.placement.constraints.clear();
@@ -264,6 +287,9 @@ fn divergence(world: &World) -> Vec<String> {
                 service.spec.name
             ));
         }
+        if service.trial.is_some() || service.rebalancing.is_active() {
+            wrong.push(format!("{:?} {:?}", service.trial, service.rebalancing));
+        }
         if let Some(update) = &service.update_status
             && !matches!(
                 update.state,
@@ -291,6 +317,19 @@ fn run(seed: u64) {
     heal(&mut world);
     world.advance(Duration::from_secs(600));
     assert_eq!(divergence(&world), Vec::<String>::new(), "after healing");
+
+    // The moves of one service can give those of an earlier one a better node.
+    world.add_node(&Machine::default());
+    let is_balanced = (0..5).any(|_| {
+        let before = world.workers().running();
+        services(&world)
+            .into_iter()
+            .for_each(|id| world.rebalance_service(id));
+        world.advance(Duration::from_secs(400));
+        world.workers().running() == before
+    });
+    assert!(is_balanced, "moves do not end");
+    assert_eq!(divergence(&world), Vec::<String>::new(), "after moves");
 
     // Two leaders create the same missing tasks. One of each pair must be removed.
     for service in services(&world) {

@@ -175,6 +175,8 @@ control_service! {
         get_service(GetServiceRequest) -> GetServiceResponse = service::get;
         update_service(UpdateServiceRequest) -> UpdateServiceResponse = service::update;
         run_job(RunJobRequest) -> RunJobResponse = service::run_job;
+        promote(PromoteRequest) -> PromoteResponse = service::promote;
+        rebalance(RebalanceRequest) -> RebalanceResponse = service::rebalance;
         plan_service(PlanServiceRequest) -> PlanServiceResponse = service::plan;
         remove_service(RemoveServiceRequest) -> RemoveServiceResponse = service::remove;
         deploy_stack(DeployStackRequest) -> DeployStackResponse = stack::deploy;

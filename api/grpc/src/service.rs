@@ -60,6 +60,35 @@ pub(crate) async fn run_job(
     Ok(wire::RunJobResponse { service })
 }
 
+pub(crate) async fn promote(
+    api: &ControlApi,
+    request: wire::PromoteRequest,
+) -> Result<wire::PromoteResponse, Error> {
+    let services = match required("of", request.of)? {
+        wire::promote_request::Of::Service(key) => api.promote_service(&key, request.all).await?,
+        wire::promote_request::Of::Stack(name) => api.promote_stack(&name, request.all).await?,
+    };
+    let services = services.iter().map(|it| (&**it).into()).collect();
+    Ok(wire::PromoteResponse { services })
+}
+
+pub(crate) async fn rebalance(
+    api: &ControlApi,
+    request: wire::RebalanceRequest,
+) -> Result<wire::RebalanceResponse, Error> {
+    let plan = api.rebalance(request.keys, request.dry_run).await?;
+    let moves = plan.moves.into_iter().map(|it| wire::PlannedMove {
+        service: it.service,
+        slot: it.slot,
+        from: it.from,
+        to: it.to,
+    });
+    Ok(wire::RebalanceResponse {
+        moves: moves.collect(),
+        skipped: plan.skipped,
+    })
+}
+
 pub(crate) async fn plan(
     api: &ControlApi,
     request: wire::PlanServiceRequest,

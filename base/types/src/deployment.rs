@@ -77,4 +77,6 @@ pub struct DeploymentView {
     pub outcome: Outcome,
     /// The objects and fields that it has changed.
     pub changes: ChangePlan,
+    /// Step and share of its open trials; empty without one.
+    pub trial: String,
 }

@@ -47,9 +47,10 @@ pub struct TaskEndpoint {
     pub attachments: Vec<NetworkAttachment>,
     /// Whether it accepts new connections: it is running, healthy and not about to stop.
     pub serving: bool,
-    /// Relative share of new connections within its service; 1 except while traffic is being
-    /// shifted.
+    /// Relative share of new connections within its service. Managers send 1.
     pub weight: u16,
+    /// Whether it has the new spec in a trial.
+    pub is_candidate: bool,
 }
 
 /// A service that shares a network with the node.
@@ -67,6 +68,8 @@ pub struct ServiceEndpoint {
     /// Virtual IPs on the networks of the node.
     pub virtual_ips: Vec<VirtualIp>,
     pub aliases: Vec<(NetworkId, String)>,
+    /// Percentage of new connections for the candidates of a trial.
+    pub candidate_share: u8,
 }
 
 /// A node with which this node exchanges network traffic or gossip.

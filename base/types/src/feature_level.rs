@@ -26,7 +26,11 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 3 | `host-gateway`, service labels in placeholders, new addresses of running tasks |
 /// | 4 | jobs, stacks, dependencies between services, local containers on networks of the swarm, weights of block devices, trusted keys, `replace_after`, smaller snapshots |
 /// | 5 | copies of images, moves of volumes, requests to the machines of other nodes |
-pub const FEATURE_LEVEL: u32 = 5;
+/// | 6 | trials, autoscaling, rebalancing |
+pub const FEATURE_LEVEL: u32 = 6;
+
+/// The feature level that managers need for trials, autoscaling and rebalancing, and nodes for the first two.
+pub const RELEASE_LEVEL: u32 = 6;
 
 /// The feature level of a new cluster: the one of the previous release.
 pub const INITIAL_LEVEL: u32 = 2;
@@ -100,13 +104,14 @@ pub fn unsupporting_manager<'a>(
 /// The feature level that managers need to store this spec without losing a part of it.
 #[must_use]
 pub fn required_level(spec: &ServiceSpec) -> u32 {
-    let mode = if spec.mode.is_job() { JOB_LEVEL } else { 1 };
-    let dependencies = if spec.depends_on.is_empty() {
-        1
-    } else {
-        DEPENDENCY_LEVEL
-    };
-    mode.max(dependencies).max(task_level(&spec.task))
+    highest([
+        (JOB_LEVEL, spec.mode.is_job()),
+        (DEPENDENCY_LEVEL, !spec.depends_on.is_empty()),
+        (RELEASE_LEVEL, !spec.update_steps().is_empty()),
+        (RELEASE_LEVEL, spec.autoscale().is_some()),
+        (RELEASE_LEVEL, spec.rebalances()),
+        (task_level(&spec.task), true),
+    ])
 }
 
 /// The feature level that managers need to store these settings.

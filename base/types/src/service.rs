@@ -1,14 +1,20 @@
 //! Services: the desired state that users declare.
 
+mod change;
+pub mod labels;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::autoscale::Scaling;
 use crate::dependency::Dependency;
 use crate::deployment::Deployment;
 use crate::network::{Endpoint, EndpointSpec};
-use crate::update::{UpdateConfig, UpdateStatus};
+use crate::rebalance::Rebalancing;
+use crate::trial::{Side, Trial, TrialState};
+use crate::update::{UpdateConfig, UpdateState, UpdateStatus};
 use crate::{
     Labels, Meta, Schedule, SecretBytes, ServiceId, Task, TaskSpec, Timestamp, TraceContext,
     Version,
@@ -36,6 +42,14 @@ pub struct Service {
     /// Present if the service is a job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_status: Option<JobStatus>,
+    /// Present while the spec is tried beside the previous one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trial: Option<Trial>,
+    /// Present if the autoscaler owns the number of replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scaling: Option<Scaling>,
+    #[serde(default, skip_serializing_if = "Rebalancing::is_unused")]
+    pub rebalancing: Rebalancing,
     /// Allocated ports and addresses.
     pub endpoint: Endpoint,
     /// Credentials for the registry of the image, encrypted with the content key of the cluster;
@@ -54,7 +68,7 @@ impl Service {
     /// A new service without addresses.
     #[must_use]
     pub fn new(id: ServiceId, spec: ServiceSpec) -> Self {
-        Self {
+        let mut service = Self {
             id,
             meta: Meta::default(),
             job_status: spec.mode.is_job().then(JobStatus::default),
@@ -66,7 +80,58 @@ impl Service {
             registry_auth: SecretBytes::default(),
             trace: None,
             deployment: None,
-        }
+            trial: None,
+            scaling: None,
+            rebalancing: Rebalancing::default(),
+        };
+        service.keep_scale(service.spec.mode, None);
+        service
+    }
+
+    /// Its trial, if that has no result yet.
+    #[must_use]
+    pub fn open_trial(&self) -> Option<Trial> {
+        self.trial.filter(Trial::is_open)
+    }
+
+    /// The number of the present step of its open trial, from 1, and that of the last step.
+    #[must_use]
+    pub fn trial_step(&self) -> Option<(usize, usize)> {
+        let (trial, last) = (self.open_trial()?, self.spec.update_steps().len());
+        Some(((usize::from(trial.passed_steps) + 1).min(last), last))
+    }
+
+    /// Step and share of its open trial, such as `step 1/2: 5%`.
+    #[must_use]
+    pub fn trial_position(&self) -> Option<String> {
+        let (step, last) = self.trial_step()?;
+        Some(format!("step {step}/{last}: {}%", self.trial?.share))
+    }
+
+    /// The side of one of its tasks. Without a trial, all are stable.
+    #[must_use]
+    pub fn side(&self, task: &Task) -> Side {
+        self.trial
+            .map_or(Side::Stable, |trial| trial.side(task.spec_version))
+    }
+
+    /// The percentage of new connections for the candidates; `None` if they count like stable tasks.
+    #[must_use]
+    pub fn candidate_share(&self) -> Option<u8> {
+        // A passed trial stops stable tasks. After a complete switch, no client returns to them meanwhile.
+        let divides = |trial: &Trial| trial.state != TrialState::Passed || trial.share == 100;
+        self.trial.filter(divides).map(|trial| trial.share)
+    }
+
+    /// Whether a trial, an update or a rollback has not ended, also if it is paused.
+    #[must_use]
+    pub fn is_changing(&self) -> bool {
+        let state = self.update_status.as_ref().map(|status| status.state);
+        self.trial.is_some()
+            || !matches!(
+                state,
+                None | Some(UpdateState::Completed | UpdateState::RollbackCompleted)
+            )
     }
 
     /// The change that has led to the spec, as far as it is known.
@@ -212,6 +277,15 @@ impl ServiceMode {
             Self::Global {} => "global",
             Self::ReplicatedJob { .. } => "replicated-job",
             Self::GlobalJob {} => "global-job",
+        }
+    }
+
+    /// The number of replicas of a replicated service.
+    #[must_use]
+    pub fn replicas(self) -> Option<u64> {
+        match self {
+            Self::Replicated { replicas } => Some(replicas),
+            Self::Global {} | Self::ReplicatedJob { .. } | Self::GlobalJob {} => None,
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::constraint::Constraint;
+use crate::container_spec::{Mount, MountKind};
 use crate::network::{NetworkAttachment, NetworkAttachmentSpec, PublishedPort};
 use crate::preference::Preference;
 use crate::resources::ResourceRequirements;
@@ -17,6 +18,9 @@ use crate::{
 
 /// Delay between restart attempts if the spec does not set one, as in Swarm.
 pub const RESTART_DELAY_DEFAULT: Duration = Duration::from_secs(5);
+
+/// Start of the error of a task whose container has disappeared, as all do when their machine restarts.
+pub const CONTAINER_MISSING: &str = "No such container";
 
 /// A single attempt to run a container. A restart creates a new task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,6 +201,16 @@ impl TaskSpec {
             && *networks == other.networks
             && *force_update == other.force_update
             && *log_driver == other.log_driver
+    }
+
+    /// A mount whose data is either missing on other nodes, or would be changed by two tasks of a slot.
+    #[must_use]
+    pub fn lasting_data(&self) -> Option<&Mount> {
+        self.container.mounts.iter().find(|mount| match mount.kind {
+            MountKind::Volume => !mount.source.is_empty(),
+            MountKind::Bind => !mount.read_only,
+            MountKind::Tmpfs | MountKind::Image => false,
+        })
     }
 
     /// The texts in which nodes replace placeholders, such as `{{.Task.Slot}}`, and their fields.

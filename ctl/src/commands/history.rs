@@ -110,7 +110,10 @@ fn rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> 
             created_at.unwrap_or_default(),
             view.user.clone(),
             result.to_owned(),
-            summary(view, is_service),
+            match view.trial.as_str() {
+                "" => summary(view, is_service),
+                trial => format!("{} ({trial})", summary(view, is_service)),
+            },
         ];
         row(&COLUMNS, values.map(Into::into))
     });

@@ -13,7 +13,10 @@ pub(crate) mod logs;
 pub(crate) mod ls;
 mod pretty;
 pub(crate) mod progress;
+pub(crate) mod promote;
 pub(crate) mod ps;
+mod rebalance;
+pub(crate) mod release;
 mod resources;
 mod rm;
 mod rollback;
@@ -40,7 +43,9 @@ pub(crate) enum Command {
     Logs(logs::Logs),
     #[command(alias = "list")]
     Ls(ls::Ls),
+    Promote(promote::Promote),
     Ps(ps::Ps),
+    Rebalance(rebalance::Rebalance),
     #[command(alias = "remove")]
     Rm(rm::Rm),
     Rollback(rollback::Rollback),
@@ -58,7 +63,9 @@ impl Command {
             Self::Inspect(command) => command.run(host).await,
             Self::Logs(command) => command.run(host).await,
             Self::Ls(command) => command.run(host).await,
+            Self::Promote(command) => Box::pin(command.run(host)).await,
             Self::Ps(command) => command.run(host).await,
+            Self::Rebalance(command) => Box::pin(command.run(host)).await,
             Self::Rm(command) => command.run(host).await,
             Self::Rollback(command) => command.run(host).await,
             Self::Scale(command) => command.run(host).await,

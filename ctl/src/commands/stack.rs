@@ -8,6 +8,7 @@ mod logs;
 mod ls;
 mod plan;
 mod progress;
+mod promote;
 mod ps;
 mod report;
 mod request;
@@ -35,6 +36,7 @@ pub(crate) enum Command {
     #[command(alias = "list")]
     Ls(ls::Ls),
     Plan(plan::Plan),
+    Promote(promote::Promote),
     Ps(ps::Ps),
     #[command(alias = "remove", alias = "down")]
     Rm(rm::Rm),
@@ -51,6 +53,7 @@ impl Command {
             Self::Logs(command) => Box::pin(command.run(host)).await,
             Self::Ls(command) => command.run(host).await,
             Self::Plan(command) => Box::pin(command.run(host)).await,
+            Self::Promote(command) => Box::pin(command.run(host)).await,
             Self::Ps(command) => command.run(host).await,
             Self::Rm(command) => command.run(host).await,
             Self::Rollback(command) => Box::pin(command.run(host)).await,

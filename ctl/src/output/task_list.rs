@@ -4,10 +4,13 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use proto::control::{ListNodesRequest, ListTasksRequest};
+use proto::control::{Filter, ListNodesRequest, ListServicesRequest, ListTasksRequest};
+use serde_json::Value;
 use types::network::PublishedPort;
 use types::node::{NodeState, NodeStatus};
-use types::{Node, NodeId, Task, Timestamp, filter};
+use types::service::labels::UPDATE_STEPS;
+use types::trial::Side;
+use types::{Node, NodeId, Service, ServiceId, Task, Timestamp, filter};
 
 use crate::connection::connect::Connection;
 use crate::error::Error;
@@ -79,11 +82,12 @@ impl TaskListOptions {
                 nodes.0.insert(node.id, (node.hostname(), node.status));
             }
         }
-        let rows = self.rows(tasks, &nodes, Timestamp::now());
+        let trials = trials(connection).await?;
+        let rows = self.rows(tasks, &nodes, &trials, Timestamp::now());
         self.list.print(&COLUMNS, rows)
     }
 
-    fn rows(&self, tasks: Vec<Task>, nodes: &Nodes, now: Timestamp) -> Vec<Row> {
+    fn rows(&self, tasks: Vec<Task>, nodes: &Nodes, trials: &Trials, now: Timestamp) -> Vec<Row> {
         // Unassigned tasks of a global service have the same name.
         let mut tasks: Vec<(String, Task)> =
             tasks.into_iter().map(|task| (task.name(), task)).collect();
@@ -98,7 +102,13 @@ impl TaskListOptions {
         let mut rows = vec![];
         for (name, task) in tasks {
             let older = previous.as_ref() == Some(&name);
-            rows.push(self.row(&task, &name, older, nodes, now));
+            let mut row = self.row(&task, &name, older, nodes, now);
+            if let Some((side, Value::String(state))) =
+                side(&task, trials).zip(row.get_mut("CurrentState"))
+            {
+                *state += &side;
+            }
+            rows.push(row);
             previous = Some(name);
         }
         rows
@@ -152,6 +162,46 @@ impl TaskListOptions {
             count if self.no_trunc || count <= ERROR_LEN => format!("\"{err}\""),
             _ => format!("\"{}…\"", truncate(&err, ERROR_LEN - 1)),
         }
+    }
+}
+
+/// Services with an open trial.
+type Trials = BTreeMap<ServiceId, Service>;
+
+async fn trials(connection: &Connection) -> Result<Trials, Error> {
+    let filters = vec![Filter {
+        key: "label".to_owned(),
+        value: UPDATE_STEPS.to_owned(),
+    }];
+    let list = connection
+        .control()
+        .list_services(ListServicesRequest { filters })
+        .await?;
+    let services = list
+        .into_inner()
+        .services
+        .into_iter()
+        .filter_map(|view| view.service);
+    let services = services
+        .filter(|it| it.trial.is_some())
+        .map(Service::try_from);
+    Ok(services
+        .map(|it| it.map(|service| (service.id, service)))
+        .collect::<Result<_, _>>()?)
+}
+
+/// A remark with the side of an active task in a trial, and the share of that side.
+fn side(task: &Task, trials: &Trials) -> Option<String> {
+    let service = trials
+        .get(&task.service_id)
+        .filter(|_| task.is_runnable())?;
+    match service.side(task) {
+        Side::Stable => Some(format!(
+            " (stable: {}%)",
+            100_u8.saturating_sub(service.open_trial()?.share)
+        )),
+        Side::Candidate => Some(format!(" (candidate, {})", service.trial_position()?)),
+        Side::Withdrawn => None,
     }
 }
 

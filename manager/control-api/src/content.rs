@@ -15,7 +15,7 @@ use types::secret::{Content, ContentId, ContentSpec};
 use types::{Cluster, ContainerSpec, Meta, SecretBytes, Service, ServiceId, Version};
 
 use crate::api::STALE_RETRIES_MAX;
-use crate::service::{redacted, with_spec};
+use crate::service::{redacted, release};
 use crate::{ControlApi, Error, Invalid, key, validate};
 
 pub(crate) use kind::ContentKind;
@@ -148,7 +148,11 @@ impl ControlApi {
         let id = content.id.into();
         let mut names: Vec<&str> = state
             .services()
-            .filter(|service| uses(&service.spec.task.container, id))
+            .filter(|service| {
+                [&service.spec, service.stable_spec()]
+                    .iter()
+                    .any(|spec| uses(&spec.task.container, id))
+            })
             .map(|service| service.spec.name.as_str())
             .collect();
         names.sort_unstable();
@@ -238,6 +242,11 @@ impl ControlApi {
             if batch.actions.is_empty() {
                 break;
             }
+            let mut changed = batch.services.iter().filter_map(|id| state.service(*id));
+            if changed.any(|service| !service.spec.update_steps().is_empty()) {
+                release::check_nodes(&state)?;
+            }
+            self.permit_actions(&batch.actions).await?;
             match self.propose(batch.actions).await {
                 Ok(_) => {
                     pending = None;
@@ -358,7 +367,7 @@ impl Batch {
             }
             let mut spec = service.spec.clone();
             set_version(&mut Arc::make_mut(&mut spec.task).container, id, newest);
-            let changed = with_spec(service, spec);
+            let changed = service.with_spec(spec);
             let size = proto::objects::Service::from(&changed).encoded_len();
             let is_full = actions.len() >= TRANSACTION_ACTIONS_MAX || size > free_bytes;
             if is_full && !actions.is_empty() {

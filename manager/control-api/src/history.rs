@@ -78,6 +78,7 @@ impl ControlApi {
             is_automatic: deployment.is_automatic,
             outcome,
             changes,
+            trial: String::new(),
         }
     }
 
@@ -165,6 +166,9 @@ pub(crate) fn outcome(state: &State, service: &Service, now: Timestamp) -> Outco
         } else {
             Outcome::Succeeded
         };
+    }
+    if service.trial.is_some() && service.update_status.is_none() {
+        return Outcome::Unfinished;
     }
     let completed = match service.update_status.as_ref().map(|status| status.state) {
         Some(UpdateState::Paused | UpdateState::RollbackPaused) => return Outcome::Failed,

@@ -61,8 +61,8 @@ pub use node::{NodeList, NodeView};
 pub use registry_login::RegistryView;
 pub use root::RotateRoot;
 pub use service::{
-    ServiceChanged, ServiceProgress, ServiceView, ServiceWatch, TaskProgress, UpdateService,
-    UpdateTo,
+    PlannedMove, RebalancePlan, ServiceChanged, ServiceProgress, ServiceView, ServiceWatch,
+    TaskProgress, UpdateService, UpdateTo,
 };
 pub use stack::{DeployStack, ResolveImages};
 pub use status::{MembershipStatus, RaftMember};

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use store::{Action, Kind, Object, ObjectId, ProposeError, State};
-use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan, TaskEffect, TaskPlan};
-use types::{ServiceId, ServiceSpec, Task, TaskId};
+use types::change_plan::{ChangePlan, FieldChange, ObjectEffect, ObjectPlan, TaskEffect, TaskPlan};
+use types::trial::{self, Step};
+use types::{Service, ServiceId, ServiceSpec, Task, TaskId};
 
 use crate::{ControlApi, Error, ImageOptions, UpdateService};
 use simulation::Simulation;
@@ -95,7 +96,11 @@ fn objects(before: &State, after: &State, actions: &[Action]) -> Vec<ObjectPlan>
             continue;
         };
         let fields = match &new {
-            Some(new) => fields::changes(old.as_ref(), new, after),
+            Some(new) => {
+                let mut fields = fields::changes(old.as_ref(), new, after);
+                fields.extend(trial_steps(old.as_ref(), new));
+                fields
+            }
             None => vec![],
         };
         let effect = match (&old, &new) {
@@ -112,6 +117,30 @@ fn objects(before: &State, after: &State, actions: &[Action]) -> Vec<ObjectPlan>
         });
     }
     plans
+}
+
+/// The steps of the trial that a change starts.
+fn trial_steps(old: Option<&Object>, new: &Object) -> Vec<FieldChange> {
+    let tried = |object: &Object| Some(object.as_service()?.open_trial()?.withdrawn_version);
+    let starts = tried(new).is_some() && tried(new) != old.and_then(tried);
+    let Some(Service { spec, .. }) = new.as_service().filter(|_| starts) else {
+        return vec![];
+    };
+    let replicas = spec.mode.replicas().unwrap_or_default();
+    let describe = |(number, step): (usize, Step)| {
+        let end = step
+            .duration
+            .map_or("until promoted".to_owned(), |time| format!("for {time:?}"));
+        let (share, count) = (step.share, trial::candidates(replicas, step.share));
+        FieldChange {
+            field: format!("Trial.Step{number}"),
+            old: None,
+            new: Some(format!(
+                "{share}% to {count} new beside {replicas} stable tasks, {end}"
+            )),
+        }
+    };
+    (1..).zip(spec.update_steps()).map(describe).collect()
 }
 
 pub(crate) fn name(object: &Object) -> String {

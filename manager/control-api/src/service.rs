@@ -2,6 +2,9 @@
 
 pub(crate) mod dependencies;
 mod history;
+mod promote;
+mod rebalance;
+pub(crate) mod release;
 mod update;
 mod watch;
 
@@ -12,12 +15,15 @@ use types::feature_level::required_level;
 use types::filter::{self, Filter, Filters};
 use types::node::NodeState;
 use types::service::{JobStatus, ServiceMode};
+use types::trial::Side;
 use types::{SecretBytes, Service, ServiceId, ServiceSpec, Task, TaskState, Timestamp};
 
 use crate::{ControlApi, Error, ImageOptions, JobView, content, key, names, network, validate};
 
+pub(crate) use promote::of_stack;
+pub use rebalance::{PlannedMove, RebalancePlan};
+pub(crate) use update::check_change;
 pub use update::{UpdateService, UpdateTo};
-pub(crate) use update::{check_change, rolled_back, with_spec};
 pub use watch::{ServiceProgress, ServiceWatch, TaskProgress};
 
 /// Maximum number of random names to try.
@@ -28,7 +34,7 @@ const NAME_TRIES_MAX: usize = 16;
 pub struct ServiceView {
     /// The stored service without its registry credentials.
     pub service: Arc<Service>,
-    /// Number of running tasks on nodes that are not down.
+    /// Number of running tasks on nodes that are not down, without the candidates of a trial.
     pub running_tasks: u64,
     /// Desired number of tasks; for a job, of those that run at the same time.
     pub desired_tasks: u64,
@@ -96,6 +102,11 @@ impl ControlApi {
     ) -> Result<Vec<String>, Error> {
         // Reports errors before it queries the registry.
         resolve(&self.state(), &mut spec.clone())?;
+        release::check(
+            &self.state(),
+            None,
+            &Service::new(ServiceId::MIN, spec.clone()),
+        )?;
         self.check_level(required_level(spec))?;
         let warning = self.resolve_image(spec, image).await?;
         let warnings = validate::warnings(spec).into_iter();
@@ -119,6 +130,7 @@ impl ControlApi {
         let id = ServiceId::generate(&mut self.system.random());
         state.check_service(id, &spec).map_err(Error::from_check)?;
         let mut service = Service::new(id, spec);
+        release::check(state, None, &service)?;
         let (schedule, now) = (service.spec.schedule.as_ref(), self.system.now());
         service.job_status = service.job_status.map(|_| JobStatus::new(schedule, now));
         Ok(service)
@@ -213,7 +225,8 @@ impl ServiceView {
         let mut desired_running = 0;
         let mut completed_tasks = 0;
         for task in state.tasks_of_service(service.id) {
-            running_tasks += u64::from(is_running(state, task));
+            running_tasks +=
+                u64::from(is_running(state, task) && service.side(task) == Side::Stable);
             desired_running += u64::from(task.desired_state == TaskState::Running);
             let is_completed = task.status.state == TaskState::Complete;
             let is_of_run = task.job_iteration == service.job_iteration();

@@ -70,7 +70,8 @@ impl ControlApi {
     pub fn is_up_to_date(&self, task: &Task) -> Option<bool> {
         let state = self.state();
         let service = state.service(task.service_id)?;
-        Some(orchestrator::is_up_to_date(&state, service, task))
+        // Docker's CLI would report the end of an update when each slot has a candidate.
+        Some(service.open_trial().is_none() && orchestrator::is_up_to_date(&state, service, task))
     }
 }
 

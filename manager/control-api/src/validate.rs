@@ -24,6 +24,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use orchestrator::Calendar;
+use types::network::{Affinity, EndpointMode};
 use types::service::ServiceMode;
 use types::{Labels, LogDriver, NodeSpec, Schedule, ServiceSpec};
 
@@ -34,7 +35,7 @@ pub use endpoint::endpoint;
 pub use health::healthcheck;
 pub use mount::mounts;
 pub use network::{is_reserved_label, network_spec};
-pub use placement::{placement, warnings};
+pub use placement::placement;
 pub use pools::cluster_network;
 pub use resources::resources;
 use text::domain_name;
@@ -107,6 +108,26 @@ pub fn service_spec(spec: &ServiceSpec) -> Checked {
     }
     update_config("UpdateConfig", &spec.update_config)?;
     update_config("RollbackConfig", &spec.rollback_config)
+}
+
+/// Warnings about valid but unusual settings of a service.
+#[must_use]
+pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
+    let mut warnings = placement::warnings(spec);
+    let is_divided = spec
+        .update_steps()
+        .iter()
+        .any(|step| (1..100).contains(&step.share));
+    if is_divided && spec.endpoint.mode == EndpointMode::Dnsrr {
+        warnings.push("with the endpoint mode dnsrr, new tasks receive no connections before a step with 100%".to_owned());
+    }
+    if is_divided && spec.endpoint.affinity == Affinity::SourceIp {
+        warnings.push(
+            "with the affinity source-ip, each update step moves most clients to another task"
+                .to_owned(),
+        );
+    }
+    warnings
 }
 
 fn schedule(schedule: &Schedule, mode: ServiceMode) -> Checked {

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
+use types::autoscale::TaskLoad;
 
 use crate::Options;
 use crate::image_copies::Copier;
@@ -99,6 +100,11 @@ impl Dispatcher {
     pub fn has_session(&self, node: NodeId) -> bool {
         let leadership = self.leadership();
         leadership.is_some_and(|it| it.liveness().session(node).is_some())
+    }
+
+    /// The load that nodes have reported since the last call.
+    pub fn take_loads(&self) -> Vec<TaskLoad> {
+        self.leadership().map_or(vec![], |it| it.loads.take())
     }
 
     /// The current leadership, if this manager is the leader.

@@ -179,7 +179,12 @@ fn credentials(
     seal_key: &SealKey,
 ) -> Option<Vec<u8>> {
     let cluster = state.cluster()?;
-    let service = state.service(task.service_id);
+    // During a trial, those of the service belong to the registry of its candidates.
+    let service = state.service(task.service_id).filter(|service| {
+        let tried = service.spec.task.container.image.value();
+        service.trial.is_none()
+            || matches!(tried, Ok(ImageName::Reference(name)) if name.domain() == image.domain())
+    });
     let of_service = service.map(|service| &service.registry_auth);
     let (sealed, context): (&SecretBytes, _) = match of_service.filter(|it| !it.is_empty()) {
         Some(sealed) => (sealed, Service::registry_context(task.service_id)),

@@ -21,6 +21,7 @@ use crate::endpoints::{self, DirtyRecord};
 use crate::failure_detector::{FailureDetector, NodeLookup};
 use crate::image_sources::ImageSources;
 use crate::liveness::{Limits, Liveness, Loss};
+use crate::loads::Loads;
 use crate::mailbox::Mailbox;
 use crate::writer::Writer;
 use crate::{Answers, Options, SecretDrivers, assignments};
@@ -42,6 +43,7 @@ pub(crate) struct Leadership {
     pub(crate) event_writer: EventWriter,
     pub(crate) secret_drivers: Arc<SecretDrivers>,
     pub(crate) system: System,
+    pub(crate) loads: Loads,
     answers: Answers,
     pub(crate) sessions: TaskTracker,
     /// Notified when the next expiry time may be earlier.
@@ -66,6 +68,7 @@ impl Leadership {
             event_writer,
             secret_drivers: options.secret_drivers.clone(),
             system: options.system.clone(),
+            loads: Loads::default(),
             answers: options.answers.clone(),
             sessions: TaskTracker::new(),
             expiry_changed: Notify::new(),
@@ -169,6 +172,15 @@ impl Leadership {
                     {
                         self.mark_all_nodes();
                     }
+                }
+                // Nodes start or end the measurement of its tasks.
+                (Some(Object::Service(old)), Some(Object::Service(new)))
+                    if old.scaling.is_some() != new.scaling.is_some() =>
+                {
+                    commit
+                        .state
+                        .tasks_of_service(new.id)
+                        .for_each(|task| self.mark_task(task));
                 }
                 // The initial transaction, services, and empty transactions.
                 (_, _) => {}

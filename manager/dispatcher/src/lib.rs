@@ -30,6 +30,7 @@ mod image_use;
 mod images;
 mod leadership;
 mod liveness;
+mod loads;
 mod local_containers;
 mod mailbox;
 mod network_check;

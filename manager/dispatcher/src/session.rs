@@ -22,6 +22,7 @@ use crate::failure_detector::PEERS_MAX;
 use crate::fetch::Fetches;
 use crate::leadership::Leadership;
 use crate::liveness::SessionKey;
+use crate::loads::MeasuredTasks;
 use crate::local_containers::{remove_others, respond};
 use crate::mailbox::{Dirty, Mailbox};
 use crate::network_check::{self, Checks, Next};
@@ -53,6 +54,7 @@ pub(crate) struct Session {
     stops: HeldStops,
     confirmations: Confirmations,
     sent_notice: SentNotice,
+    measured: MeasuredTasks,
     /// The batch that is being stored.
     batch: Option<(u64, Written)>,
     /// Attaches the latest local containers.
@@ -107,6 +109,7 @@ impl Session {
             stops: HeldStops::default(),
             confirmations: Confirmations::default(),
             sent_notice,
+            measured: MeasuredTasks::default(),
             batch: None,
             attaching: JoinSet::new(),
             events: None,
@@ -286,6 +289,11 @@ impl Session {
             self.send(manager_message::Message::Assignments(set))
                 .await?;
         }
+        let changed = (!dirty.all).then_some(&dirty.tasks);
+        if let Some(request) = self.measured.update(&state, self.node, changed) {
+            self.send(manager_message::Message::Measure(request))
+                .await?;
+        }
         self.confirmations.add(dirty.holds, Instant::now());
         self.request_confirmation().await
     }
@@ -382,6 +390,11 @@ impl Session {
             Some(agent_message::Message::EndpointsApplied(wire::EndpointsApplied {})) => {
                 self.confirmations.confirm();
                 self.request_confirmation().await
+            }
+            Some(agent_message::Message::Load(report)) => {
+                let now = self.leadership.system.now();
+                self.leadership.loads.add(&report, &self.measured, now);
+                Ok(())
             }
             Some(agent_message::Message::Register(_)) => {
                 Err(Status::invalid_argument("the session is already registered").into())

@@ -15,6 +15,14 @@ const FIELDS_MAX: usize = 20;
 pub(crate) fn event(change: &Change, author: &Author, now: Timestamp) -> Event {
     let object = change.object();
     let fields = match (&change.old, &change.new) {
+        (Some(Object::Service(old)), Some(Object::Service(new))) if old.spec == new.spec => {
+            let requests = [
+                ("Trial", old.trial != new.trial),
+                ("Rebalancing", old.rebalancing != new.rebalancing),
+            ];
+            let changed = requests.into_iter().filter(|(_, is_changed)| *is_changed);
+            changed.map(|(name, _)| name.to_owned()).collect()
+        }
         (Some(old), Some(new)) => changed_fields(&spec(old), &spec(new)),
         _ => vec![],
     };

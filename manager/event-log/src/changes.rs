@@ -56,8 +56,36 @@ fn service_update(event: Event, old: &Service, new: &Service) -> Option<Event> {
         ("replicas", replicas(old), replicas(new)),
         ("image", image(old), image(new)),
     ];
-    let is_visible = old.spec != new.spec || changes[0].1 != changes[0].2;
+    let (before, after) = (release_attributes(old), release_attributes(new));
+    let is_visible = old.spec != new.spec || changes[0].1 != changes[0].2 || before != after;
+    let event = after
+        .into_iter()
+        .fold(event, |event, (name, value)| event.with(name, value));
     is_visible.then(|| with_changes(event, changes))
+}
+
+/// The state of its trial, autoscaling and rebalancing, as far as it has them.
+fn release_attributes(service: &Service) -> Vec<(&'static str, String)> {
+    let mut attributes = vec![];
+    if let Some(trial) = service.trial {
+        attributes.push(("trial.state", text(&trial.state)));
+    }
+    if let Some((trial, (step, _))) = service.trial.zip(service.trial_step()) {
+        attributes.push(("trial.step", step.to_string()));
+        attributes.push(("trial.share", trial.share.to_string()));
+    }
+    if let Some(scaling) = &service.scaling {
+        attributes.push(("autoscale.reason", scaling.reason.clone()));
+        attributes.push(("autoscale.problem", scaling.problem.clone()));
+    }
+    let slots = service
+        .rebalancing
+        .moves
+        .iter()
+        .map(|it| it.slot.to_string());
+    attributes.push(("rebalance.slots", slots.collect::<Vec<_>>().join(",")));
+    attributes.push(("rebalance.error", service.rebalancing.error.clone()));
+    attributes
 }
 
 fn node_update(event: Event, old: &Node, new: &Node) -> Option<Event> {
@@ -86,6 +114,7 @@ fn task_update(event: Event, old: &Task, new: &Task, state: &State) -> Option<Ev
     let container = new.status.container_status.as_ref();
     let exit_code = container.and_then(|container| container.exit_code);
     let node = new.node_id.and_then(|id| state.node(id));
+    let trial = state.service(new.service_id).and_then(|it| it.trial);
     is_visible.then(|| Event {
         node: new.node_id,
         ..with_changes(event, [("state", before.to_string(), after.to_string())])
@@ -93,6 +122,10 @@ fn task_update(event: Event, old: &Task, new: &Task, state: &State) -> Option<Ev
             .with(
                 "node.name",
                 node.map(|node| node.hostname()).unwrap_or_default(),
+            )
+            .with(
+                "trial.side",
+                trial.map_or("", |it| it.side(new.spec_version).as_str()),
             )
             .with("error", &new.status.err)
             .with(

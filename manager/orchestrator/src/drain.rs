@@ -22,10 +22,11 @@ pub(crate) fn begin(
     old: &Task,
     plan: &mut ServicePlan<'_>,
 ) {
-    let given_up = |task: &Task| {
-        task.id != old.id && has_ended_on_its_own(task) && !restart::is_allowed(slot, task)
-    };
-    let action = if slot.newest().is_some_and(given_up) {
+    let given_up = |task: &Task| has_ended_on_its_own(task) && !restart::is_allowed(slot, task);
+    let last = slot
+        .successors(old)
+        .rfind(|task| task.spec.is_same_work(&old.spec));
+    let action = if last.is_some_and(given_up) {
         desire(old, TaskState::Shutdown)
     } else {
         let (template, running) = (view.template_like(old), TaskState::Running);
@@ -47,7 +48,10 @@ pub(crate) fn finish(
     let runs = view.can_continue(replacement) && status.state == TaskState::Running;
     // No node has the volume, the port or the resources that it needs.
     let has_no_node = status.state < TaskState::Assigned && !status.err.is_empty();
-    let first = slot.successor(old).unwrap_or(replacement);
+    let first = slot
+        .successors(old)
+        .find(|task| task.spec.is_same_work(&replacement.spec))
+        .unwrap_or(replacement);
     let latest = first.meta.created_at.plus(REPLACEMENT_WAIT_MAX);
     if runs || has_no_node || view.now >= latest {
         return Some(desire(old, TaskState::Shutdown));

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use store::{Action, Change, Plan, PlanContext, Planner, State, TASKS_PER_PLAN};
 use types::constraint::all_match;
 use types::node::Availability;
+use types::trial::Side;
 use types::{Node, NodeId, Task, TaskState, TaskStatus, Timestamp};
 
 /// Rejects tasks whose node no longer meets their requirements. The orchestrator then applies the
@@ -91,6 +92,9 @@ fn meets_constraints(state: &State, task: &Task, node: &Node) -> bool {
         // The orchestrator moves tasks of global services itself. A rejection would count as a
         // failure.
         Some(service) if service.spec.mode.is_global() => return true,
+        Some(service) if service.side(task) == Side::Stable => {
+            &service.stable_spec().task.placement
+        }
         Some(service) => &service.spec.task.placement,
         None => &task.spec.placement,
     };

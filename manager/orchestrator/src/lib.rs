@@ -1,20 +1,22 @@
 //! Orchestrator: creates and removes tasks to match the desired state of services. Implements
 //! restarts, updates and the task history.
 //!
-//! There are five control loops, each of which is a [`store::Planner`]:
+//! Each of its control loops is a [`store::Planner`]:
 //!
 //! * [`Orchestrator`] is the only component that creates tasks and sets their desired state. It
 //!   plans one service at a time ([`reconcile`](orchestrator)). First it determines the slots
 //!   (`replicated`, `global`, `job`). Then it processes each slot, either as part of an update (`update`)
 //!   or by checking its current task (`supervise`).
+//!   A `trial` does that for each of its two sides.
+//! * [`Autoscaler`] sets the number of replicas from the load that nodes report.
 //! * [`JobStarter`] starts the runs of scheduled jobs.
 //! * [`Enforcer`] rejects tasks whose node no longer meets their requirements.
 //! * [`Reaper`] deletes tasks that are no longer needed.
 //! * [`VersionReaper`] deletes versions of secrets and configs that no task uses.
 //! * [`StackReaper`] deletes networks that a removed stack leaves behind.
 //!
-//! All plans depend on the stored state only. The loops keep in memory which parts to process next,
-//! so a new leader continues where the previous one stopped.
+//! Apart from that load, plans depend on the stored state only. The loops keep in memory which parts to
+//! process next, so a new leader continues where the previous one stopped.
 //!
 //! # Differences from Swarm
 //!
@@ -35,6 +37,7 @@
 //!   global jobs.
 //! * A rejected task is restarted at most once per second, even if the restart delay is 0.
 
+mod autoscaler;
 mod batch;
 mod calendar;
 mod drain;
@@ -42,6 +45,7 @@ mod enforcer;
 mod global;
 mod job;
 mod job_starter;
+mod moving;
 mod orchestrator;
 mod reaper;
 mod replicated;
@@ -52,6 +56,7 @@ mod service_plan;
 mod slot;
 mod stacks;
 mod supervise;
+mod trial;
 mod unreachable;
 mod update;
 mod versions;
@@ -60,6 +65,7 @@ mod work_queue;
 #[cfg(test)]
 mod fixture;
 
+pub use autoscaler::Autoscaler;
 pub use calendar::{Calendar, InvalidSchedule};
 pub use enforcer::Enforcer;
 pub use job::{active_runs, has_failed, next_run};

@@ -13,11 +13,11 @@ use types::volume_move::MovePhase;
 use types::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 
 use crate::batch;
-use crate::service_context::{ServiceContext, SlotState, is_valid};
+use crate::service_context::{ServiceContext, SlotState, is_misplaced, is_valid};
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::supervise::supervise;
 use crate::work_queue::{Scope, WorkQueue};
-use crate::{global, job, replicated, slot, update};
+use crate::{global, job, replicated, slot, trial, update};
 
 /// Creates tasks and sets their desired state.
 #[derive(Debug, Default)]
@@ -29,6 +29,8 @@ pub struct Orchestrator {
     nodes: BTreeSet<NodeId>,
     /// Global services, which are affected by every change of a node.
     globals: BTreeSet<ServiceId>,
+    /// Services with moves, which follow every step of a task.
+    moving: BTreeSet<ServiceId>,
     /// Services whose tasks wait for another one, by the lower-case name of the latter.
     dependents: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Services that were not planned since the state was read. Each plan takes some of them.
@@ -47,6 +49,11 @@ impl Planner for Orchestrator {
                     if let Some(service) = side.as_ref().and_then(Object::as_service) {
                         self.note_dependencies(service, is_current);
                     }
+                }
+                if change.new.is_some() && service.rebalancing.is_active() {
+                    self.moving.insert(service.id);
+                } else {
+                    self.moving.remove(&service.id);
                 }
                 if change.new.is_some() && service.spec.mode.is_global() {
                     self.globals.insert(service.id);
@@ -88,6 +95,9 @@ impl Planner for Orchestrator {
         for service in state.services() {
             self.unchecked.insert(service.id);
             self.note_dependencies(service, true);
+            if service.rebalancing.is_active() {
+                self.moving.insert(service.id);
+            }
             if service.spec.mode.is_global() {
                 self.globals.insert(service.id);
             }
@@ -193,6 +203,9 @@ impl Orchestrator {
             .map(|task| &**task)
             .collect();
         let view = ServiceContext::new(state, service, &tasks, now);
+        if let Some(trial) = service.trial {
+            return trial::plan(&view, trial, &tasks, plan);
+        }
         let slots = slot::group(&tasks);
         match service.spec.mode {
             ServiceMode::Replicated { replicas } => {
@@ -246,7 +259,8 @@ impl Orchestrator {
             since.or_insert(old.status.applied_at);
         }
         let ended = !before.is_terminal() && after.is_terminal();
-        if ended || old.desired_state != new.desired_state {
+        let continues_move = self.moving.contains(&new.service_id) || is_misplaced(new);
+        if ended || continues_move || old.desired_state != new.desired_state {
             self.queue.mark_slot(slot_key.0, slot_key.1);
         } else if old.status.err != new.status.err {
             self.advanced.insert(slot_key);
@@ -305,7 +319,8 @@ fn supervise_slots(
     let update_state = service.update_status.as_ref().map(|status| status.state);
     let mode = service.spec.mode;
     // The end of a task lets a job start the next one.
-    if mode.is_global() || mode.is_job() || update::is_open(update_state) {
+    if mode.is_global() || mode.is_job() || update::is_open(update_state) || service.trial.is_some()
+    {
         return false;
     }
     let numbers = keys.iter().filter_map(|key| match key {

@@ -196,8 +196,15 @@ fn surplus_of(state: &State, service: &Service, mut tasks: Vec<&Task>) -> Vec<Ta
     };
     let surplus = tasks.len().saturating_sub(limit);
     // The first replacement of a task that still runs shows how long that one has been waiting.
-    let pairs = tasks.windows(2).filter(|pair| pair[0].is_runnable());
-    let replacements: BTreeSet<TaskId> = pairs.map(|pair| pair[1].id).collect();
+    let live = (0..tasks.len()).filter(|index| tasks[*index].is_runnable());
+    let first = |index: usize| {
+        let later = &tasks[index + 1..];
+        let newest = later.last()?;
+        later
+            .iter()
+            .find(|task| task.spec.is_same_work(&newest.spec))
+    };
+    let replacements: BTreeSet<TaskId> = live.filter_map(first).map(|task| task.id).collect();
     let last_start = last_start(service, &tasks);
     // The last task of a slot without restarts shows that the slot is complete, so it is always
     // kept.
@@ -258,7 +265,12 @@ fn limit(state: &State, service: &Service, tasks: &[&Task]) -> Option<usize> {
     } else {
         0
     };
-    Some(configured.max(for_attempts).max(for_successor))
+    let needed = for_attempts.max(for_successor);
+    // Both sides of a trial share the slot, which also keeps the first candidate.
+    let needed = service
+        .trial
+        .map_or(needed, |_| needed.saturating_mul(2).saturating_add(1));
+    Some(configured.max(needed))
 }
 
 /// True if the task has ended, or was canceled before it was assigned.

@@ -22,6 +22,24 @@ pub(crate) fn plan(
     running_since: &HashMap<TaskId, Timestamp>,
     plan: &mut ServicePlan<'_>,
 ) {
+    let filled = resize(view, replicas, slots, plan);
+    let step = update::plan(view, &filled, running_since, plan);
+    for (key, slot) in &filled {
+        if step.begins.contains(key) {
+            update::begin(view, *key, slot, plan);
+        } else {
+            supervise(view, *key, slot, true, plan);
+        }
+    }
+}
+
+/// Fills and removes slots. Returns those that remain of the present ones.
+pub(crate) fn resize<'s>(
+    view: &ServiceContext<'_>,
+    replicas: u64,
+    slots: BTreeMap<SlotKey, Slot<'s>>,
+    plan: &mut ServicePlan<'_>,
+) -> BTreeMap<SlotKey, Slot<'s>> {
     let (mut filled, mut vacant): (BTreeMap<_, _>, BTreeMap<_, _>) = slots
         .into_iter()
         .partition(|(_, slot)| view.slot_state(slot) != SlotState::Vacant);
@@ -48,15 +66,7 @@ pub(crate) fn plan(
     for slot in vacant.values() {
         plan.add(remove(slot));
     }
-
-    let step = update::plan(view, &filled, running_since, plan);
-    for (key, slot) in &filled {
-        if step.begins.contains(key) {
-            update::begin(view, *key, slot, plan);
-        } else {
-            supervise(view, *key, slot, true, plan);
-        }
-    }
+    filled
 }
 
 /// Creates the first task of an empty slot.

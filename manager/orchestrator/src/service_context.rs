@@ -95,7 +95,10 @@ impl<'s> ServiceContext<'s> {
 
     /// True if the task can continue to run on its node.
     pub(crate) fn can_continue(&self, task: &Task) -> bool {
-        !has_ended(task) && !self.has_lost_node(task) && !self.has_lost_volumes(task)
+        !has_ended(task)
+            && !self.has_lost_node(task)
+            && !self.has_lost_volumes(task)
+            && !is_misplaced(task)
     }
 
     /// True if the task still serves on a drained node until its replacement runs. Services whose update
@@ -135,6 +138,16 @@ impl<'s> ServiceContext<'s> {
     pub(crate) fn awaits_dependency(&self, slot: &Slot<'_>) -> bool {
         self.unmet_dependency.is_some()
             && store::is_first_start(slot.tasks.iter().copied(), self.service.job_iteration())
+    }
+
+    /// The reason why a rolling update waits for another service. No trial delays a rollback.
+    pub(crate) fn update_obstacle(&self) -> Option<String> {
+        let tried = self
+            .state
+            .trial_before(self.service)
+            .filter(|_| !self.is_rolling_back());
+        let trial = tried.map(|it| format!("waiting for the trial of {}", it.spec.name));
+        self.unmet_dependency.clone().or(trial)
     }
 
     /// Stops a task. One that waits for another service leaves no history, so that its successor waits too.
@@ -184,4 +197,10 @@ impl<'s> ServiceContext<'s> {
 /// True if the node can keep its tasks: it is neither down nor drained.
 pub(crate) fn is_valid(node: &Node) -> bool {
     node.status.state != NodeState::Down && node.spec.availability != Availability::Drain
+}
+
+/// True if a move has selected the node of this task, and the scheduler rejects it.
+pub(crate) fn is_misplaced(task: &Task) -> bool {
+    let is_refused = task.status.state == TaskState::Pending && !task.status.err.is_empty();
+    is_refused && task.slot != 0 && task.node_id.is_some()
 }

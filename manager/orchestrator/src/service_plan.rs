@@ -33,6 +33,8 @@ pub(crate) struct TaskTemplate {
     spec: Arc<TaskSpec>,
     spec_version: Version,
     service_labels: Labels,
+    /// Without it, the scheduler selects the node for a numbered slot.
+    node: Option<NodeId>,
 }
 
 impl TaskTemplate {
@@ -46,6 +48,7 @@ impl TaskTemplate {
         Self {
             spec: spec.task.clone(),
             spec_version: service.spec_version,
+            node: None,
             service_labels: if needs_labels {
                 spec.labels.clone()
             } else {
@@ -60,6 +63,14 @@ impl TaskTemplate {
             spec: task.spec.clone(),
             spec_version: task.spec_version,
             service_labels: task.service_labels.clone(),
+            node: None,
+        }
+    }
+
+    pub(crate) fn on(self, node: NodeId) -> Self {
+        Self {
+            node: Some(node),
+            ..self
         }
     }
 }
@@ -123,7 +134,7 @@ impl<'a> ServicePlan<'a> {
         now: Timestamp,
     ) -> Action {
         let (slot, node_id) = match key {
-            SlotKey::Number(number) => (number, None),
+            SlotKey::Number(number) => (number, template.node),
             SlotKey::Node(node) => (0, Some(node)),
         };
         let task = Task {

@@ -38,10 +38,12 @@ impl<'s> Slot<'s> {
         self.tasks.last().copied()
     }
 
-    /// The task that was created after `task`.
-    pub(crate) fn successor(&self, task: &Task) -> Option<&'s Task> {
-        let mut later = self.tasks.iter().skip_while(|other| other.id != task.id);
-        later.nth(1).copied()
+    /// The tasks that were created after `task`. They include those of an update or a trial that was rolled back.
+    pub(crate) fn successors(&self, task: &Task) -> impl DoubleEndedIterator<Item = &'s Task> {
+        let index = self.tasks.iter().position(|other| other.id == task.id);
+        self.tasks[index.map_or(self.tasks.len(), |it| it + 1)..]
+            .iter()
+            .copied()
     }
 
     /// The task that was created before `task`.

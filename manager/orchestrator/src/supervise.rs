@@ -9,7 +9,7 @@ use types::{Task, TaskState};
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::{Slot, has_ended, has_ended_on_its_own};
-use crate::{drain, restart, unreachable};
+use crate::{drain, moving, restart, unreachable};
 
 /// Time that a replacement waits for its predecessor to stop, starting after the restart delay. The same
 /// as in Swarm. It is longer if the predecessor may take longer.
@@ -26,6 +26,9 @@ pub(crate) fn supervise(
     may_replace: bool,
     plan: &mut ServicePlan<'_>,
 ) {
+    if moving::plan(view, key, slot, plan) {
+        return;
+    }
     let (draining, live): (Vec<_>, Vec<_>) = slot.live().partition(|task| view.is_draining(task));
     let needs_stand_in = |task: &&Task| unreachable::needs_stand_in(view, task);
     let (absent, live): (Vec<_>, Vec<_>) = live.into_iter().partition(needs_stand_in);

@@ -1,7 +1,6 @@
 //! Tasks on nodes that are unreachable, but not down yet: a replacement starts, and the old task is kept in
 //! case its node returns.
 
-use types::container_spec::{Mount, MountKind};
 use types::{Task, TaskState};
 
 use crate::restart;
@@ -19,16 +18,7 @@ pub(crate) fn needs_stand_in(view: &ServiceContext<'_>, task: &Task) -> bool {
         && !mode.is_global()
         && !mode.is_job()
         && !constraints.any(|constraint| constraint.names_node())
-        && !task.spec.container.mounts.iter().any(has_lasting_data)
-}
-
-/// Such data is either missing on other nodes, or both tasks would change it.
-fn has_lasting_data(mount: &Mount) -> bool {
-    match mount.kind {
-        MountKind::Volume => !mount.source.is_empty(),
-        MountKind::Bind => !mount.read_only,
-        MountKind::Tmpfs | MountKind::Image => false,
-    }
+        && task.spec.lasting_data().is_none()
 }
 
 /// Starts the replacement of `old`, unless the restart policy has given up an earlier one.
@@ -40,7 +30,12 @@ pub(crate) fn begin(
     plan: &mut ServicePlan<'_>,
 ) {
     let is_given_up = |task: &Task| has_ended_on_its_own(task) && !restart::is_allowed(slot, task);
-    if !view.awaits_dependency(slot) && !slot.newest().is_some_and(is_given_up) {
+    if !view.awaits_dependency(slot)
+        && !slot
+            .successors(old)
+            .rfind(|task| task.spec.is_same_work(&old.spec))
+            .is_some_and(is_given_up)
+    {
         let template = view.template_like(old);
         let create = plan.create(view.service, key, template, TaskState::Running, view.now);
         plan.add(vec![create]);
@@ -53,10 +48,10 @@ mod tests {
 
     use types::TaskSpec;
     use types::TaskState::{Failed, Shutdown, Starting};
+    use types::container_spec::{Mount, MountKind};
     use types::node::NodeState;
     use types::task::RestartCondition;
 
-    use super::*;
     use crate::fixture::{Fixture, slot};
 
     fn separated(fixture: Fixture) -> Fixture {

@@ -82,7 +82,7 @@ pub(crate) fn plan(
         plan.wake(at);
     }
     report_waiting(view, status, &progress, plan);
-    if view.unmet_dependency.is_some() {
+    if view.update_obstacle().is_some() {
         // The old tasks continue to run until the new ones can start.
         return step;
     }
@@ -236,17 +236,9 @@ impl<'s> UpdateProgress<'s> {
 
     /// Returns a failed task if the failure rate exceeds the limit.
     fn failed_beyond(&self, config: &UpdateConfig) -> Option<&'s Task> {
-        if config.failure_action == FailureAction::Continue {
-            return None;
-        }
         let slots = self.tried + self.stale.len();
-        #[expect(
-            clippy::cast_precision_loss,
-            reason = "a ratio for people, not a count"
-        )]
-        let ratio = self.failures as f32 / slots.max(1) as f32;
         self.first_failed
-            .filter(|_| ratio > config.max_failure_ratio)
+            .filter(|_| exceeds_ratio(config, self.failures, slots))
     }
 
     /// Time at which the update is complete, including monitoring. `None` while slots remain.
@@ -264,6 +256,16 @@ impl<'s> UpdateProgress<'s> {
                 .map_or(view.now, |at| at.plus(config.delay).plus(watch)),
         )
     }
+}
+
+/// True if so many failures require the failure action.
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "a ratio for people, not a count"
+)]
+pub(crate) fn exceeds_ratio(config: &UpdateConfig, failures: usize, slots: usize) -> bool {
+    config.failure_action != FailureAction::Continue
+        && failures as f32 / slots.max(1) as f32 > config.max_failure_ratio
 }
 
 /// Monitoring period of a new task. It is always longer than the delay between slots, as in Swarm.
@@ -292,7 +294,15 @@ fn has_failed(
     config: &UpdateConfig,
     running_since: &HashMap<TaskId, Timestamp>,
 ) -> bool {
-    let ended_badly = match task.status.state {
+    has_ended_badly(task)
+        && running_since
+            .get(&task.id)
+            .is_none_or(|since| task.status.applied_at.since(*since) <= monitor(config))
+}
+
+/// True if the task has ended although it should still run.
+pub(crate) fn has_ended_badly(task: &Task) -> bool {
+    match task.status.state {
         TaskState::Failed | TaskState::Rejected => true,
         TaskState::Complete => task.spec.restart_policy.condition == RestartCondition::Any,
         TaskState::New
@@ -306,14 +316,10 @@ fn has_failed(
         | TaskState::Shutdown
         | TaskState::Remove
         | TaskState::Orphaned => false,
-    };
-    ended_badly
-        && running_since
-            .get(&task.id)
-            .is_none_or(|since| task.status.applied_at.since(*since) <= monitor(config))
+    }
 }
 
-fn open(view: &ServiceContext<'_>, plan: &mut ServicePlan<'_>) {
+pub(crate) fn open(view: &ServiceContext<'_>, plan: &mut ServicePlan<'_>) {
     set_status(
         view,
         UpdateStatus {
@@ -343,7 +349,7 @@ fn complete(view: &ServiceContext<'_>, status: &UpdateStatus, plan: &mut Service
 }
 
 /// Pauses the update or starts a rollback.
-fn fail(
+pub(crate) fn fail(
     view: &ServiceContext<'_>,
     status: &UpdateStatus,
     failed: &Task,
@@ -387,7 +393,6 @@ fn fail(
             }
             plan.service = Some(Service {
                 deployment: deployment_after_rollback(view, &previous),
-                spec: previous,
                 previous_spec: None,
                 update_status: Some(UpdateStatus {
                     state: UpdateState::RollbackStarted,
@@ -395,7 +400,7 @@ fn fail(
                     completed_at: Timestamp::default(),
                     message: format!("update rolled back {cause}"),
                 }),
-                ..view.service.clone()
+                ..view.service.rolled_back(previous, view.now)
             });
             return;
         }
@@ -443,7 +448,7 @@ fn report_waiting(
     plan: &mut ServicePlan<'_>,
 ) {
     let base = status.message.split(WAITING).next().unwrap_or_default();
-    let message = match (progress.waiting, &view.unmet_dependency) {
+    let message = match (progress.waiting, view.update_obstacle()) {
         (Some(task), _) => format!("{base}{WAITING}{}: {}", task.name(), task.status.err),
         (None, Some(reason)) => format!("{base}; {reason}"),
         (None, None) => base.to_owned(),
@@ -460,7 +465,11 @@ fn report_waiting(
     }
 }
 
-fn set_status(view: &ServiceContext<'_>, status: UpdateStatus, plan: &mut ServicePlan<'_>) {
+pub(crate) fn set_status(
+    view: &ServiceContext<'_>,
+    status: UpdateStatus,
+    plan: &mut ServicePlan<'_>,
+) {
     plan.service = Some(Service {
         update_status: Some(status),
         ..view.service.clone()

@@ -5,7 +5,8 @@
 //! waiting tasks, not on the number of nodes or of all tasks. The scheduler only sets the
 //! state ASSIGNED, and SHUTDOWN for tasks that were canceled before they were assigned.
 //!
-//! [`VolumeMover`] decides which copy of a moving volume is the valid one.
+//! [`VolumeMover`] decides which copy of a moving volume is the valid one. [`Rebalancer`] selects running
+//! tasks that other nodes should have.
 
 mod copies;
 mod failures;
@@ -16,6 +17,7 @@ mod moves;
 mod order;
 mod pass;
 mod queue;
+mod rebalance;
 mod scheduler;
 mod spread;
 mod volumes;
@@ -24,5 +26,6 @@ mod volumes;
 mod fixture;
 
 pub use moves::{MoveRequest, VolumeMover, cancel_move, movable_volumes, plan_move};
+pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};
 pub use scheduler::Scheduler;
-pub use volumes::needed_volumes;
+pub use volumes::{named_volumes, needed_volumes};

@@ -1,6 +1,6 @@
 //! Dependencies between services: what a task has to wait for before it starts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use types::dependency::DependencyCondition;
@@ -36,7 +36,11 @@ impl State {
         service.spec.depends_on.iter().find_map(|dependency| {
             let other = self.service_by_name(&dependency.service)?;
             let name = &other.spec.name;
-            if dependency.restart && self.is_being_updated(other) {
+            // A trial can last for days, and its stable tasks serve meanwhile.
+            if dependency.restart
+                && self.is_being_updated(other)
+                && self.trial_before(other).is_none()
+            {
                 return Some(format!("waiting for the update of {name}"));
             }
             let (is_met, what) = match dependency.condition {
@@ -46,6 +50,21 @@ impl State {
             };
             (!is_met).then(|| format!("waiting for {name} {what}"))
         })
+    }
+
+    /// The service with an open trial whose end the rolling update of this one awaits: itself, or one with which
+    /// it restarts.
+    pub fn trial_before<'s>(&'s self, service: &'s Service) -> Option<&'s Service> {
+        let (mut open, mut seen) = (vec![service], BTreeSet::new());
+        while let Some(service) = open.pop() {
+            if service.open_trial().is_some() {
+                return Some(service);
+            }
+            let followed = service.spec.depends_on.iter().filter(|it| it.restart);
+            let followed = followed.filter_map(|it| Some(&**self.service_by_name(&it.service)?));
+            open.extend(followed.filter(|it| seen.insert(it.id)));
+        }
+        None
     }
 
     fn has_task(&self, service: &Service, is_up: fn(&Task) -> bool) -> bool {

@@ -1,5 +1,6 @@
 //! Transactions, their actions and their results.
 
+use types::autoscale::Scaling;
 use types::network::{Endpoint, NetworkAttachment, PublishedPort};
 use types::node::{ManagerStatus, NodeDescription, NodeStatus};
 use types::{NetworkId, NodeId, ServiceId, TaskId, TaskState, TaskStatus, Timestamp, Version};
@@ -97,6 +98,13 @@ pub enum Action {
         service: ServiceId,
         /// The allocated endpoint. `spec` contains the settings for which it was planned.
         endpoint: Endpoint,
+    },
+    /// Sets the replicas of a service, within its limits. Ignored unless the autoscaler owns the number. Neither
+    /// of the service's versions changes, so that updates continue undisturbed.
+    Scale {
+        service: ServiceId,
+        replicas: u64,
+        scaling: Scaling,
     },
     /// Updates the state of a node as observed by the dispatcher.
     NodeStatus {

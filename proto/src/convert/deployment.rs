@@ -14,6 +14,6 @@ messages! {
         number, created_at, user, restores, is_automatic, replaced, changes,
     }
     required DeploymentView = control::DeploymentView {
-        number, created_at, user, restores, is_automatic, outcome, changes,
+        number, created_at, user, restores, is_automatic, outcome, changes, trial,
     }
 }

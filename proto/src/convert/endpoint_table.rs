@@ -10,11 +10,11 @@ use crate::dispatcher;
 
 messages! {
     required TaskEndpoint = dispatcher::TaskEndpoint {
-        slot, name, hostname, attachments, serving, weight;
+        slot, name, hostname, attachments, serving, weight, is_candidate;
         task = task_id, service = service_id, node = node_id
     }
     required ServiceEndpoint = dispatcher::ServiceEndpoint {
-        name, mode, affinity, ports, virtual_ips, aliases;
+        name, mode, affinity, ports, virtual_ips, aliases, candidate_share;
         service = service_id
     }
     required Peer = dispatcher::Peer { index, data_path, wireguard_keys, alive; node = node_id }

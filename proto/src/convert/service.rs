@@ -1,8 +1,11 @@
 //! Conversions of services.
 
+use types::autoscale::Scaling;
 use types::dependency::{Dependency, DependencyCondition};
+use types::rebalance::{Rebalancing, TaskMove};
 use types::schedule::Overlap;
 use types::service::{JobIteration, JobStatus, ServiceMode, Spelling};
+use types::trial::{Trial, TrialState};
 use types::update::{FailureAction, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus};
 use types::{Schedule, Service, ServiceSpec};
 
@@ -16,6 +19,9 @@ enums! {
     DependencyCondition = objects::DependencyCondition { Started, Healthy, Completed }
     FailureAction = objects::FailureAction { Pause, Continue, Rollback }
     Overlap = objects::Overlap { Forbid, Allow, Replace }
+    TrialState = objects::TrialState {
+        Starting, Running, Waiting, Paused, Passed, RolledBack, Replaced,
+    }
     UpdateOrder = objects::UpdateOrder { StopFirst, StartFirst }
     UpdateState = objects::UpdateState {
         Updating, Paused, Completed, RollbackStarted, RollbackPaused, RollbackCompleted,
@@ -25,8 +31,14 @@ enums! {
 messages! {
     required Service = objects::Service {
         id, meta, spec, spec_version, previous_spec, update_status, endpoint, registry_auth,
-        trace, job_status, deployment,
+        trace, job_status, deployment, trial, scaling, rebalancing,
     }
+    required Trial = objects::Trial {
+        state, passed_steps, share, reached_at, resumed_at, stable_version, withdrawn_version,
+    }
+    required Scaling = objects::Scaling { since, reason, problem }
+    omitted Rebalancing = objects::Rebalancing { is_requested, moves, error, rests_until }
+    required TaskMove = objects::TaskMove { slot, started_at; task = task_id, to = node_id }
     default JobStatus = objects::JobStatus { job_iteration, last_execution, scheduled_at, earlier_runs }
     default JobIteration = objects::JobIteration { index }
     required ServiceSpec = objects::ServiceSpec {

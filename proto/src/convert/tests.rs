@@ -272,6 +272,12 @@ fn service_roundtrips() {
                 trace_id: [1; 16],
                 span_id: [2; 8],
             }),
+            trial: Some(types::trial::Trial {
+                share: 5,
+                ..Default::default()
+            }),
+            scaling: Some(Default::default()),
+            rebalancing: types::rebalance::Rebalancing::default().requested(),
             deployment: Some(types::deployment::Deployment {
                 number: 4,
                 created_at: Timestamp(3),

@@ -48,6 +48,8 @@
     "/swarm.control.v1.Control/UpdateService",
     "/swarm.control.v1.Control/RemoveService",
     "/swarm.control.v1.Control/RunJob",
+    "/swarm.control.v1.Control/Promote",
+    "/swarm.control.v1.Control/Rebalance",
     "/swarm.control.v1.Control/PlanService",
     "/swarm.control.v1.Control/WatchService",
     "/swarm.control.v1.Control/ServiceLogs",

@@ -38,7 +38,7 @@ pub struct ContainerRequest {
 pub struct AgentMessage {
     #[prost(
         oneof = "agent_message::Message",
-        tags = "1, 2, 3, 4, 5, 110, 120, 130, 140, 150, 160"
+        tags = "1, 2, 3, 4, 5, 110, 120, 130, 140, 150, 160, 170"
     )]
     pub message: ::core::option::Option<agent_message::Message>,
 }
@@ -71,7 +71,24 @@ pub mod agent_message {
         ConnectedContainers(super::ConnectedContainers),
         #[prost(message, tag = "160")]
         EndpointsApplied(super::EndpointsApplied),
+        #[prost(message, tag = "170")]
+        Load(super::LoadReport),
     }
+}
+/// All tasks whose load the node must report, every two seconds. A session starts without any.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MeasureTasks {
+    #[prost(string, repeated, tag = "1")]
+    pub task_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The processor use since the previous report, in billionths of a CPU, by task ID.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LoadReport {
+    #[prost(btree_map = "string, uint64", tag = "1")]
+    pub nano_cpus: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 /// The response to ConfirmEndpoints. An agent that gives it also sends one at the start of its session.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -162,7 +179,7 @@ pub struct TaskReport {
 pub struct ManagerMessage {
     #[prost(
         oneof = "manager_message::Message",
-        tags = "1, 2, 3, 4, 5, 110, 120, 130, 131, 140, 141, 150, 160"
+        tags = "1, 2, 3, 4, 5, 110, 120, 130, 131, 140, 141, 150, 160, 170"
     )]
     pub message: ::core::option::Option<manager_message::Message>,
 }
@@ -197,6 +214,8 @@ pub mod manager_message {
         ContainersAttached(super::ContainersAttached),
         #[prost(message, tag = "160")]
         ConfirmEndpoints(super::ConfirmEndpoints),
+        #[prost(message, tag = "170")]
+        Measure(super::MeasureTasks),
     }
 }
 /// Requests a response when the load balancers and DNS of the node use the assignments sent before. The next message of
@@ -509,6 +528,8 @@ pub struct TaskEndpoint {
     pub serving: bool,
     #[prost(uint32, tag = "9")]
     pub weight: u32,
+    #[prost(bool, tag = "10")]
+    pub is_candidate: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceEndpoint {
@@ -526,6 +547,9 @@ pub struct ServiceEndpoint {
     pub virtual_ips: ::prost::alloc::vec::Vec<super::super::objects::v1::VirtualIp>,
     #[prost(message, repeated, tag = "7")]
     pub aliases: ::prost::alloc::vec::Vec<NetworkAlias>,
+    /// Percentage of new connections for the candidates of a trial.
+    #[prost(uint32, tag = "8")]
+    pub candidate_share: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NetworkAlias {

@@ -37,6 +37,67 @@ pub struct Service {
     pub job_status: ::core::option::Option<JobStatus>,
     #[prost(message, optional, tag = "260")]
     pub deployment: ::core::option::Option<Deployment>,
+    #[prost(message, optional, tag = "270")]
+    pub trial: ::core::option::Option<Trial>,
+    /// Present if the autoscaler owns the number of replicas.
+    #[prost(message, optional, tag = "271")]
+    pub scaling: ::core::option::Option<Scaling>,
+    #[prost(message, optional, tag = "272")]
+    pub rebalancing: ::core::option::Option<Rebalancing>,
+}
+/// Tasks with the new spec run beside the stable ones. The steps are in the label `swarm.update-steps`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Trial {
+    #[prost(enumeration = "TrialState", tag = "1")]
+    pub state: i32,
+    #[prost(uint32, tag = "2")]
+    pub passed_steps: u32,
+    /// Percentage of new connections for the candidates.
+    #[prost(uint32, tag = "3")]
+    pub share: u32,
+    #[prost(uint64, tag = "4")]
+    pub reached_at: u64,
+    #[prost(uint64, tag = "5")]
+    pub resumed_at: u64,
+    /// The last spec versions of stable and of withdrawn tasks. Tasks with later ones are candidates.
+    #[prost(uint64, tag = "6")]
+    pub stable_version: u64,
+    #[prost(uint64, tag = "7")]
+    pub withdrawn_version: u64,
+}
+/// The reason for the number of replicas.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Scaling {
+    #[prost(uint64, tag = "1")]
+    pub since: u64,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub problem: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Rebalancing {
+    #[prost(bool, tag = "1")]
+    pub is_requested: bool,
+    #[prost(message, repeated, tag = "2")]
+    pub moves: ::prost::alloc::vec::Vec<TaskMove>,
+    /// Why the last moves were given up.
+    #[prost(string, tag = "3")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub rests_until: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskMove {
+    #[prost(string, tag = "1")]
+    pub task_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub slot: u64,
+    /// The node of the replacement.
+    #[prost(string, tag = "3")]
+    pub node_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "4")]
+    pub started_at: u64,
 }
 /// The change that has led to the present settings of a service or stack.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1366,6 +1427,47 @@ pub struct BlockedPath {
     /// Size of the lost packets if smaller ones arrive.
     #[prost(uint32, tag = "4")]
     pub packet_bytes: u32,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum TrialState {
+    Starting = 0,
+    Running = 1,
+    Waiting = 2,
+    Paused = 3,
+    Passed = 4,
+    RolledBack = 5,
+    Replaced = 6,
+}
+impl TrialState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Starting => "TRIAL_STATE_STARTING",
+            Self::Running => "TRIAL_STATE_RUNNING",
+            Self::Waiting => "TRIAL_STATE_WAITING",
+            Self::Paused => "TRIAL_STATE_PAUSED",
+            Self::Passed => "TRIAL_STATE_PASSED",
+            Self::RolledBack => "TRIAL_STATE_ROLLED_BACK",
+            Self::Replaced => "TRIAL_STATE_REPLACED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "TRIAL_STATE_STARTING" => Some(Self::Starting),
+            "TRIAL_STATE_RUNNING" => Some(Self::Running),
+            "TRIAL_STATE_WAITING" => Some(Self::Waiting),
+            "TRIAL_STATE_PAUSED" => Some(Self::Paused),
+            "TRIAL_STATE_PASSED" => Some(Self::Passed),
+            "TRIAL_STATE_ROLLED_BACK" => Some(Self::RolledBack),
+            "TRIAL_STATE_REPLACED" => Some(Self::Replaced),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

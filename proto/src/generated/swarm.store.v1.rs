@@ -43,7 +43,7 @@ pub struct Transaction {
 pub struct Action {
     #[prost(
         oneof = "action::Action",
-        tags = "1, 2, 3, 4, 5, 6, 7, 80, 81, 140, 141, 160"
+        tags = "1, 2, 3, 4, 5, 6, 7, 80, 81, 140, 141, 160, 270"
     )]
     pub action: ::core::option::Option<action::Action>,
 }
@@ -77,6 +77,8 @@ pub mod action {
         TaskDisconnect(super::TaskDisconnection),
         #[prost(message, tag = "160")]
         Recover(super::Recovery),
+        #[prost(message, tag = "270")]
+        Scale(super::ServiceScale),
     }
 }
 /// Makes a node the only manager. All other managers become workers.
@@ -158,6 +160,16 @@ pub struct ServiceAllocation {
     pub service_id: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub endpoint: ::core::option::Option<super::super::objects::v1::Endpoint>,
+}
+/// Merged: ignored unless the autoscaler owns the number.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServiceScale {
+    #[prost(string, tag = "1")]
+    pub service_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub replicas: u64,
+    #[prost(message, optional, tag = "3")]
+    pub scaling: ::core::option::Option<super::super::objects::v1::Scaling>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeStatusReport {

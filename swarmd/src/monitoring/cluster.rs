@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use manager::control_api::ServiceView;
 use manager::store::State;
-use types::TaskState;
 use types::network::Protocol;
 use types::node::NodeState;
+use types::trial::{Side, Trial};
 use types::update::UpdateState;
+use types::{Service, TaskState};
 
 use super::family::{Family, Group, Samples, counter, gauge};
 use super::scrape::Scrape;
@@ -97,6 +98,45 @@ const FAMILIES: &[Family] = &[
             });
         },
     ),
+    gauge(
+        "swarm_service_trial_step",
+        "Present step of a trial, from 1",
+        SERVICE,
+        |it, out| {
+            for (service, trial) in trials(it) {
+                out.add([&service.spec.name], u64::from(trial.passed_steps) + 1);
+            }
+        },
+    ),
+    gauge(
+        "swarm_service_trial_share_percent",
+        "Share of new connections for the candidates of a trial",
+        SERVICE,
+        |it, out| {
+            for (service, trial) in trials(it) {
+                out.add([&service.spec.name], u64::from(trial.share));
+            }
+        },
+    ),
+    gauge(
+        "swarm_service_trial_tasks",
+        "Running tasks on each side of a trial",
+        &["service", "side"],
+        |it, out| {
+            let Some(state) = state(it) else { return };
+            for (service, _) in trials(it) {
+                for side in [Side::Stable, Side::Candidate] {
+                    let tasks = state
+                        .tasks_of_service(service.id)
+                        .filter(|task| service.side(task) == side);
+                    let running = tasks.filter(|task| {
+                        task.is_runnable() && task.status.state == TaskState::Running
+                    });
+                    out.add([&service.spec.name, side.as_str()], running.count());
+                }
+            }
+        },
+    ),
     counter(
         "swarm_service_ended_tasks",
         "Tasks that ended without a request. Each one is restarted unless the restart policy forbids it",
@@ -145,6 +185,11 @@ const FAMILIES: &[Family] = &[
 
 fn state(it: &Scrape) -> Option<&State> {
     it.leader().map(|leader| &*leader.state)
+}
+
+fn trials(it: &Scrape) -> impl Iterator<Item = (&Service, Trial)> {
+    let services = state(it).into_iter().flat_map(State::services);
+    services.filter_map(|service| Some((&**service, service.open_trial()?)))
 }
 
 fn services(it: &Scrape, out: &mut Samples<'_>, value: impl Fn(&ServiceView) -> u64) {

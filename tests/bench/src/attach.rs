@@ -176,6 +176,7 @@ fn others() -> Result<Others> {
             name: format!("s{number}"),
             mode: EndpointMode::Vip,
             affinity: Affinity::None,
+            candidate_share: 0,
             ports: Vec::new(),
             virtual_ips: vec![VirtualIp {
                 network: NetworkId::from_number(NETWORK),
@@ -199,6 +200,7 @@ fn others() -> Result<Others> {
                 }],
                 serving: true,
                 weight: 1,
+                is_candidate: false,
             };
             tasks.insert(endpoint.task, Arc::new(endpoint));
         }

@@ -27,6 +27,7 @@ mod names;
 mod peer;
 mod propagation;
 mod recovery;
+mod releases;
 mod results;
 mod rounds;
 mod run;
@@ -134,6 +135,11 @@ const MEASUREMENTS: &[Measurement] = &[
         name: "volumes",
         peer: None,
         run: volumes::moves,
+    },
+    Measurement {
+        name: "releases",
+        peer: None,
+        run: releases::all,
     },
     Measurement {
         name: "events",

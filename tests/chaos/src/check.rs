@@ -6,6 +6,7 @@ mod limits;
 mod linearizability;
 mod managers;
 mod outages;
+mod releases;
 mod requests;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -41,6 +42,7 @@ const CHECKERS: &[(&str, Checker)] = &[
     ("replacements", containers::replacements),
     ("local", containers::local),
     ("requests", requests::check),
+    ("releases", releases::check),
     ("work", work::check),
     ("progress", progress),
     ("convergence", convergence),

@@ -34,6 +34,9 @@ pub struct History {
     pub timeout_factors: Vec<(Time, u32)>,
     /// The replicas in the spec of the web service, from the query that first showed each number.
     pub web_replicas: Vec<(Time, usize)>,
+    /// The times and nodes of requests that a [`Role::Candidate`] has answered.
+    #[serde(default)]
+    pub candidate_answers: Vec<(Time, usize)>,
     /// The audit log of each manager at the end.
     pub audit: BTreeMap<usize, Vec<AuditEntry>>,
     pub end: End,
@@ -138,6 +141,8 @@ pub enum RequestKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
     Web,
+    /// A task of the web service that is only tried at 0 %.
+    Candidate,
     Database,
     Worker,
     /// A task of the job that is scheduled for every minute, with the overlap policy `allow`. It

@@ -90,6 +90,14 @@ pub enum WorkKind {
     Rollback,
     /// Scales the web service to between two and four tasks.
     Scale,
+    /// Tries a new version of the web service with a half and then all connections, and promotes it.
+    Canary,
+    /// Tries a version of the web service at 0 %, and rolls it back.
+    Withdraw,
+    /// Lets the autoscaler change the replicas of the web service.
+    Autoscale,
+    /// Moves tasks of the web service until none has a better node.
+    Rebalance,
     /// Replaces the secret, which the web service and the worker use.
     RotateSecret,
     RotateCa,

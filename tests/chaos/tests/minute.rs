@@ -2,8 +2,8 @@
 
 use swarm_chaos::{Schedule, verdict};
 
-/// Its faults overlap: a killed daemon and container, a power loss and a partition.
-const SEED: u64 = 175;
+/// Its faults overlap: a killed daemon and container, a power loss and a partition. Its work includes a trial.
+const SEED: u64 = 37541;
 
 #[test]
 fn swarm_keeps_its_guarantees_in_a_minute_of_chaos() {

@@ -1,5 +1,6 @@
 //! Continuous requests from outside the cluster, to detect lost ones.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -30,6 +31,7 @@ struct Shared {
     responses: AtomicU64,
     reconnects: AtomicU64,
     lost: Mutex<Vec<String>>,
+    versions: Mutex<BTreeSet<String>>,
 }
 
 /// The result of a load.
@@ -77,6 +79,15 @@ impl Load {
         self.shared.reconnects.load(Ordering::Relaxed)
     }
 
+    /// The versions that have answered on new connections so far.
+    pub fn versions(&self) -> BTreeSet<String> {
+        self.shared
+            .versions
+            .lock()
+            .expect("a client does not panic")
+            .clone()
+    }
+
     /// Stops the clients.
     ///
     /// # Panics
@@ -122,7 +133,14 @@ fn short(shared: &Shared, at: &[SocketAddr], number: usize, started: Instant) ->
             break;
         }
         let at = at[turn % at.len()];
-        shared.note(whoami(at).map(drop), at, started);
+        let noted = whoami(at).map(|caller| {
+            shared
+                .versions
+                .lock()
+                .expect("a client does not panic")
+                .insert(caller.version);
+        });
+        shared.note(noted, at, started);
         std::thread::sleep(SHORT_PAUSE);
     }
     Ok(())

@@ -136,7 +136,9 @@ power_off 1; power_off 2
 ctl 4 init --advertise-addr 10.97.0.4 --cert-expiry 87600h --snapshot-interval 30 --autolock >/dev/null || die init
 ctl 4 swarm unlock-key -q >"$O/expected/unlock-key"
 ctl 4 service create -q -d --name later --replicas 3 --constraint node.labels.none==x $name
-ctl 4 service inspect later >"$O/expected/locked-services.json"
+ctl 4 service create -q --name tried --autoscale max=1,cpu=1 --rebalance --update-order start-first $name >/dev/null || die tried
+ctl 4 service update -q --env-add A=B --update-steps 0%:1s,5% tried >/dev/null || die trial
+ctl 4 service inspect later tried >"$O/expected/locked-services.json"
 power_off 4
 
 for pair in 1:manager 2:worker 4:locked; do mkdir "$O/${pair#*:}"; cp -a --sparse=always "$W/${pair%:*}/state" "$W/${pair%:*}/run" "$O/${pair#*:}/"; done

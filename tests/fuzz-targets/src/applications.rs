@@ -40,3 +40,14 @@ pub(crate) fn compose_file(data: &[u8]) {
         }
     }
 }
+
+/// Accepted steps and limits are within the ranges on which the planners rely.
+pub(crate) fn service_labels(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    if let Ok(steps) = types::trial::steps(&text) {
+        assert!(!steps.is_empty() && steps.iter().all(|step| step.share <= 100));
+    }
+    if let Ok(settings) = types::autoscale::Autoscale::parse(&text) {
+        assert!((1..=settings.max).contains(&settings.min) && settings.nano_cpus > 0);
+    }
+}

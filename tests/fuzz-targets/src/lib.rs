@@ -31,6 +31,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("auth_challenge", images::auth_challenge),
     ("layer", images::layer),
     ("compose_file", applications::compose_file),
+    ("service_labels", applications::service_labels),
     ("dockerfile", dockerfiles::dockerfile),
     ("variables", dockerfiles::variables),
     ("ignored_files", dockerfiles::ignored_files),

@@ -41,6 +41,9 @@ pub struct Demo<'a> {
 pub const MANAGERS: usize = 3;
 pub const WORKERS: usize = 2;
 
+/// The published port of the service with the canary.
+const SHOP_PORT: u16 = 8000;
+
 impl<'a> Demo<'a> {
     /// Creates a demo in an empty lab, which runs `image` instead of the example if given.
     pub fn new(lab: &'a mut Lab, reporter: &'a mut dyn Reporter, image: Option<PathBuf>) -> Self {
@@ -62,6 +65,7 @@ impl<'a> Demo<'a> {
         self.kill_leader()?;
         self.scale()?;
         self.update()?;
+        self.canary()?;
         self.logs()?;
         self.reporter.report("All services kept running.");
         Ok(())
@@ -332,6 +336,65 @@ impl<'a> Demo<'a> {
         } else {
             self.fetch_everywhere("version 2")
         }
+    }
+
+    /// Tries a new version of a service with a published port, and rolls it back.
+    fn canary(&mut self) -> Result<()> {
+        self.reporter
+            .report("Trying a new version on a tenth of the connections.");
+        let [old, new] = ["1", "2"].map(|version| self.web_image(version));
+        // Another image may not listen at this port.
+        let port = self
+            .image
+            .as_ref()
+            .map_or(format!("--publish {SHOP_PORT}:{WEB_PORT}"), |_| {
+                String::new()
+            });
+        self.manager()?.try_run(&format!(
+            "service create --detach --name shop --replicas 3 {port} {old}"
+        ))?;
+        self.wait_replicas("shop", "3/3")?;
+        self.show(
+            0,
+            &crate::words(&format!(
+                "service update --image {new} --update-steps 10% shop"
+            )),
+        )?;
+        self.show(0, &["service", "ps", "shop"])?;
+        self.count_versions(10)?;
+        self.reporter
+            .report("Rolling the canary back. The stable tasks keep running.");
+        self.show(0, &["service", "rollback", "shop"])?;
+        self.count_versions(0)
+    }
+
+    /// Waits until version 2 answers this many of 100 requests, and shows the numbers.
+    fn count_versions(&mut self, expected: usize) -> Result<()> {
+        if self.image.is_some() {
+            return Ok(());
+        }
+        let address = self.manager()?.address();
+        let new = wait_for("the share of version 2", || {
+            let mut new = 0;
+            for _ in 0..100 {
+                new += usize::from(
+                    self.lab
+                        .fetch(address, SHOP_PORT, "/")?
+                        .contains("version 2"),
+                );
+            }
+            Ok(if new == expected {
+                Ok(new)
+            } else {
+                Err(format!("{new} %"))
+            })
+        })?;
+        let counts = format!("version 1: {}\nversion 2: {new}\n", 100 - new);
+        self.reporter.show(
+            &format!("curl http://{address}:{SHOP_PORT}/    # 100 times"),
+            &counts,
+        );
+        Ok(())
     }
 
     /// Reads the logs of all containers of `web` on one manager.

@@ -1,7 +1,11 @@
 //! Invariants that are checked for every commit of a scenario.
 
+use std::collections::BTreeSet;
+
 use store::{Action, Change, Object, State, TRANSACTION_ACTIONS_MAX};
+use types::node::{Availability, NodeState};
 use types::task_state::Owner;
+use types::trial::Side;
 use types::{NodeId, Task, TaskState};
 
 #[derive(Debug)]
@@ -22,9 +26,15 @@ impl Audit {
                 Action::Create(Object::Task(task)) => {
                     planner == "orchestrator" && task.status.state.owner() == Owner::Orchestrator
                 }
-                Action::TaskDesired { .. } => planner == "orchestrator",
+                Action::TaskDesired { task, desired } => {
+                    planner == "orchestrator"
+                        && state.task(*task).is_none_or(|task| {
+                            *desired <= TaskState::Running || may_stop(state, task)
+                        })
+                }
+                Action::Scale { .. } => planner == "autoscaler",
                 Action::Update(Object::Service(_)) => {
-                    matches!(planner, "orchestrator" | "job starter")
+                    matches!(planner, "orchestrator" | "job starter" | "rebalancer")
                 }
                 Action::TaskAssign { status, .. } => {
                     planner == "scheduler" && status.state.owner() == Owner::Scheduler
@@ -114,6 +124,33 @@ impl Audit {
             .map(|node| node.id)
             .collect()
     }
+}
+
+/// An open trial stops no sound stable task, unless its slot has another one or the service has too many.
+fn may_stop(state: &State, task: &Task) -> bool {
+    let Some(service) = state
+        .service(task.service_id)
+        .filter(|it| it.open_trial().is_some())
+    else {
+        return true;
+    };
+    let is_stable =
+        |task: &Task| service.side(task) == Side::Stable && task.desired_state < TaskState::Remove;
+    let stable = || {
+        state
+            .tasks_of_service(service.id)
+            .filter(|it| is_stable(it))
+    };
+    let slots: BTreeSet<u64> = stable().map(|it| it.slot).collect();
+    let node = task.node_id.and_then(|id| state.node(id));
+    !is_stable(task)
+        || !task.is_runnable()
+        || task.status.state != TaskState::Running
+        || node.is_none_or(|it| {
+            it.status.state == NodeState::Down || it.spec.availability == Availability::Drain
+        })
+        || stable().any(|it| it.slot == task.slot && it.id != task.id && it.is_runnable())
+        || Some(slots.len() as u64) > service.spec.mode.replicas()
 }
 
 fn may_report(planner: &str, stored: Option<TaskState>, state: TaskState) -> bool {

@@ -57,6 +57,11 @@ pub(super) fn apply(spec: &mut ServiceSpec, words: &[&str]) -> anyhow::Result<()
                 };
             }
             "--label" => spec.labels.extend([values::pair(value()?)?]),
+            // `-` is an empty value.
+            "--update-steps" | "--autoscale" | "--rebalance" => {
+                let value = value()?.trim_start_matches('-').to_owned();
+                spec.labels.insert(flag.replacen("--", "swarm.", 1), value);
+            }
             "--force" => task.force_update += 1,
             _ if flag.starts_with("--update-") => {
                 apply_to_update(

@@ -116,10 +116,32 @@ pub(super) fn services(state: &State) -> String {
             format!("{}/{}", running(state, service), wanted(state, service)),
             service.spec.task.container.image.to_string(),
             update.map_or_else(|| "-".to_owned(), |update| format!("{:?}", update.state)),
-            update.map_or_else(String::new, |update| shorten_ids(&update.message)),
+            messages(service),
         ]);
     }
     table(&rows)
+}
+
+/// The message of its update, its share, the reason for its replicas, and the problem of its moves.
+fn messages(service: &Service) -> String {
+    let update = service
+        .update_status
+        .iter()
+        .map(|it| shorten_ids(&it.message));
+    let share = service.trial.map(|it| format!("share {}", it.share));
+    let scaling = service
+        .scaling
+        .iter()
+        .flat_map(|it| [it.reason.clone(), it.problem.clone()]);
+    let moving = service.rebalancing.is_active().then(|| "moving".to_owned());
+    let all = update
+        .chain(share)
+        .chain(scaling)
+        .chain(moving)
+        .chain([service.rebalancing.error.clone()]);
+    all.filter(|text| !text.is_empty())
+        .collect::<Vec<_>>()
+        .join(" | ")
 }
 
 fn running(state: &State, service: &Service) -> usize {

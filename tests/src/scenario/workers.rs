@@ -15,6 +15,7 @@ struct Behavior {
     is_rejected: bool,
     start: Duration,
     stop: Duration,
+    busy: Duration,
     fails_after: Option<Duration>,
     exits_after: Option<Duration>,
 }
@@ -28,6 +29,7 @@ impl Behavior {
             match word {
                 "reject" => behavior.is_rejected = true,
                 "start" => behavior.start = time,
+                "busy" => behavior.busy = time,
                 "stop" => behavior.stop = time,
                 "fail" => behavior.fails_after = Some(time),
                 "exit" => behavior.exits_after = Some(time),
@@ -36,6 +38,11 @@ impl Behavior {
         }
         behavior
     }
+}
+
+/// The time for which the start of a container keeps processors busy.
+pub(super) fn busy_time(task: &Task) -> Duration {
+    Behavior::of(task).busy
 }
 
 /// The node's record of a task.

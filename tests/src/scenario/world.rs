@@ -12,13 +12,13 @@ use types::id::RandomSource;
 use types::node::{NodeDescription, NodeState, NodeStatus};
 use types::resources::Resources;
 use types::service::JobStatus;
-use types::update::{UpdateState, UpdateStatus};
 use types::{
     Cluster, Node, NodeId, NodeSpec, Platform, Service, ServiceId, ServiceSpec, TaskId, TaskState,
     TaskStatus, Timestamp, Version,
 };
 
 use super::audit::Audit;
+use super::load::Demands;
 use super::workers::Workers;
 
 /// Limit of planning rounds at one point in time, to detect endless loops.
@@ -45,6 +45,7 @@ pub struct World {
     ids: CountedIds,
     planners: Vec<(&'static str, Box<dyn Planner>)>,
     workers: Workers,
+    demands: Demands,
     nodes_made: u128,
     /// Number of proposed transactions.
     pub transactions: usize,
@@ -76,11 +77,13 @@ impl Default for Machine {
 
 impl Default for World {
     fn default() -> Self {
+        let demands = Demands::default();
         Self {
             state: State::default(),
             now: EPOCH,
             ids: CountedIds::default(),
-            planners: planners().collect(),
+            planners: planners().chain([demands.autoscaler()]).collect(),
+            demands,
             workers: Workers::default(),
             nodes_made: 0,
             transactions: 0,
@@ -222,7 +225,7 @@ impl World {
 
     /// Elects a new leader: all state in memory is lost.
     pub fn change_leader(&mut self) {
-        self.planners = planners().collect();
+        self.planners = planners().chain([self.demands.autoscaler()]).collect();
         for (_, planner) in &mut self.planners {
             planner.resync(&self.state);
         }
@@ -364,33 +367,49 @@ impl World {
         let Some(service) = self.state.service(id) else {
             return;
         };
-        let mut service = Service::clone(service);
         let mut spec = service.spec.clone();
         edit(&mut spec);
-        service.job_status = service.updated_job(&spec, self.now);
-        service.previous_spec = Some(std::mem::replace(&mut service.spec, spec));
-        service.update_status = None;
-        self.must(vec![Action::Update(service.into())]);
+        let mut changed = service.with_spec(spec);
+        changed.job_status = service.updated_job(&changed.spec, self.now);
+        self.must(vec![Action::Update(changed.into())]);
     }
 
     /// Restores the previous spec of a service. Returns false if there is none.
     pub fn roll_back_service(&mut self, id: ServiceId) -> bool {
-        let Some(service) = self.state.service(id) else {
-            return false;
-        };
-        let mut service = Service::clone(service);
-        let Some(previous) = service.previous_spec.take() else {
-            return false;
-        };
-        service.previous_spec = Some(std::mem::replace(&mut service.spec, previous));
-        service.update_status = Some(UpdateStatus {
-            state: UpdateState::RollbackStarted,
-            started_at: self.now,
-            completed_at: Timestamp::default(),
-            message: "manually requested rollback".to_owned(),
+        self.change_service(id, |service, now| {
+            Some(service.rolled_back(service.previous_spec.clone()?, now))
+        })
+    }
+
+    /// Ends a step of a trial, or all of them. Returns false if none can end.
+    pub fn promote_service(&mut self, id: ServiceId, skips_all: bool) -> bool {
+        self.change_service(id, |service, now| service.promoted(skips_all, now))
+    }
+
+    /// Requests moves, like a user who names the service.
+    pub fn rebalance_service(&mut self, id: ServiceId) {
+        self.change_service(id, |service, _| {
+            Some(Service {
+                rebalancing: service.rebalancing.requested(),
+                ..service.clone()
+            })
         });
-        self.must(vec![Action::Update(service.into())]);
-        true
+    }
+
+    fn change_service(
+        &mut self,
+        id: ServiceId,
+        change: impl FnOnce(&Service, Timestamp) -> Option<Service>,
+    ) -> bool {
+        let changed = self.state.service(id).and_then(|it| change(it, self.now));
+        changed
+            .map(|it| self.must(vec![Action::Update(it.into())]))
+            .is_some()
+    }
+
+    /// Sets the work of a service, which the tasks that receive connections share.
+    pub fn set_load(&mut self, id: ServiceId, nano_cpus: u64) {
+        self.demands.set(id, nano_cpus);
     }
 
     pub fn remove_service(&mut self, id: ServiceId) {

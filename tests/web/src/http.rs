@@ -144,6 +144,14 @@ fn response(request: &Request, received: u64, from: SocketAddr, service: &Servic
     } else if let Some(time_ms) = after("/slow/") {
         std::thread::sleep(Duration::from_millis(time_ms.min(SLOW_MS_MAX)));
         response.body = greeting();
+    } else if let Some(time_ms) = after("/busy/") {
+        let (start, time) = (
+            std::time::Instant::now(),
+            Duration::from_millis(time_ms.min(SLOW_MS_MAX)),
+        );
+        while start.elapsed() < time {
+            std::hint::spin_loop();
+        }
     } else if path == "/health" {
         if !service.is_ready() {
             response.status = "503 Service Unavailable";

@@ -23,6 +23,7 @@ mod event_outbox;
 mod files;
 mod images;
 mod leader_discovery;
+mod load;
 mod logs;
 mod managers;
 mod notice;

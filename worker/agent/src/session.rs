@@ -20,6 +20,7 @@ use crate::endpoint_store::EndpointStore;
 use crate::event_outbox::Outbox;
 use crate::images::{self, ImageRequests};
 use crate::leader_discovery::Established;
+use crate::load::LoadMeter;
 use crate::managers::Managers;
 use crate::outbox::Batch;
 use crate::tasks::Tasks;
@@ -99,6 +100,7 @@ pub(crate) async fn run(
         checks: JoinSet::new(),
         applying: JoinSet::new(),
         attaching: Attaching::default(),
+        load: LoadMeter::default(),
     };
     // The first confirmation tells the leader that it can request them.
     session.confirm_endpoints();
@@ -129,6 +131,7 @@ struct Session<'a> {
     /// Waits until the networks use the endpoint table of the last request.
     applying: JoinSet<()>,
     attaching: Attaching,
+    load: LoadMeter,
 }
 
 impl Session<'_> {
@@ -182,6 +185,7 @@ impl Session<'_> {
                     joined(applied);
                     self.send(agent_message::Message::EndpointsApplied(wire::EndpointsApplied {}))
                 }
+                load = self.load.next(&executor) => self.send(agent_message::Message::Load(load)),
                 _ = describe.tick() => self.describe().await,
                 () = executor.description_changed() => self.describe().await,
                 () = networks.description_changed() => self.describe().await,
@@ -249,6 +253,7 @@ impl Session<'_> {
                 self.context.tasks.shared.outbox.acknowledge(ack.sequence);
             }
             Some(manager_message::Message::Node(notice)) => self.notice(notice),
+            Some(manager_message::Message::Measure(request)) => self.load.measure(&request),
             Some(manager_message::Message::CheckNetworks(order)) => self.check(&order),
             Some(manager_message::Message::ConfirmEndpoints(_)) => self.confirm_endpoints(),
             Some(manager_message::Message::Probe(wire::HeartbeatProbe {})) => {

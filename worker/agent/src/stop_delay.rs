@@ -98,6 +98,7 @@ mod tests {
             attachments: vec![attachment(other)],
             serving: is_serving,
             weight: 1,
+            is_candidate: false,
         };
         endpoints.tasks.insert(task, Arc::new(endpoint));
         let endpoint = ServiceEndpoint {
@@ -105,6 +106,7 @@ mod tests {
             name: "web".to_owned(),
             mode: EndpointMode::Vip,
             affinity: Affinity::None,
+            candidate_share: 0,
             ports: vec![],
             virtual_ips: vec![],
             aliases: vec![],

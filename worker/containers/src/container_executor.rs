@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use background::blocking;
 use executor::{ContainerStatistics, Contents, Controller, Executor, ImageSources, LogStream};
@@ -287,6 +288,10 @@ impl Executor for ContainerExecutor {
 
     async fn statistics(&self) -> Vec<ContainerStatistics> {
         self.shared.statistics().await
+    }
+
+    async fn cpu_times(&self) -> BTreeMap<TaskId, Duration> {
+        self.shared.cpu_times().await
     }
 
     fn pause(&self, is_paused: bool) {

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use trace::Span;
 use types::logs::LogOptions;
 use types::network::PublishedPort;
-use types::task::ContainerStatus;
+use types::task::{CONTAINER_MISSING, ContainerStatus};
 use types::{Event, Task, TaskId, Timestamp};
 
 use crate::health::Probe;
@@ -485,7 +485,7 @@ impl Inner {
 
     /// The container was removed by another program.
     fn gone(&self) -> Error {
-        Error::Fatal(format!("No such container: {}", self.id))
+        Error::Fatal(format!("{CONTAINER_MISSING}: {}", self.id))
     }
 }
 

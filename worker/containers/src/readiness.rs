@@ -255,6 +255,7 @@ mod tests {
             name: "web".to_owned(),
             mode: EndpointMode::default(),
             affinity: Affinity::default(),
+            candidate_share: 0,
             ports: vec![published(8080)],
             virtual_ips: vec![],
             aliases: vec![],

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use background::blocking;
 use executor::ContainerStatistics;
@@ -17,15 +18,23 @@ use crate::shared::Shared;
 impl Shared {
     /// Resource usage by slot.
     pub(crate) async fn statistics(self: &Arc<Self>) -> Vec<ContainerStatistics> {
+        by_slot(&self.usage().await, &self.records.slots())
+    }
+
+    pub(crate) async fn cpu_times(self: &Arc<Self>) -> BTreeMap<TaskId, Duration> {
+        let usage = self.usage().await.into_iter();
+        usage
+            .filter_map(|(id, usage)| Some((id.parse().ok()?, usage.cpu)))
+            .collect()
+    }
+
+    async fn usage(self: &Arc<Self>) -> BTreeMap<String, Usage> {
         let shared = Arc::clone(self);
-        blocking(move || match shared.runtime.usage() {
-            Ok(usage) => by_slot(&usage, &shared.records.slots()),
-            Err(error) => {
-                tracing::warn!(%error, "failed to read the resource usage of containers");
-                vec![]
-            }
+        let usage = blocking(move || shared.runtime.usage()).await;
+        usage.unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to read the resource usage of containers");
+            BTreeMap::new()
         })
-        .await
     }
 }
 
@@ -59,8 +68,6 @@ fn by_slot(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]

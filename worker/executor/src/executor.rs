@@ -1,7 +1,8 @@
 //! Interface between the agent and its machine.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use types::host_check::Finding;
 use types::image_copies::ImageCopy;
@@ -41,6 +42,9 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Resource usage of the containers, with one entry for each slot.
     async fn statistics(&self) -> Vec<ContainerStatistics>;
+
+    /// The processor time that the container of each task has used.
+    async fn cpu_times(&self) -> BTreeMap<TaskId, Duration>;
 
     /// Pauses or continues all containers.
     fn pause(&self, is_paused: bool);

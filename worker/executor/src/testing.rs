@@ -1,8 +1,9 @@
 //! Simulated containers, and a machine without networks, for tests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 use types::endpoint_table::EndpointTable;
@@ -25,6 +26,10 @@ pub trait SimulatedExecutor: Send + Sync + 'static {
     fn controller(&self, task: Arc<Task>) -> Arc<dyn Controller>;
 
     fn retain(&self, known: &BTreeSet<TaskId>);
+
+    fn cpu_times(&self) -> BTreeMap<TaskId, Duration> {
+        BTreeMap::new()
+    }
 }
 
 #[boxed::future]
@@ -51,6 +56,10 @@ impl<T: SimulatedExecutor> Executor for T {
 
     async fn statistics(&self) -> Vec<ContainerStatistics> {
         vec![]
+    }
+
+    async fn cpu_times(&self) -> BTreeMap<TaskId, Duration> {
+        SimulatedExecutor::cpu_times(self)
     }
 
     fn pause(&self, _: bool) {}

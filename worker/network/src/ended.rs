@@ -101,6 +101,7 @@ mod tests {
                 }],
                 serving: is_serving,
                 weight: 1,
+                is_candidate: false,
             };
             let peer = Peer {
                 node,

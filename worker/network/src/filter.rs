@@ -1,14 +1,18 @@
 //! Inputs of the packet filter: virtual IPs in containers, published ports and outbound NAT on the
 //! node.
 
+mod shares;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use nft::mesh::{NodeBridges, Outbound, Subnet};
 use nft::{Backend, Frontend, Port, Service, Services};
+use types::endpoint_table::TaskEndpoint;
 use types::network::{Affinity, NetworkDriver, Protocol, PublishMode, PublishedPort};
 use types::{NetworkId, ServiceId};
 
+use self::shares::{Shares, may_serve};
 use crate::desired::bridge_of;
 use crate::driver_options::masquerades;
 use crate::ended::Endpoint;
@@ -64,7 +68,8 @@ impl BalancerInputs {
                     let to = Service {
                         backends: family.into_iter().map(to_port).collect(),
                         affinity: affinity(service.affinity),
-                        prefers_local: port.prefer_local,
+                        // The local tasks can be those of one side of a trial.
+                        prefers_local: port.prefer_local && service.candidate_share == 0,
                         interfaces: interfaces(port),
                     };
                     balance.published.insert(frontend, to);
@@ -130,7 +135,7 @@ impl BalancerInputs {
 fn reachable(view: &NetworkInputs) -> BTreeSet<(ServiceId, NetworkId)> {
     let tasks = view.endpoints.tasks.values();
     tasks
-        .filter(|task| task.serving && !view.is_lost(task.node))
+        .filter(|task| may_serve(&view.endpoints, task) && !view.is_lost(task.node))
         .flat_map(|task| {
             let attached = task.attachments.iter();
             attached.map(|attached_to| (task.service, attached_to.network))
@@ -144,20 +149,28 @@ fn backends(view: &NetworkInputs) -> Backends {
     } else {
         reachable(view)
     };
+    let is_lost = |task: &TaskEndpoint, network| {
+        view.is_lost(task.node) && reachable.contains(&(task.service, network))
+    };
+    let shares = Shares::new(&view.endpoints, is_lost);
     let mut backends = Backends::new();
     for task in view.endpoints.tasks.values() {
         for attachment in &task.attachments {
             let key = (task.service, attachment.network);
             // Removed instead of weight 0: UDP flows have no other end and must move to another
             // task.
-            if view.is_lost(task.node) && reachable.contains(&key) {
+            if is_lost(task, attachment.network) {
                 continue;
             }
             let all = backends.entry(key).or_default();
             for address in &attachment.addresses {
                 let mut backend = Backend::new(address.addr());
                 // No new connections, but existing ones continue.
-                backend.weight = if task.serving { task.weight.into() } else { 0 };
+                backend.weight = if may_serve(&view.endpoints, task) {
+                    shares.weight(task, attachment.network)
+                } else {
+                    0
+                };
                 backend.is_local = task.node == view.node;
                 // An address occurs once, with the serving task.
                 match all.iter_mut().find(|one| one.address == backend.address) {

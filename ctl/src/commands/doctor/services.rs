@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use proto::control::{JobView, ListServicesRequest, ListTasksRequest};
+use types::feature_level::{RELEASE_LEVEL, supports};
 use types::host_check::Finding;
+use types::node::NodeState;
 use types::update::UpdateState;
 use types::{Node, Service, Task, TaskState};
 
@@ -31,6 +33,9 @@ pub(super) async fn check(connection: &Connection, nodes: &[Node]) -> Result<Vec
             None => None,
         };
         let own = of_tasks.into_iter().chain(paused_update(&service));
+        let own = own
+            .chain(scaling_problem(&service))
+            .chain(ignored_share(&service, nodes));
         findings.extend(own.map(|finding| (service.spec.name.clone(), finding)));
         if volumes::has_volumes(&service)
             && let Some(tasks) = tasks(&mut control, &service).await?
@@ -135,6 +140,35 @@ fn paused_update(service: &Service) -> Option<Finding> {
         format!("the {what} is paused ({})", status.message),
         remedy,
     ))
+}
+
+fn scaling_problem(service: &Service) -> Option<Finding> {
+    let scaling = service
+        .scaling
+        .as_ref()
+        .filter(|it| !it.problem.is_empty())?;
+    let remedy = format!(
+        "see `swarmctl node ls`, or change the limits with `swarmctl service update --autoscale OPTIONS {}`",
+        service.spec.name
+    );
+    Some(Finding::warning("autoscaling", &scaling.problem, remedy))
+}
+
+/// A node of an earlier version can join or return during a trial.
+fn ignored_share(service: &Service, nodes: &[Node]) -> Option<Finding> {
+    service.open_trial()?;
+    let node = nodes
+        .iter()
+        .find(|it| it.status.state == NodeState::Ready && !supports(it, RELEASE_LEVEL))?;
+    let problem = format!(
+        "node {} ignores the share of the new tasks",
+        node.hostname()
+    );
+    let remedy = format!(
+        "upgrade it, or run `swarmctl service rollback {}`",
+        service.spec.name
+    );
+    Some(Finding::error("update", problem, remedy))
 }
 
 /// The user who starts a job without a schedule sees its result.

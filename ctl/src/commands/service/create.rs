@@ -122,6 +122,7 @@ impl Create {
         Changes::find(&connection, &secrets, &configs)
             .await?
             .apply(&mut spec);
+        super::release::check_managers(&connection, std::slice::from_ref(&spec)).await?;
         let request = CreateServiceRequest {
             spec: Some((&spec).into()),
             image: Some(image.options(&connection, &spec).await?),

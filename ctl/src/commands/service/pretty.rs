@@ -56,6 +56,7 @@ pub(super) fn pretty(service: &Service, networks: &NetworkNames, now: Timestamp)
     if let Some(status) = &service.update_status {
         page.update_status(status, now);
     }
+    page.release(service, now);
     page.placement(&spec.task);
     page.update_config("UpdateConfig", &spec.update_config);
     page.update_config("RollbackConfig", &spec.rollback_config);
@@ -100,6 +101,45 @@ impl Page {
             ));
         }
         self.line(format_args!(" Message:\t{}", status.message));
+    }
+
+    fn release(&mut self, service: &Service, now: Timestamp) {
+        if let Some(position) = service.trial_position() {
+            self.line(format_args!("Trial:\t\t{position}"));
+            self.line(format_args!(
+                " Stable:\t{}",
+                service.stable_spec().task.container.image
+            ));
+            self.line(format_args!(
+                " Candidate:\t{}",
+                service.spec.task.container.image
+            ));
+        }
+        if let Some((settings, scaling)) = service.spec.autoscale().zip(service.scaling.as_ref()) {
+            let target = types::cpus::decimal(settings.nano_cpus);
+            self.line(format_args!(
+                "Autoscale:\t{} to {}, {target} CPUs per task",
+                settings.min, settings.max
+            ));
+            self.line(format_args!(
+                " Cooldown:\t{}",
+                go_duration(settings.cooldown)
+            ));
+            self.line(format_args!(" Scaled:\t{}", human::ago(now, scaling.since)));
+            self.line(format_args!(" Reason:\t{}", scaling.reason));
+            if !scaling.problem.is_empty() {
+                self.line(format_args!(" Problem:\t{}", scaling.problem));
+            }
+        }
+        let rebalancing = &service.rebalancing;
+        if rebalancing.is_active() {
+            self.line("Rebalancing:\tin progress");
+        } else if now < rebalancing.rests_until {
+            self.line(format_args!(
+                "Rebalancing:\tresting, because {}",
+                rebalancing.error
+            ));
+        }
     }
 
     fn endpoint(&mut self, service: &Service, name: impl Fn(String) -> String) {

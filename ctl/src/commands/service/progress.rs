@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use proto::control::{ServiceProgress, TaskProgress};
 use types::service::ServiceMode;
+use types::trial::TrialState;
 use types::update::{UpdateConfig, UpdateState};
 use types::{Service, TaskState};
 
@@ -16,6 +17,8 @@ pub(crate) struct Progress {
     pub(crate) service: Service,
     /// Desired number of tasks.
     pub(crate) desired: usize,
+    /// Number of running tasks, without the candidates of a trial.
+    pub(crate) stable: usize,
     /// Slots in order. Slots without a task are missing.
     pub(crate) slots: Vec<Slot>,
     /// Slots and IDs of failed tasks with the current spec.
@@ -67,6 +70,7 @@ impl Progress {
             return Ok(None);
         };
         let desired = usize::try_from(service.desired_tasks).unwrap_or(usize::MAX);
+        let stable = usize::try_from(service.running_tasks).unwrap_or(usize::MAX);
         let service = Service::try_from(service.service.unwrap_or_default())?;
         let has_failed = |task: &&TaskProgress| {
             let failed = [TaskState::Failed, TaskState::Rejected];
@@ -104,6 +108,7 @@ impl Progress {
         Ok(Some(Self {
             service,
             desired,
+            stable,
             slots,
             failed,
         }))
@@ -143,7 +148,7 @@ impl Progress {
             | None => {}
         }
         let (running, ended) = (self.running(), self.ended());
-        if self.service.spec.mode.is_job() && running > 0 {
+        if self.service.trial.is_some() || self.service.spec.mode.is_job() && running > 0 {
             return Convergence::Progressing;
         }
         if running + ended != self.desired || self.slots.len() != self.desired {
@@ -179,6 +184,27 @@ impl Progress {
             .update_status
             .as_ref()
             .is_some_and(|status| status.state == UpdateState::RollbackStarted)
+    }
+
+    /// Whether a trial only continues after a request of the user.
+    pub(crate) fn awaits_promotion(&self) -> bool {
+        self.service
+            .open_trial()
+            .is_some_and(|trial| trial.state == TrialState::Waiting || self.desired == 0)
+    }
+
+    /// The progress of a trial or of moves, which the number of updated slots does not show.
+    pub(crate) fn release(&self) -> Option<String> {
+        if self.service.open_trial().is_some() {
+            let status = self.service.update_status.as_ref();
+            return Some(
+                status
+                    .map_or("update in progress", |it| &it.message)
+                    .to_owned(),
+            );
+        }
+        let last = self.service.rebalancing.moves.last()?;
+        Some(format!("moving {}.{}", self.service.spec.name, last.slot))
     }
 
     /// Status message of the update.

@@ -59,7 +59,7 @@ impl Scale {
         for service in scaled {
             if let Err(error) = self
                 .wait
-                .wait(&connection, &service, Operation::Update)
+                .wait(&connection, &service, Operation::Scale)
                 .await
             {
                 errors.push(error);
@@ -70,6 +70,7 @@ impl Scale {
 }
 
 fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
+    super::release::check_scalable(spec)?;
     match &mut spec.mode {
         ServiceMode::Replicated { replicas } => {
             *replicas = count;

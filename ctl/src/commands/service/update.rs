@@ -220,7 +220,12 @@ impl Update {
         change_ports(&mut spec.endpoint.ports, removed.flatten(), new.flatten());
         let task = Arc::make_mut(&mut spec.task);
         self.apply_to_task(task)?;
-        self.spec.clone().apply(spec)
+        let mode = spec.mode;
+        self.spec.clone().apply(spec)?;
+        if spec.mode != mode {
+            super::release::check_scalable(spec)?;
+        }
+        Ok(())
     }
 
     fn apply_to_task(&self, task: &mut TaskSpec) -> Result<(), Error> {

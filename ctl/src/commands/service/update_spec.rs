@@ -3,7 +3,7 @@
 use proto::control::{GetServiceRequest, UpdateServiceRequest};
 use types::{Service, ServiceSpec};
 
-use super::local_ports;
+use super::{local_ports, release};
 use crate::commands::registry::ImageFlags;
 use crate::connection::connect::Connection;
 use crate::error::{Error, STALE_RETRIES_MAX};
@@ -61,6 +61,7 @@ pub(crate) async fn request(
     let (rollback, rollback_to) = match what {
         SpecUpdate::Change(change) => {
             change(&mut spec)?;
+            release::check_managers(connection, std::slice::from_ref(&spec)).await?;
             (false, None)
         }
         SpecUpdate::Previous => (true, None),

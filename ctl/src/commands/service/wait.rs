@@ -45,6 +45,10 @@ pub(crate) enum Operation {
     Update,
     /// A rollback to the previous spec.
     Rollback,
+    /// Another number of replicas. It does not wait for a trial.
+    Scale,
+    /// Moves of tasks.
+    Rebalance,
     /// A run of a job.
     JobRun,
     /// No change, but an earlier one may still be in progress.
@@ -111,10 +115,8 @@ pub(crate) async fn watch(
         .await?
         .into_inner();
     let monitor = match operation {
-        Operation::Update | Operation::JobRun | Operation::Unchanged => {
-            service.spec.update_config.monitor
-        }
         Operation::Rollback => service.spec.rollback_config.monitor,
+        _ => service.spec.update_config.monitor,
     };
     // The time since when the service is stable, with its state and progress.
     let mut steady: Option<(Instant, Convergence, Progress)> = None;
@@ -142,7 +144,14 @@ pub(crate) async fn watch(
             continue;
         }
         display.show(&progress)?;
-        let convergence = progress.convergence();
+        if let Some(result) = early_result(&progress, operation) {
+            return result;
+        }
+        let convergence = match operation {
+            Operation::Rebalance => continue,
+            Operation::Scale if progress.service.trial.is_some() => continue,
+            _ => progress.convergence(),
+        };
         is_settled &= convergence == Convergence::Stable && progress.failed.is_empty();
         if is_settled && progress.desired > 0 {
             return finish(convergence, &progress, operation, display);
@@ -162,6 +171,25 @@ pub(crate) async fn watch(
                 return finish(convergence, &progress, operation, display);
             }
         }
+    }
+}
+
+/// The result of an operation that ends before, or regardless of, the convergence of its service.
+fn early_result(progress: &Progress, operation: Operation) -> Option<Result<(), Error>> {
+    let service = &progress.service;
+    match operation {
+        Operation::Rebalance => {
+            (!service.rebalancing.is_active()).then(|| match service.rebalancing.error.as_str() {
+                "" => Ok(()),
+                error => Err(Error::Failed(format!(
+                    "rebalancing of service {} stopped: {error}",
+                    service.spec.name
+                ))),
+            })
+        }
+        Operation::Scale => (service.open_trial().is_some() && progress.stable == progress.desired)
+            .then_some(Ok(())),
+        _ => progress.awaits_promotion().then_some(Ok(())),
     }
 }
 
@@ -204,10 +232,15 @@ fn finish(
                 progress.desired
             )))
         }
+        Convergence::Paused if progress.service.trial.is_some() => Err(Error::Failed(format!(
+            "{}; the stable tasks receive all connections: run `swarmctl service rollback {name}`, or resume \
+             with `swarmctl service promote {name}`",
+            progress.update_message()
+        ))),
         Convergence::Paused => {
             let what = match operation {
-                Operation::Update | Operation::JobRun | Operation::Unchanged => "update",
                 Operation::Rollback => "rollback",
+                _ => "update",
             };
             Err(Error::Failed(format!(
                 "service {what} paused: {}",
@@ -221,10 +254,12 @@ fn finish(
                 ));
                 Ok(())
             }
-            Operation::Update | Operation::JobRun => Err(Error::Failed(format!(
-                "service rolled back: {}",
-                progress.update_message()
-            ))),
+            Operation::Update | Operation::Scale | Operation::Rebalance | Operation::JobRun => {
+                Err(Error::Failed(format!(
+                    "service rolled back: {}",
+                    progress.update_message()
+                )))
+            }
         },
     }
 }
@@ -305,7 +340,7 @@ impl Display for ProgressOutput {
         let mut lines = summary(progress);
         let is_short =
             progress.slots.len() <= SLOTS_SHOWN_MAX && progress.desired <= SLOTS_SHOWN_MAX;
-        if self.kind == DisplayKind::Terminal && is_short {
+        if self.kind == DisplayKind::Terminal && is_short && progress.release().is_none() {
             lines.truncate(1);
             lines.extend(slots(progress));
         }
@@ -333,7 +368,9 @@ impl Display for ProgressOutput {
 /// The number of running tasks, and reasons why others are not running.
 fn summary(progress: &Progress) -> Vec<String> {
     let desired = progress.desired;
-    let sum = if progress.service.spec.mode.is_job() {
+    let sum = if let Some(release) = progress.release() {
+        release
+    } else if progress.service.spec.mode.is_job() {
         let ended = progress.ended();
         format!("job progress: {ended} out of {desired} tasks have ended")
     } else if progress.is_rolling_back() {

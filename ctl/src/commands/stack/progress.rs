@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::task::Poll;
 use std::time::Duration;
 
 use clap::Args;
@@ -100,7 +101,12 @@ impl WaitFlags {
             });
         // The first failure ends it, because services that depend on that one would wait forever.
         let watches: FuturesUnordered<_> = watches.collect();
-        let Err(error) = watches.try_collect::<()>().await else {
+        let mut watches = std::pin::pin!(watches.try_collect::<()>());
+        let watched = std::future::poll_fn(|context| match watches.as_mut().poll(context) {
+            Poll::Pending if board.borrow().is_held(&pending) => Poll::Ready(Ok(())),
+            result => result,
+        });
+        let Err(error) = watched.await else {
             return Box::pin(image_copies::wait(connection, images, self.quiet)).await;
         };
         let mut objects = plan.objects.iter();
@@ -120,6 +126,10 @@ struct Board {
     /// The services that do not run yet.
     lines: BTreeMap<usize, String>,
     count: usize,
+    /// Names of the services that wait for a promotion, with their lines.
+    held: BTreeMap<String, String>,
+    /// The services that are in a rolling update.
+    rolling: BTreeSet<usize>,
 }
 
 impl Board {
@@ -131,6 +141,8 @@ impl Board {
             output: ProgressOutput::new(quiet),
             lines: names.enumerate().collect(),
             count: services.len(),
+            held: BTreeMap::new(),
+            rolling: BTreeSet::new(),
         }
     }
 
@@ -144,10 +156,27 @@ impl Board {
         self.show();
     }
 
+    /// Whether all remaining services restart with one that waits for a promotion, and so wait too.
+    fn is_held(&self, services: &[(Service, Operation)]) -> bool {
+        let remaining = || self.lines.keys().map(|index| &services[*index].0.spec);
+        let is_open =
+            |name: &String| self.held.contains_key(name) || remaining().any(|it| it.name == *name);
+        self.lines.keys().all(|index| self.rolling.contains(index))
+            && remaining().all(|spec| {
+                spec.depends_on
+                    .iter()
+                    .any(|it| it.restart && is_open(&it.service))
+            })
+    }
+
     fn show(&mut self) {
         let running = self.count - self.lines.len();
         let sum = format!("{running} of {} services run", self.count);
-        let lines = self.lines.values().take(SERVICES_SHOWN_MAX);
+        let lines = self
+            .lines
+            .values()
+            .chain(self.held.values())
+            .take(SERVICES_SHOWN_MAX);
         let lines = lines.map(|line| format!("  {line}"));
         self.output
             .show_lines(std::iter::once(sum).chain(lines).collect());
@@ -180,10 +209,23 @@ impl Display for Line<'_> {
             progress.running(),
             progress.desired
         );
-        if !reason.is_empty() {
+        if let Some(release) = progress.release() {
+            line = format!("{name}: {release}");
+        } else if !reason.is_empty() {
             line += &format!(", {reason}");
         }
-        self.board.borrow_mut().set(self.index, line);
+        let mut board = self.board.borrow_mut();
+        if progress.service.is_changing()
+            && progress.service.trial.is_none()
+            && !progress.is_rolling_back()
+        {
+            board.rolling.insert(self.index);
+        }
+        if progress.awaits_promotion() {
+            board.held.insert(name.clone(), line);
+        } else {
+            board.set(self.index, line);
+        }
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use types::{ChangePlan, ServiceSpec, StackSpec};
 use super::files::FileFlags;
 use crate::commands::registry::{credentials, json, required_credentials};
 use crate::commands::secret::{seal_key, seal_with};
+use crate::commands::service::release::check_managers;
 use crate::connection::connect::Connection;
 use crate::error::Error;
 
@@ -77,6 +78,7 @@ impl DeployFlags {
             ResolveImage::Changed => ResolveImages::Changed,
             ResolveImage::Never => ResolveImages::Never,
         };
+        check_managers(connection, &spec.services).await?;
         let request = DeployStackRequest {
             spec: Some((&spec).into()),
             prune: self.prune,

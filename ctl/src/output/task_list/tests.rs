@@ -69,7 +69,7 @@ fn nodes() -> Nodes {
 }
 
 fn show(options: &TaskListOptions) -> String {
-    let rows = options.rows(tasks(), &nodes(), Timestamp::from_secs(160));
+    let rows = options.rows(tasks(), &nodes(), &Trials::new(), Timestamp::from_secs(160));
     list(&COLUMNS, rows, options.list.format.as_ref(), false).unwrap()
 }
 
@@ -148,7 +148,7 @@ fn running_task_heads_its_slot_and_shows_a_lost_node() {
             task(4, 1, 140, TaskState::Failed, TaskState::Shutdown),
             task(2, 1, 120, TaskState::Running, TaskState::Running),
         ];
-        let rows = options.rows(tasks, &nodes, Timestamp::from_secs(160));
+        let rows = options.rows(tasks, &nodes, &Trials::new(), Timestamp::from_secs(160));
         assert_eq!(
             list(&COLUMNS, rows, options.list.format.as_ref(), false).unwrap(),
             format!("Running 40 seconds ago{remark}\nFailed 20 seconds ago\n")

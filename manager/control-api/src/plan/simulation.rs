@@ -11,6 +11,7 @@ use store::{Action, Change, Object, PlanContext, Planner, Refusal, State, Transa
 use types::id::RandomSource;
 use types::node::NodeState;
 use types::service::ServiceMode;
+use types::trial::TrialState;
 use types::{Service, ServiceId, Task, TaskState, TaskStatus, Timestamp, Version};
 
 /// Maximum number of steps of an update. One with more replicas updates more tasks at a time than its
@@ -26,6 +27,8 @@ pub(super) struct Simulation<'a> {
     planners: [Box<dyn Planner>; 4],
     /// Services whose tasks the nodes run.
     services: BTreeSet<ServiceId>,
+    /// Services that the user changes. The trials of others keep waiting.
+    tried: BTreeSet<ServiceId>,
 }
 
 impl<'a> Simulation<'a> {
@@ -44,6 +47,7 @@ impl<'a> Simulation<'a> {
                 Box::new(scheduler),
             ],
             services: BTreeSet::new(),
+            tried: BTreeSet::new(),
         }
     }
 
@@ -52,6 +56,7 @@ impl<'a> Simulation<'a> {
         let mut exact = self.state.clone();
         exact.apply(next_version(&exact), &self.transaction(actions.to_vec()))?;
         self.apply(actions.iter().cloned().map(with_few_steps).collect())?;
+        self.tried = self.services.clone();
         Ok(exact)
     }
 
@@ -87,6 +92,7 @@ impl<'a> Simulation<'a> {
                 is_settled = false;
                 self.apply(reports).expect("reports are never rejected");
             }
+            is_settled &= !self.pass_steps();
             match wake_at {
                 _ if !is_settled => {}
                 Some(at) if at > self.now => self.now = at,
@@ -94,6 +100,18 @@ impl<'a> Simulation<'a> {
             }
         }
         self.state
+    }
+
+    /// Promotes the trials that the change starts or continues. Returns false if none waits.
+    fn pass_steps(&mut self) -> bool {
+        let services = self.tried.iter().filter_map(|id| self.state.service(*id));
+        let waiting = services.filter(|it| {
+            it.trial
+                .is_some_and(|trial| trial.state == TrialState::Waiting)
+        });
+        let promoted = waiting.filter_map(|service| service.promoted(false, self.now));
+        let actions: Vec<_> = promoted.map(|it| Action::Update(it.into())).collect();
+        !actions.is_empty() && self.apply(actions).is_ok()
     }
 
     fn transaction(&self, actions: Vec<Action>) -> Transaction {

@@ -8,7 +8,6 @@ use types::dependency::{Dependency, DependencyCondition};
 use types::task::RestartCondition;
 use types::{Service, ServiceSpec};
 
-use super::with_spec;
 use crate::{Error, Invalid, key};
 
 /// Checks the dependencies of a service: the others must exist and be able to reach the state, and must
@@ -96,7 +95,7 @@ pub(crate) fn restarted(state: &State, updated: &str) -> impl Iterator<Item = Se
     restarted.into_iter().map(|service| {
         let mut spec = service.spec.clone();
         Arc::make_mut(&mut spec.task).force_update += 1;
-        with_spec(service, spec)
+        service.with_spec(spec)
     })
 }
 

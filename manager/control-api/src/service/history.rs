@@ -30,6 +30,9 @@ impl ControlApi {
             views.push(self.deployment_view(&deployment, outcome, changes));
             before = spec;
         }
+        if let Some(present) = views.last_mut() {
+            present.trial = service.trial_position().unwrap_or_default();
+        }
         Ok(views)
     }
 

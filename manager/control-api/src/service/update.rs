@@ -2,10 +2,10 @@
 
 use store::{Action, Object, State};
 use types::feature_level::required_level;
-use types::update::{UpdateState, UpdateStatus};
+use types::service::labels::AUTOSCALE;
 use types::{Service, ServiceId, ServiceSpec, Timestamp, Version};
 
-use super::{ServiceChanged, dependencies};
+use super::{ServiceChanged, dependencies, release};
 use crate::{ControlApi, Error, ImageOptions, key, validate};
 
 /// An update of a service.
@@ -75,7 +75,10 @@ impl ControlApi {
     /// The update of a service, and of those that restart with it.
     pub(crate) fn update_actions(&self, changed: Service) -> Vec<Action> {
         let state = self.state();
-        let stored = state.service(changed.id);
+        // During a trial, the others already wait for their restart.
+        let stored = state
+            .service(changed.id)
+            .filter(|it| it.open_trial().is_none());
         let restarts = stored.is_some_and(|it| !it.spec.task.is_same_work(&changed.spec.task));
         let mut services = vec![];
         if restarts {
@@ -110,8 +113,9 @@ impl ControlApi {
             UpdateTo::Deployment(number) => {
                 let spec = self.earlier_spec(&state, stored, *number).await?;
                 let mut warnings = validate::warnings(&spec);
-                warnings.extend(scale_warning(&stored.spec, &spec));
-                return Ok((rolled_back(stored, spec, self.system.now()), warnings));
+                let changed = stored.rolled_back(spec, self.system.now());
+                warnings.extend(scale_warning(&stored.spec, &changed.spec));
+                return Ok((changed, warnings));
             }
         };
         let mut spec = ServiceSpec::clone(spec);
@@ -124,9 +128,13 @@ impl ControlApi {
         } else {
             self.resolve_image(&mut spec, &update.image).await?
         };
+        let requested = spec.mode;
         let changed = self.with_new_spec(&state, stored, spec)?;
+        let ignored = (requested != stored.spec.mode && requested != changed.spec.mode).then(|| {
+            format!("service {} scales automatically, so the number of replicas is ignored: change min and max in its label {AUTOSCALE}", stored.spec.name)
+        });
         let warnings = validate::warnings(&changed.spec).into_iter();
-        let warnings = warnings.chain(warning).collect();
+        let warnings = warnings.chain(warning).chain(ignored).collect();
         Ok((changed, warnings))
     }
 
@@ -139,7 +147,8 @@ impl ControlApi {
     ) -> Result<Service, Error> {
         check_change(&stored.spec, &spec)?;
         super::resolve(state, &mut spec)?;
-        let mut changed = with_spec(stored, spec);
+        let mut changed = stored.with_spec(spec);
+        release::check(state, Some(stored), &changed)?;
         // A change of a secret does not repeat a job, but one by a user does.
         changed.job_status = stored.updated_job(&changed.spec, self.system.now());
         Ok(changed)
@@ -178,49 +187,13 @@ pub(crate) fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), E
     )))
 }
 
-/// Returns the service with a new spec. Clears the update status, which resumes a paused update.
-///
-/// The previous spec is the one before the last update, so that a rollback reverts only this
-/// update. An update without changes only resumes a paused update and keeps the previous spec.
-pub(crate) fn with_spec(stored: &Service, spec: ServiceSpec) -> Service {
-    let previous_spec = if stored.spec == spec {
-        stored.previous_spec.clone()
-    } else {
-        Some(stored.spec.clone())
-    };
-    Service {
-        spec,
-        previous_spec,
-        update_status: None,
-        ..stored.clone()
-    }
-}
-
 /// Returns the service with its previous spec. A second rollback restores the current one.
 fn rollback(stored: &Service, now: Timestamp) -> Result<Service, Error> {
     match stored.previous_spec.clone() {
-        Some(previous) => Ok(rolled_back(stored, previous, now)),
+        Some(previous) => Ok(stored.rolled_back(previous, now)),
         None => Err(Error::Precondition(format!(
             "service {} does not have a previous spec",
             stored.spec.name
         ))),
-    }
-}
-
-/// Returns the service with an earlier spec.
-pub(crate) fn rolled_back(stored: &Service, previous: ServiceSpec, now: Timestamp) -> Service {
-    let update_status = UpdateStatus {
-        state: UpdateState::RollbackStarted,
-        started_at: now,
-        completed_at: Timestamp::default(),
-        message: "manually requested rollback".to_owned(),
-    };
-    Service {
-        previous_spec: Some(stored.spec.clone()),
-        job_status: stored.updated_job(&previous, now),
-        spec: previous,
-        // A job starts again instead.
-        update_status: stored.job_status.is_none().then_some(update_status),
-        ..stored.clone()
     }
 }

@@ -131,12 +131,18 @@ fn deploy_service(
         changed.registry_auth = seal_credentials(inputs.vault.key()?, stored.id, json.clone())?;
     }
     let status = stored.update_status.as_ref().map(|status| status.state);
-    let is_paused = matches!(
-        status,
-        Some(UpdateState::Paused | UpdateState::RollbackPaused)
-    );
+    // Only a promotion resumes a trial.
+    let is_paused = stored.trial.is_none()
+        && matches!(
+            status,
+            Some(UpdateState::Paused | UpdateState::RollbackPaused)
+        );
     let old = Object::from(stored.clone());
-    if changed.spec == stored.spec && changed.registry_auth == stored.registry_auth && !is_paused {
+    if changed.spec == stored.spec
+        && changed.scaling == stored.scaling
+        && changed.registry_auth == stored.registry_auth
+        && !is_paused
+    {
         draft.keep(&old);
         return Ok(());
     }

@@ -8,6 +8,7 @@ use types::{Service, Timestamp};
 
 use super::draft::{Draft, members};
 use crate::plan::fields;
+use crate::service::of_stack;
 use crate::{ControlApi, Error, history};
 
 /// Maximum size of the fields that a deployment records.
@@ -36,7 +37,13 @@ impl ControlApi {
         }
         let present = present(&state, name);
         let outcome = outcome(&state, name, &present, self.system.now());
-        views.push(view(&present, outcome));
+        let trials = of_stack(&state, name)
+            .filter_map(|it| Some(format!("{} {}", it.spec.name, it.trial_position()?)));
+        let trial = trials.collect::<Vec<_>>().join(", ");
+        views.push(DeploymentView {
+            trial,
+            ..view(&present, outcome)
+        });
         Ok(views)
     }
 }

@@ -16,14 +16,15 @@ use crate::Error;
 use crate::content::ContentKind;
 use crate::history::check_references;
 use crate::image::seal_credentials;
-use crate::service::{check_change, rolled_back};
+use crate::service::check_change;
 
 pub(super) fn plan(draft: &mut Draft<'_>, to: Option<u64>) -> Result<(), Error> {
     let Some(target) = select(&draft.before, &draft.stack, to)? else {
         return Err(Error::Precondition(match draft.is_empty() {
             true => format!("nothing found in stack: {}", draft.stack),
             false => {
-                "the stack has no earlier deployment: remove it with `swarmctl stack rm` instead"
+                "the stack has no earlier deployment: revert single services with `swarmctl service rollback`, \
+                 or remove it with `swarmctl stack rm`"
                     .to_owned()
             }
         }));
@@ -139,11 +140,11 @@ fn restore_service(
     draft.check_member(&stored.spec.labels)?;
     check_change(&stored.spec, spec)?;
     let old = Object::from(stored.clone());
-    if stored.spec == *spec {
+    let mut restored = stored.rolled_back(spec.clone(), draft.now);
+    if restored.spec == stored.spec {
         draft.keep(&old);
         return Ok(());
     }
-    let mut restored = rolled_back(&stored, spec.clone(), draft.now);
     // For the same registry, the newer credentials are more likely to be valid.
     if let Some(kept) = credentials.filter(|_| registry(spec) != registry(&stored.spec)) {
         restored.registry_auth = reseal(&draft.state, kept, stored.id)?;

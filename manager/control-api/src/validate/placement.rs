@@ -35,7 +35,7 @@ pub fn placement(placement: &Placement, mode: ServiceMode) -> Checked {
 
 /// Warnings about valid but unusual settings.
 #[must_use]
-pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
+pub(super) fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let constraints = spec.task.placement.constraints.iter();
     constraints
         .filter(|constraint| !constraint.has_known_key())

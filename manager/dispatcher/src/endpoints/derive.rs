@@ -8,6 +8,7 @@ use template::task::TaskNode;
 use types::endpoint_table::{NetworkSettings, Peer, ServiceEndpoint, TaskEndpoint};
 use types::network::{NetworkAttachment, PublishMode};
 use types::node::{NodeDescription, NodeState};
+use types::trial::Side;
 use types::{Meta, Network, NetworkId, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
 /// Returns the networks of a node: those of its tasks with their configuration networks, and the
@@ -100,6 +101,8 @@ pub(super) fn endpoint(
     if attachments.is_empty() {
         return None;
     }
+    let service = state.service(task.service_id);
+    let side = service.map_or(Side::Stable, |service| service.side(task));
     Some(TaskEndpoint {
         task: id,
         service: task.service_id,
@@ -108,8 +111,10 @@ pub(super) fn endpoint(
         name: task.name(),
         hostname: hostname(task, state.node(node).map(|node| &**node)),
         attachments,
-        serving: is_serving(task, state.node(node).map(|node| &**node)),
+        serving: side != Side::Withdrawn && is_serving(task, state.node(node).map(|node| &**node)),
         weight: 1,
+        is_candidate: side == Side::Candidate
+            && service.is_some_and(|it| it.candidate_share().is_some()),
     })
 }
 
@@ -150,6 +155,7 @@ pub(super) fn service(
         name: service.spec.name.clone(),
         mode: service.spec.endpoint.mode,
         affinity: service.spec.endpoint.affinity,
+        candidate_share: service.candidate_share().unwrap_or_default(),
         ports: ports
             .filter(|port| is_on_ingress && port.mode == PublishMode::Ingress)
             .cloned()

@@ -279,7 +279,7 @@ impl World {
                 ..TaskStatus::default()
             },
         };
-        let actions = match (self.below(12), stored, some) {
+        let actions = match (self.below(13), stored, some) {
             (0 | 1, None, _) => {
                 let first = 1 + self.below(NETWORKS as u64);
                 let second = 1 + self.below(NETWORKS as u64);
@@ -318,9 +318,30 @@ impl World {
                 1 => vec![self.other_status(node_id)],
                 _ => self.other_keys(),
             },
+            (12, Some(stored), _) => vec![self.other_trial(&stored)],
             (_, _, _) => return,
         };
         self.commit(actions);
+    }
+
+    fn other_trial(&mut self, stored: &Service) -> Action {
+        let mut changed = stored.clone();
+        if let Some(trial) = changed.trial.as_mut().filter(|_| self.below(2) == 0) {
+            trial.share = (trial.share + 50) % 150;
+        } else if self.below(3) == 0 {
+            changed.trial = None;
+        } else {
+            changed
+                .spec
+                .labels
+                .insert("swarm.update-steps".into(), "5%".into());
+            Arc::make_mut(&mut changed.spec.task)
+                .container
+                .env
+                .push("A=1".into());
+            changed = stored.with_spec(changed.spec);
+        }
+        Action::Update(changed.into())
     }
 
     fn other_status(&mut self, node: NodeId) -> Action {

@@ -51,6 +51,9 @@ fn service(number: u128, image: &str, previous: Option<&str>) -> Service {
         registry_auth: SecretBytes::default(),
         trace: None,
         deployment: None,
+        trial: None,
+        scaling: None,
+        rebalancing: Default::default(),
     }
 }
 

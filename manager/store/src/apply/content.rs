@@ -81,8 +81,11 @@ impl Step {
             | ObjectId::Stack(_) => return Ok(()),
         };
         let refers = |spec: &ContainerSpec| spec.contents().any(|it| it.id == content);
-        let mut services = self.state.services();
-        if services.any(|service| refers(&service.spec.task.container)) {
+        let mut specs = self
+            .state
+            .services()
+            .flat_map(|it| [&it.spec, it.stable_spec()]);
+        if specs.any(|spec| refers(&spec.task.container)) {
             return Err((RefusalReason::InUse, id.to_string()));
         }
         Ok(())

@@ -7,6 +7,7 @@ use types::{TaskState, Version};
 use super::{DecodeError, all, object_from_wire, object_to_wire, parse_id, required};
 use crate::{Action, ObjectId};
 
+#[expect(clippy::too_many_lines, reason = "one arm for each action")]
 pub(super) fn action_to_wire(action: &Action) -> wire::Action {
     use wire::action::Action as Wire;
     let action = match action {
@@ -58,6 +59,15 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
                 endpoint: Some(endpoint.into()),
             })
         }
+        Action::Scale {
+            service,
+            replicas,
+            scaling,
+        } => Wire::Scale(wire::ServiceScale {
+            service_id: service.to_string(),
+            replicas: *replicas,
+            scaling: Some(scaling.into()),
+        }),
         Action::NodeStatus {
             node,
             status,
@@ -124,6 +134,11 @@ pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeEr
             Wire::ServiceEndpoint(allocation) => Action::ServiceEndpoint {
                 service: parse_id("service_id", &allocation.service_id)?,
                 endpoint: required("endpoint", allocation.endpoint)?,
+            },
+            Wire::Scale(scale) => Action::Scale {
+                service: parse_id("service_id", &scale.service_id)?,
+                replicas: scale.replicas,
+                scaling: required("scaling", scale.scaling)?,
             },
             Wire::NodeStatus(report) => Action::NodeStatus {
                 node: parse_id("node_id", &report.node_id)?,

@@ -114,6 +114,11 @@ fn actions_roundtrip() {
                 node: NodeId::generate(&mut OsRandom),
                 status,
             },
+            Action::Scale {
+                service: types::ServiceId::from_number(1),
+                replicas: 7,
+                scaling: types::autoscale::Scaling::default(),
+            },
             Action::Recover {
                 node: NodeId::from_number(9),
                 member: types::node::ManagerStatus {

@@ -16,6 +16,9 @@ fn errors_name_the_invalid_field() {
         endpoint: types::network::Endpoint::default(),
         trace: None,
         deployment: None,
+        trial: None,
+        scaling: None,
+        rebalancing: Default::default(),
     };
     let good = objects::Service::from(&service);
     let field = |message: objects::Service| Service::try_from(message).unwrap_err().field;

@@ -1,6 +1,6 @@
 //! The application of the chaos tests. `ROLE` selects its part.
 //!
-//! A request is one line: `page`, `write NUMBER` or `rows`. The response ends with `ok` if it has
+//! A request is one line: `page`, `busy`, `write NUMBER` or `rows`. The response ends with `ok` if it has
 //! succeeded. Each process stays connected to the test, which so sees when it starts and ends.
 
 use std::fs::{File, OpenOptions};
@@ -82,8 +82,12 @@ fn respond(mut client: TcpStream, handler: Handler) -> io::Result<()> {
 }
 
 fn web(request: &str) -> io::Result<String> {
-    if request == "page" {
-        return Ok(format!("version {} ok", variable("VERSION")));
+    let start = Instant::now();
+    while request == "busy" && start.elapsed() < Duration::from_millis(10) {
+        std::hint::spin_loop();
+    }
+    if request == "page" || request == "busy" {
+        return Ok(format!("{} {} ok", variable("ROLE"), variable("VERSION")));
     }
     query_database(request)
 }

@@ -77,7 +77,10 @@ fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: 
         WorkKind::Deploy | WorkKind::DeployBad | WorkKind::Rollback | WorkKind::RotateSecret => {
             matches!(role, Role::Web | Role::Worker)
         }
-        WorkKind::Scale => role == Role::Web,
+        WorkKind::Scale | WorkKind::Canary | WorkKind::Autoscale | WorkKind::Rebalance => {
+            role == Role::Web
+        }
+        WorkKind::Withdraw => role == Role::Candidate,
         WorkKind::Drain | WorkKind::Remove => is_own_node && role != Role::Local,
         WorkKind::MoveVolume => role == Role::Database,
         WorkKind::StopLocal => is_own_node && role == Role::Local,

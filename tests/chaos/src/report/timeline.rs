@@ -126,7 +126,7 @@ fn containers(history: &History, node: usize) -> Vec<Bar> {
         color: match container.role {
             Role::Web => GREEN,
             Role::Database => BLUE,
-            Role::Worker | Role::Job | Role::Local => GRAY,
+            Role::Candidate | Role::Worker | Role::Job | Role::Local => GRAY,
         },
         label: format!("{:?}", container.role),
         details: container.to_string(),

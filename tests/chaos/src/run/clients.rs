@@ -98,6 +98,10 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
     };
     let start = cluster.clock.now();
     let outcome = match request(cluster, node, &line) {
+        Ok(response) if response.starts_with("Candidate") => {
+            cluster.history().candidate_answers.push((start, node));
+            Outcome::Done
+        }
         Ok(_) => Outcome::Done,
         Err(error) if kind == RequestKind::Page => Outcome::Failed(format!("{error:#}")),
         Err(error) => Outcome::Unknown(format!("{error:#}")),

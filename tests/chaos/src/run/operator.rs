@@ -1,6 +1,7 @@
 //! The planned work of an operator, through all managers and both APIs.
 
 mod commands;
+mod releases;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,6 +26,8 @@ pub(super) struct Operator<'a> {
     stopped: BTreeSet<usize>,
     /// Whether the present work may have had an effect.
     has_begun: bool,
+    /// Whether the web service may still have a trial or autoscaling.
+    has_release: bool,
 }
 
 /// The choices for one piece of work.
@@ -59,6 +62,7 @@ impl<'a> Operator<'a> {
             deployment: Deployment::FIRST,
             stopped: BTreeSet::new(),
             has_begun: false,
+            has_release: false,
         }
     }
 
@@ -124,6 +128,7 @@ impl<'a> Operator<'a> {
             for node in cluster.survey(0)?.1.iter().filter(|node| !node.is_active) {
                 self.activate(node.index)?;
             }
+            self.end_release()?;
             if application::web_problem(cluster)?.is_some() {
                 self.perform(step, WorkKind::Deploy, 0);
                 application::expect_good_web(cluster)?;
@@ -208,6 +213,12 @@ impl<'a> Operator<'a> {
             {
                 Vec::new()
             }
+            // After faults, only the next deployment or rollback may end an update.
+            WorkKind::Canary | WorkKind::Withdraw | WorkKind::Autoscale | WorkKind::Rebalance
+                if application::expect_good_web(cluster).is_err() =>
+            {
+                Vec::new()
+            }
             WorkKind::Join => absent.iter().copied().collect(),
             WorkKind::StartLocal => self.stopped.iter().copied().collect(),
             WorkKind::StopLocal if full.is_empty() => cluster.all().collect(),
@@ -224,6 +235,10 @@ fn concerns_a_node(kind: WorkKind) -> bool {
             | WorkKind::DeployBad
             | WorkKind::Rollback
             | WorkKind::Scale
+            | WorkKind::Canary
+            | WorkKind::Withdraw
+            | WorkKind::Autoscale
+            | WorkKind::Rebalance
             | WorkKind::RotateSecret
             | WorkKind::RotateCa
             | WorkKind::Backup

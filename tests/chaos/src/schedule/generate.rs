@@ -29,11 +29,15 @@ const FAULTS: [(&str, FaultKind); 17] = [
 ];
 
 /// Each entry is work, and the work that reverts it when the entry is drawn again.
-const WORK: [&[WorkKind]; 13] = [
+const WORK: [&[WorkKind]; 17] = [
     &[WorkKind::Deploy],
     &[WorkKind::DeployBad],
     &[WorkKind::Rollback],
     &[WorkKind::Scale],
+    &[WorkKind::Canary],
+    &[WorkKind::Withdraw],
+    &[WorkKind::Autoscale],
+    &[WorkKind::Rebalance],
     &[WorkKind::RotateSecret],
     &[WorkKind::RotateCa],
     &[WorkKind::Drain],

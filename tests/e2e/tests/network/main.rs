@@ -10,4 +10,5 @@ mod local;
 mod mesh;
 mod overlay;
 mod partition;
+mod releases;
 mod verify;

@@ -317,3 +317,35 @@ fn execute_backup(lab: &mut Lab) {
         wait_nodes(lab.node(machine), 1, 1);
     }
 }
+
+#[test]
+fn release_strategies_and_scaling_work_as_written() {
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    lab.form_swarm(1, 0).unwrap();
+    for version in ["1", "2"] {
+        lab.load_example(version).unwrap();
+    }
+    let (node, mut runner) = (lab.node(0), Runner::new(&lab));
+    node.run(
+        "service create --name web --replicas 2 --update-monitor 0s --rollback-monitor 0s web:1",
+    );
+    for (page, expected, version) in [
+        ("releases.md#Rolling", "converged", "web:2"),
+        ("releases.md#Recreate", "converged", "web:1"),
+        ("releases.md#Canary", "5% to 1 new task", "web:1"),
+        ("releases.md#Blue-green", "100% to 2 new tasks", "web:2"),
+        (
+            "scaling.md#Autoscaling",
+            "2 to 20, 0.5 CPUs per task",
+            "web:2",
+        ),
+        ("scaling.md#Rebalancing", "no task to move", "web:2"),
+    ] {
+        let output: String = steps(page).iter().map(|step| runner.run(step)).collect();
+        assert!(output.contains(expected), "{page}: {output}");
+        let images = node.run("service ps --filter desired-state=running --format {{.Image}} web");
+        assert_eq!(images.lines().collect::<Vec<_>>(), [version; 2], "{page}");
+    }
+}

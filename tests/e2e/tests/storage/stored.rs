@@ -271,8 +271,9 @@ fn locked_manager_continues(stored: &mut Stored) {
 #[test]
 fn stored_state_of_earlier_versions_opens() {
     // The crates that own the files open all archives in their own tests.
-    let newest_first = stored::archives().into_iter().rev();
-    for archive in newest_first.take(short_or_long(2, usize::MAX)) {
+    let all = stored::archives();
+    let newest_and_released = [all[all.len() - 1].clone(), all[3].clone()];
+    for archive in short_or_long(newest_and_released.to_vec(), all) {
         let Some(lab) = swarm_e2e::lab() else {
             return;
         };

@@ -20,6 +20,7 @@ use crate::local_records::LocalRecords;
 use crate::networks::{host_resolv_conf, user_resolv_conf};
 
 mod check;
+mod trials;
 
 use check::Checked;
 
@@ -250,6 +251,7 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
         let set = service_set(network.id, service);
         sets.insert(set.owner.clone(), set);
     }
+    let switched = trials::switched(network.id, endpoints);
     for task in endpoints.tasks.values() {
         let Some(mut record) = task_record(network.id, task) else {
             continue;
@@ -265,6 +267,12 @@ fn records_of(network: &Network, endpoints: &EndpointTable) -> NetworkRecords {
                     record.names.push(alias.clone());
                 }
             }
+        }
+        if let Some(service) = service.filter(|_| task.is_candidate) {
+            trials::add_candidate(&mut sets, service_set(network.id, service), &record);
+        }
+        if task.is_candidate != switched.contains(&task.service) {
+            trials::hide(&mut record, task);
         }
         if let Some(service) = service.filter(|one| one.mode == EndpointMode::Dnsrr) {
             let set = service_set(network.id, service);

@@ -74,6 +74,7 @@ fn task(number: u128, node: u128, address: &str, serving: bool) -> TaskEndpoint 
         }],
         serving,
         weight: 1,
+        is_candidate: false,
     }
 }
 

@@ -30,6 +30,7 @@ fn view(nodes: &[(u128, bool)]) -> NetworkInputs {
             }],
             serving: *serving,
             weight: 1,
+            is_candidate: false,
         };
         (task.task, Arc::new(task))
     };
@@ -38,6 +39,7 @@ fn view(nodes: &[(u128, bool)]) -> NetworkInputs {
         name: "web".to_owned(),
         mode: EndpointMode::Vip,
         affinity: Affinity::None,
+        candidate_share: 0,
         ports: vec![],
         virtual_ips: vec![VirtualIp {
             network,
@@ -150,4 +152,27 @@ fn dns_queries_are_redirected_to_the_server_port() {
         }
     }
     assert_eq!(balance.inside(&sandbox(user, true)).len(), 0);
+}
+
+#[test]
+fn other_side_of_a_trial_takes_over_unless_it_has_no_share() {
+    for (share, stable_serves, lost, expected) in [
+        (0, true, &[][..], &[2][..]),
+        (0, true, &[2], &[2]),
+        (0, false, &[], &[]),
+        (5, true, &[], &[2, 3]),
+        (5, true, &[2], &[3]),
+        (100, true, &[], &[3]),
+        (100, true, &[3], &[2]),
+    ] {
+        let mut endpoints = EndpointTable::clone(&view(&[(2, stable_serves), (3, true)]).endpoints);
+        Arc::make_mut(endpoints.tasks.values_mut().next_back().unwrap()).is_candidate = true;
+        Arc::make_mut(endpoints.services.values_mut().next().unwrap()).candidate_share = share;
+        let view = NetworkInputs::new(NodeId::from_number(1), vec![], Arc::new(endpoints));
+        assert_eq!(
+            backends_of(view, lost),
+            expected,
+            "{share}% without {lost:?}"
+        );
+    }
 }

@@ -266,6 +266,7 @@ impl Lab {
             name: "web".to_owned(),
             mode: EndpointMode::Vip,
             affinity: Affinity::None,
+            candidate_share: 0,
             ports: vec![PublishedPort {
                 published_port: published,
                 target_port: target,
@@ -364,6 +365,7 @@ impl Lab {
             attachments: attachments.clone(),
             serving: true,
             weight: 1,
+            is_candidate: false,
         });
         self.update_nodes();
         let container = Namespace::new();

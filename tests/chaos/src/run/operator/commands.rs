@@ -17,6 +17,7 @@ const CONFLICTS_MAX: Duration = Duration::from_secs(5);
 impl Operator<'_> {
     pub(super) fn execute(&mut self, kind: WorkKind, order: Order) -> Result<()> {
         let (cluster, manager, node) = (self.cluster, order.manager, order.node);
+        self.end_release()?;
         if kind == WorkKind::Deploy {
             // The number of a step is unique, and the first version is 1.
             application::build(cluster, node, order.step + 2)?;
@@ -29,6 +30,10 @@ impl Operator<'_> {
             WorkKind::DeployBad => self.deploy_bad(manager),
             WorkKind::Rollback => self.roll_back(manager),
             WorkKind::Scale => self.scale(order),
+            WorkKind::Canary => self.release(order, Self::canary),
+            WorkKind::Withdraw => self.release(order, Self::try_unseen),
+            WorkKind::Autoscale => self.release(order, Self::autoscale),
+            WorkKind::Rebalance => self.rebalance(order),
             WorkKind::RotateSecret => {
                 application::write_secret(cluster, &order.step.to_string())?;
                 self.deployment.deploy(cluster, manager)
@@ -62,7 +67,7 @@ impl Operator<'_> {
         }
     }
 
-    fn run_ctl(&self, node: usize, line: &str) -> Result<()> {
+    pub(super) fn run_ctl(&self, node: usize, line: &str) -> Result<()> {
         self.cluster.ctl_within(WORK_MAX, node, line).map(drop)
     }
 
@@ -76,7 +81,7 @@ impl Operator<'_> {
     }
 
     /// Changes a spec through Docker's API.
-    fn update(
+    pub(super) fn update(
         &self,
         manager: usize,
         kind: &str,

@@ -33,6 +33,7 @@ fn till(network: NetworkId, service: ServiceId) -> TaskEndpoint {
         }],
         serving: true,
         weight: 1,
+        is_candidate: false,
     }
 }
 
@@ -48,6 +49,7 @@ fn records_are_derived_per_network() {
         name: "shop".to_owned(),
         mode: EndpointMode::Vip,
         affinity: Affinity::None,
+        candidate_share: 0,
         ports: vec![],
         virtual_ips: vec![VirtualIp {
             network: web.id,
@@ -100,6 +102,7 @@ fn name_is_hidden_on_networks_without_its_service() {
         name: "shop".to_owned(),
         mode: EndpointMode::Vip,
         affinity: Affinity::None,
+        candidate_share: 0,
         ports: vec![],
         virtual_ips: vec![VirtualIp {
             network: web.id,

@@ -1,0 +1,122 @@
+//! Autoscaling: the number of replicas follows the processor use of a service.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{TaskId, Timestamp, cpus, duration};
+
+/// Interval at which nodes report the load of tasks.
+pub const REPORT_PERIOD: Duration = Duration::from_secs(2);
+
+const COOLDOWN_DEFAULT: Duration = Duration::from_mins(5);
+const COOLDOWN_MAX: Duration = Duration::from_hours(24);
+const NANO_CPUS_MIN: u64 = 1_000_000;
+
+/// The limits and the target that the user requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Autoscale {
+    pub min: u64,
+    pub max: u64,
+    /// Target for each task, in billionths of a CPU.
+    pub nano_cpus: u64,
+    /// Time for which fewer replicas must have been enough before the service shrinks.
+    pub cooldown: Duration,
+}
+
+impl Autoscale {
+    /// Parses `min=2,max=20,cpu=0.5,cooldown=5m`.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        const FORM: &str = "it must have max and cpu, and can have min and cooldown, each once, such as \
+                            min=2,max=20,cpu=0.5,cooldown=5m";
+        let (mut min, mut max, mut cpu, mut cooldown) = (None, None, None, None);
+        for option in text.split(',') {
+            let (key, value) = option.split_once('=').ok_or(FORM)?;
+            let known = match key.trim() {
+                "min" => &mut min,
+                "max" => &mut max,
+                "cpu" => &mut cpu,
+                "cooldown" => &mut cooldown,
+                _ => return Err(FORM.to_owned()),
+            };
+            if known.replace(value.trim()).is_some() {
+                return Err(FORM.to_owned());
+            }
+        }
+        let count = |key: &str, value: &str, least: u64| {
+            let count = value.parse().ok().filter(|count| *count >= least);
+            count.ok_or_else(|| format!("{key} must be a whole number of at least {least}"))
+        };
+        let min = count("min", min.unwrap_or("1"), 1)?;
+        let cooldown = cooldown.map_or(Ok(COOLDOWN_DEFAULT), duration::parse).ok();
+        let nano_cpus = cpus::nano_cpus(cpu.ok_or(FORM)?).ok();
+        Ok(Self {
+            min,
+            max: count("max", max.ok_or(FORM)?, min)?,
+            nano_cpus: nano_cpus
+                .filter(|target| *target >= NANO_CPUS_MIN)
+                .ok_or("cpu must be a number of CPUs of at least 0.001, such as 0.5")?,
+            cooldown: cooldown
+                .filter(|time| *time <= COOLDOWN_MAX)
+                .ok_or("cooldown must be a duration of at most 24h, such as 5m")?,
+        })
+    }
+
+    /// The nearest number within the limits.
+    #[must_use]
+    pub fn limit(&self, replicas: u64) -> u64 {
+        replicas.min(self.max).max(self.min)
+    }
+}
+
+/// The reason for the number of replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Scaling {
+    /// Time of the last change of the number. The store sets it.
+    pub since: Timestamp,
+    pub reason: String,
+    /// Why the service may have too few or too many tasks; empty without a problem.
+    pub problem: String,
+}
+
+/// The processor use of a task since its previous report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TaskLoad {
+    pub task: TaskId,
+    pub nano_cpus: u64,
+    /// By the clock of the leader.
+    pub received_at: Timestamp,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_have_defaults_and_limits() {
+        let expected = Autoscale {
+            min: 1,
+            max: 20,
+            nano_cpus: 500_000_000,
+            cooldown: COOLDOWN_DEFAULT,
+        };
+        for text in ["max=20,cpu=0.5", "cpu = .5, min=1, max=20, cooldown=300s"] {
+            assert_eq!(Autoscale::parse(text), Ok(expected), "{text}");
+        }
+        for (text, start) in [
+            ("true", "it must have"),
+            ("max=2", "it must have"),
+            ("max=2,max=3,cpu=1", "it must have"),
+            ("max=2,cpu=1,memory=1g", "it must have"),
+            ("min=0,max=2,cpu=1", "min must"),
+            ("min=3,max=2,cpu=1", "max must"),
+            ("max=2,cpu=0", "cpu must"),
+            ("max=2,cpu=50%", "cpu must"),
+            ("max=2,cpu=1,cooldown=25h", "cooldown must"),
+        ] {
+            let problem = Autoscale::parse(text).unwrap_err();
+            assert!(problem.starts_with(start), "{text}: {problem}");
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Trials: tasks with a new spec run beside all stable ones, and receive a share of the connections.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Timestamp, Version, duration};
+
+const STEPS_MAX: usize = 20;
+
+/// A step of a trial.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// Percentage of new connections for the candidates.
+    pub share: u8,
+    /// `None` waits for a promotion.
+    pub duration: Option<Duration>,
+}
+
+/// Parses steps such as `5%:10m,50%`.
+pub fn steps(text: &str) -> Result<Vec<Step>, String> {
+    if text.split(',').nth(STEPS_MAX).is_some() {
+        return Err(format!("it can have at most {STEPS_MAX} steps"));
+    }
+    text.split(',').map(step).collect()
+}
+
+fn step(text: &str) -> Result<Step, String> {
+    let (share, time) = match text.split_once(':') {
+        Some((share, time)) => (share, Some(time.trim())),
+        None => (text, None),
+    };
+    let share = share
+        .trim()
+        .strip_suffix('%')
+        .and_then(|number| number.trim_end().parse().ok());
+    let share = share.filter(|share| *share <= 100).ok_or(
+        "each step must be a whole percentage from 0% to 100% with an optional duration, such as 5%:10m,50%",
+    )?;
+    let duration = time.map(duration::parse).transpose();
+    let duration = duration.map_err(|problem| format!("duration of step {share}%: {problem}"))?;
+    Ok(Step { share, duration })
+}
+
+/// The number of candidates for a share.
+#[must_use]
+pub fn candidates(replicas: u64, share: u8) -> u64 {
+    replicas.saturating_mul(share.into()).div_ceil(100).max(1)
+}
+
+/// The trial of a service's spec.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Trial {
+    pub state: TrialState,
+    /// Number of steps that have ended, and so the index of the present one.
+    pub passed_steps: u8,
+    /// Percentage of new connections that the candidates receive now.
+    pub share: u8,
+    /// Time at which all candidates of the step ran.
+    pub reached_at: Timestamp,
+    /// Time of the last promotion after a pause. Earlier failures no longer count.
+    pub resumed_at: Timestamp,
+    /// Tasks up to this spec version are stable.
+    pub stable_version: Version,
+    /// The other tasks up to this spec version are withdrawn. Later ones are candidates.
+    pub withdrawn_version: Version,
+}
+
+/// State of a trial. The last three only last until the superfluous tasks have their desired state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TrialState {
+    /// The candidates of the step start. The share is still that of the step before.
+    #[default]
+    Starting,
+    /// The duration of the step passes.
+    Running,
+    /// The step waits for a promotion.
+    Waiting,
+    /// Candidates have failed, and receive no connections.
+    Paused,
+    /// The candidates replace the stable tasks of their slots.
+    Passed,
+    /// The service has the spec of the stable tasks again.
+    RolledBack,
+    /// The service has a third spec, which needs no trial.
+    Replaced,
+}
+
+/// The part of a task in a trial.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    Stable,
+    Candidate,
+    /// A candidate of a spec that is no longer tried.
+    Withdrawn,
+}
+
+impl Side {
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Stable => "stable",
+            Self::Candidate => "candidate",
+            Self::Withdrawn => "withdrawn",
+        }
+    }
+}
+
+impl Trial {
+    /// The side of the tasks with this spec version.
+    #[must_use]
+    pub fn side(&self, spec_version: Version) -> Side {
+        if spec_version <= self.stable_version {
+            Side::Stable
+        } else if spec_version <= self.withdrawn_version {
+            Side::Withdrawn
+        } else {
+            Side::Candidate
+        }
+    }
+
+    /// Whether it has no result yet.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        !matches!(
+            self.state,
+            TrialState::Passed | TrialState::RolledBack | TrialState::Replaced
+        )
+    }
+
+    /// The trial at the start of its next step.
+    #[must_use]
+    pub fn advanced(self) -> Self {
+        Self {
+            state: TrialState::Starting,
+            passed_steps: self.passed_steps.saturating_add(1),
+            ..self
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_have_a_share_and_an_optional_duration() {
+        let expected = [(5, Some(600)), (100, None)].map(|(share, secs)| Step {
+            share,
+            duration: secs.map(Duration::from_secs),
+        });
+        for text in ["5%:10m,100%", " 5 % : 600s , 100%\r\n"] {
+            assert_eq!(steps(text).unwrap(), expected, "{text}");
+        }
+        let many = ["1%"; STEPS_MAX + 1].join(",");
+        for text in [
+            "5",
+            "101%",
+            "-1%",
+            "0.5%",
+            "5%:",
+            "5%:10",
+            "5%,",
+            "shadow-5%",
+            &many,
+        ] {
+            assert!(steps(text).is_err(), "{text}");
+        }
+    }
+}

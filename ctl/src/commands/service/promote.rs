@@ -1,0 +1,61 @@
+//! `swarmctl service promote`
+
+use clap::Args;
+use proto::control::PromoteRequest;
+use proto::control::promote_request::Of;
+use types::Service;
+
+use super::wait::{Operation, WaitFlags};
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output;
+
+/// Continue an update with its next step, or resume a paused step
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl service update --image web:2 --update-steps 5%,50% web
+  swarmctl service promote web
+  swarmctl service promote --all web")]
+pub(crate) struct Promote {
+    /// Name, ID or unique ID prefix
+    service: String,
+    /// Skip all remaining steps
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    wait: WaitFlags,
+}
+
+impl Promote {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        for service in promote(&connection, Of::Service(self.service), self.all).await? {
+            self.wait
+                .wait(&connection, &service, Operation::Update)
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Promotes trials, and prints the names of their services.
+pub(crate) async fn promote(
+    connection: &Connection,
+    of: Of,
+    all: bool,
+) -> Result<Vec<Service>, Error> {
+    let response = connection
+        .control()
+        .promote(PromoteRequest { of: Some(of), all })
+        .await?;
+    let services = response
+        .into_inner()
+        .services
+        .into_iter()
+        .map(Service::try_from);
+    let services: Vec<Service> = services.collect::<Result<_, _>>()?;
+    for service in &services {
+        output::line(&service.spec.name)?;
+    }
+    Ok(services)
+}

@@ -1,0 +1,48 @@
+//! `swarmctl stack promote`
+
+use clap::Args;
+use proto::control::promote_request::Of;
+use types::ChangePlan;
+use types::change_plan::{ObjectEffect, ObjectPlan};
+
+use super::progress::WaitFlags;
+use crate::commands::service::Operation;
+use crate::commands::service::promote::promote;
+use crate::connection::connect::Host;
+use crate::error::Error;
+
+/// Continue all updates of a stack that wait at a step
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl stack promote shop
+  swarmctl stack promote --all --wait shop")]
+pub(crate) struct Promote {
+    /// Stack name
+    #[arg(value_name = "STACK")]
+    name: String,
+    /// Skip all remaining steps of the updates that are not paused
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    wait: WaitFlags,
+}
+
+impl Promote {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        let services = promote(&connection, Of::Stack(self.name.clone()), self.all).await?;
+        let objects = services.into_iter().map(|service| ObjectPlan {
+            kind: "service".to_owned(),
+            name: service.spec.name,
+            effect: ObjectEffect::Update,
+            fields: vec![],
+        });
+        let plan = ChangePlan {
+            objects: objects.collect(),
+            ..ChangePlan::default()
+        };
+        self.wait
+            .wait(&connection, &self.name, &plan, Operation::Update)
+            .await
+    }
+}

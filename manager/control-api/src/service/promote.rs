@@ -1,0 +1,109 @@
+//! Promotes the trials of services and stacks.
+
+use std::sync::Arc;
+
+use store::{Action, State};
+use types::Service;
+use types::deployment::Outcome;
+use types::stack::STACK_LABEL;
+use types::trial::TrialState;
+
+use crate::api::STALE_RETRIES_MAX;
+use crate::{ControlApi, Error, key};
+
+impl ControlApi {
+    /// Ends the present step of a trial, or all of them. Resumes a paused trial.
+    pub async fn promote_service(
+        &self,
+        key: &str,
+        skips_all: bool,
+    ) -> Result<Vec<Arc<Service>>, Error> {
+        let service = key::service(&self.state(), key)?.clone();
+        self.promote(vec![service], skips_all).await
+    }
+
+    /// Promotes the trials of a stack that wait, in one transaction. `skips_all` ends all that are not paused.
+    pub async fn promote_stack(
+        &self,
+        name: &str,
+        skips_all: bool,
+    ) -> Result<Vec<Arc<Service>>, Error> {
+        let is_selected = |service: &&Arc<Service>| {
+            service.open_trial().is_some_and(|trial| {
+                trial.state == TrialState::Waiting || skips_all && trial.state != TrialState::Paused
+            })
+        };
+        let state = self.state();
+        let services: Vec<_> = of_stack(&state, name)
+            .filter(is_selected)
+            .cloned()
+            .collect();
+        if services.is_empty() {
+            return Err(Error::Precondition(match of_stack(&state, name).next() {
+                Some(_) => format!("no service of stack {name} waits for a promotion"),
+                None => format!("nothing found in stack: {name}"),
+            }));
+        }
+        if self
+            .stack_history(name)?
+            .last()
+            .is_some_and(|it| it.outcome == Outcome::Failed)
+        {
+            return Err(Error::Precondition(format!(
+                "the deployment of stack {name} has failed: see `swarmctl stack ps {name}`, then roll it back, or \
+                 promote single services with `swarmctl service promote`"
+            )));
+        }
+        self.promote(services, skips_all).await
+    }
+
+    async fn promote(
+        &self,
+        read: Vec<Arc<Service>>,
+        skips_all: bool,
+    ) -> Result<Vec<Arc<Service>>, Error> {
+        let mut tries = 0;
+        loop {
+            let state = self.state();
+            let actions = read.iter().map(|it| self.promotion(&state, it, skips_all));
+            match self.propose(actions.collect::<Result<_, _>>()?).await {
+                Ok(_) => return read.iter().map(|it| self.stored_service(it.id)).collect(),
+                Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn promotion(&self, state: &State, read: &Service, skips_all: bool) -> Result<Action, Error> {
+        let service = key::service(state, read.id.as_str())?;
+        let refused = |reason: &str| {
+            Error::Precondition(format!(
+                "cannot promote service {}: {reason}",
+                read.spec.name
+            ))
+        };
+        // A retry must not promote a later step, another spec, or candidates that have failed meanwhile.
+        if service.trial != read.trial {
+            return Err(refused("its trial has just changed"));
+        }
+        match service.promoted(skips_all, self.system.now()) {
+            Some(promoted) => Ok(Action::Update(promoted.into())),
+            None if service.open_trial().is_none() => {
+                Err(refused("it has no update with steps in progress"))
+            }
+            None => Err(refused(
+                "the new tasks of its step do not run yet: wait for them, or skip all steps with --all",
+            )),
+        }
+    }
+}
+
+/// The services of a stack.
+pub(crate) fn of_stack<'s>(state: &'s State, name: &str) -> impl Iterator<Item = &'s Arc<Service>> {
+    state.services().filter(move |it| {
+        it.spec
+            .labels
+            .get(STACK_LABEL)
+            .is_some_and(|stack| stack == name)
+    })
+}

@@ -1,0 +1,115 @@
+//! Requests the rebalancing of services, and forecasts its moves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use store::{Action, State};
+use types::feature_level::RELEASE_LEVEL;
+use types::rebalance::Rebalancing;
+use types::update::UpdateOrder;
+use types::{NodeId, Service, ServiceId, Timestamp};
+
+use crate::api::STALE_RETRIES_MAX;
+use crate::{ControlApi, Error, key};
+
+/// The expected result of a rebalancing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RebalancePlan {
+    pub moves: Vec<PlannedMove>,
+    /// The reasons by service name.
+    pub skipped: BTreeMap<String, String>,
+}
+
+/// The name of a service, and the hostnames between which the task of a slot moves.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PlannedMove {
+    pub service: String,
+    pub slot: u64,
+    pub from: String,
+    pub to: String,
+}
+
+impl ControlApi {
+    /// Starts to move the tasks of these services, or of all whose tasks move without an interruption.
+    ///
+    /// # Errors
+    /// Fails without any change if one of the named services cannot move.
+    pub async fn rebalance(
+        &self,
+        keys: Vec<String>,
+        dry_run: bool,
+    ) -> Result<RebalancePlan, Error> {
+        let (state, now) = (self.state(), self.system.now());
+        let (plan, services) = background::blocking(move || plan(&state, &keys, now)).await?;
+        if !dry_run && !services.is_empty() {
+            self.require_level(RELEASE_LEVEL).await?;
+            for id in services {
+                self.request_moves(id).await?;
+            }
+        }
+        Ok(plan)
+    }
+
+    async fn request_moves(&self, id: ServiceId) -> Result<(), Error> {
+        let mut tries = 0;
+        while let Some(mut service) = self.state().service(id).map(|it| Service::clone(it)) {
+            service.rebalancing = service.rebalancing.requested();
+            match self.propose(vec![Action::Update(service.into())]).await {
+                Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => tries += 1,
+                result => return result.map(drop),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The plan, and the services that have moves in it.
+fn plan(
+    state: &State,
+    keys: &[String],
+    now: Timestamp,
+) -> Result<(RebalancePlan, BTreeSet<ServiceId>), Error> {
+    let named = keys.iter().map(|key| Ok(key::service(state, key)?.id));
+    let named = named.collect::<Result<BTreeSet<_>, Error>>()?;
+    let (mut plan, mut services) = (RebalancePlan::default(), vec![]);
+    for service in state.services() {
+        let (name, obstacle) = (&service.spec.name, scheduler::rebalancing_obstacle(service));
+        match obstacle {
+            _ if named.is_empty() => match obstacle.or_else(|| needs_name(service, now)) {
+                Some(reason) => drop(plan.skipped.insert(name.clone(), reason)),
+                None => services.push(&**service),
+            },
+            _ if !named.contains(&service.id) => {}
+            Some(reason) => {
+                return Err(Error::Precondition(format!(
+                    "cannot rebalance service {name}: {reason}"
+                )));
+            }
+            None => services.push(&**service),
+        }
+    }
+    let hostname = |id: Option<NodeId>| Some(state.node(id?)?.hostname());
+    let moves = scheduler::expected_moves(state, &services);
+    plan.moves
+        .extend(moves.iter().map(|(task, to)| PlannedMove {
+            service: task.service_name.clone(),
+            slot: task.slot,
+            from: hostname(task.node_id).unwrap_or_default(),
+            to: hostname(Some(*to)).unwrap_or_default(),
+        }));
+    plan.moves.sort();
+    Ok((
+        plan,
+        moves.iter().map(|(task, _)| task.service_id).collect(),
+    ))
+}
+
+/// The reason why a service only moves if the user names it.
+fn needs_name(service: &Service, now: Timestamp) -> Option<String> {
+    if service.spec.update_config.order == UpdateOrder::StopFirst {
+        return Some("stop-first; name it to move it with an interruption".to_owned());
+    }
+    let Rebalancing {
+        error, rests_until, ..
+    } = &service.rebalancing;
+    (now < *rests_until).then(|| format!("{error}; name it to try again"))
+}

@@ -1,0 +1,133 @@
+//! Checks the settings of trials, autoscaling and rebalancing against a service and the nodes.
+
+use store::State;
+use types::feature_level::{RELEASE_LEVEL, supports};
+use types::network::{PublishMode, PublishedPort};
+use types::node::NodeState;
+use types::service::labels::{self, AUTOSCALE, REBALANCE, UPDATE_STEPS};
+use types::update::UpdateOrder;
+use types::{Service, ServiceSpec, cpus};
+
+use crate::validate::REPLICAS_MAX;
+use crate::{Error, Invalid};
+
+/// Checks a new or changed service.
+pub(super) fn check(
+    state: &State,
+    stored: Option<&Service>,
+    service: &Service,
+) -> Result<(), Error> {
+    let spec = &service.spec;
+    for (key, value) in &spec.labels {
+        // An earlier version may have stored the label for another program.
+        let is_known = stored.is_some_and(|it| it.spec.labels.get(key) == Some(value));
+        let problem = match key.as_str() {
+            UPDATE_STEPS if !spec.update_steps().is_empty() => {
+                mode(spec).or_else(|| steps(service))
+            }
+            AUTOSCALE if spec.autoscale().is_some() => mode(spec).or_else(|| autoscale(spec)),
+            REBALANCE if spec.rebalances() => mode(spec).or_else(|| rebalance(spec)),
+            _ if is_known => None,
+            _ => labels::check(key, value).err(),
+        };
+        if let Some(problem) = problem {
+            let shown: String = value.chars().take(100).collect();
+            let problem = format!("cannot use {shown:?}: {problem}");
+            return Err(Invalid::new(format!("Labels[{key:?}]"), problem).into());
+        }
+    }
+    let starts = |has: fn(&Service) -> bool| has(service) && !stored.is_some_and(has);
+    if starts(|it| it.open_trial().is_some()) || starts(|it| it.scaling.is_some()) {
+        check_nodes(state)?;
+    }
+    Ok(())
+}
+
+fn mode(spec: &ServiceSpec) -> Option<String> {
+    let problem = || format!("the mode must be replicated, not {}", spec.mode.as_str());
+    spec.mode.replicas().is_none().then(problem)
+}
+
+fn steps(service: &Service) -> Option<String> {
+    let (spec, ports) = (&service.spec, &service.spec.endpoint.ports);
+    if let Some(port) = ports.iter().find(|port| port.mode == PublishMode::Host) {
+        return Some(format!(
+            "port {} is published in host mode, but only ingress mode divides connections",
+            port.target_port
+        ));
+    }
+    if let Some(mount) = spec.task.lasting_data()
+        && spec.update_config.order != UpdateOrder::StartFirst
+    {
+        return Some(format!(
+            "old and new tasks would use {} at the same time: if they may, set the update order start-first",
+            mount.source
+        ));
+    }
+    service.open_trial()?;
+    let mut networks = service.stable_spec().task.networks.iter();
+    if networks.any(|old| {
+        spec.task
+            .networks
+            .iter()
+            .all(|new| new.target != old.target)
+    }) {
+        return Some(
+            "the stable tasks need all their networks: remove a network in an update without steps"
+                .to_owned(),
+        );
+    }
+    let stable = &service.stable_spec().endpoint.ports;
+    let target = |port: &PublishedPort| (port.target_port, port.protocol, port.mode);
+    let new = ports
+        .iter()
+        .find(|port| !stable.iter().any(|it| target(it) == target(port)))?;
+    Some(format!(
+        "the stable tasks do not have the target port {}: publish it in an update of its own, or remove the steps",
+        new.target_port
+    ))
+}
+
+fn autoscale(spec: &ServiceSpec) -> Option<String> {
+    let settings = spec.autoscale()?;
+    let limit = spec.task.resources.limits.nano_cpus;
+    if settings.max > REPLICAS_MAX {
+        return Some(format!("max can be at most {REPLICAS_MAX}"));
+    }
+    if limit > 0 && settings.nano_cpus > limit / 5 * 4 {
+        return Some(format!(
+            "cpu can be at most {}, which is 80% of the limit of a task",
+            cpus::decimal(limit / 5 * 4)
+        ));
+    }
+    let volume = &scheduler::named_volumes(&spec.task).next()?.source;
+    Some(format!(
+        "volume {volume} is local, so tasks on other nodes would not have its data"
+    ))
+}
+
+fn rebalance(spec: &ServiceSpec) -> Option<String> {
+    if let Some(mount) = spec.task.lasting_data() {
+        return Some(format!("tasks with data in {} never move", mount.source));
+    }
+    let interrupts = spec.update_config.order != UpdateOrder::StartFirst;
+    interrupts.then(|| "rebalancing needs the update order start-first (--update-order)".to_owned())
+}
+
+/// Nodes of earlier versions ignore shares and report no load.
+pub(crate) fn check_nodes(state: &State) -> Result<(), Error> {
+    let mut nodes = state
+        .nodes()
+        .filter(|it| it.status.state != NodeState::Down && it.description.is_some());
+    match nodes.find(|node| !supports(node, RELEASE_LEVEL)) {
+        None => Ok(()),
+        Some(node) => Err(Error::Precondition(format!(
+            "update steps and autoscaling need feature level {RELEASE_LEVEL}, which node {} does not support: \
+             upgrade all nodes first",
+            node.hostname()
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,249 @@
+//! Requests for trials, autoscaling and rebalancing.
+
+use std::sync::Arc;
+
+use store::Action;
+use types::autoscale::Scaling;
+use types::container_spec::{Mount, MountKind};
+use types::service::ServiceMode;
+use types::stack::STACK_LABEL;
+use types::trial::TrialState;
+use types::{FEATURE_LEVEL, Node, ServiceId, TaskState};
+
+use super::*;
+use crate::testing::{Fixture, spec};
+use crate::{ServiceChanged, UpdateService};
+
+type Edit = fn(&mut ServiceSpec);
+
+async fn upgraded() -> Fixture {
+    let fixture = Fixture::new(1, 1).await;
+    for node in fixture.store.state().nodes() {
+        let mut node = Node::clone(node);
+        node.description.as_mut().unwrap().feature_level = FEATURE_LEVEL;
+        fixture.act(Action::Update(node.into())).await;
+    }
+    fixture
+}
+
+fn labeled(name: &str, key: &str, value: &str) -> ServiceSpec {
+    let labels = [(key, value), (STACK_LABEL, "shop")]
+        .map(|(key, value)| (key.to_owned(), value.to_owned()));
+    ServiceSpec {
+        labels: labels.into(),
+        ..spec(name)
+    }
+}
+
+async fn update(fixture: &Fixture, name: &str, edit: Edit) -> Result<ServiceChanged, Error> {
+    let read = fixture.api.get_service(name)?.service;
+    let mut spec = read.spec.clone();
+    edit(&mut spec);
+    fixture
+        .api
+        .update_service(UpdateService::to(read.id, read.meta.version, spec))
+        .await
+}
+
+fn new_image(spec: &mut ServiceSpec) {
+    Arc::make_mut(&mut spec.task).container.image = "web:2".into();
+}
+
+fn publish(spec: &mut ServiceSpec, mode: PublishMode) {
+    spec.endpoint.ports.push(PublishedPort {
+        target_port: 80,
+        mode,
+        ..PublishedPort::default()
+    });
+}
+
+fn level(fixture: &Fixture) -> u32 {
+    fixture.api.stored_cluster().unwrap().feature_level
+}
+
+#[tokio::test]
+async fn refusals_name_the_label_and_keep_the_feature_level() {
+    let volume: Edit = |spec| {
+        Arc::make_mut(&mut spec.task).container.mounts.push(Mount {
+            kind: MountKind::Volume,
+            source: "data".into(),
+            target: "/data".into(),
+            ..Mount::default()
+        });
+    };
+    let global: Edit = |spec| spec.mode = ServiceMode::Global {};
+    let limited: Edit =
+        |spec| Arc::make_mut(&mut spec.task).resources.limits.nano_cpus = 1_000_000_000;
+    let host_port: Edit = |spec| publish(spec, PublishMode::Host);
+    let fixture = upgraded().await;
+    for (key, value, edit, expected) in [
+        (UPDATE_STEPS, "5", new_image as Edit, "such as 5%:10m,50%"),
+        (UPDATE_STEPS, "5%", global, "not global"),
+        (UPDATE_STEPS, "5%", volume, "start-first"),
+        (UPDATE_STEPS, "5%", host_port, "host mode"),
+        (AUTOSCALE, "max=100001,cpu=1", new_image, "at most 100000"),
+        (AUTOSCALE, "max=2,cpu=1", global, "not global"),
+        (AUTOSCALE, "max=2,cpu=1", volume, "volume data is local"),
+        (AUTOSCALE, "max=2,cpu=0.81", limited, "at most 0.8,"),
+        (REBALANCE, "yes", new_image, "true or false"),
+        (REBALANCE, "true", new_image, "start-first"),
+        (REBALANCE, "true", volume, "never move"),
+    ] {
+        let mut spec = labeled("web", key, value);
+        edit(&mut spec);
+        let error = fixture
+            .api
+            .create_service(spec)
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(
+            [key, value, expected]
+                .iter()
+                .all(|part| error.contains(part)),
+            "{error}"
+        );
+    }
+    fixture
+        .api
+        .create_service(labeled("other", "swarm.cronjob.enable", "x"))
+        .await
+        .unwrap();
+    assert!(level(&fixture) < RELEASE_LEVEL);
+    fixture
+        .api
+        .create_service(labeled("web", UPDATE_STEPS, "5%"))
+        .await
+        .unwrap();
+    assert_eq!(level(&fixture), RELEASE_LEVEL);
+    update(&fixture, "web", new_image).await.unwrap();
+    let error = update(&fixture, "web", |spec| publish(spec, PublishMode::Ingress))
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("target port 80"), "{error}");
+}
+
+#[tokio::test]
+async fn stored_label_of_another_program_stays_without_an_effect() {
+    let fixture = upgraded().await;
+    fixture
+        .put(Service::new(
+            ServiceId::from_number(7),
+            labeled("web", AUTOSCALE, "true"),
+        ))
+        .await;
+    let service = update(&fixture, "web", new_image).await.unwrap().service;
+    assert!(service.scaling.is_none() && level(&fixture) < RELEASE_LEVEL);
+}
+
+#[tokio::test]
+async fn trial_needs_all_nodes_upgraded() {
+    let fixture = Fixture::new(1, 1).await;
+    fixture
+        .api
+        .create_service(labeled("web", UPDATE_STEPS, "5%"))
+        .await
+        .unwrap();
+    let error = update(&fixture, "web", new_image).await.unwrap_err();
+    assert!(error.to_string().contains("upgrade all nodes"), "{error}");
+}
+
+#[tokio::test]
+async fn stack_promotion_advances_the_waiting_trials_at_once() {
+    let fixture = upgraded().await;
+    for (name, state) in [
+        ("a", TrialState::Waiting),
+        ("b", TrialState::Waiting),
+        ("c", TrialState::Paused),
+    ] {
+        fixture
+            .api
+            .create_service(labeled(name, UPDATE_STEPS, "5%,50%"))
+            .await
+            .unwrap();
+        let mut service = Service::clone(&update(&fixture, name, new_image).await.unwrap().service);
+        service.trial.as_mut().unwrap().state = state;
+        fixture.act(Action::Update(service.into())).await;
+    }
+    let [a, b] = &fixture.api.promote_stack("shop", false).await.unwrap()[..] else {
+        panic!("two services wait");
+    };
+    assert_eq!(
+        (a.meta.version, a.trial_step()),
+        (b.meta.version, Some((2, 2)))
+    );
+    fixture.api.promote_stack("shop", false).await.unwrap_err();
+    let error = fixture.api.promote_service("a", false).await.unwrap_err();
+    assert!(error.to_string().contains("do not run yet"), "{error}");
+
+    let mut failed = Service::clone(&fixture.api.get_service("c").unwrap().service);
+    failed.update_status.get_or_insert_default().state = types::update::UpdateState::Paused;
+    fixture.act(Action::Update(failed.into())).await;
+    let error = fixture.api.promote_stack("shop", true).await.unwrap_err();
+    assert!(error.to_string().contains("has failed"), "{error}");
+}
+
+#[tokio::test]
+async fn update_that_was_read_before_a_scaling_keeps_its_number() {
+    let fixture = upgraded().await;
+    let read = fixture
+        .api
+        .create_service(labeled("web", AUTOSCALE, "min=2,max=9,cpu=1"))
+        .await
+        .unwrap()
+        .service;
+    assert_eq!(read.spec.mode.replicas(), Some(2));
+    fixture
+        .act(Action::Scale {
+            service: read.id,
+            replicas: 7,
+            scaling: Scaling::default(),
+        })
+        .await;
+    fixture.act(Action::Update(read.clone().into())).await;
+    let changed = update(&fixture, "web", |spec| {
+        spec.mode = ServiceMode::Replicated { replicas: 3 }
+    })
+    .await
+    .unwrap();
+    assert_eq!(
+        (
+            changed.service.spec.mode.replicas(),
+            changed.service.spec_version
+        ),
+        (Some(7), read.spec_version)
+    );
+    assert!(changed.warnings[0].contains("scales automatically"));
+}
+
+#[tokio::test]
+async fn stop_first_service_only_moves_if_it_is_named() {
+    let fixture = upgraded().await;
+    let service = fixture.service("mail").await;
+    for slot in [1, 2] {
+        fixture
+            .task(slot.into(), &service, slot, 1, TaskState::Running)
+            .await;
+    }
+    let all = fixture.api.rebalance(vec![], false).await.unwrap();
+    assert!(all.moves.is_empty() && all.skipped["mail"].starts_with("stop-first"));
+    for dry_run in [true, false] {
+        let plan = fixture
+            .api
+            .rebalance(vec!["mail".into()], dry_run)
+            .await
+            .unwrap();
+        assert_eq!((plan.moves.len(), &*plan.moves[0].to), (1, "n2"));
+        let is_requested = fixture
+            .api
+            .get_service("mail")
+            .unwrap()
+            .service
+            .rebalancing
+            .is_requested;
+        assert_eq!(
+            [is_requested, level(&fixture) == RELEASE_LEVEL],
+            [!dry_run; 2]
+        );
+    }
+}

@@ -1,0 +1,127 @@
+//! The load of tasks with autoscaling: which ones a node measures, and its reports.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use proto::dispatcher as wire;
+use store::State;
+use types::autoscale::TaskLoad;
+use types::{NodeId, Task, TaskId, Timestamp};
+
+/// The last report of each task, until the autoscaler takes it.
+#[derive(Debug, Default)]
+pub(crate) struct Loads(Mutex<HashMap<TaskId, TaskLoad>>);
+
+impl Loads {
+    /// Ignores the tasks that the node was not requested to measure, such as those of other nodes.
+    pub(crate) fn add(
+        &self,
+        report: &wire::LoadReport,
+        measured: &MeasuredTasks,
+        received_at: Timestamp,
+    ) {
+        let mut loads = self.lock();
+        for &task in &measured.0 {
+            if let Some(&nano_cpus) = report.nano_cpus.get(task.as_str()) {
+                loads.insert(
+                    task,
+                    TaskLoad {
+                        task,
+                        nano_cpus,
+                        received_at,
+                    },
+                );
+            }
+        }
+    }
+
+    pub(crate) fn take(&self) -> Vec<TaskLoad> {
+        std::mem::take(&mut *self.lock()).into_values().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<TaskId, TaskLoad>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The tasks that the node of a session measures.
+#[derive(Debug, Default)]
+pub(crate) struct MeasuredTasks(BTreeSet<TaskId>);
+
+impl MeasuredTasks {
+    /// Reads these tasks again, or all of the node. Returns the new request if it has changed.
+    pub(crate) fn update(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        dirty: Option<&BTreeSet<TaskId>>,
+    ) -> Option<wire::MeasureTasks> {
+        let is_measured = |task: &Task| {
+            let service = state.service(task.service_id);
+            task.node_id == Some(node)
+                && task.is_runnable()
+                && service.is_some_and(|it| it.scaling.is_some())
+        };
+        let is_changed =
+            |id: &TaskId| self.0.contains(id) != state.task(*id).is_some_and(|it| is_measured(it));
+        if dirty.is_some_and(|tasks| !tasks.iter().any(is_changed)) {
+            return None;
+        }
+        let tasks = state.tasks_on_node(node).filter(|task| is_measured(task));
+        let before = std::mem::replace(&mut self.0, tasks.map(|task| task.id).collect());
+        (before != self.0).then(|| wire::MeasureTasks {
+            task_ids: self.0.iter().map(ToString::to_string).collect(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store::{Action, Transaction};
+    use types::service::labels::AUTOSCALE;
+    use types::{Service, ServiceId, ServiceSpec, Version};
+
+    use super::*;
+
+    /// A service with one task on each of two nodes, which have the same numbers.
+    fn state(autoscale: &str) -> State {
+        let labels = [(AUTOSCALE.to_owned(), autoscale.to_owned())].into();
+        let service = Service::new(
+            ServiceId::from_number(9),
+            ServiceSpec {
+                labels,
+                ..ServiceSpec::default()
+            },
+        );
+        let mut actions = vec![Action::Create(service.clone().into())];
+        for number in [1, 2] {
+            let mut task = Task::new(TaskId::from_number(number), &service, 1);
+            task.node_id = Some(NodeId::from_number(number));
+            actions.push(Action::Create(task.into()));
+        }
+        let (mut state, now) = (State::default(), Timestamp(1));
+        state
+            .apply(Version { index: 1 }, &Transaction { now, actions })
+            .unwrap();
+        state
+    }
+
+    #[test]
+    fn nodes_report_only_their_own_tasks_with_autoscaling() {
+        let (node, tasks) = (NodeId::from_number(1), [1, 2].map(TaskId::from_number));
+        let (loads, mut measured) = (Loads::default(), MeasuredTasks::default());
+        assert_eq!(measured.update(&state(""), node, None), None);
+        let dirty = BTreeSet::from(tasks);
+        let request = measured.update(&state("max=2,cpu=1"), node, Some(&dirty));
+        assert_eq!(request.unwrap().task_ids, [tasks[0].to_string()]);
+
+        let nano_cpus = tasks.map(|task| (task.to_string(), 7)).into();
+        loads.add(&wire::LoadReport { nano_cpus }, &measured, Timestamp(1));
+        assert_eq!(
+            loads.take().iter().map(|it| it.task).collect::<Vec<_>>(),
+            [tasks[0]]
+        );
+        let request = measured.update(&state(""), node, Some(&dirty));
+        assert_eq!(request, Some(wire::MeasureTasks::default()));
+    }
+}

@@ -1,0 +1,195 @@
+//! The autoscaler: a control loop that adds up the reported load of each service, and sets its replicas.
+
+mod demand;
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use store::{Action, Change, Object, Plan, PlanContext, Planner, State, without_delaying_raft};
+use types::autoscale::{Autoscale, REPORT_PERIOD, Scaling, TaskLoad};
+use types::trial::Side;
+use types::{Service, ServiceId, Task, TaskId, TaskState, Timestamp};
+
+use self::demand::{Demand, Load, WINDOW};
+
+/// Time in which a new task counts with at most the target, so that a costly start causes no growth.
+const WARM_UP: Duration = Duration::from_secs(30);
+
+/// Sets the replicas of services with autoscaling. Only the result is stored, so a new leader measures again.
+#[derive(Debug, Default)]
+pub struct Autoscaler {
+    services: BTreeMap<ServiceId, Demand>,
+    tasks: HashMap<TaskId, Measured>,
+    planned_at: Timestamp,
+}
+
+#[derive(Debug)]
+struct Measured {
+    /// Later statuses, such as a failing health check, replace the time in the task.
+    running_since: Timestamp,
+    last: TaskLoad,
+}
+
+impl Planner for Autoscaler {
+    fn observe(&mut self, change: &Change) {
+        match change.object() {
+            Object::Service(service) if change.new.is_some() && service.scaling.is_some() => {
+                self.services.entry(service.id).or_default();
+            }
+            Object::Service(service) => drop(self.services.remove(&service.id)),
+            Object::Task(task) if change.new.is_none() => drop(self.tasks.remove(&task.id)),
+            _ => {}
+        }
+    }
+
+    fn resync(&mut self, state: &State) {
+        let mut known = std::mem::take(&mut self.services);
+        for service in state.services().filter(|it| it.scaling.is_some()) {
+            self.services
+                .insert(service.id, known.remove(&service.id).unwrap_or_default());
+        }
+        self.tasks.retain(|id, _| state.task(*id).is_some());
+    }
+
+    fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
+        let (state, now) = (context.state, context.now);
+        let mut plan = Plan::default();
+        if self.services.is_empty() {
+            return plan;
+        }
+        if now < self.planned_at {
+            // The clock was set back, so the age of all measurements is unknown.
+            *self = Self::default();
+            self.resync(state);
+        }
+        if now.since(self.planned_at) >= REPORT_PERIOD {
+            self.planned_at = now;
+            let actions = self.services.iter_mut().filter_map(|(id, demand)| {
+                scale(state, state.service(*id)?, &self.tasks, demand, now)
+            });
+            plan.add_independent(without_delaying_raft(self.tasks.len(), || {
+                actions.collect()
+            }));
+        }
+        plan.wake_at_latest(self.planned_at.plus(REPORT_PERIOD));
+        plan
+    }
+}
+
+impl Autoscaler {
+    /// Records reports of nodes for the next plan.
+    pub fn record(&mut self, state: &State, loads: impl IntoIterator<Item = TaskLoad>) {
+        for last in loads {
+            if let Some(known) = self.tasks.get_mut(&last.task) {
+                known.last = last;
+            } else if let Some(task) = state
+                .task(last.task)
+                .filter(|task| task.status.state == TaskState::Running)
+            {
+                let running_since = task.status.applied_at;
+                self.tasks.insert(
+                    task.id,
+                    Measured {
+                        running_since,
+                        last,
+                    },
+                );
+            }
+        }
+    }
+}
+
+fn scale(
+    state: &State,
+    service: &Service,
+    measured: &HashMap<TaskId, Measured>,
+    demand: &mut Demand,
+    now: Timestamp,
+) -> Option<Action> {
+    let (settings, stored) = (service.spec.autoscale()?, service.scaling.as_ref()?);
+    let present = service.spec.mode.replicas()?;
+    let (load, problem) = sum(state, service, &settings, measured, now);
+    demand.add(load, settings.cooldown, now);
+    let decision = demand.decide(&settings, present, !service.is_changing(), now)?;
+    let limit = decision.is_limited.then(|| {
+        format!(
+            "the load needs more tasks than the maximum of {}",
+            settings.max
+        )
+    });
+    let problem = problem.or(limit).unwrap_or_default();
+    let (replicas, scaling) = match decision.change {
+        Some((replicas, reason)) => (
+            replicas,
+            Scaling {
+                reason,
+                problem,
+                ..Scaling::default()
+            },
+        ),
+        None if problem == stored.problem => return None,
+        None => (
+            present,
+            Scaling {
+                problem,
+                ..stored.clone()
+            },
+        ),
+    };
+    Some(Action::Scale {
+        service: service.id,
+        replicas,
+        scaling,
+    })
+}
+
+/// The load of the tasks that receive connections, and the first problem with a task.
+fn sum(
+    state: &State,
+    service: &Service,
+    settings: &Autoscale,
+    measured: &HashMap<TaskId, Measured>,
+    now: Timestamp,
+) -> (Load, Option<String>) {
+    let (mut load, mut problem) = (Load::default(), None);
+    for task in state
+        .tasks_of_service(service.id)
+        .filter(|task| task.is_runnable())
+    {
+        if task.status.state < TaskState::Assigned && !task.status.err.is_empty() {
+            problem.get_or_insert_with(|| task.status.err.clone());
+        }
+        if task.status.state != TaskState::Running || !has_share(service, task) {
+            continue;
+        }
+        let recent = measured
+            .get(&task.id)
+            .filter(|it| now.since(it.last.received_at) <= WINDOW);
+        let Some(Measured {
+            running_since,
+            last,
+        }) = recent
+        else {
+            load.add(0, settings.nano_cpus);
+            let node = task.node_id.and_then(|id| state.node(id));
+            if let Some(node) = node.filter(|_| now.since(task.status.applied_at) > WINDOW) {
+                problem.get_or_insert_with(|| format!("node {} reports no load", node.hostname()));
+            }
+            continue;
+        };
+        let used = match last.received_at.since(*running_since) <= WARM_UP {
+            true => last.nano_cpus.min(settings.nano_cpus),
+            false => last.nano_cpus,
+        };
+        load.add(used, used);
+    }
+    (load, problem)
+}
+
+fn has_share(service: &Service, task: &Task) -> bool {
+    match service.side(task) {
+        Side::Stable => service.candidate_share() != Some(100),
+        Side::Candidate => service.candidate_share() != Some(0),
+        Side::Withdrawn => false,
+    }
+}

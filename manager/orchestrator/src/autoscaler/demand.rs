@@ -1,0 +1,137 @@
+//! The recent load of a service, and the number of replicas that it needs.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use types::autoscale::Autoscale;
+use types::{Timestamp, cpus};
+
+/// Time over which the load is averaged, and after which a report is missing.
+pub(super) const WINDOW: Duration = Duration::from_secs(6);
+
+/// The sum over the tasks of a service, in billionths of a CPU. Missing reports make it a range.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Load {
+    least: u64,
+    most: u64,
+}
+
+impl Load {
+    pub(super) fn add(&mut self, least: u64, most: u64) {
+        self.least = self.least.saturating_add(least);
+        self.most = self.most.saturating_add(most);
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Demand {
+    /// The start of the measurements with this cooldown.
+    start: Option<(Timestamp, Duration)>,
+    recent: VecDeque<(Timestamp, Load)>,
+    /// The means during the cooldown that no later one has reached, so the first is the highest.
+    peaks: VecDeque<(Timestamp, u64)>,
+}
+
+pub(super) struct Decision {
+    /// Another number of replicas, with its reason.
+    pub(super) change: Option<(u64, String)>,
+    /// Whether the maximum has prevented growth during the cooldown.
+    pub(super) is_limited: bool,
+}
+
+impl Demand {
+    pub(super) fn add(&mut self, load: Load, cooldown: Duration, now: Timestamp) {
+        // The peaks do not reach back far enough for a longer cooldown.
+        let kept = self.start.filter(|(_, known)| cooldown <= *known);
+        self.start = Some((kept.map_or(now, |(at, _)| at), cooldown));
+        self.recent.retain(|(at, _)| now.since(*at) < WINDOW);
+        self.recent.push_back((now, load));
+        let most = self.mean().most;
+        self.peaks
+            .retain(|(at, peak)| *peak > most && now.since(*at) <= cooldown);
+        self.peaks.push_back((now, most));
+    }
+
+    fn mean(&self) -> Load {
+        let mut sum = Load::default();
+        self.recent
+            .iter()
+            .for_each(|(_, load)| sum.add(load.least, load.most));
+        let count = self.recent.len().max(1) as u64;
+        Load {
+            least: sum.least / count,
+            most: sum.most / count,
+        }
+    }
+
+    /// `None` until the measurements cover the window.
+    pub(super) fn decide(
+        &self,
+        settings: &Autoscale,
+        replicas: u64,
+        may_shrink: bool,
+        now: Timestamp,
+    ) -> Option<Decision> {
+        let measured = Some(now.since(self.start?.0)).filter(|time| *time >= WINDOW)?;
+        let (mean, peak) = (self.mean().least, self.peaks.front()?.1);
+        let wanted = |load: u64| settings.limit(load.div_ceil(settings.nano_cpus));
+        let exceeds = |load: u64, replicas: u64| {
+            let capacity = replicas.saturating_mul(settings.nano_cpus);
+            load > capacity.saturating_add(capacity / 10)
+        };
+        let change = if exceeds(mean, replicas) && wanted(mean) > replicas {
+            Some((wanted(mean), format!("{} CPUs in use", cpus::decimal(mean))))
+        } else if may_shrink && measured >= settings.cooldown && wanted(peak) < replicas {
+            Some((
+                wanted(peak),
+                format!(
+                    "at most {} CPUs in use during the cooldown",
+                    cpus::decimal(peak)
+                ),
+            ))
+        } else {
+            None
+        };
+        Some(Decision {
+            change,
+            is_limited: exceeds(peak, settings.max),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The changes in an hour with a random load around `nano_cpus`.
+    fn changes(nano_cpus: u64, percent: u64, mut seed: u64) -> usize {
+        let settings = Autoscale::parse("max=100,cpu=0.5").unwrap();
+        let (mut demand, mut changes) = (Demand::default(), 0);
+        let mut replicas = nano_cpus.div_ceil(settings.nano_cpus);
+        for now in (1000..4600).step_by(2).map(Timestamp::from_secs) {
+            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let used = nano_cpus / 100 * (100 - percent + (seed >> 33) % (2 * percent + 1));
+            demand.add(
+                Load {
+                    least: used,
+                    most: used,
+                },
+                settings.cooldown,
+                now,
+            );
+            let decision = demand.decide(&settings, replicas, true, now);
+            if let Some((count, _)) = decision.and_then(|it| it.change) {
+                (replicas, changes) = (count, changes + 1);
+            }
+        }
+        changes
+    }
+
+    #[test]
+    fn noise_changes_the_replicas_at_most_once_in_an_hour() {
+        for tenths in 1..=100 {
+            assert!(changes(tenths * 100_000_000, 8, tenths) <= 1, "{tenths}");
+        }
+        assert!(changes(10_000_000_000, 50, 1) > 1);
+    }
+}

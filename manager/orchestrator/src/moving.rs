@@ -1,0 +1,48 @@
+//! Moves that the rebalancer has started: the old task stays until its replacement can take over.
+//!
+//! The rebalancer also gives them up. The replacement is then a superfluous task, which `supervise` removes.
+
+use types::{Task, TaskState};
+
+use crate::service_context::ServiceContext;
+use crate::service_plan::{ServicePlan, SlotKey, desire};
+use crate::slot::Slot;
+use crate::unreachable::needs_stand_in;
+
+/// Continues the move of a slot. Returns false if it has none, or if its task must be replaced anyway.
+pub(crate) fn plan(
+    view: &ServiceContext<'_>,
+    key: SlotKey,
+    slot: &Slot<'_>,
+    plan: &mut ServicePlan<'_>,
+) -> bool {
+    let is_sound = |task: &Task| {
+        view.can_continue(task) && !view.is_dirty(task) && !needs_stand_in(view, task)
+    };
+    let found = view.service.rebalancing.moves.iter().find_map(|moving| {
+        let old = slot
+            .live()
+            .find(|task| task.id == moving.task && is_sound(task))?;
+        Some((old, moving.to))
+    });
+    let Some((old, to)) = found else {
+        return false;
+    };
+    // With stop-first, the new node at least has the image before the interruption begins.
+    let awaited = match view.starts_new_first() {
+        true => TaskState::Running,
+        false => TaskState::Ready,
+    };
+    match slot.live().find(|task| task.id != old.id) {
+        None => {
+            let template = view.task_template().on(to);
+            let create = plan.create(view.service, key, template, awaited, view.now);
+            plan.add(vec![create]);
+        }
+        Some(new) if new.status.state == new.desired_state && is_sound(new) => {
+            plan.add(vec![desire(old, TaskState::Shutdown)]);
+        }
+        Some(_) => {}
+    }
+    true
+}

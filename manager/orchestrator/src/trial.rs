@@ -1,0 +1,252 @@
+//! Trials: keeps the stable tasks and the candidates of each slot running, and advances the steps.
+//!
+//! Each side is planned like a service of its own, so failed, drained and lost tasks are replaced on their side.
+
+mod steps;
+
+use std::collections::BTreeMap;
+
+use types::rebalance::Rebalancing;
+use types::task::CONTAINER_MISSING;
+use types::trial::{Side, Trial, TrialState};
+use types::update::{UpdateState, UpdateStatus};
+use types::{Service, Task, TaskState, Timestamp};
+
+use self::steps::Candidates;
+use crate::service_context::{ServiceContext, SlotState};
+use crate::service_plan::{ServicePlan, SlotKey, desire};
+use crate::slot::{self, Slot};
+use crate::supervise::supervise;
+use crate::{replicated, update};
+
+type Slots<'s> = BTreeMap<SlotKey, Slot<'s>>;
+
+/// Plans a service that has a trial.
+pub(crate) fn plan(
+    view: &ServiceContext<'_>,
+    trial: Trial,
+    tasks: &[&Task],
+    plan: &mut ServicePlan<'_>,
+) {
+    let [stable, candidates, withdrawn] =
+        [Side::Stable, Side::Candidate, Side::Withdrawn].map(|side| {
+            let all = tasks.iter().copied();
+            all.filter(|task| trial.side(task.spec_version) == side)
+                .collect::<Vec<_>>()
+        });
+    for task in withdrawn.iter().filter(|task| task.is_runnable()) {
+        plan.add(vec![desire(task, TaskState::Shutdown)]);
+    }
+    let candidates = slot::group(&candidates);
+    if !trial.is_open() {
+        return end(view, trial, &slot::group(&stable), &candidates, plan);
+    }
+    let replicas = view.service.spec.mode.replicas().unwrap_or_default();
+    let keys = plan_stable(view, trial, replicas, &stable, plan);
+    let steps = view.service.spec.update_steps();
+    let wanted = steps::candidates(trial, &steps, replicas);
+    let candidates = plan_candidates(view, trial, keys, wanted, candidates, plan);
+    if trial.state == TrialState::Paused {
+        return;
+    }
+    let started_at = view.service.update_status.as_ref().map(|it| it.started_at);
+    let status = |message| UpdateStatus {
+        state: UpdateState::Updating,
+        started_at: started_at.unwrap_or(view.now),
+        completed_at: Timestamp::default(),
+        message,
+    };
+    if react_to_failures(
+        view,
+        trial,
+        wanted,
+        &candidates,
+        &status(String::new()),
+        plan,
+    ) {
+        return;
+    }
+    let candidates = count(view, wanted, &candidates);
+    let next = steps::next(trial, &steps, &candidates, view.now);
+    if let Some(at) = steps::end(next, &steps).filter(|at| *at > view.now) {
+        plan.wake(at);
+    }
+    let name = &view.service.spec.name;
+    let status = Some(status(steps::describe(next, &steps, &candidates, name)));
+    if next != trial || status != view.service.update_status {
+        plan.service = Some(Service {
+            trial: Some(next),
+            update_status: status,
+            ..view.service.clone()
+        });
+    }
+}
+
+/// Pauses the trial or rolls it back. Returns false if it can continue.
+fn react_to_failures(
+    view: &ServiceContext<'_>,
+    trial: Trial,
+    wanted: usize,
+    candidates: &Slots<'_>,
+    status: &UpdateStatus,
+    plan: &mut ServicePlan<'_>,
+) -> bool {
+    let failed = candidates.values().filter_map(|slot| failure(trial, slot));
+    let failed: Vec<&Task> = failed.collect();
+    if let Some(first) = failed.first()
+        && update::exceeds_ratio(view.update_config(), failed.len(), wanted)
+    {
+        update::fail(view, status, first, plan);
+    } else if let Some(task) = candidates
+        .values()
+        .find_map(|slot| given_up(view, trial, slot))
+    {
+        // No step could end without it.
+        let message = format!(
+            "update paused, because task {} has ended and will not be restarted",
+            task.id
+        );
+        update::set_status(
+            view,
+            UpdateStatus {
+                state: UpdateState::Paused,
+                message,
+                ..status.clone()
+            },
+            plan,
+        );
+    }
+    // Unless it was rolled back.
+    if let Some(service) = plan.service.as_mut().filter(|it| it.open_trial().is_some()) {
+        service.trial = Some(Trial {
+            state: TrialState::Paused,
+            share: 0,
+            ..trial
+        });
+    }
+    plan.service.is_some()
+}
+
+/// Keeps all replicas running with the stable spec. Returns their slots.
+fn plan_stable(
+    view: &ServiceContext<'_>,
+    trial: Trial,
+    replicas: u64,
+    tasks: &[&Task],
+    plan: &mut ServicePlan<'_>,
+) -> Vec<SlotKey> {
+    let service = Service {
+        spec: view.service.stable_spec().clone(),
+        spec_version: trial.stable_version,
+        rebalancing: Rebalancing::default(),
+        ..view.service.clone()
+    };
+    let view = ServiceContext::new(view.state, &service, tasks, view.now);
+    let filled = replicated::resize(&view, replicas, slot::group(tasks), plan);
+    for (key, slot) in &filled {
+        supervise(&view, *key, slot, true, plan);
+    }
+    filled.into_keys().collect()
+}
+
+/// Keeps a candidate in the lowest of these slots, and removes the others. Returns the slots that need one.
+fn plan_candidates<'s>(
+    view: &ServiceContext<'_>,
+    trial: Trial,
+    mut keys: Vec<SlotKey>,
+    wanted: usize,
+    mut present: Slots<'s>,
+    plan: &mut ServicePlan<'_>,
+) -> Slots<'s> {
+    // A lower slot that scaling has added is no reason to replace a candidate.
+    keys.sort_by_key(|key| !present.contains_key(key));
+    let mut kept = Slots::new();
+    for key in keys.into_iter().take(wanted) {
+        let slot = present.remove(&key).unwrap_or_default();
+        match view.slot_state(&slot) {
+            SlotState::Live => supervise(view, key, &slot, true, plan),
+            SlotState::Dead if given_up(view, trial, &slot).is_some() => {}
+            SlotState::Dead | SlotState::Vacant => replicated::fill(view, key, &slot, plan),
+        }
+        kept.insert(key, slot);
+    }
+    for slot in present.values() {
+        plan.add(replicated::remove(slot));
+    }
+    kept
+}
+
+/// Whether the end of a task says something about its spec, and no promotion has accepted it.
+fn counts(trial: Trial, task: &Task) -> bool {
+    task.status.applied_at >= trial.resumed_at && !task.status.err.contains(CONTAINER_MISSING)
+}
+
+/// The last candidate of a slot, if its restart policy allows no other.
+fn given_up<'s>(view: &ServiceContext<'_>, trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
+    slot.newest()
+        .filter(|task| view.slot_state(slot) == SlotState::Dead && counts(trial, task))
+}
+
+fn failure<'s>(trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
+    let mut tasks = slot.tasks.iter().copied();
+    tasks.find(|task| update::has_ended_badly(task) && counts(trial, task))
+}
+
+fn runs(view: &ServiceContext<'_>, slot: &Slot<'_>) -> bool {
+    slot.live().any(|task| {
+        task.status.state == TaskState::Running
+            && view.can_continue(task)
+            && view
+                .node_of(task)
+                .is_some_and(|node| !node.status.is_unreachable)
+    })
+}
+
+fn count(view: &ServiceContext<'_>, wanted: usize, slots: &Slots<'_>) -> Candidates {
+    let missing: Vec<_> = slots.values().filter(|slot| !runs(view, slot)).collect();
+    let mut newest = missing.iter().filter_map(|slot| slot.newest());
+    let obstacle = match newest.find(|task| !task.status.err.is_empty()) {
+        Some(task) => Some(format!("waiting for {}: {}", task.name(), task.status.err)),
+        None if view.service.spec.mode.replicas() == Some(0) => {
+            Some("the service has no replicas".to_owned())
+        }
+        None => view.unmet_dependency.clone(),
+    };
+    Candidates {
+        wanted,
+        are_running: slots.len() == wanted && missing.is_empty(),
+        obstacle,
+    }
+}
+
+/// Leaves one task in each slot, and then clears the trial. Before that, all tasks would receive connections.
+fn end(
+    view: &ServiceContext<'_>,
+    trial: Trial,
+    stable: &Slots<'_>,
+    candidates: &Slots<'_>,
+    plan: &mut ServicePlan<'_>,
+) {
+    for (key, slot) in candidates {
+        let replaced = stable.get(key).into_iter().flat_map(Slot::live);
+        let stops: Vec<_> = replaced
+            .map(|task| desire(task, TaskState::Shutdown))
+            .collect();
+        if runs(view, slot) {
+            plan.add(stops);
+        } else if !stops.is_empty() {
+            // The rolling update replaces the task of this slot, within its parallelism.
+            plan.add(replicated::remove(slot));
+        }
+    }
+    if !plan.groups.is_empty() {
+        return;
+    }
+    if trial.state == TrialState::Passed {
+        // With a new start time, the failures that the trial has tolerated do not count again.
+        update::open(view, plan);
+    }
+    plan.service
+        .get_or_insert_with(|| view.service.clone())
+        .trial = None;
+}

@@ -1,0 +1,93 @@
+//! The steps of an open trial: their number of candidates, their end and their description.
+
+use types::Timestamp;
+use types::trial::{Step, Trial, TrialState};
+
+/// The candidates that the present step needs.
+pub(super) struct Candidates {
+    pub(super) wanted: usize,
+    pub(super) are_running: bool,
+    /// The reason why some do not run, if it is known.
+    pub(super) obstacle: Option<String>,
+}
+
+fn present(trial: Trial, steps: &[Step]) -> Option<&Step> {
+    steps.get(usize::from(trial.passed_steps))
+}
+
+/// The number of candidates. It only falls after the share.
+pub(super) fn candidates(trial: Trial, steps: &[Step], replicas: u64) -> usize {
+    let step = present(trial, steps).or(steps.last());
+    let share = step.map_or(0, |step| step.share).max(trial.share);
+    usize::try_from(types::trial::candidates(replicas, share)).unwrap_or(usize::MAX)
+}
+
+/// The time at which the present step ends, if its duration is passing.
+pub(super) fn end(trial: Trial, steps: &[Step]) -> Option<Timestamp> {
+    let duration = present(trial, steps)?.duration?;
+    (trial.state == TrialState::Running).then(|| trial.reached_at.plus(duration))
+}
+
+/// The next state of a trial that is not paused.
+pub(super) fn next(trial: Trial, steps: &[Step], candidates: &Candidates, now: Timestamp) -> Trial {
+    let is_starting = trial.state == TrialState::Starting;
+    if is_starting && !candidates.are_running {
+        return trial;
+    }
+    let Some(step) = present(trial, steps) else {
+        return Trial {
+            state: TrialState::Passed,
+            ..trial
+        };
+    };
+    if candidates.are_running && end(trial, steps).is_some_and(|at| at <= now) {
+        return trial.advanced();
+    }
+    Trial {
+        state: step
+            .duration
+            .map_or(TrialState::Waiting, |_| TrialState::Running),
+        share: step.share,
+        reached_at: if is_starting { now } else { trial.reached_at },
+        ..trial
+    }
+}
+
+/// The message of the update status.
+pub(super) fn describe(
+    trial: Trial,
+    steps: &[Step],
+    candidates: &Candidates,
+    service: &str,
+) -> String {
+    let position = format!(
+        "step {}/{}",
+        usize::from(trial.passed_steps) + 1,
+        steps.len()
+    );
+    let tasks = match candidates.wanted {
+        1 => "1 new task".to_owned(),
+        count => format!("{count} new tasks"),
+    };
+    let share = trial.share;
+    let is_starting = trial.state == TrialState::Starting;
+    let text = match (present(trial, steps), end(trial, steps)) {
+        (None, _) => "all steps have passed".to_owned(),
+        (Some(step), _) if is_starting => {
+            format!("{position}: starting new tasks for {}%", step.share)
+        }
+        (Some(_), Some(at)) => {
+            let at = Timestamp::from_secs(at.since(Timestamp::default()).as_secs());
+            format!("{position}: {share}% to {tasks}, until {at}")
+        }
+        (Some(_), None) => format!(
+            "{position}: {share}% to {tasks}, waiting for `swarmctl service promote {service}`"
+        ),
+    };
+    match &candidates.obstacle {
+        _ if candidates.are_running => text,
+        Some(obstacle) => format!("{text}; {obstacle}"),
+        None if is_starting => text,
+        None => format!("{text}; not all of them run"),
+    }
+}

@@ -1,0 +1,255 @@
+//! The rebalancer: a control loop that starts moves of running tasks, and ends them. The orchestrator executes
+//! them.
+
+mod outcome;
+mod selection;
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use store::{Action, Change, Object, Plan, PlanContext, Planner, State, without_delaying_raft};
+use types::feature_level::RELEASE_LEVEL;
+use types::node::NodeState;
+use types::rebalance::{Rebalancing, TaskMove};
+use types::update::UpdateOrder;
+use types::{Node, NodeId, Service, ServiceId, Timestamp};
+
+use self::outcome::{Outcome, outcome};
+use self::selection::{Movable, Projection};
+pub use self::selection::{expected_moves, rebalancing_obstacle};
+use crate::filter::is_ready;
+
+/// Time for which a node must be ready before tasks move to it without a request.
+const READY_MIN: Duration = Duration::from_mins(5);
+/// Time without automatic moves after one has failed.
+const REST: Duration = Duration::from_mins(30);
+/// Maximum number of tasks that move to a node at the same time.
+const ARRIVALS_MAX: usize = 2;
+/// Delays after a change, for services whose tasks are moving and for the others. Each plan of a service looks at
+/// all nodes.
+const ACTIVE_DELAY: Duration = Duration::from_millis(200);
+const IDLE_DELAY: Duration = Duration::from_secs(10);
+/// Each plan counts all tasks, so a large swarm has fewer plans.
+const DELAY_PER_TASK: Duration = Duration::from_micros(10);
+
+/// Moves tasks to nodes with fewer tasks.
+#[derive(Debug, Default)]
+pub struct Rebalancer {
+    /// Services with a request, with moves, or with automatic rebalancing.
+    services: BTreeSet<ServiceId>,
+    /// The nodes that accept tasks, with the time since when this leader has seen that.
+    ready_since: HashMap<NodeId, Timestamp>,
+    /// Nodes that have no such time yet.
+    arrived: BTreeSet<NodeId>,
+    /// The node to which too many tasks were moving when a service was planned last.
+    awaited: HashMap<ServiceId, NodeId>,
+    is_changed: bool,
+    active_at: Option<Timestamp>,
+    idle_at: Option<Timestamp>,
+}
+
+impl Planner for Rebalancer {
+    fn observe(&mut self, change: &Change) {
+        let exists = change.new.is_some();
+        match change.object() {
+            Object::Service(service) if exists && takes_part(service) => {
+                self.services.insert(service.id);
+            }
+            Object::Service(service) => {
+                self.services.remove(&service.id);
+                self.awaited.remove(&service.id);
+            }
+            Object::Node(node) if exists && is_ready(node) => drop(self.arrived.insert(node.id)),
+            Object::Node(node) => {
+                self.arrived.remove(&node.id);
+                self.ready_since.remove(&node.id);
+            }
+            Object::Task(_) => {}
+            _ => return,
+        }
+        self.is_changed = true;
+    }
+
+    fn resync(&mut self, state: &State) {
+        self.services = state
+            .services()
+            .filter(|it| takes_part(it))
+            .map(|it| it.id)
+            .collect();
+        self.arrived = state
+            .nodes()
+            .filter(|it| is_ready(it))
+            .map(|it| it.id)
+            .collect();
+        self.ready_since.retain(|id, _| self.arrived.contains(id));
+        self.is_changed = true;
+    }
+
+    fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
+        let (state, now) = (context.state, context.now);
+        for node in std::mem::take(&mut self.arrived) {
+            self.ready_since.entry(node).or_insert(now);
+        }
+        let mut plan = Plan::default();
+        // A manager of an earlier version stores the label without raising the level.
+        if self.services.is_empty()
+            || state
+                .cluster()
+                .is_some_and(|it| it.feature_level < RELEASE_LEVEL)
+        {
+            return plan;
+        }
+        if std::mem::take(&mut self.is_changed) {
+            let tasks = u32::try_from(state.tasks_count()).unwrap_or(u32::MAX);
+            at_latest(
+                &mut self.active_at,
+                now.plus(ACTIVE_DELAY.max(DELAY_PER_TASK * tasks)),
+            );
+            at_latest(&mut self.idle_at, now.plus(IDLE_DELAY));
+        }
+        let includes_idle = self.idle_at.take_if(|at| *at <= now).is_some();
+        if self.active_at.take_if(|at| *at <= now).is_some() || includes_idle {
+            let services = self.services.iter().filter_map(|id| state.service(*id));
+            let due = services.filter(|it| includes_idle || it.rebalancing.is_active());
+            let due: Vec<&Service> = due.map(|it| &**it).collect();
+            if !due.is_empty() {
+                let work = state.tasks_count() + due.len() * self.ready_since.len();
+                plan.transactions =
+                    without_delaying_raft(work, || self.plan_services(state, &due, now));
+            }
+        }
+        plan.wake_at = self.active_at.into_iter().chain(self.idle_at).min();
+        plan
+    }
+}
+
+impl Rebalancer {
+    fn plan_services(
+        &mut self,
+        state: &State,
+        services: &[&Service],
+        now: Timestamp,
+    ) -> Vec<Vec<Action>> {
+        let mut projection = Projection::new(state);
+        let mut transactions = vec![];
+        for service in services {
+            let rebalancing = self.plan_service(state, service, &mut projection, now);
+            if rebalancing != service.rebalancing {
+                let changed = Service {
+                    rebalancing,
+                    ..Service::clone(service)
+                };
+                transactions.push(vec![Action::Update(changed.into())]);
+            }
+        }
+        let proven = self.ready_since.values().map(|since| since.plus(READY_MIN));
+        let rested = services.iter().map(|it| it.rebalancing.rests_until);
+        if let Some(at) = proven.chain(rested).filter(|at| *at > now).min() {
+            at_latest(&mut self.idle_at, at);
+        }
+        transactions
+    }
+
+    fn plan_service(
+        &mut self,
+        state: &State,
+        service: &Service,
+        projection: &mut Projection<'_>,
+        now: Timestamp,
+    ) -> Rebalancing {
+        let stored = &service.rebalancing;
+        let given_up = |error, rests_until| Rebalancing {
+            error,
+            rests_until,
+            ..Rebalancing::default()
+        };
+        match rebalancing_obstacle(service) {
+            Some(obstacle) if stored.is_active() => {
+                return given_up(obstacle, Timestamp::default());
+            }
+            Some(_) => return stored.clone(),
+            None if now < stored.rests_until => return stored.clone(),
+            None => {}
+        }
+        let (mut moves, mut busy) = (vec![], 0);
+        for moving in &stored.moves {
+            match outcome(state, service, moving, now) {
+                Outcome::Failed(error) => return given_up(error, now.plus(REST)),
+                Outcome::Done => {}
+                Outcome::Open { is_busy, until } => {
+                    at_latest(&mut self.active_at, until);
+                    busy += u64::from(is_busy);
+                    moves.push(*moving);
+                }
+            }
+        }
+        let mut has_more = self.start_moves(state, service, &mut moves, busy, projection, now);
+        // After an election, the nodes that need tasks may not have registered yet.
+        let is_expected =
+            |node: &Node| node.status.state == NodeState::Unknown && !node.status.is_unreachable;
+        has_more |= stored.is_requested && state.nodes().any(|node| is_expected(node));
+        if !stored.is_active() && moves.is_empty() {
+            return stored.clone();
+        }
+        Rebalancing {
+            is_requested: stored.is_requested && (has_more || !moves.is_empty()),
+            moves,
+            ..Rebalancing::default()
+        }
+    }
+
+    /// Adds as many moves as the limits allow. Returns true if further ones may be waiting.
+    fn start_moves(
+        &mut self,
+        state: &State,
+        service: &Service,
+        moves: &mut Vec<TaskMove>,
+        mut busy: u64,
+        projection: &mut Projection<'_>,
+        now: Timestamp,
+    ) -> bool {
+        let awaited = self.awaited.get(&service.id);
+        if awaited.is_some_and(|node| projection.arrivals(*node) >= ARRIVALS_MAX) {
+            return true;
+        }
+        self.awaited.remove(&service.id);
+        let is_target = |node: &Node| {
+            let since = self.ready_since.get(&node.id);
+            service.rebalancing.is_requested
+                || is_automatic(service) && since.is_some_and(|at| now.since(*at) >= READY_MIN)
+        };
+        let mut movable = Movable::new(state, service, moves);
+        let parallelism = service.spec.update_config.parallelism;
+        while parallelism == 0 || busy < parallelism {
+            let Some((task, to)) = movable.next(projection, &is_target) else {
+                return false;
+            };
+            // The second best node would be the reason for another move.
+            if projection.arrivals(to) >= ARRIVALS_MAX {
+                self.awaited.insert(service.id, to);
+                break;
+            }
+            projection.start(task, to);
+            moves.push(TaskMove {
+                task: task.id,
+                slot: task.slot,
+                to,
+                started_at: now,
+            });
+            busy += 1;
+        }
+        true
+    }
+}
+
+fn is_automatic(service: &Service) -> bool {
+    service.spec.update_config.order == UpdateOrder::StartFirst && service.spec.rebalances()
+}
+
+fn takes_part(service: &Service) -> bool {
+    service.rebalancing.is_active() || is_automatic(service)
+}
+
+fn at_latest(time: &mut Option<Timestamp>, at: Timestamp) {
+    *time = Some(time.map_or(at, |known| known.min(at)));
+}

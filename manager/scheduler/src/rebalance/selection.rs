@@ -1,0 +1,238 @@
+//! Selects tasks that have a better node than their own.
+//!
+//! Nodes compare as in the scheduler: by the service's tasks in each of their branches, then by those on the node,
+//! then by all tasks. Every move lowers the first of these differences that it changes, so moves come to an end.
+
+use std::collections::{BTreeMap, HashMap};
+
+use store::State;
+use types::container_spec::MountKind;
+use types::node::{Availability, NodeState};
+use types::rebalance::TaskMove;
+use types::{Node, NodeId, Service, Task, TaskState};
+
+use crate::filter::Requirements;
+use crate::load::{Loads, PlannedNode};
+
+/// Maximum number of rounds in a forecast. Each has at most one move per service.
+const ROUNDS_MAX: usize = 1000;
+
+/// The reason why no task of the service can move.
+#[must_use]
+pub fn rebalancing_obstacle(service: &Service) -> Option<String> {
+    let spec = &service.spec;
+    if spec.mode.replicas().is_none() {
+        return Some(format!("its mode is {}", spec.mode.as_str()));
+    }
+    match spec.task.lasting_data() {
+        Some(mount) if mount.kind == MountKind::Volume => {
+            Some(format!("its data is in volume {}", mount.source))
+        }
+        Some(mount) => Some(format!("it can write to {} on its node", mount.source)),
+        None => service
+            .is_changing()
+            .then(|| "its update has not ended".to_owned()),
+    }
+}
+
+/// The tasks of these services that would move, with their new nodes.
+#[must_use]
+pub fn expected_moves<'s>(state: &'s State, services: &[&'s Service]) -> Vec<(&'s Task, NodeId)> {
+    let mut projection = Projection::new(state);
+    let open = services
+        .iter()
+        .map(|it| Movable::new(state, it, &it.rebalancing.moves));
+    let mut open: Vec<_> = open.collect();
+    let started = services.iter().flat_map(|it| &it.rebalancing.moves);
+    let mut moves: Vec<_> = started
+        .filter_map(|it| Some((&**state.task(it.task)?, it.to)))
+        .collect();
+    for _ in 0..ROUNDS_MAX {
+        open.retain_mut(|movable| {
+            let next = movable.next(&projection, &|_| true);
+            moves.extend(next.inspect(|(task, to)| projection.start(task, *to)));
+            next.is_some()
+        });
+    }
+    moves
+}
+
+/// The load of the nodes after the moves that have started.
+pub(super) struct Projection<'s> {
+    state: &'s State,
+    loads: Loads,
+    arrivals: HashMap<NodeId, usize>,
+}
+
+impl<'s> Projection<'s> {
+    pub(super) fn new(state: &'s State) -> Self {
+        let mut this = Self {
+            state,
+            loads: Loads::default(),
+            arrivals: HashMap::new(),
+        };
+        state.tasks().for_each(|task| this.loads.add(task));
+        for service in state.services() {
+            for moving in &service.rebalancing.moves {
+                let live = state
+                    .tasks_in_slot(service.id, moving.slot)
+                    .filter(|it| it.is_runnable());
+                let (old, new): (Vec<_>, Vec<_>) = live.partition(|it| it.id == moving.task);
+                if let Some(old) = old.first() {
+                    new.iter().for_each(|task| this.loads.remove(task));
+                    this.start(old, moving.to);
+                } else if new
+                    .iter()
+                    .any(|task| task.status.state < TaskState::Running)
+                {
+                    *this.arrivals.entry(moving.to).or_default() += 1;
+                }
+            }
+        }
+        this
+    }
+
+    pub(super) fn start(&mut self, task: &Task, to: NodeId) {
+        self.loads.remove(task);
+        // It keeps its resources and ports until it has stopped.
+        self.loads.add(&Task {
+            desired_state: TaskState::Shutdown,
+            ..task.clone()
+        });
+        self.loads.claim(to, task);
+        *self.arrivals.entry(to).or_default() += 1;
+    }
+
+    /// Number of tasks that are moving to a node.
+    pub(super) fn arrivals(&self, node: NodeId) -> usize {
+        self.arrivals.get(&node).copied().unwrap_or_default()
+    }
+}
+
+/// The tasks of a service that can move.
+pub(super) struct Movable<'s> {
+    service: &'s Service,
+    by_node: BTreeMap<NodeId, Vec<&'s Task>>,
+}
+
+impl<'s> Movable<'s> {
+    pub(super) fn new(state: &'s State, service: &'s Service, started: &[TaskMove]) -> Self {
+        let mut slots: BTreeMap<u64, Vec<&Task>> = BTreeMap::new();
+        for task in state
+            .tasks_of_service(service.id)
+            .filter(|it| it.is_runnable())
+        {
+            slots.entry(task.slot).or_default().push(task);
+        }
+        for moving in started {
+            slots.remove(&moving.slot);
+        }
+        let mut by_node: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for tasks in slots.values() {
+            if let [task] = tasks[..]
+                && task.status.state == TaskState::Running
+                && let Some(node) = task.node_id.and_then(|id| state.node(id))
+                && node.status.state == NodeState::Ready
+                && node.spec.availability == Availability::Active
+            {
+                by_node.entry(node.id).or_default().push(task);
+            }
+        }
+        Self { service, by_node }
+    }
+
+    /// Takes a task from the busiest node for which there is a better one.
+    pub(super) fn next(
+        &mut self,
+        projection: &Projection<'_>,
+        is_target: &dyn Fn(&Node) -> bool,
+    ) -> Option<(&'s Task, NodeId)> {
+        let (state, loads) = (projection.state, &projection.loads);
+        let ranking = Ranking::new(self.service, projection);
+        let sources = self
+            .by_node
+            .iter()
+            .filter_map(|(id, tasks)| Some((state.node(*id)?, *tasks.last()?)));
+        let mut sources: Vec<_> = sources.collect();
+        sources.sort_by_cached_key(|(node, _)| std::cmp::Reverse(ranking.without(node, node)));
+        let spec = &self.service.spec.task;
+        let keys = state.cluster().map_or(&[][..], |it| &it.spec.trusted_keys);
+        let mut tried = std::collections::HashSet::new();
+        // The other nodes of a branch have even less to gain than its busiest one.
+        for (from, task) in sources
+            .into_iter()
+            .filter(|(node, _)| tried.insert(ranking.path(node)))
+        {
+            let needs =
+                Requirements::new(task.service_id, spec, &task.host_ports).trusting(keys, spec);
+            let mut best = (ranking.without(from, from), from.id);
+            for node in state.nodes() {
+                let rank = ranking.without(node, from);
+                if rank < best.0
+                    && is_target(node)
+                    && needs.check(PlannedNode::new(node, loads)).is_ok()
+                {
+                    best = (rank, node.id);
+                }
+            }
+            if best.1 != from.id {
+                return Some((self.by_node.get_mut(&from.id)?.pop()?, best.1));
+            }
+        }
+        None
+    }
+}
+
+/// The order of the nodes for a service.
+struct Ranking<'a> {
+    service: &'a Service,
+    loads: &'a Loads,
+    /// The service's tasks by the values of its first preferences.
+    branches: HashMap<Vec<&'a str>, u64>,
+}
+
+impl<'a> Ranking<'a> {
+    fn new(service: &'a Service, projection: &'a Projection<'_>) -> Self {
+        let mut this = Self {
+            service,
+            loads: &projection.loads,
+            branches: HashMap::new(),
+        };
+        for (id, count) in projection.loads.nodes_of(service.id) {
+            let path = projection
+                .state
+                .node(id)
+                .map_or(vec![], |node| this.path(node));
+            for depth in 1..=path.len() {
+                *this.branches.entry(path[..depth].to_vec()).or_default() += count;
+            }
+        }
+        this
+    }
+
+    fn path(&self, node: &'a Node) -> Vec<&'a str> {
+        let preferences = self.service.spec.task.placement.preferences.iter();
+        preferences.map(|it| it.value_on(node)).collect()
+    }
+
+    /// The rank of a node if `from` had one task less. Lower is better.
+    fn without(&self, node: &'a Node, from: &'a Node) -> (Vec<u64>, u64, u64) {
+        let (path, left) = (self.path(node), self.path(from));
+        let branches = (1..=path.len()).map(|depth| {
+            let count = self
+                .branches
+                .get(&path[..depth])
+                .copied()
+                .unwrap_or_default();
+            count.saturating_sub(u64::from(path[..depth] == left[..depth]))
+        });
+        let own = u64::from(node.id == from.id);
+        (
+            branches.collect(),
+            self.loads
+                .tasks_of(self.service.id, node.id)
+                .saturating_sub(own),
+            self.loads.live(node.id).saturating_sub(own),
+        )
+    }
+}

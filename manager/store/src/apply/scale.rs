@@ -1,0 +1,33 @@
+//! The number of replicas of services that the autoscaler owns.
+
+use types::autoscale::Scaling;
+use types::service::ServiceMode;
+use types::{Service, ServiceId};
+
+use super::Step;
+
+impl Step {
+    pub(super) fn scale(&mut self, id: ServiceId, replicas: u64, scaling: &Scaling) {
+        let Some(stored) = self.state.service(id).filter(|it| it.scaling.is_some()) else {
+            return;
+        };
+        let mut service = Service::clone(stored);
+        service.keep_scale(ServiceMode::Replicated { replicas }, Some(scaling));
+        self.date_scale(&mut service);
+        self.put(service.into());
+    }
+
+    /// The version of a service does not show whether the autoscaler has changed it since it was read.
+    pub(super) fn keep_scale(&self, service: &mut Service, old: &Service) {
+        if service.scaling.is_some() {
+            service.keep_scale(old.spec.mode, old.scaling.as_ref());
+        }
+        self.date_scale(service);
+    }
+
+    pub(super) fn date_scale(&self, service: &mut Service) {
+        if let Some(scaling) = service.scaling.as_mut().filter(|it| !it.since.is_set()) {
+            scaling.since = self.now;
+        }
+    }
+}

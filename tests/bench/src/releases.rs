@@ -1,0 +1,109 @@
+//! Trials and autoscaling: the time until all nodes switch, the time until a service grows, and the leader's cost.
+
+mod leader;
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use harness::{Lab, Programs, TIMEOUT, eventually};
+use swarm_e2e::calls::{Conversation, whoami};
+
+use crate::client::Client;
+use crate::results::Results;
+use crate::swarm;
+
+const RUNS: u32 = 5;
+/// Covers the time in which new tasks cannot cause growth.
+const WARM_UP: Duration = Duration::from_secs(32);
+/// Covers the mean of the load.
+const CALM: Duration = Duration::from_secs(10);
+const REQUEST_PERIOD: Duration = Duration::from_millis(100);
+
+pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = swarm(programs, 3, 2)?;
+    switches(&lab, results)?;
+    growth(&lab, results)?;
+    drop(lab);
+    leader::cost(results)
+}
+
+/// From the start of the command until the published port of each node leads to the other version.
+fn switches(lab: &Lab, results: &mut Results) -> Result<()> {
+    let ctl = |line: &str| lab.node(0).try_run(line);
+    let switch = |line: &str, version: &str| {
+        let start = Instant::now();
+        ctl(line)?;
+        lab.outside(|| {
+            for node in lab.nodes() {
+                while whoami(SocketAddr::new(node.address(), 8080))?.version != version {
+                    ensure!(start.elapsed() < TIMEOUT, "{} does not switch", node.name());
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+            }
+            Ok(start.elapsed().as_secs_f64() * 1e3)
+        })
+    };
+    // With one replica, the step needs no further task, whose start would count too.
+    ctl("service create -q --name web --publish 8080:8080 --no-resolve-image web:1")?;
+    let (mut floors, mut switches, mut rollbacks) = (vec![], vec![], vec![]);
+    for _ in 0..RUNS {
+        ctl("service update -q --env-add VERSION=2 --update-steps 0%,100% web")?;
+        floors.push(switch("service update -d web", "1")?);
+        switches.push(switch("service promote -d web", "2")?);
+        rollbacks.push(switch("service rollback -d web", "1")?);
+    }
+    results.add("releases.command", "ms", floors);
+    results.add("releases.switch", "ms", switches);
+    results.add("releases.rollback", "ms", rollbacks);
+    Ok(())
+}
+
+/// From a fourfold load until a further task runs.
+fn growth(lab: &Lab, results: &mut Results) -> Result<()> {
+    let limit = |max: u32| {
+        lab.node(0).try_run(&format!(
+            "service update -d --autoscale max={max},cpu=0.1 web"
+        ))
+    };
+    let at = SocketAddr::new(lab.node(0).address(), 8080);
+    let busy_ms = AtomicU64::new(8);
+    let load = || {
+        while let time @ 1.. = busy_ms.load(Ordering::Relaxed) {
+            let start = Instant::now();
+            Conversation::with(at)?.last(&format!("GET /busy/{time}"))?;
+            std::thread::sleep(REQUEST_PERIOD.saturating_sub(start.elapsed()));
+        }
+        Ok(())
+    };
+    let run = |run: u32| {
+        busy_ms.store(8, Ordering::Relaxed);
+        limit(1)?;
+        // Each run meets another phase of the reports.
+        std::thread::sleep(if run == 0 {
+            WARM_UP
+        } else {
+            CALM + run * 4 * REQUEST_PERIOD
+        });
+        limit(8)?;
+        let (start, mut client) = (Instant::now(), Client::new(lab.node(0))?);
+        busy_ms.store(32, Ordering::Relaxed);
+        eventually("growth", || {
+            let statuses = client.tasks("web")?.into_iter().filter_map(|it| it.status);
+            Ok(statuses
+                .filter(|it| it.state == crate::client::RUNNING)
+                .count()
+                > 1)
+        })?;
+        Ok(start.elapsed().as_secs_f64())
+    };
+    let times = std::thread::scope(|scope| {
+        let client = scope.spawn(|| lab.outside(load));
+        let times: Result<Vec<f64>> = (0..RUNS).map(run).collect();
+        busy_ms.store(0, Ordering::Relaxed);
+        client.join().expect("it does not panic").and(times)
+    })?;
+    results.add("releases.growth", "s", times);
+    Ok(())
+}

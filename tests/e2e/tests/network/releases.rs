@@ -1,0 +1,255 @@
+//! Trials and moves as clients see them: shares, names, and no lost request.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod slow;
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use anyhow::Result;
+use harness::demo::{Demo, Silent};
+use harness::{Lab, Probe, eventually};
+use swarm_e2e::calls::whoami;
+use swarm_e2e::docker::Docker;
+use swarm_e2e::load::Load;
+
+const CREATE: &str = "service create -q --name web --publish 8080:8080 --update-order start-first \
+                      --update-monitor 0s --rollback-monitor 0s --no-resolve-image";
+
+fn swarm(managers: usize, workers: usize) -> Option<Lab> {
+    let mut lab = swarm_e2e::lab()?;
+    lab.form_swarm(managers, workers).unwrap();
+    Demo::new(&mut lab, &mut Silent, None)
+        .wait_nodes_ready(managers + workers)
+        .unwrap();
+    lab.load_example("1").unwrap();
+    Some(lab)
+}
+
+fn ports(lab: &Lab) -> Vec<SocketAddr> {
+    lab.nodes()
+        .iter()
+        .map(|node| SocketAddr::new(node.address(), 8080))
+        .collect()
+}
+
+/// The number of new connections that another version than 1 answers.
+fn new_answers(at: SocketAddr, count: usize) -> Result<usize> {
+    (0..count)
+        .map(|_| Ok(usize::from(whoami(at)?.version != "1")))
+        .sum()
+}
+
+/// Waits until each node sends none, some or all of the connections to the new version.
+fn wait_share(lab: &Lab, percent: usize) {
+    for at in ports(lab) {
+        eventually(&format!("{percent} % at {at}"), || {
+            let new = lab.outside(|| new_answers(at, 100))?;
+            Ok((new == 0, new == 100) == (percent == 0, percent == 100))
+        })
+        .unwrap();
+    }
+}
+
+fn tasks(lab: &Lab, service: &str) -> BTreeSet<String> {
+    let list = lab.node(0).run(&format!(
+        "service ps -q --filter desired-state=running {service}"
+    ));
+    list.lines().map(str::to_owned).collect()
+}
+
+fn assert_no_loss(load: Load) {
+    let outcome = load.stop().unwrap();
+    assert!(
+        outcome.responses > 0 && outcome.lost.is_empty(),
+        "{outcome:#?}"
+    );
+}
+
+#[test]
+fn trials_divide_connections_and_lose_no_request() {
+    let Some(lab) = swarm(1, 2) else { return };
+    let manager = lab.node(0);
+    manager.run("network create -d overlay back");
+    manager.run(&format!("{CREATE} --replicas 3 --network back web:1"));
+    let clients = Probe::of_service(&lab, 0, "web", 3).unwrap();
+    let addresses =
+        |name: &str| BTreeSet::from_iter(clients[0].addresses_of(name).unwrap_or_default());
+    eventually("the names", || Ok(addresses("tasks.web").len() == 3)).unwrap();
+    let (stable, stable_addresses) = (tasks(&lab, "web"), addresses("tasks.web"));
+    wait_share(&lab, 0);
+
+    let load = Load::start(&lab, &ports(&lab));
+    for version in [2, 3] {
+        manager.run(&format!(
+            "service update --env-add VERSION={version} --update-steps 0% web"
+        ));
+        eventually("the name of the candidate", || {
+            let next = addresses("next.web")
+                .first()
+                .map(|it| SocketAddr::new(*it, 8080));
+            Ok(next.is_some_and(|at| {
+                clients[0]
+                    .whoami(at)
+                    .is_ok_and(|it| it["version"] == version.to_string())
+            }))
+        })
+        .unwrap();
+        assert_eq!(addresses("tasks.web"), stable_addresses);
+    }
+    manager.refuses(
+        "service update --network-rm back web",
+        "need all their networks",
+    );
+    manager.run("service rollback web");
+    wait_share(&lab, 0);
+    assert_eq!(load.versions(), ["1".to_owned()].into());
+
+    manager.run("service update --env-add VERSION=2 --update-steps 0%,100% web");
+    manager.run("service promote web");
+    wait_share(&lab, 100);
+    eventually("the switch of the names", || {
+        Ok(addresses("tasks.web") == addresses("next.web"))
+    })
+    .unwrap();
+    manager.run("service rollback web");
+    wait_share(&lab, 0);
+    assert_eq!(tasks(&lab, "web"), stable);
+    assert_no_loss(load);
+    check_canary(&lab, &clients);
+}
+
+/// Counts the connections through the published port and the virtual IP on each node.
+fn check_canary(lab: &Lab, clients: &[Probe]) {
+    let manager = lab.node(0);
+    manager.run("service update --env-add VERSION=2 --update-steps 5% web");
+    wait_share(lab, 5);
+    let virtual_ip = SocketAddr::new(clients[0].addresses_of("web").unwrap()[0], 8080);
+    let count = harness::short_or_long(600, 10_000);
+    for (at, client) in ports(lab).into_iter().zip(clients) {
+        eventually("the share of the virtual IP", || {
+            Ok(client.within(|| new_answers(virtual_ip, 60))? > 0)
+        })
+        .unwrap();
+        let published = lab.outside(|| new_answers(at, count)).unwrap();
+        let inside = client.within(|| new_answers(virtual_ip, count)).unwrap();
+        println!("{at}: {published} and {inside} of {count}");
+        assert!(
+            [published, inside]
+                .iter()
+                .all(|new| new.abs_diff(count / 20) <= count / 100)
+        );
+    }
+    for (command, expected) in [
+        ("service ps web", "(candidate, step 1/1: 5%)"),
+        ("service inspect --pretty web", "step 1/1: 5%"),
+        ("service history web", "(step 1/1: 5%)"),
+        (
+            "service update --plan --env-add A=1 web",
+            "5% to 1 new beside 3 stable tasks",
+        ),
+        (
+            "events --since 1h --until 0s --filter type=service",
+            "trial.share=5",
+        ),
+    ] {
+        let output = manager.run(command);
+        assert!(output.contains(expected), "{command}: {output}");
+    }
+}
+
+#[test]
+fn third_node_receives_four_of_twelve_tasks_without_a_lost_request() {
+    let Some(mut lab) = swarm(1, 1) else { return };
+    lab.node(0).run(&format!("{CREATE} --replicas 12 web:1"));
+    let before = tasks(&lab, "web");
+    let third = lab.add_node().unwrap();
+    lab.node(third).start_daemon().unwrap();
+    lab.join(third, "worker").unwrap();
+    lab.load_example("1").unwrap();
+    wait_share(&lab, 0);
+    let (manager, load) = (lab.node(0), Load::start(&lab, &ports(&lab)));
+    assert_eq!(
+        manager
+            .run("service rebalance --plan")
+            .matches("-> n3")
+            .count(),
+        4
+    );
+    manager.run("service rebalance");
+    assert_eq!(tasks(&lab, "web").difference(&before).count(), 4);
+    Probe::of_service(&lab, 0, "web", 12).unwrap();
+    eventually("the end of the old tasks", || {
+        Ok(manager.run("service ps web").matches(" Running ").count() == 24)
+    })
+    .unwrap();
+    assert!(!manager.run("service rebalance --plan").contains("->"));
+    assert_no_loss(load);
+}
+
+#[test]
+fn docker_stack_deploy_uses_the_labels() {
+    let Some(lab) = swarm(1, 0) else { return };
+    let Some(docker) = Docker::new(lab.node(0)) else {
+        return;
+    };
+    let file = lab.dir().join("shop.yaml");
+    std::fs::write(lab.dir().join("key"), "unchanged").unwrap();
+    let deploy = |version: u32, steps: &str| {
+        let text = format!(
+            "secrets: {{key: {{file: key}}}}
+services:
+  web:
+    image: web:1
+    environment: [VERSION={version}]
+    secrets: [key]
+    ports: ['8080:8080']
+    deploy:
+      replicas: 3
+      update_config: {{order: start-first, monitor: 1s}}
+      labels:
+        swarm.update-steps: '{steps}'
+        swarm.autoscale: min=2,max=4,cpu=4,cooldown=0s
+        swarm.rebalance: 'true'
+"
+        );
+        std::fs::write(&file, text).unwrap();
+        docker.run(&[
+            "stack",
+            "deploy",
+            "--resolve-image=never",
+            "-c",
+            file.to_str().unwrap(),
+            "shop",
+        ])
+    };
+    let refusal = format!("{:#}", deploy(1, "half").unwrap_err());
+    assert!(
+        refusal.contains("swarm.update-steps") && refusal.contains("0% to 100%"),
+        "{refusal}"
+    );
+    deploy(1, "50%").unwrap();
+    // It only shrinks with reports of the node.
+    let inspect = || lab.node(0).run("service inspect --pretty shop_web");
+    eventually("fewer replicas", || Ok(inspect().contains("CPUs in use"))).unwrap();
+    lab.node(0)
+        .refuses("service scale shop_web=3", "scales automatically");
+    for _ in 0..2 {
+        deploy(2, "50%").unwrap();
+        wait_share(&lab, 50);
+        assert_eq!(tasks(&lab, "shop_web").len(), 3);
+    }
+    docker
+        .run(&["service", "rollback", "--detach", "shop_web"])
+        .unwrap();
+    wait_share(&lab, 0);
+    // Docker's CLI does not repeat an update if the status changes meanwhile.
+    eventually("the end of the rollback", || {
+        Ok(inspect().contains("rollback completed"))
+    })
+    .unwrap();
+    deploy(2, "50%").unwrap();
+    wait_share(&lab, 50);
+    deploy(2, "").unwrap();
+    wait_share(&lab, 100);
+}

@@ -1,0 +1,83 @@
+//! Trials of nginx under load, while leaders are killed.
+
+use std::path::Path;
+
+use harness::demo::{Demo, Silent};
+use harness::{Lab, eventually};
+use swarm_e2e::applications::{Packages, download};
+use swarm_e2e::load::Load;
+
+use super::{CREATE, assert_no_loss, ports, swarm, tasks, wait_share};
+
+/// Kills the daemon of the leader, and starts it again after another one has been elected.
+fn replace_leader(lab: &mut Lab) {
+    let leader = Demo::new(lab, &mut Silent, None).leader().unwrap();
+    lab.node(leader).stop_daemon(9).unwrap();
+    let other = lab.node((leader + 1) % 3);
+    eventually("a write", || {
+        Ok(other.try_run("node update --label-add a=b n1").is_ok())
+    })
+    .unwrap();
+    lab.node(leader).start_daemon().unwrap();
+    Demo::new(lab, &mut Silent, None)
+        .wait_nodes_ready(3)
+        .unwrap();
+}
+
+#[test]
+fn nginx_loses_no_request_if_the_leader_is_killed_at_each_step() {
+    let Some(mut lab) = swarm(3, 0) else { return };
+    let cache = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let Some(packages) = download(cache, |debian| Packages::download(debian, &["nginx"])) else {
+        return;
+    };
+    let (_, archive) = packages.write_images(lab.dir()).unwrap().remove(0);
+    for node in lab.nodes() {
+        node.run(&format!("image load -i {}", archive.display()));
+    }
+    for version in [1, 2] {
+        // nginx closes idle connections without a notice, after which only a browser repeats its request.
+        let text = format!(
+            "server {{ listen 8080; keepalive_timeout 0; location / {{ \
+             return 200 'host=$hostname version={version} client=$remote_addr'; }} }}"
+        );
+        let file = lab.dir().join("site.conf");
+        std::fs::write(&file, text).unwrap();
+        lab.node(0)
+            .run(&format!("config create v{version} {}", file.display()));
+    }
+    let target = "target=/etc/nginx/conf.d/default.conf";
+    lab.node(0).run(&format!(
+        "{CREATE} --replicas 3 --config source=v1,{target} nginx:1"
+    ));
+    wait_share(&lab, 0);
+    let load = Load::start(&lab, &ports(&lab));
+    // The old and the new version, the steps, the last command, and the share of version 2 after each command.
+    for (old, new, steps, last, shares) in [
+        (1, 2, "5%,50%", "rollback", [5, 50, 0]),
+        (1, 2, "0%,100%", "rollback", [0, 100, 0]),
+        (1, 2, "5%,50%", "promote", [5, 50, 100]),
+        (2, 1, "0%,100%", "promote", [100, 0, 0]),
+    ] {
+        let stable = tasks(&lab, "web");
+        let update = format!(
+            "update --config-rm v{old} --config-add source=v{new},{target} --update-steps {steps}"
+        );
+        for (command, share) in [&update, "promote", last].into_iter().zip(shares) {
+            lab.node(0).run(&format!("service {command} --detach web"));
+            replace_leader(&mut lab);
+            eventually(command, || {
+                let message = lab
+                    .node(0)
+                    .try_run("service inspect --format {{.UpdateStatus.Message}} web")?;
+                Ok(message.trim().ends_with("promote web`") || message.contains("completed"))
+            })
+            .unwrap();
+            wait_share(&lab, share);
+        }
+        let kept = tasks(&lab, "web").intersection(&stable).count();
+        assert_eq!(kept, if last == "rollback" { 3 } else { 0 });
+    }
+    println!("{} responses", load.responses());
+    assert_no_loss(load);
+}

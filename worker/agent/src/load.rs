@@ -1,0 +1,98 @@
+//! Measures the processor use of the tasks that the leader names, for autoscaling.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use background::joined;
+use executor::Executor;
+use proto::dispatcher as wire;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use types::TaskId;
+use types::autoscale::REPORT_PERIOD;
+
+/// The processor time of each container at a moment.
+type Reading = (Instant, BTreeMap<TaskId, Duration>);
+
+/// The measurements of a session. Without tasks, it neither reads nor reports.
+#[derive(Default)]
+pub(crate) struct LoadMeter {
+    tasks: Vec<TaskId>,
+    last: Option<Reading>,
+    /// A slow reading must not delay heartbeats.
+    reading: JoinSet<Reading>,
+}
+
+impl LoadMeter {
+    pub(crate) fn measure(&mut self, request: &wire::MeasureTasks) {
+        self.tasks = request
+            .task_ids
+            .iter()
+            .filter_map(|id| id.parse().ok())
+            .collect();
+        if self.tasks.is_empty() {
+            *self = Self::default();
+        }
+    }
+
+    /// Waits for the next report. Cancel safe.
+    pub(crate) async fn next(&mut self, executor: &Arc<dyn Executor>) -> wire::LoadReport {
+        while !self.tasks.is_empty() {
+            if self.reading.is_empty() {
+                let due = self
+                    .last
+                    .as_ref()
+                    .map_or_else(Instant::now, |(at, _)| *at + REPORT_PERIOD);
+                let executor = Arc::clone(executor);
+                self.reading.spawn(async move {
+                    tokio::time::sleep_until(due).await;
+                    let times = executor.cpu_times().await;
+                    (Instant::now(), times)
+                });
+            }
+            let Some(reading) = self.reading.join_next().await.and_then(joined) else {
+                break;
+            };
+            let report = self
+                .last
+                .as_ref()
+                .map(|last| report(&self.tasks, last, &reading));
+            self.last = Some(reading);
+            if let Some(report) = report {
+                return report;
+            }
+        }
+        std::future::pending().await
+    }
+}
+
+fn report(tasks: &[TaskId], (start, before): &Reading, (end, after): &Reading) -> wire::LoadReport {
+    let elapsed = end.duration_since(*start).as_nanos();
+    let load = |task: &TaskId| {
+        let used = after.get(task)?.checked_sub(*before.get(task)?)?;
+        let nano_cpus = (used.as_nanos() * 1_000_000_000).checked_div(elapsed)?;
+        Some((task.to_string(), u64::try_from(nano_cpus).ok()?))
+    };
+    wire::LoadReport {
+        nano_cpus: tasks.iter().filter_map(load).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn load_needs_two_readings_of_a_requested_task() {
+        let [old, new, other] = [1, 2, 3].map(TaskId::from_number);
+        let (start, secs) = (Instant::now(), Duration::from_secs);
+        let before = (start, [(old, secs(10)), (other, secs(0))].into());
+        let after = (
+            start + secs(4),
+            [old, new, other].map(|task| (task, secs(11))).into(),
+        );
+        let report = report(&[old, new], &before, &after);
+        assert_eq!(report.nano_cpus, [(old.to_string(), 250_000_000)].into());
+    }
+}

@@ -109,12 +109,12 @@ const FAMILIES: &[Family] = &[
         },
     ),
     gauge(
-        "swarm_service_trial_share_percent",
+        "swarm_service_trial_share_ratio",
         "Share of new connections for the candidates of a trial",
         SERVICE,
         |it, out| {
             for (service, trial) in trials(it) {
-                out.add([&service.spec.name], u64::from(trial.share));
+                out.add([&service.spec.name], f64::from(trial.share) / 100.0);
             }
         },
     ),

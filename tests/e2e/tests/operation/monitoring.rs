@@ -66,6 +66,8 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
         return;
     };
     start(&mut lab);
+    lab.node(0)
+        .run("service update -d --env-add VERSION=2 --update-steps 5% web");
     let documented = documented();
     let metrics = wait_for("all metrics", || {
         let (_, metrics) = page(&lab, 0, "/metrics")?;
@@ -76,6 +78,7 @@ fn leader_has_every_metric_and_health_follows_the_connection() {
             "swarm_service_running_tasks{service=\"web\"} 2.0",
             "swarm_published_ports{protocol=\"tcp\"} 1.0",
             "swarm_dispatcher_sessions 2.0",
+            "swarm_service_trial_share_ratio{service=\"web\"} 0.05",
         ];
         let wrong = expected.iter().find(|line| !metrics.contains(**line));
         Ok(match (missing.is_empty(), wrong) {

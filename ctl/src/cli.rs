@@ -337,6 +337,7 @@ mod tests {
                     Some("Restart") => &["restart_"],
                     Some("Update") => &["update_"],
                     Some("Rollback") => &["rollback_"],
+                    Some("Releases and scaling") => &["update_steps_", "autoscale_", "rebalance_"],
                     Some("Schedule") => &["schedule_"],
                     Some(heading) => panic!("add the flags of heading {heading} to this test"),
                 };

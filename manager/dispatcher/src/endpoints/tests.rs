@@ -452,7 +452,9 @@ fn assert_only(state: &State, node: NodeId, on: &BTreeSet<NetworkId>, known: &Re
     for task in tasks {
         let received = &known.tasks[task.id.as_str()];
         let node = state.node(task.node_id.unwrap()).unwrap();
+        let side = state.service(task.service_id).map(|it| it.side(task));
         let serves = task.status.state == TaskState::Running
+            && side != Some(types::trial::Side::Withdrawn)
             && task.desired_state == TaskState::Running
             && node.status.state != NodeState::Down;
         assert_eq!(received.serving, serves, "{task:?}");

@@ -18,6 +18,9 @@ type Edit = fn(&mut ServiceSpec);
 
 async fn upgraded() -> Fixture {
     let fixture = Fixture::new(1, 1).await;
+    let mut cluster = types::Cluster::clone(&fixture.api.stored_cluster().unwrap());
+    cluster.feature_level = RELEASE_LEVEL - 1;
+    fixture.act(Action::Update(cluster.into())).await;
     for node in fixture.store.state().nodes() {
         let mut node = Node::clone(node);
         node.description.as_mut().unwrap().feature_level = FEATURE_LEVEL;

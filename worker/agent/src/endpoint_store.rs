@@ -1,5 +1,8 @@
 //! Endpoint table of the node: forwarded to its networks, and saved so that they work without
 //! managers.
+//!
+//! A daemon that was killed applies the saved table again. An older one than the kernel has would send connections
+//! to tasks that have stopped. So changes are first appended to the file, which is rewritten later.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +17,11 @@ use types::endpoint_table::EndpointTable;
 
 use crate::Files;
 
-/// Name of the file: a complete assignment set that contains only these records.
+/// Name of the file: a complete assignment set that contains only these records, and later changes. Protobuf
+/// reads them as one message.
 const FILE: &str = "networks";
 
-/// Delay for collecting changes before they are written.
+/// Delay for collecting changes before the file is rewritten.
 const SAVE_DELAY: Duration = Duration::from_secs(1);
 
 /// Endpoint table of the node.
@@ -26,8 +30,10 @@ pub(crate) struct EndpointStore {
     networks: Arc<dyn NodeNetworks>,
     endpoints: EndpointTable,
     sent: watch::Sender<Arc<EndpointTable>>,
-    /// Time of the next write; `None` if the file is current.
+    /// Time of the next write; `None` if the file has no appended changes.
     save_at: Option<Instant>,
+    /// Whether this process has written the file, and all changes since.
+    can_append: bool,
 }
 
 impl EndpointStore {
@@ -40,6 +46,7 @@ impl EndpointStore {
             endpoints: endpoints.clone().unwrap_or_default(),
             sent: watch::Sender::default(),
             save_at: None,
+            can_append: false,
         };
         if endpoints.is_some() {
             this.send();
@@ -66,19 +73,27 @@ impl EndpointStore {
         let before = self.endpoints.clone();
         if is_complete {
             self.endpoints = EndpointTable::default();
+        } else if self.can_append {
+            // The next write reports the error.
+            self.can_append = self
+                .files
+                .append(FILE, &encode(changes.iter().cloned()))
+                .is_ok();
         }
         for change in changes {
             if let Err(error) = take(&mut self.endpoints, change) {
                 tracing::error!(%error, "failed to decode network update from manager");
             }
         }
+        if is_complete && (self.endpoints != before || !self.can_append) {
+            self.write();
+        } else if !is_complete {
+            self.save_at
+                .get_or_insert_with(|| Instant::now() + SAVE_DELAY);
+        }
         // A complete set without networks is information too: the networks no longer wait.
         if is_complete || self.endpoints != before {
             self.send();
-        }
-        if self.endpoints != before {
-            self.save_at
-                .get_or_insert_with(|| Instant::now() + SAVE_DELAY);
         }
     }
 
@@ -97,10 +112,15 @@ impl EndpointStore {
     }
 
     pub(crate) fn save(&mut self) {
-        if self.save_at.take().is_none() {
-            return;
+        if self.save_at.take().is_some() {
+            self.write();
         }
-        if let Err(error) = self.files.write(FILE, &encode(&self.endpoints)) {
+    }
+
+    fn write(&mut self) {
+        let written = self.files.write(FILE, &encode(changes(&self.endpoints)));
+        self.can_append = written.is_ok();
+        if let Err(error) = written {
             tracing::error!(%error, "failed to write network records");
         }
     }
@@ -172,16 +192,21 @@ fn read(files: &Files) -> Result<Option<EndpointTable>, String> {
     let Some(bytes) = files.read(FILE).map_err(|error| error.to_string())? else {
         return Ok(None);
     };
-    let set = wire::Assignments::decode(bytes.as_slice()).map_err(|error| error.to_string())?;
+    let mut set = wire::Assignments::default();
+    let decoded = set.merge(bytes.as_slice());
     let mut endpoints = EndpointTable::default();
     for change in set.changes.into_iter().filter_map(|change| change.change) {
         take(&mut endpoints, change).map_err(|error| error.to_string())?;
     }
-    Ok(Some(endpoints))
+    // The settings end the table itself. A power loss or a full disk can cut the changes after it.
+    match decoded {
+        Err(error) if endpoints.settings.is_none() => Err(error.to_string()),
+        Ok(()) | Err(_) => Ok(Some(endpoints)),
+    }
 }
 
-fn encode(endpoints: &EndpointTable) -> Vec<u8> {
-    let changes = changes(endpoints).map(|mut change| {
+fn encode(changes: impl Iterator<Item = Change>) -> Vec<u8> {
+    let changes = changes.map(|mut change| {
         if let Change::NetworkSettings(settings) = &mut change {
             // Keys are not stored on disk; the managers send them again.
             settings.gossip_keys.clear();

@@ -1,7 +1,7 @@
 //! Files of the agent, on disk or in memory.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -72,6 +72,23 @@ impl Files {
             Storage::Directory(path) => files::replace_volatile(&path.join(name), bytes),
             Storage::Memory(files) => {
                 lock(files).insert(name.to_owned(), bytes.to_vec());
+                Ok(())
+            }
+        }
+    }
+
+    /// Extends a file that was written. Unlike a write, this can leave a part of the bytes.
+    pub(crate) fn append(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        match &self.0 {
+            Storage::Directory(path) => std::fs::File::options()
+                .append(true)
+                .open(path.join(name))?
+                .write_all(bytes),
+            Storage::Memory(files) => {
+                lock(files)
+                    .entry(name.to_owned())
+                    .or_default()
+                    .extend(bytes);
                 Ok(())
             }
         }

@@ -98,3 +98,31 @@ async fn invalid_file_is_ignored() {
     drop(EndpointStore::open(files, listener.clone()));
     assert_eq!(*listener.endpoints.borrow(), None);
 }
+
+#[tokio::test]
+async fn killed_daemon_restores_the_table_that_it_has_applied() {
+    let files = Files::in_memory();
+    let mut store = EndpointStore::open(files.clone(), Arc::new(NoNetworks::default()));
+    let keys =
+        || Change::NetworkSettings((&settings(vec![SecretBytes::new(b"hunter2".to_vec())])).into());
+    let peers = || Vec::from_iter(saved_endpoints(&files).unwrap().peers.into_keys());
+    store.apply(vec![Change::UpdatePeer((&peer(1)).into()), keys()], true);
+    assert_eq!(peers(), [peer(1).node]);
+    let table = files.read(FILE).unwrap().unwrap().len();
+    store.apply(
+        vec![
+            keys(),
+            Change::UpdatePeer((&peer(2)).into()),
+            Change::RemovePeer(peer(1).node.to_string()),
+        ],
+        false,
+    );
+    assert_eq!(peers(), [peer(2).node]);
+
+    let bytes = files.read(FILE).unwrap().unwrap();
+    assert!(!bytes.windows(7).any(|part| part == b"hunter2"));
+    for end in table..bytes.len() {
+        files.write(FILE, &bytes[..end]).unwrap();
+        assert!(peers().contains(&peer(1).node), "cut at {end}");
+    }
+}

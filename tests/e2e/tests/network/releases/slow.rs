@@ -9,7 +9,7 @@ use swarm_e2e::load::Load;
 
 use super::{CREATE, assert_no_loss, ports, swarm, tasks, wait_share};
 
-/// Kills the daemon of the leader, and starts it again after another one has been elected.
+/// Kills the daemon of the leader, and starts it again two seconds after another one has been elected.
 fn replace_leader(lab: &mut Lab) {
     let leader = Demo::new(lab, &mut Silent, None).leader().unwrap();
     lab.node(leader).stop_daemon(9).unwrap();
@@ -18,6 +18,8 @@ fn replace_leader(lab: &mut Lab) {
         Ok(other.try_run("node update --label-add a=b n1").is_ok())
     })
     .unwrap();
+    // The length of the outage. It exceeds the time for which tasks serve after their stop.
+    std::thread::sleep(std::time::Duration::from_secs(2));
     lab.node(leader).start_daemon().unwrap();
     Demo::new(lab, &mut Silent, None)
         .wait_nodes_ready(3)

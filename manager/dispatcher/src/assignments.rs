@@ -26,12 +26,19 @@ impl Assignments {
         }
     }
 
-    /// Returns the complete set. Dependencies of tasks precede them.
-    pub(crate) fn complete(&mut self, state: &State, contents: Difference) -> wire::Assignments {
+    /// Returns the complete set. Dependencies of tasks precede them. The `held` tasks replace the stored ones.
+    pub(crate) fn complete(
+        &mut self,
+        state: &State,
+        held: Vec<Task>,
+        contents: Difference,
+    ) -> wire::Assignments {
         let tasks = state
             .tasks_on_node(self.node)
             .filter(|task| is_assigned(task, self.node));
         self.sent = tasks.map(|task| (task.id, task.clone())).collect();
+        self.sent
+            .extend(held.into_iter().map(|task| (task.id, Arc::new(task))));
         let mut changes = contents.updates;
         changes.extend(self.sent.values().map(|task| update(task)));
         self.set(Kind::Complete, state, changes)

@@ -15,6 +15,7 @@ use types::node::{NodeState, NodeStatus};
 use types::volume_move::VolumeMove;
 use types::{Node, NodeId, System, Task};
 
+use crate::absences::Absences;
 use crate::audiences::Audiences;
 use crate::copy_plan::CopyPlan;
 use crate::endpoints::{self, DirtyRecord};
@@ -44,6 +45,7 @@ pub(crate) struct Leadership {
     pub(crate) secret_drivers: Arc<SecretDrivers>,
     pub(crate) system: System,
     pub(crate) loads: Loads,
+    pub(crate) absences: Arc<Absences>,
     answers: Answers,
     pub(crate) sessions: TaskTracker,
     /// Notified when the next expiry time may be earlier.
@@ -69,6 +71,10 @@ impl Leadership {
             secret_drivers: options.secret_drivers.clone(),
             system: options.system.clone(),
             loads: Loads::default(),
+            absences: Arc::new(Absences::new(
+                options.store.clone(),
+                options.answers.clone(),
+            )),
             answers: options.answers.clone(),
             sessions: TaskTracker::new(),
             expiry_changed: Notify::new(),
@@ -142,6 +148,7 @@ impl Leadership {
                     actions.push(status(node, NodeState::Unknown, message, false));
                 }
             }
+            self.absences.begin(node.id, now);
             self.liveness().expect(node.id, now, limits);
         }
         actions
@@ -337,6 +344,7 @@ impl Leadership {
     }
 
     fn end_session_of(&self, node: NodeId) {
+        self.absences.end(node);
         if let Some(session) = self.liveness().remove(node) {
             session.end(not_registered(node));
         }

@@ -13,6 +13,7 @@
 //! Writes use a bounded queue. Sessions are notified through a mailbox that only contains dirty
 //! marks.
 
+mod absences;
 mod assignments;
 mod audiences;
 mod check_networks;

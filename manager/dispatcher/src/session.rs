@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 use types::id::RandomSource;
-use types::{NodeId, NodeRole, TaskId};
+use types::{NodeId, NodeRole, Task, TaskId};
 
 use crate::assignments::Assignments;
 use crate::content::Contents;
@@ -127,6 +127,7 @@ impl Session {
             end = self.hold(&mut incoming) => end,
         };
         let (now, limits) = (Instant::now(), self.leadership.limits());
+        let may_return = !matches!(end, End::Disconnected { leaving: true });
         match end {
             End::Disconnected { leaving } => {
                 tracing::info!(node = %self.node, leaving, "node disconnected gracefully");
@@ -152,6 +153,9 @@ impl Session {
                 // An agent that does not read notices the end of the stream.
                 drop(self.outgoing.try_send(Err(status)));
             }
+        }
+        if may_return && self.leadership.liveness().session(self.node).is_none() {
+            self.leadership.absences.begin(self.node, now);
         }
         self.leadership
             .failure_detector()
@@ -277,7 +281,8 @@ impl Session {
         let set = if dirty.all {
             let mut around = self.contents.complete(&state);
             around.updates.extend(endpoints);
-            Some(self.assignments.complete(&state, around))
+            let held = self.hold_recent_stops(&state);
+            Some(self.assignments.complete(&state, held, around))
         } else {
             let tasks = self.hold_stops(&state, &dirty.tasks, dirty.released);
             let mut around = self.contents.incremental(&state, &tasks);
@@ -313,9 +318,32 @@ impl Session {
             }
         }
         if !stopping.is_empty() {
-            self.stops.hold(stopping, &self.leadership.audiences());
+            let absences = self.leadership.absences.clone();
+            self.stops
+                .hold(stopping, &self.leadership.audiences(), absences);
         }
         tasks
+    }
+
+    /// Returns the tasks whose stop a complete set omits for now.
+    fn hold_recent_stops(&mut self, state: &State) -> Vec<Task> {
+        let (absences, now) = (
+            self.leadership.absences.clone(),
+            self.leadership.system.now(),
+        );
+        absences.end(self.node);
+        let tasks = state
+            .tasks_on_node(self.node)
+            .filter(|task| !task.is_local());
+        let held: Vec<Task> = tasks
+            .filter_map(|task| stops::before_recent_stop(task, &absences, now))
+            .collect();
+        self.stops.hold(
+            held.iter().collect(),
+            &self.leadership.audiences(),
+            absences,
+        );
+        held
     }
 
     async fn request_confirmation(&mut self) -> Result<(), End> {

@@ -8,8 +8,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use types::{Task, TaskId, TaskState};
+use types::{NetworkId, Task, TaskId, TaskState, Timestamp};
 
+use crate::absences::Absences;
 use crate::audiences::Audiences;
 
 /// Longest time for which other nodes delay a stop.
@@ -37,6 +38,23 @@ pub(crate) fn must_wait(sent: &Task, now: &Task) -> bool {
         && attachments.any(|attachment| !attachment.addresses.is_empty())
 }
 
+/// The task as it was before a stop that an earlier session may still have held, and that must wait for an absent
+/// node. A node that has received the stop keeps it, because desired states only advance.
+pub(crate) fn before_recent_stop(task: &Task, absences: &Absences, now: Timestamp) -> Option<Task> {
+    if task.is_runnable() || now.since(task.meta.updated_at) >= CONFIRMATION_TIMEOUT {
+        return None;
+    }
+    let before = Task {
+        desired_state: TaskState::Running,
+        ..task.clone()
+    };
+    (must_wait(&before, task) && absences.concern(&networks_of(task).collect())).then_some(before)
+}
+
+fn networks_of(task: &Task) -> impl Iterator<Item = NetworkId> {
+    task.attachments.iter().map(|it| it.network)
+}
+
 /// The stops that a session has not sent yet.
 #[derive(Debug, Default)]
 pub(crate) struct HeldStops {
@@ -46,7 +64,12 @@ pub(crate) struct HeldStops {
 
 impl HeldStops {
     /// Asks the nodes on the networks of these tasks for a confirmation, once for each task.
-    pub(crate) fn hold(&mut self, mut stopping: Vec<&Task>, audiences: &Audiences) {
+    pub(crate) fn hold(
+        &mut self,
+        mut stopping: Vec<&Task>,
+        audiences: &Audiences,
+        absences: Arc<Absences>,
+    ) {
         stopping.retain(|task| self.tasks.insert(task.id));
         if stopping.is_empty() {
             return;
@@ -66,8 +89,13 @@ impl HeldStops {
             }
         }
         let tasks = stopping.iter().map(|task| task.id).collect();
+        let networks = stopping.iter().flat_map(|task| networks_of(task)).collect();
         self.waits.spawn(async move {
-            let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, released.cancelled()).await;
+            let removed = async {
+                released.cancelled().await;
+                absences.wait(&networks).await;
+            };
+            let _ = tokio::time::timeout(CONFIRMATION_TIMEOUT, removed).await;
             tasks
         });
     }

@@ -117,11 +117,31 @@ async fn node_that_does_not_confirm_delays_one_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_does_not_wait_for_a_node_that_has_disconnected() {
+async fn stop_does_not_wait_for_a_machine_that_is_gone() {
     let (fixture, mut owner, mut other) = two_nodes().await;
     confirm(&mut other).await;
     stop(&fixture, 1).await;
     other.assignments().await;
     other.disconnect();
     assert_eq!(time_until_stop(&mut owner).await.as_secs(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_waits_for_the_restart_of_a_daemon_also_in_a_new_session() {
+    let (mut fixture, _owner, mut other) = two_nodes().await;
+    fixture.set_answers(2, true);
+    other.disconnect();
+    drop(other.end().await);
+    stop(&fixture, 1).await;
+    let mut owner = fixture.register(1).await.unwrap();
+    for change in owner.assignments().await.changes {
+        if let Some(Change::UpdateTask(task)) = change.change {
+            assert!(Task::try_from(*task).unwrap().is_runnable());
+        }
+    }
+    let (waited, _other) = tokio::join!(time_until_stop(&mut owner), async {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        fixture.register(2).await.unwrap()
+    });
+    assert_eq!(waited.as_secs(), 2);
 }

@@ -1,0 +1,66 @@
+//! Nodes that have just lost their session. Their load balancers keep the last endpoint table, so a stop
+//! waits for the restart of their daemon, or for their session with a new leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use store::Store;
+use tokio::time::Instant;
+use types::{NetworkId, NodeId};
+
+use crate::{Answers, endpoints};
+
+/// Time after which a node no longer delays stops.
+const ABSENCE_MAX: Duration = Duration::from_secs(5);
+/// Gossip has no notifications.
+const POLL_PERIOD: Duration = Duration::from_millis(100);
+
+pub(crate) struct Absences {
+    store: Store,
+    answers: Answers,
+    since: Mutex<BTreeMap<NodeId, Instant>>,
+}
+
+impl Absences {
+    pub(crate) fn new(store: Store, answers: Answers) -> Self {
+        Self {
+            store,
+            answers,
+            since: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn begin(&self, node: NodeId, now: Instant) {
+        self.lock().insert(node, now);
+    }
+
+    pub(crate) fn end(&self, node: NodeId) {
+        self.lock().remove(&node);
+    }
+
+    /// Whether a running machine on one of these networks is expected to connect soon.
+    pub(crate) fn concern(&self, networks: &BTreeSet<NetworkId>) -> bool {
+        let (state, mut since) = (self.store.state(), self.lock());
+        let now = Instant::now();
+        let concerns = since.iter().any(|(node, at)| {
+            now < *at + ABSENCE_MAX
+                && (self.answers)(*node) == Some(true)
+                && !endpoints::interest(&state, *node).is_disjoint(networks)
+        });
+        if !concerns {
+            since.retain(|_, at| now < *at + ABSENCE_MAX);
+        }
+        concerns
+    }
+
+    pub(crate) async fn wait(&self, networks: &BTreeSet<NetworkId>) {
+        while self.concern(networks) {
+            tokio::time::sleep(POLL_PERIOD).await;
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
+        self.since.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -8,6 +8,7 @@ mod blocks;
 mod frame;
 mod receiver;
 mod sender;
+mod writer;
 
 use std::io;
 use std::os::fd::AsFd;

@@ -1,72 +1,99 @@
 //! Applies passes to a directory that no other program uses. No change leaves it.
 
-use std::fs::File;
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::FileExt as _;
+use std::panic::resume_unwind;
 use std::path::Path;
 
 use oci::printable;
 
-use super::blocks::Blocks;
 use super::frame::{BLOCK_BYTES, Frame, Part, get_part};
+use super::writer::{Queue, Step, Writer};
 use crate::{Entry, Error, Kind, Tree, components};
 
 /// Receives the passes for one copy.
 pub struct Receiver {
-    tree: Tree,
-    what: String,
-    buffer: Vec<u8>,
-    blocks: Blocks,
+    creator: Creator,
+    writer: Writer,
 }
 
 impl Receiver {
     /// Uses the empty directory `path`, which error messages call `what`. `trash`, on the same file system,
     /// receives removed directories.
     pub fn new(path: &Path, trash: &Path, what: &str) -> Result<Self, Error> {
+        let tree = || Tree::exact(path, trash, what);
         Ok(Self {
-            tree: Tree::exact(path, trash, what)?,
-            what: what.to_owned(),
-            buffer: vec![0; BLOCK_BYTES],
-            // Each pass begins with the real key.
-            blocks: Blocks::new(&[0; 16]),
+            creator: Creator {
+                tree: tree()?,
+                what: what.to_owned(),
+                buffer: vec![0; BLOCK_BYTES],
+            },
+            writer: Writer {
+                tree: tree()?,
+                what: what.to_owned(),
+            },
         })
     }
 
     /// Applies the next pass.
     pub fn pass(&mut self, input: &mut impl Read) -> Result<(), Error> {
+        let (Self { creator, writer }, (queue, batches)) = (self, Queue::new());
+        std::thread::scope(|scope| {
+            let builder = std::thread::Builder::new().name("volume writer".to_owned());
+            let writing = builder.spawn_scoped(scope, || writer.run(batches));
+            let writing =
+                writing.map_err(|error| Error::file("write", Path::new(&creator.what), error))?;
+            let created = creator.pass(input, queue);
+            writing
+                .join()
+                .unwrap_or_else(|panic| resume_unwind(panic))
+                .and(created)
+        })
+    }
+
+    /// Sets the modes and times of the directories, after the last pass.
+    pub fn finish(self) -> Result<(), Error> {
+        self.creator.tree.finish()
+    }
+}
+
+/// Reads a pass, and creates and removes its entries.
+struct Creator {
+    tree: Tree,
+    what: String,
+    buffer: Vec<u8>,
+}
+
+impl Creator {
+    fn pass(&mut self, input: &mut impl Read, mut queue: Queue) -> Result<(), Error> {
         loop {
             match Frame::read(input).map_err(|error| unreadable(&self.what, error))? {
-                Frame::Begin(key) => self.blocks = Blocks::new(&key),
-                Frame::Create(entry) => self.create(&entry, input)?,
+                Frame::Begin(key) => queue.push(Step::Begin(key))?,
+                Frame::Create(entry) if entry.kind == Kind::File => {
+                    let name = self.enter(&entry.path)?.1;
+                    queue.push(Step::Open(self.tree.file(name)?, entry, Some(0)))?;
+                    self.content(input, &mut queue)?;
+                }
+                Frame::Create(entry) => self.create_other(&entry)?,
                 Frame::Update(entry) => {
                     let name = self.enter(&entry.path)?.1;
-                    let file = self.tree.existing_file(name)?;
-                    self.content(&file, &entry, None, input)?;
+                    queue.push(Step::Open(self.tree.existing_file(name)?, entry, None))?;
+                    self.content(input, &mut queue)?;
                 }
                 Frame::Remove(path) => {
                     let name = self.enter(&path)?.1;
                     self.tree.remove(name)?;
                 }
-                Frame::End => return Ok(()),
+                Frame::End => return queue.flush(),
             }
         }
     }
 
-    /// Sets the modes and times of the directories, after the last pass.
-    pub fn finish(self) -> Result<(), Error> {
-        self.tree.finish()
-    }
-
-    fn create(&mut self, entry: &Entry, input: &mut impl Read) -> Result<(), Error> {
+    fn create_other(&mut self, entry: &Entry) -> Result<(), Error> {
         if entry.path.is_empty() && entry.kind == Kind::Directory {
             return self.tree.root_directory(entry);
         }
         let (parents, name) = self.enter(&entry.path)?;
-        if entry.kind != Kind::File {
-            return self.tree.create_other(&parents, name, entry);
-        }
-        let file = self.tree.file(name)?;
-        self.content(&file, entry, Some(0), input)
+        self.tree.create_other(&parents, name, entry)
     }
 
     /// Changes to the directory of an entry. Returns its path, and the name of the entry.
@@ -82,42 +109,18 @@ impl Receiver {
         Ok((names, name))
     }
 
-    /// Writes and verifies the blocks of a file, and sets its metadata. `size` is its present one, if that is known.
-    fn content(
-        &mut self,
-        file: &File,
-        entry: &Entry,
-        mut size: Option<u64>,
-        input: &mut impl Read,
-    ) -> Result<(), Error> {
-        let what = &self.what;
-        let failed = |error: io::Error| Error::file("write a file of", Path::new(what), error);
+    /// Passes the blocks of a file to the writer.
+    fn content(&mut self, input: &mut impl Read, queue: &mut Queue) -> Result<(), Error> {
         loop {
-            match get_part(input, &mut self.buffer).map_err(|error| unreadable(what, error))? {
+            match get_part(input, &mut self.buffer)
+                .map_err(|error| unreadable(&self.what, error))?
+            {
                 Part::Block {
                     block,
                     length,
                     data,
-                } => {
-                    if let Some(data) = data {
-                        file.write_all_at(data, block.offset).map_err(failed)?;
-                        let end = block.offset.saturating_add(length as u64);
-                        size = size.map(|size| size.max(end));
-                    }
-                    if !self.blocks.is_in(file, block, length).map_err(failed)? {
-                        return Err(Error::BadEntry {
-                            what: what.clone(),
-                            entry: printable(&entry.path),
-                            reason: "differs from the original".to_owned(),
-                        });
-                    }
-                }
-                Part::Size(last) => {
-                    if size != Some(last) {
-                        file.set_len(last).map_err(failed)?;
-                    }
-                    return self.tree.finish_file(file, entry);
-                }
+                } => queue.push(Step::Block(block, length, data.map(<[u8]>::to_vec)))?,
+                Part::Size(last) => return queue.push(Step::Close(last)),
             }
         }
     }

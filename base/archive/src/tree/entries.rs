@@ -88,8 +88,11 @@ impl Tree {
             .union(OFlags::RDWR)
             .union(OFlags::NOFOLLOW)
             .union(OFlags::CLOEXEC);
+        let mut flags = NEW_FILE;
+        // The verification of a copy would write its inode once more.
+        flags.set(OFlags::NOATIME, self.is_exact);
         self.create(name, "create a file in", |dir| {
-            rustix::fs::openat(dir, name, NEW_FILE, Mode::RUSR | Mode::WUSR)
+            rustix::fs::openat(dir, name, flags, Mode::RUSR | Mode::WUSR)
         })
         .map(File::from)
     }

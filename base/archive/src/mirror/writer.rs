@@ -1,0 +1,124 @@
+//! Writes and verifies the content of files in a second thread. Creating a small file takes as long as that.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+use oci::printable;
+
+use super::blocks::Blocks;
+use super::frame::{Block, Key};
+use crate::{Entry, Error, Tree};
+
+/// Limits of a batch. At most three exist at a time, with their open files.
+const STEPS_MAX: usize = 96;
+const BYTES_MAX: usize = 256 << 10;
+
+pub(super) enum Step {
+    /// Sets the key of the following tags.
+    Begin(Key),
+    /// Selects the file of the following blocks. The size is its present one, if that is known.
+    Open(File, Entry, Option<u64>),
+    /// A block with its length, and its data unless it is unchanged.
+    Block(Block, usize, Option<Vec<u8>>),
+    /// Sets the size and the metadata of the file.
+    Close(u64),
+}
+
+/// Passes steps to the [`Writer`] in batches, because waking a thread costs more than a step.
+pub(super) struct Queue {
+    batches: SyncSender<Vec<Step>>,
+    steps: Vec<Step>,
+    bytes: usize,
+}
+
+impl Queue {
+    pub(super) fn new() -> (Self, Receiver<Vec<Step>>) {
+        let (batches, received) = sync_channel(1);
+        (
+            Self {
+                batches,
+                steps: vec![],
+                bytes: 0,
+            },
+            received,
+        )
+    }
+
+    pub(super) fn push(&mut self, step: Step) -> Result<(), Error> {
+        self.bytes += match &step {
+            Step::Block(_, length, _) => *length,
+            Step::Open(_, entry, _) => entry
+                .xattrs
+                .iter()
+                .map(|(name, value)| name.len() + value.len())
+                .sum(),
+            Step::Begin(_) | Step::Close(_) => 0,
+        };
+        self.steps.push(step);
+        if self.steps.len() < STEPS_MAX && self.bytes < BYTES_MAX {
+            return Ok(());
+        }
+        self.flush()
+    }
+
+    /// Only fails after the writer, whose error has the reason.
+    pub(super) fn flush(&mut self) -> Result<(), Error> {
+        self.bytes = 0;
+        let sent = self.batches.send(std::mem::take(&mut self.steps));
+        sent.map_err(|_| {
+            Error::file(
+                "write a file of",
+                Path::new("the copy"),
+                io::Error::from(ErrorKind::BrokenPipe),
+            )
+        })
+    }
+}
+
+pub(super) struct Writer {
+    /// Only sets the metadata of open files.
+    pub(super) tree: Tree,
+    pub(super) what: String,
+}
+
+impl Writer {
+    /// Carries out steps until their queue is dropped, or one fails.
+    pub(super) fn run(&mut self, batches: Receiver<Vec<Step>>) -> Result<(), Error> {
+        let failed =
+            |error: io::Error| Error::file("write a file of", Path::new(&self.what), error);
+        // Each pass begins with the real key.
+        let (mut blocks, mut open) = (Blocks::new(&[0; 16]), None);
+        for step in batches.into_iter().flatten() {
+            match step {
+                Step::Begin(key) => blocks = Blocks::new(&key),
+                Step::Open(file, entry, size) => open = Some((file, entry, size)),
+                Step::Block(block, length, data) => {
+                    let (file, entry, size) = open.as_mut().expect("blocks follow their file");
+                    if let Some(data) = data {
+                        file.write_all_at(&data, block.offset).map_err(failed)?;
+                        let end = block.offset.saturating_add(length as u64);
+                        *size = size.map(|size| size.max(end));
+                    }
+                    if !blocks.is_in(file, block, length).map_err(failed)? {
+                        return Err(Error::BadEntry {
+                            what: self.what.clone(),
+                            entry: printable(&entry.path),
+                            reason: "differs from the original".to_owned(),
+                        });
+                    }
+                }
+                Step::Close(last) => {
+                    let (file, entry, size) = open.take().expect("the size follows its file");
+                    if size != Some(last) {
+                        file.set_len(last).map_err(failed)?;
+                    }
+                    self.tree.finish_file(&file, &entry)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -17,6 +17,9 @@ const SIZE_VAR: &str = "SWARM_TEST_SIZE";
 /// The package whose tests run whole swarms. Each of them is a job.
 const SWARMS: &str = "swarm-e2e";
 
+/// The package whose test runs as many daemons as the cores allow. No other job runs beside it.
+const EXCLUSIVE: &str = "swarm-conformance";
+
 /// Part of the name of tests that download much or take minutes. Each of them is a job.
 const SLOW: &str = "slow::";
 
@@ -25,7 +28,6 @@ const SLOW: &str = "slow::";
 const LONGEST: &[&str] = &[
     "membership::five_daemons_survive_random_membership_commands",
     "swarm-chaos",
-    "swarm-conformance",
     "swarm-shim",
     "partition::cluster_converges_after_every_partition",
     "swarm-tests",
@@ -151,7 +153,15 @@ impl Plan<'_> {
     }
 
     pub(super) fn run(&self) -> Result<Results> {
-        let queue = Mutex::new(self.jobs.iter());
+        let (exclusive, others): (Vec<_>, Vec<_>) = self
+            .jobs
+            .iter()
+            .partition(|job| job.program.package == EXCLUSIVE);
+        let mut total = Results::default();
+        for job in exclusive {
+            total.add(self.run_job(job)?);
+        }
+        let queue = Mutex::new(others.into_iter());
         let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
         let run_queue = || -> Result<Results> {
             let mut total = Results::default();
@@ -164,7 +174,6 @@ impl Plan<'_> {
             let runners: Vec<_> = (0..parallel_jobs())
                 .map(|_| scope.spawn(run_queue))
                 .collect();
-            let mut total = Results::default();
             for runner in runners {
                 total.add(runner.join().expect("a runner does not panic")?);
             }

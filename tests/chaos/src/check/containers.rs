@@ -130,6 +130,9 @@ pub(super) fn replacements(history: &History) -> Findings {
         let work = history.work.iter();
         let work = work.filter(|work| delaying.contains(&work.kind));
         obstacles.extend(work.map(|work| work.span));
+        if role == Role::Worker {
+            obstacles.extend(unconfirmed_stops(history));
+        }
         // Each further failure can hit the replacement, and a bad version fails again and again.
         let faults = history.faults.iter().map(|fault| fault.span.start);
         let ends = outages::with_role(history, role).filter_map(|container| container.end);
@@ -148,6 +151,18 @@ pub(super) fn replacements(history: &History) -> Findings {
         }
     }
     findings
+}
+
+/// The periods in which a stop-first update may wait for a node that has lost power, and is not down yet.
+fn unconfirmed_stops(history: &History) -> impl Iterator<Item = Span> {
+    let meets_update = |fault: &&Fault| {
+        let unnoticed = Span::new(fault.span.start, fault.span.start + REPLACEMENT.time);
+        let mut work = history.work.iter();
+        fault.kind == FaultKind::PowerLoss
+            && work.any(|work| outages::is_update(work.kind) && work.span.overlaps(unnoticed))
+    };
+    let faults = history.faults.iter().filter(meets_update);
+    faults.map(|fault| Span::new(fault.span.start, fault.span.start + LINK_FAILURE.time))
 }
 
 /// A local container stays stopped after `stop`, and otherwise runs at the end.

@@ -110,7 +110,7 @@ pub(super) fn reaction_of_all(history: &History, event: Time) -> Time {
 }
 
 /// Whether work can change the tasks of the web service and the worker.
-fn is_update(kind: WorkKind) -> bool {
+pub(super) fn is_update(kind: WorkKind) -> bool {
     matches!(
         kind,
         WorkKind::Deploy | WorkKind::DeployBad | WorkKind::Rollback | WorkKind::RotateSecret

@@ -95,6 +95,24 @@ fn only_the_database_waits_for_a_lost_node() {
 }
 
 #[test]
+fn stop_first_update_waits_until_a_lost_node_is_down() {
+    for (role, node, kind, replaced, expected) in [
+        (Role::Worker, 2, WorkKind::RotateSecret, 21, true),
+        (Role::Worker, 2, WorkKind::RotateSecret, 30, false),
+        (Role::Worker, 2, WorkKind::Backup, 21, false),
+        (Role::Web, 1, WorkKind::RotateSecret, 21, false),
+    ] {
+        let is_accepted = accepts(replacements, |history| {
+            work(history, kind, 0, 9, replaced);
+            fault(history, FaultKind::PowerLoss, node, 10, 40);
+            stop(history, node, 10);
+            start(history, role, node, replaced);
+        });
+        assert_eq!(is_accepted, expected, "{role:?} {kind:?} {replaced}");
+    }
+}
+
+#[test]
 fn scaling_is_not_a_shortage() {
     assert!(accepts(replacements, |history| {
         history.web_replicas.extend([(secs(10), 4), (secs(40), 1)]);

@@ -92,7 +92,8 @@ async fn within(
     })
 }
 
-async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
+/// All nodes of the swarm.
+pub(crate) async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
     let mut control = connection.control();
     let list = control.list_nodes(ListNodesRequest::default()).await?;
     let views = list.into_inner().nodes.into_iter();

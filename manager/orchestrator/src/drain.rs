@@ -9,7 +9,7 @@ use types::{Task, TaskState};
 use crate::restart;
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, desire};
-use crate::slot::{Slot, has_ended_on_its_own};
+use crate::slot::Slot;
 
 /// Time after which the old task stops even if none of its replacements runs, so that every drain ends.
 const REPLACEMENT_WAIT_MAX: Duration = Duration::from_secs(600);
@@ -22,11 +22,7 @@ pub(crate) fn begin(
     old: &Task,
     plan: &mut ServicePlan<'_>,
 ) {
-    let given_up = |task: &Task| has_ended_on_its_own(task) && !restart::is_allowed(slot, task);
-    let last = slot
-        .successors(old)
-        .rfind(|task| task.spec.is_same_work(&old.spec));
-    let action = if last.is_some_and(given_up) {
+    let action = if restart::has_given_up_replacing(slot, old) {
         desire(old, TaskState::Shutdown)
     } else {
         let (template, running) = (view.template_like(old), TaskState::Running);

@@ -28,6 +28,13 @@ pub(crate) fn is_allowed(slot: &Slot<'_>, task: &Task) -> bool {
     by_condition && (policy.max_attempts == 0 || attempts(slot, task) < policy.max_attempts)
 }
 
+/// True if the last replacement of `old` has ended, and the restart policy allows no other.
+pub(crate) fn has_given_up_replacing(slot: &Slot<'_>, old: &Task) -> bool {
+    slot.successors(old)
+        .rfind(|task| task.spec.is_same_work(&old.spec))
+        .is_some_and(|task| has_ended_on_its_own(task) && !is_allowed(slot, task))
+}
+
 /// Number of restarts that count when `task` ends: those with the same spec version within the time
 /// window before its end. Rescheduling to another node is not a restart.
 fn attempts(slot: &Slot<'_>, task: &Task) -> u64 {

@@ -6,7 +6,7 @@ use types::{Task, TaskState};
 use crate::restart;
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey};
-use crate::slot::{Slot, has_ended_on_its_own};
+use crate::slot::Slot;
 
 /// Whether a replacement may run at the same time as this task.
 pub(crate) fn needs_stand_in(view: &ServiceContext<'_>, task: &Task) -> bool {
@@ -29,13 +29,7 @@ pub(crate) fn begin(
     old: &Task,
     plan: &mut ServicePlan<'_>,
 ) {
-    let is_given_up = |task: &Task| has_ended_on_its_own(task) && !restart::is_allowed(slot, task);
-    if !view.awaits_dependency(slot)
-        && !slot
-            .successors(old)
-            .rfind(|task| task.spec.is_same_work(&old.spec))
-            .is_some_and(is_given_up)
-    {
+    if !view.awaits_dependency(slot) && !restart::has_given_up_replacing(slot, old) {
         let template = view.template_like(old);
         let create = plan.create(view.service, key, template, TaskState::Running, view.now);
         plan.add(vec![create]);

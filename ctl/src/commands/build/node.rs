@@ -1,7 +1,6 @@
 //! Selects the node that builds.
 
 use oci::Digest;
-use proto::control::ListNodesRequest;
 use types::Node;
 use types::constraint::Constraint;
 use types::node::{Availability, NodeState};
@@ -9,6 +8,7 @@ use types::node::{Availability, NodeState};
 use super::Build;
 use crate::connection::connect::Connection;
 use crate::error::Error;
+use crate::flags::node::nodes;
 use crate::output;
 
 pub(super) fn constraint(text: &str) -> Result<Constraint, String> {
@@ -33,16 +33,7 @@ pub(super) async fn select(
     if build.constraint.is_empty() {
         return Ok(build.node.clone());
     }
-    let list = connection
-        .control()
-        .list_nodes(ListNodesRequest::default())
-        .await?;
-    let nodes = list
-        .into_inner()
-        .nodes
-        .into_iter()
-        .filter_map(|view| view.node);
-    let mut nodes = nodes.map(Node::try_from).collect::<Result<Vec<_>, _>>()?;
+    let mut nodes = nodes(connection).await?;
     nodes.retain(|node| {
         node.status.state == NodeState::Ready
             && node.spec.availability == Availability::Active

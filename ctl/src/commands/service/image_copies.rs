@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use proto::control::ListNodesRequest;
 use tokio::time::Instant;
 use types::Node;
 use types::feature_level::{IMAGE_COPIES_LEVEL, unsupporting_manager};
@@ -11,6 +10,7 @@ use types::image_copies::Holders;
 
 use crate::connection::connect::Connection;
 use crate::error::Error;
+use crate::flags::node::nodes;
 use crate::output;
 
 /// Time after which the command fails, because a node with a full disk never gets its copy.
@@ -48,14 +48,6 @@ pub(crate) async fn wait(
         ))
     });
     Error::join(errors.collect())
-}
-
-async fn nodes(connection: &Connection) -> Result<Vec<Node>, Error> {
-    let mut control = connection.control();
-    let list = control.list_nodes(ListNodesRequest::default()).await?;
-    let views = list.into_inner().nodes.into_iter();
-    let nodes = views.map(|view| Node::try_from(view.node.unwrap_or_default()));
-    Ok(nodes.collect::<Result<Vec<_>, _>>()?)
 }
 
 /// Whether an image has one copy, and the leader will order another one.

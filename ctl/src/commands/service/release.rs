@@ -1,13 +1,13 @@
 //! Flags for trials, autoscaling and rebalancing. Each one sets the service label `swarm.NAME`.
 
 use clap::Args;
-use proto::control::ListNodesRequest;
+use types::ServiceSpec;
 use types::feature_level::{RELEASE_LEVEL, required_level, unsupporting_manager};
 use types::service::labels::{self, AUTOSCALE, REBALANCE, UPDATE_STEPS};
-use types::{Node, ServiceSpec};
 
 use crate::connection::connect::Connection;
 use crate::error::Error;
+use crate::flags::node::nodes;
 
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Releases and scaling")]
@@ -67,16 +67,7 @@ pub(crate) async fn check_managers(
     {
         return Ok(());
     }
-    let list = connection
-        .control()
-        .list_nodes(ListNodesRequest::default())
-        .await?;
-    let nodes = list
-        .into_inner()
-        .nodes
-        .into_iter()
-        .filter_map(|view| view.node);
-    let nodes: Vec<Node> = nodes.map(Node::try_from).collect::<Result<_, _>>()?;
+    let nodes = nodes(connection).await?;
     match unsupporting_manager(
         nodes.iter().filter(|it| it.description.is_some()),
         RELEASE_LEVEL,

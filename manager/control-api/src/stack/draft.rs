@@ -10,6 +10,7 @@ use types::stack::{STACK_LABEL, Stack};
 use types::{Labels, NetworkId, Service, StackId, Timestamp, Version};
 
 use crate::plan::name as name_of;
+use crate::service::of_stack;
 use crate::{ControlApi, Error, ObjectProblem};
 
 /// Names of the objects that remain, by kind and in lower case, with their positions in the files.
@@ -324,10 +325,10 @@ impl<'a> Draft<'a> {
 pub(super) fn members(state: &State, stack: &str, kind: Kind) -> Vec<Object> {
     let is_member = |labels: &Labels| labels.get(STACK_LABEL).is_some_and(|it| it == stack);
     match kind {
-        Kind::Service => {
-            let members = state.services().filter(|it| is_member(&it.spec.labels));
-            members.cloned().map(Object::Service).collect()
-        }
+        Kind::Service => of_stack(state, stack)
+            .cloned()
+            .map(Object::Service)
+            .collect(),
         Kind::Network => {
             let members = state.networks().filter(|it| is_member(&it.spec.labels));
             members.cloned().map(Object::Network).collect()

@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use store::State;
 use types::container_spec::MountKind;
-use types::node::{Availability, NodeState};
 use types::rebalance::TaskMove;
 use types::{Node, NodeId, Service, Task, TaskState};
 
-use crate::filter::Requirements;
+use crate::filter::{Requirements, is_ready};
 use crate::load::{Loads, PlannedNode};
 
 /// Maximum number of rounds in a forecast. Each has at most one move per service.
@@ -132,8 +131,7 @@ impl<'s> Movable<'s> {
             if let [task] = tasks[..]
                 && task.status.state == TaskState::Running
                 && let Some(node) = task.node_id.and_then(|id| state.node(id))
-                && node.status.state == NodeState::Ready
-                && node.spec.availability == Availability::Active
+                && is_ready(node)
             {
                 by_node.entry(node.id).or_default().push(task);
             }

@@ -17,6 +17,8 @@ use crate::results::Results;
 const COUNT: usize = 1000;
 const REPLICAS: u64 = 3;
 const WORKER_THREADS: &str = "workers";
+/// All nodes have one address, from which a manager accepts 25 joins per second.
+const JOIN_PAUSE: Duration = Duration::from_millis(50);
 const PERIOD: Duration = Duration::from_secs(10);
 
 pub(super) fn cost(results: &mut Results) -> Result<()> {
@@ -36,6 +38,7 @@ pub(super) fn cost(results: &mut Results) -> Result<()> {
     let mut cluster = own.block_on(Cluster::new().managers(1).start())?;
     workers.block_on(async {
         for number in 1..COUNT {
+            tokio::time::sleep(JOIN_PAUSE).await;
             cluster
                 .join(&format!("w{number}"), NodeRole::Worker)
                 .await?;

@@ -1,11 +1,16 @@
 //! Unix sockets that transfer file descriptors together with bytes, and the programs that are started
 //! with such a socket.
 
+pub mod detach;
+mod detached_program;
 mod messages;
 mod program;
+mod socket;
 
+pub use detached_program::DetachedProgram;
 pub use messages::{Channel, Frame, MESSAGE_BYTES_MAX};
 pub use program::{ProgramSource, SealedProgram};
+pub use socket::{bind, connect, is_not_listening};
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;

@@ -1,14 +1,14 @@
 //! Lifecycle of the process: start, requests, handover to a newer release, exit.
 
 mod connection;
-mod detach;
 mod state;
 mod take_over;
 
 use crate::dns;
 use anyhow::{Context, Result, bail};
+use datapath_client::PROGRAM;
 use datapath_client::message::{Request, Response, ResponseKind};
-use fd_socket::Channel;
+use fd_socket::{Channel, detach};
 use rustix::fs::{FlockOperation, flock};
 use state::ProcessState;
 use std::ffi::OsString;
@@ -21,6 +21,9 @@ use tokio::net::UnixListener;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::TaskTracker;
+
+/// One of the last processes that the OOM killer selects: without it, DNS fails on the whole node.
+const OOM_SCORE_ADJ: i16 = -999;
 
 /// How long the process waits for a daemon when no container needs it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -75,14 +78,24 @@ impl Options {
 pub fn main(arguments: impl Iterator<Item = OsString>) -> Result<()> {
     let options = Options::parse(arguments)?;
     if !options.is_detached {
-        return detach::start_again();
+        return detach::start_again(PROGRAM).context("failed to start in the background");
     }
-    let first = detach::detach(&options.socket)?;
+    write_panics(&options.socket);
+    let first = detach::detach(PROGRAM, OOM_SCORE_ADJ)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
     let local = LocalSet::new();
     local.block_on(&runtime, run(options, first))
+}
+
+/// Writes panics to a file for diagnosis.
+fn write_panics(socket: &Path) {
+    let path = socket.with_extension("panic");
+    std::panic::set_hook(Box::new(move |panic| {
+        // There is no other place for reporting an error.
+        let _ = std::fs::write(&path, panic.to_string());
+    }));
 }
 
 async fn run(options: Options, first: UnixStream) -> Result<()> {
@@ -138,7 +151,7 @@ impl Process {
             true => Some(take_over::take_over(socket, &state).await?),
             false => None,
         };
-        let bind = || UnixListener::from_std(datapath_client::bind(socket)?);
+        let bind = || UnixListener::from_std(fd_socket::bind(socket)?);
         let listener =
             bind().with_context(|| format!("failed to listen on {}", socket.display()))?;
         if let Some(predecessor) = predecessor {

@@ -10,24 +10,24 @@ mod desired;
 mod error;
 mod gossip;
 pub mod message;
-mod program;
 mod record;
 pub mod resolv_conf;
 mod sandbox;
 mod service;
-mod socket;
 mod status;
 
 pub use client::{Datapath, Options};
 pub use error::Error;
-pub use fd_socket::ProgramSource;
+pub use fd_socket::{ProgramSource, connect};
 pub use gossip::{GossipKey, GossipView, Liveness, Peer, PeerStates};
 pub use message::TunnelStatus;
 pub use record::{NetworkRecords, RecordSet, TaskRecord};
 pub use sandbox::{BoundPorts, Forwarding, QueryNamespace, SERVERS_MAX, SandboxId, SandboxView};
 pub use service::Service;
-pub use socket::{bind, connect};
 pub use status::Status;
+
+/// Name of the executable file, and of the process.
+pub const PROGRAM: &str = "swarm-datapath";
 
 /// DNS server address in every sandbox, the same as Docker's.
 pub const DNS_ADDRESS: std::net::Ipv4Addr = std::net::Ipv4Addr::new(127, 0, 0, 11);

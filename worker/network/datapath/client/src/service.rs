@@ -3,13 +3,12 @@
 
 use crate::desired::{Desired, PendingRequest, Subject};
 use crate::message::{Empty, Hello, Request, RequestKind, Response, ResponseKind};
-use crate::program::Program;
 use crate::{
-    BoundPorts, Error, GossipView, NetworkRecords, Options, PROTOCOL, PeerStates, RecordSet,
-    SandboxId, SandboxView, Status, socket,
+    BoundPorts, Error, GossipView, NetworkRecords, Options, PROGRAM, PROTOCOL, PeerStates,
+    RecordSet, SandboxId, SandboxView, Status,
 };
 use failure::Backoff;
-use fd_socket::Channel;
+use fd_socket::{Channel, DetachedProgram, is_not_listening};
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
@@ -87,7 +86,7 @@ pub struct Service {
     commands: mpsc::Receiver<Command>,
     peers: watch::Sender<PeerStates>,
     connections: watch::Sender<u64>,
-    program: Option<Arc<Program>>,
+    program: Option<Arc<DetachedProgram>>,
     desired: Desired,
     channel: Option<Channel>,
     /// Requests without a response, by ID.
@@ -381,7 +380,7 @@ impl Service {
     /// Opens a connection and exchanges `Hello`. `None` if no process exists and none is needed.
     async fn connect(&mut self) -> Result<Option<Channel>, String> {
         let program = self.load().await.map_err(|error| failure::chain(&error))?;
-        let found = match socket::connect(&self.options.socket) {
+        let found = match fd_socket::connect(&self.options.socket) {
             Ok(stream) => stream,
             Err(error) if is_not_listening(&error) => {
                 if !self.desired.is_something() {
@@ -406,12 +405,15 @@ impl Service {
         Ok(Some(channel))
     }
 
-    async fn load(&mut self) -> Result<Arc<Program>, Error> {
+    async fn load(&mut self) -> Result<Arc<DetachedProgram>, Error> {
         if let Some(program) = &self.program {
             return Ok(Arc::clone(program));
         }
-        let source = self.options.program.clone();
-        let program = tokio::task::spawn_blocking(move || Program::load(&source)).await;
+        let failed = |path| move |source| Error::Load { path, source };
+        let path = self.options.program.path(PROGRAM);
+        let path = path.map_err(failed("/proc/self/exe".into()))?;
+        let load = move || DetachedProgram::load(PROGRAM, &path).map_err(failed(path));
+        let program = tokio::task::spawn_blocking(load).await;
         let program = Arc::new(program.map_err(|_| Error::Ended)??);
         self.program = Some(Arc::clone(&program));
         Ok(program)
@@ -419,11 +421,12 @@ impl Service {
 
     async fn start(
         &self,
-        program: &Arc<Program>,
+        program: &Arc<DetachedProgram>,
         takes_over: bool,
     ) -> Result<std::os::unix::net::UnixStream, String> {
         let (program, socket) = (Arc::clone(program), self.options.socket.clone());
-        tokio::task::spawn_blocking(move || program.start(&socket, takes_over))
+        let flag = takes_over.then_some("--take-over");
+        tokio::task::spawn_blocking(move || program.start(&socket, flag.as_slice()))
             .await
             .map_err(|error| error.to_string())?
             .map_err(|error| format!("failed to start it: {error}"))
@@ -479,14 +482,6 @@ fn whole(kind: RequestKind) -> PendingRequest {
     }
 }
 
-/// Whether a connection failed because no process listens.
-fn is_not_listening(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        ErrorKind::NotFound | ErrorKind::ConnectionRefused
-    )
-}
-
 async fn receive(channel: &mut Option<Channel>) -> io::Result<Response> {
     match channel {
         Some(channel) => match channel.receive().await? {
@@ -500,7 +495,7 @@ async fn receive(channel: &mut Option<Channel>) -> io::Result<Response> {
 /// Sends `Hello` and waits for the response. Also returns the release of the process.
 async fn handshake(
     stream: std::os::unix::net::UnixStream,
-    program: &Program,
+    program: &DetachedProgram,
 ) -> Result<(Channel, String), String> {
     let handshake = async {
         let mut channel = Channel::new(tokio::net::UnixStream::from_std(stream)?);

@@ -22,7 +22,7 @@ pub(super) struct Predecessor {
 
 /// Takes over from the process that listens on `socket`.
 pub(super) async fn take_over(socket: &Path, state: &Rc<ProcessState>) -> Result<Predecessor> {
-    let stream = datapath_client::connect(socket).with_context(|| {
+    let stream = fd_socket::connect(socket).with_context(|| {
         format!(
             "failed to connect to the process to replace at {}",
             socket.display()

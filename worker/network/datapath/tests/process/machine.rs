@@ -50,7 +50,7 @@ impl Machine {
     }
 
     pub(crate) fn process(&self) -> Option<Pid> {
-        let stream = datapath_client::connect(&self.socket()).ok()?;
+        let stream = fd_socket::connect(&self.socket()).ok()?;
         let peer = rustix::net::sockopt::socket_peercred(&stream).ok()?;
         Some(peer.pid)
     }

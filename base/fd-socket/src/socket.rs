@@ -1,4 +1,4 @@
-//! Unix socket of the datapath process.
+//! The Unix socket on which a detached process waits for the daemon.
 
 use rustix::fs::{CWD, Mode, OFlags, openat};
 use std::io;
@@ -12,6 +12,14 @@ pub fn connect(socket: &Path) -> io::Result<UnixStream> {
     let stream = UnixStream::connect(short)?;
     stream.set_nonblocking(true)?;
     Ok(stream)
+}
+
+/// Whether a connection failed because no process listens.
+pub fn is_not_listening(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused
+    )
 }
 
 /// Listens on `socket` and replaces an earlier listener. Only the owner can connect.

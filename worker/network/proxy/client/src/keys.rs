@@ -1,0 +1,82 @@
+//! Certificates with their private keys.
+
+use prost::Message;
+use std::collections::HashMap;
+use std::fmt;
+
+/// What a proxy needs for HTTPS.
+#[derive(Clone, PartialEq, Message)]
+pub struct Keys {
+    /// Thumbprint of the ACME account; empty without one.
+    #[prost(string, tag = "1")]
+    pub thumbprint: String,
+    #[prost(message, repeated, tag = "2")]
+    pub certificates: Vec<Certificate>,
+}
+
+/// The certificate of a host.
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub struct Certificate {
+    /// As in the route.
+    #[prost(string, tag = "1")]
+    pub host: String,
+    /// Chain and private key, in any order.
+    #[prost(bytes = "vec", tag = "2")]
+    pub pem: Vec<u8>,
+}
+
+impl Keys {
+    /// A copy in which the PEMs that `known` also has are empty.
+    pub(crate) fn without(&self, known: &Self) -> Self {
+        let known = known.certificates.iter();
+        let known: HashMap<_, _> = known.map(|known| (&known.host, &known.pem)).collect();
+        let shorten = |Certificate { host, pem }: &Certificate| Certificate {
+            host: host.clone(),
+            pem: if known.get(host) == Some(&pem) {
+                Vec::new()
+            } else {
+                pem.clone()
+            },
+        };
+        Self {
+            thumbprint: self.thumbprint.clone(),
+            certificates: self.certificates.iter().map(shorten).collect(),
+        }
+    }
+}
+
+impl fmt::Debug for Certificate {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Certificate({})", self.host)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn keys(pems: [&str; 2]) -> Keys {
+        let certificate = |(host, pem): (&str, &str)| Certificate {
+            host: host.into(),
+            pem: pem.into(),
+        };
+        Keys {
+            thumbprint: String::new(),
+            certificates: ["a", "b"].into_iter().zip(pems).map(certificate).collect(),
+        }
+    }
+
+    #[test]
+    fn only_changed_keys_are_sent() {
+        assert_eq!(keys(["1", "3"]).without(&keys(["1", "2"])), keys(["", "3"]));
+    }
+
+    #[test]
+    fn debug_output_has_no_keys() {
+        assert_eq!(
+            format!("{:?}", keys(["1", "2"])),
+            format!("{:?}", keys(["", ""]))
+        );
+    }
+}

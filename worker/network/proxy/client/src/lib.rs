@@ -1,0 +1,24 @@
+//! Client of the proxy process: binds its ports, starts, configures and replaces it.
+//!
+//! The daemon declares the desired state through [`Proxy`]. One task, the [`Service`], applies it and
+//! publishes the outcome; both travel in `watch` channels. The process faces the internet, so its
+//! responses are untrusted.
+
+mod client;
+mod keys;
+pub mod message;
+mod ports;
+mod process;
+mod service;
+mod status;
+mod table;
+
+pub use client::{Error, Options, Proxy};
+pub use fd_socket::ProgramSource;
+pub use keys::{Certificate, Keys};
+pub use service::Service;
+pub use status::{DURATION_BOUNDS, RouteCounts, STATUS_CLASSES, Status};
+pub use table::{Backend, Match, Route, RoutedService, Table, Trial};
+
+/// Name of the executable file, and of the process.
+pub const PROGRAM: &str = "swarm-proxy";

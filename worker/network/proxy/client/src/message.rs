@@ -1,0 +1,124 @@
+//! The protocol between daemon and process: one response for each request.
+//!
+//! Different releases speak it during an upgrade, so fields can only be added.
+
+use crate::{Keys, Status, Table};
+use fd_socket::{Channel, MESSAGE_BYTES_MAX};
+use prost::Message;
+use std::io::{self, ErrorKind};
+use std::os::fd::{BorrowedFd, OwnedFd};
+
+/// Most warnings in a response.
+pub const WARNINGS_MAX: usize = 10;
+
+/// Longest warning.
+pub const WARNING_CHARS_MAX: usize = 400;
+
+/// Limit for messages with keys or a table.
+pub const LARGE_BYTES_MAX: usize = 256 << 20;
+
+const PART_BYTES: usize = MESSAGE_BYTES_MAX / 4;
+
+/// Changes and questions. An empty request only shows that the process lives.
+#[derive(Clone, PartialEq, Message)]
+pub struct Request {
+    #[prost(message, optional, tag = "1")]
+    pub table: Option<Table>,
+    /// An empty PEM stands for the one that the process has.
+    #[prost(message, optional, tag = "2")]
+    pub keys: Option<Keys>,
+    #[prost(message, optional, tag = "3")]
+    pub lost: Option<Lost>,
+    /// A process without listeners ends with its connection to the daemon.
+    #[prost(message, optional, tag = "4")]
+    pub listeners: Option<Listeners>,
+    /// Closes the listeners. The process ends after its last connection.
+    #[prost(bool, tag = "5")]
+    pub retires: bool,
+    #[prost(bool, tag = "6")]
+    pub wants_status: bool,
+    /// Asks for the keys, and for the listeners as descriptors.
+    #[prost(bool, tag = "7")]
+    pub wants_handover: bool,
+}
+
+/// The nodes that gossip has lost.
+#[derive(Clone, PartialEq, Message)]
+pub struct Lost {
+    #[prost(string, repeated, tag = "1")]
+    pub nodes: Vec<String>,
+}
+
+/// Describes the descriptors of a request, which replace all listening sockets.
+#[derive(Clone, PartialEq, Message)]
+pub struct Listeners {
+    #[prost(bool, repeated, tag = "1")]
+    pub is_tls: Vec<bool>,
+}
+
+/// Confirms that a request was applied.
+#[derive(Clone, PartialEq, Message)]
+pub struct Response {
+    /// Digest of the program.
+    #[prost(string, tag = "1")]
+    pub release: String,
+    /// Errors since the previous response.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: Vec<String>,
+    #[prost(message, optional, tag = "3")]
+    pub status: Option<Status>,
+    #[prost(message, optional, tag = "4")]
+    pub keys: Option<Keys>,
+    /// Why the process cannot start.
+    #[prost(string, tag = "5")]
+    pub failure: String,
+}
+
+/// A piece of a message, which may be larger than a frame.
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+struct Part {
+    #[prost(bytes = "vec", tag = "1")]
+    pub bytes: Vec<u8>,
+    #[prost(bool, tag = "2")]
+    pub is_last: bool,
+}
+
+/// Sends a message of any size. Not cancel safe.
+pub async fn send(
+    channel: &mut Channel,
+    message: &impl Message,
+    descriptors: &[BorrowedFd<'_>],
+) -> io::Result<()> {
+    let encoded = message.encode_to_vec();
+    let mut parts = encoded.chunks(PART_BYTES);
+    loop {
+        let part = Part {
+            bytes: parts.next().unwrap_or_default().to_vec(),
+            is_last: parts.len() == 0,
+        };
+        if part.is_last {
+            return channel.send(&part, descriptors).await;
+        }
+        channel.send(&part, &[]).await?;
+    }
+}
+
+/// Receives a message with its descriptors. Not cancel safe.
+pub async fn receive<M: Message + Default>(
+    channel: &mut Channel,
+    bytes_max: usize,
+) -> io::Result<(M, Vec<OwnedFd>)> {
+    let mut encoded = Vec::new();
+    loop {
+        let frame = channel.receive().await?.ok_or(ErrorKind::UnexpectedEof)?;
+        let part: Part = frame.decode()?;
+        encoded.extend(part.bytes);
+        if encoded.len() > bytes_max {
+            return Err(io::Error::other("the message is too large"));
+        }
+        if part.is_last {
+            return Ok((M::decode(&*encoded)?, frame.descriptors));
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The listening sockets. The daemon holds them too, so that clients wait while no process runs.
+
+use crate::Table;
+use socket2::{Domain, Socket, Type};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+
+/// The kernel lowers it to `net.core.somaxconn`.
+const BACKLOG: i32 = 8192;
+
+#[derive(Debug, Default)]
+pub(crate) struct Ports {
+    pub(crate) sockets: BTreeMap<u32, Socket>,
+    pub(crate) taken: Vec<u32>,
+}
+
+impl Ports {
+    /// Keeps those descriptors of a process that are listening sockets.
+    pub(crate) fn adopt(&mut self, descriptors: Vec<OwnedFd>) {
+        for socket in descriptors.into_iter().map(Socket::from) {
+            if let Ok(Some(address)) = socket.local_addr().map(|address| address.as_socket())
+                && address.ip().is_unspecified()
+                && socket.is_listener().unwrap_or(false)
+            {
+                self.sockets.insert(address.port().into(), socket);
+            }
+        }
+    }
+
+    /// Binds those ports of the table that are free, and closes all others.
+    pub(crate) fn bind(&mut self, table: &Table) -> Result<(), String> {
+        let wanted = [table.http_port, table.https_port];
+        self.sockets.retain(|port, _| wanted.contains(port));
+        let taken_before = std::mem::take(&mut self.taken);
+        let mut result = Ok(());
+        for port in wanted {
+            if port == 0 || self.sockets.contains_key(&port) {
+                continue;
+            }
+            match listen(port) {
+                Ok(socket) => drop(self.sockets.insert(port, socket)),
+                Err(error) if error.kind() == ErrorKind::AddrInUse => self.taken.push(port),
+                Err(error) => result = Err(format!("failed to listen on port {port}: {error}")),
+            }
+        }
+        if !self.taken.is_empty() && self.taken != taken_before {
+            tracing::warn!(ports = ?self.taken, "another program has ports of the proxy");
+        }
+        result
+    }
+}
+
+/// One socket serves both IPv4 and IPv6.
+fn listen(port: u32) -> io::Result<Socket> {
+    let port = u16::try_from(port).map_err(io::Error::other)?;
+    match listen_at((Ipv6Addr::UNSPECIFIED, port).into()) {
+        Err(error) if error.kind() != ErrorKind::AddrInUse => {
+            listen_at((Ipv4Addr::UNSPECIFIED, port).into())
+        }
+        result => result,
+    }
+}
+
+fn listen_at(address: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(
+        Domain::for_address(address),
+        Type::STREAM.nonblocking(),
+        None,
+    )?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket)
+}

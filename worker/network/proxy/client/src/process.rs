@@ -1,0 +1,199 @@
+//! The connection to one proxy process, and what it has been told.
+
+use crate::client::{Desired, WAIT_MAX};
+use crate::message::{
+    self, LARGE_BYTES_MAX, Listeners, Lost, Request, Response, WARNING_CHARS_MAX, WARNINGS_MAX,
+};
+use crate::ports::Ports;
+use crate::{Keys, Status, Table};
+use fd_socket::{Channel, DetachedProgram};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::UnixStream;
+use tokio::time::timeout;
+
+/// A process that takes longer is replaced.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Limit for a response without keys. It has room for the counters of 50,000 routes.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+
+#[derive(Debug)]
+pub(crate) struct Process {
+    channel: Channel,
+    /// Missing if the process is in another PID namespace.
+    pidfd: Option<OwnedFd>,
+    pub(crate) release: String,
+    sent: Desired,
+    /// Its ports, and whether each is for TLS.
+    listeners: Option<Vec<(u32, bool)>>,
+    warnings: Vec<String>,
+}
+
+impl Process {
+    /// Connects to the process that listens on `socket`, if there is one.
+    pub(crate) fn find(socket: &Path) -> io::Result<Option<Self>> {
+        let stream = match fd_socket::connect(socket) {
+            Err(error) if fd_socket::is_not_listening(&error) => return Ok(None),
+            result => UnixStream::from_std(result?)?,
+        };
+        // The kernel names the process, so that it cannot have another one killed.
+        let pid = stream.peer_cred()?.pid().and_then(Pid::from_raw);
+        Ok(Some(Self {
+            channel: Channel::new(stream),
+            pidfd: pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok()),
+            release: String::new(),
+            sent: Desired::default(),
+            listeners: None,
+            warnings: Vec::new(),
+        }))
+    }
+
+    pub(crate) async fn start(program: Arc<DetachedProgram>, socket: &Path) -> io::Result<Self> {
+        let path = socket.to_owned();
+        let first = tokio::task::spawn_blocking(move || program.start(&path, &[])).await??;
+        let mut first = Channel::new(UnixStream::from_std(first)?);
+        let greeting = message::receive::<Response>(&mut first, RESPONSE_BYTES_MAX);
+        let (greeting, _) = timeout(RESPONSE_TIMEOUT, greeting).await??;
+        if !greeting.failure.is_empty() {
+            return Err(io::Error::other(printable(&greeting.failure)));
+        }
+        Self::find(socket)?.ok_or_else(|| io::Error::other("it exited immediately"))
+    }
+
+    /// Fetches the listening sockets and the keys that an earlier daemon gave it.
+    pub(crate) async fn adopt(&mut self, ports: &mut Ports) -> io::Result<Option<Arc<Keys>>> {
+        let request = Request {
+            wants_handover: true,
+            ..Request::default()
+        };
+        let (response, listeners) = self.ask(request, &[]).await?;
+        ports.adopt(listeners);
+        self.sent.keys = response.keys.map(Arc::new);
+        Ok(self.sent.keys.clone())
+    }
+
+    /// Sends what has changed. Returns the status if a caller has asked for it.
+    pub(crate) async fn configure(&mut self, desired: &Desired) -> io::Result<Option<Status>> {
+        let sent = std::mem::replace(&mut self.sent, desired.clone());
+        let is_first = sent.table.is_none();
+        let wants_status = desired.status_call != sent.status_call;
+        let request = Request {
+            table: changed(&desired.table, &sent.table).cloned(),
+            keys: changed(&desired.keys, &sent.keys)
+                .map(|keys| keys.without(&sent.keys.unwrap_or_default())),
+            lost: (is_first || desired.lost != sent.lost).then(|| Lost {
+                nodes: desired.lost.to_vec(),
+            }),
+            wants_status,
+            ..Request::default()
+        };
+        Ok(self
+            .ask(request, &[])
+            .await?
+            .0
+            .status
+            .filter(|_| wants_status))
+    }
+
+    pub(crate) async fn listen(&mut self, ports: &Ports, table: &Table) -> io::Result<()> {
+        let wanted = ports
+            .sockets
+            .keys()
+            .map(|&port| (port, port == table.https_port));
+        let wanted: Vec<_> = wanted.collect();
+        if self.listeners.as_ref() != Some(&wanted) {
+            let is_tls = wanted.iter().map(|&(_, is_tls)| is_tls).collect();
+            let request = Request {
+                listeners: Some(Listeners { is_tls }),
+                ..Request::default()
+            };
+            let sockets: Vec<_> = ports.sockets.values().map(AsFd::as_fd).collect();
+            self.ask(request, &sockets).await?;
+            self.listeners = Some(wanted);
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn retire(&mut self) -> io::Result<()> {
+        let request = Request {
+            retires: true,
+            ..Request::default()
+        };
+        self.ask(request, &[]).await.map(drop)
+    }
+
+    /// Kills the process and waits until its ports are free. If that is not permitted, retires it.
+    pub(crate) async fn end(mut self) {
+        // Nothing else can be done about a process that stays.
+        if let Some(pidfd) = self.pidfd.take()
+            && pidfd_send_signal(&pidfd, Signal::KILL).is_ok()
+        {
+            let limit = WAIT_MAX.try_into().ok();
+            let exit = move || poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], limit.as_ref());
+            let _ = tokio::task::spawn_blocking(move || rustix::io::retry_on_intr(exit)).await;
+        } else {
+            let _ = timeout(WAIT_MAX, self.retire()).await;
+        }
+    }
+
+    /// Waits until the process ends, or speaks without being asked. Cancel safe.
+    pub(crate) async fn failed(&mut self) {
+        let _ = self.channel.receive().await;
+    }
+
+    pub(crate) fn log_warnings(&mut self) {
+        for warning in self.warnings.drain(..) {
+            tracing::warn!(%warning, "proxy process reported a problem");
+        }
+    }
+
+    async fn ask(
+        &mut self,
+        request: Request,
+        descriptors: &[BorrowedFd<'_>],
+    ) -> io::Result<(Response, Vec<OwnedFd>)> {
+        let bytes_max = if request.wants_handover {
+            LARGE_BYTES_MAX
+        } else {
+            RESPONSE_BYTES_MAX
+        };
+        let exchange = async {
+            message::send(&mut self.channel, &request, descriptors).await?;
+            message::receive::<Response>(&mut self.channel, bytes_max).await
+        };
+        let (response, descriptors) = timeout(RESPONSE_TIMEOUT, exchange).await??;
+        let warnings = response
+            .warnings
+            .iter()
+            .take(WARNINGS_MAX - self.warnings.len());
+        self.warnings.extend(warnings.map(|text| printable(text)));
+        self.release = printable(&response.release);
+        Ok((response, descriptors))
+    }
+}
+
+fn changed<'a, T>(new: &'a Option<Arc<T>>, old: &Option<Arc<T>>) -> Option<&'a T> {
+    new.as_deref()
+        .filter(|&new| !old.as_deref().is_some_and(|old| std::ptr::eq(new, old)))
+}
+
+fn printable(text: &str) -> String {
+    text.escape_debug().take(WARNING_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_of_the_process_is_escaped_and_cut() {
+        assert_eq!(printable("a\n\x1b[0m"), r"a\n\u{1b}[0m");
+        assert_eq!(printable(&"x".repeat(9999)).len(), WARNING_CHARS_MAX);
+    }
+}

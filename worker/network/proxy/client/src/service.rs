@@ -1,0 +1,273 @@
+//! Keeps a process of the current release running with the desired state.
+
+use crate::client::{Desired, Outcome, WAIT_MAX};
+use crate::ports::Ports;
+use crate::process::Process;
+use crate::{Keys, Options, PROGRAM, Status, Table};
+use failure::Backoff;
+use fd_socket::DetachedProgram;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// Interval for checking the process, logging its warnings and trying taken ports.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time between two starts, doubled up to the maximum while processes fail early.
+const RESTART_MIN: Duration = Duration::from_millis(50);
+const RESTART_MAX: Duration = Duration::from_secs(2);
+
+/// The service behind the handles.
+#[derive(Debug)]
+pub struct Service {
+    options: Options,
+    desired: watch::Receiver<Desired>,
+    outcome: watch::Sender<Outcome>,
+    program: Option<Arc<DetachedProgram>>,
+    ports: Ports,
+    process: Option<Process>,
+    /// The process of another release. It receives changes while it finishes its connections.
+    predecessor: Option<Process>,
+    /// The keys of an earlier daemon, until this one has its own.
+    inherited_keys: Option<Arc<Keys>>,
+    /// Counters that are not published yet.
+    counters: Option<Status>,
+    start_at: Instant,
+    start_error: Option<String>,
+    restart: Backoff,
+}
+
+impl Service {
+    pub(crate) fn new(
+        options: Options,
+        desired: watch::Receiver<Desired>,
+        outcome: watch::Sender<Outcome>,
+    ) -> Self {
+        Self {
+            options,
+            desired,
+            outcome,
+            program: None,
+            ports: Ports::default(),
+            process: None,
+            predecessor: None,
+            inherited_keys: None,
+            counters: None,
+            start_at: Instant::now(),
+            start_error: None,
+            restart: Backoff::new(RESTART_MIN, RESTART_MAX),
+        }
+    }
+
+    /// Runs until shutdown or until all handles are dropped. The proxy process keeps running.
+    pub async fn run(mut self, shutdown: CancellationToken) {
+        // An interrupted upgrade could leave no process with the sockets, so a pass may finish.
+        let overdue = async {
+            shutdown.cancelled().await;
+            sleep(WAIT_MAX).await;
+        };
+        tokio::select! {
+                    () = overdue => {}
+                    () = Box::pin(self.serve(&shutdown)) => {}
+        }
+    }
+
+    async fn serve(&mut self, shutdown: &CancellationToken) {
+        let mut check_at = Instant::now();
+        loop {
+            let desired = self.desired.borrow_and_update().clone();
+            let is_wanted = desired.table.is_some();
+            self.reconcile(desired).await;
+            if check_at <= Instant::now() {
+                check_at = Instant::now() + CHECK_INTERVAL;
+                let processes = self.process.iter_mut().chain(&mut self.predecessor);
+                processes.for_each(Process::log_warnings);
+            }
+            let wake_at = if self.process.is_some() {
+                check_at
+            } else {
+                self.start_at
+            };
+            tokio::select! {
+                () = shutdown.cancelled() => return,
+                result = self.desired.changed() => if result.is_err() {
+                    return;
+                },
+                () = failed(&mut self.process) => {
+                    tracing::warn!("proxy process ended unexpectedly");
+                    end(&mut self.process).await;
+                }
+                () = sleep_until(wake_at), if is_wanted => {}
+            }
+        }
+    }
+
+    async fn reconcile(&mut self, desired: Desired) {
+        let call = desired.call;
+        let mut error = String::new();
+        if let Some(table) = desired.table.clone() {
+            error = self.apply(desired, &table).await.err().unwrap_or_default();
+        } else if desired.is_known {
+            self.stop().await;
+        }
+        self.outcome.send_modify(|outcome| {
+            if !error.is_empty() && error != outcome.status.error {
+                tracing::warn!(error, "proxy does not run");
+            }
+            if let Some(counters) = self.counters.take() {
+                outcome.status = counters;
+            }
+            outcome.call = call;
+            outcome.status.error = error;
+            outcome.status.taken_ports.clone_from(&self.ports.taken);
+        });
+    }
+
+    async fn apply(&mut self, mut desired: Desired, table: &Table) -> Result<(), String> {
+        if self.process.is_none()
+            && self.ports.sockets.is_empty()
+            && let Err(error) = self.adopt().await
+        {
+            tracing::warn!(%error, "failed to adopt proxy process");
+            end(&mut self.process).await;
+        }
+        match desired.keys {
+            Some(_) => self.inherited_keys = None,
+            None => desired.keys.clone_from(&self.inherited_keys),
+        }
+        let bound = self.ports.bind(table);
+        self.start_if_due(&desired).await;
+        let Some(process) = &mut self.process else {
+            let reason = self.start_error.as_deref().unwrap_or("it ended early");
+            return Err(format!("failed to start the proxy process: {reason}"));
+        };
+        let update = async {
+            let status = process.configure(&desired).await?;
+            process.listen(&self.ports, table).await.map(|()| status)
+        };
+        match update.await {
+            Ok(Some(status)) => self.counters = Some(status.checked(table)),
+            Ok(None) => {}
+            Err(error) => {
+                end(&mut self.process).await;
+                return Err(format!("lost the proxy process: {error}"));
+            }
+        }
+        desired.status_call = 0;
+        if let Some(predecessor) = &mut self.predecessor
+            && !matches!(
+                timeout(WAIT_MAX, predecessor.configure(&desired)).await,
+                Ok(Ok(_))
+            )
+        {
+            // Without this connection, it accepts no further request.
+            self.predecessor = None;
+        }
+        bound
+    }
+
+    async fn adopt(&mut self) -> io::Result<()> {
+        self.process = Process::find(&self.options.socket)?;
+        if let Some(process) = &mut self.process {
+            self.inherited_keys = process.adopt(&mut self.ports).await?;
+        }
+        Ok(())
+    }
+
+    async fn start_if_due(&mut self, desired: &Desired) {
+        if Instant::now() < self.start_at {
+            return;
+        }
+        if self.is_current() {
+            return self.restart.reset();
+        }
+        let error = self
+            .start(desired)
+            .await
+            .err()
+            .map(|error| error.to_string());
+        if self.process.is_some() && error.is_some() && error != self.start_error {
+            tracing::warn!(error, "failed to upgrade proxy process");
+        }
+        if error.is_some() {
+            // The file may be repaired.
+            self.program = None;
+        }
+        self.start_error = error;
+        self.start_at = Instant::now() + self.restart.next_delay(failure::random());
+    }
+
+    fn is_current(&self) -> bool {
+        let both = self.process.as_ref().zip(self.program.as_ref());
+        both.is_some_and(|(process, program)| process.release == program.release())
+    }
+
+    /// Starts a process. One of another release continues until the new one has shown that it works.
+    async fn start(&mut self, desired: &Desired) -> io::Result<()> {
+        let program = self.load().await?;
+        if self.is_current() {
+            return Ok(());
+        }
+        let aside = self.options.socket.with_extension("next");
+        let mut process = Process::start(program, &aside).await?;
+        process
+            .configure(&Desired {
+                status_call: 0,
+                ..desired.clone()
+            })
+            .await?;
+        std::fs::rename(aside, &self.options.socket)?;
+        if let Some(mut old) = self.process.replace(process) {
+            tracing::info!(from = old.release, "replacing proxy process");
+            match old.retire().await {
+                Ok(()) => self.predecessor = Some(old),
+                Err(_) => old.end().await,
+            }
+        }
+        Ok(())
+    }
+
+    async fn load(&mut self) -> io::Result<Arc<DetachedProgram>> {
+        if let Some(program) = &self.program {
+            return Ok(Arc::clone(program));
+        }
+        let path = self.options.program.path(PROGRAM)?;
+        let load = move || {
+            DetachedProgram::load(PROGRAM, &path)
+                .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
+        };
+        let program = tokio::task::spawn_blocking(load).await??;
+        Ok(Arc::clone(self.program.insert(Arc::new(program))))
+    }
+
+    async fn stop(&mut self) {
+        if self.process.is_none() {
+            self.process = Process::find(&self.options.socket).ok().flatten();
+        }
+        self.ports = Ports::default();
+        end(&mut self.process).await;
+        end(&mut self.predecessor).await;
+        // It is missing if no process ever ran.
+        let _ = std::fs::remove_file(&self.options.socket);
+        self.program = None;
+        self.inherited_keys = None;
+        self.counters = Some(Status::default());
+        self.start_at = Instant::now();
+    }
+}
+
+async fn end(process: &mut Option<Process>) {
+    if let Some(process) = process.take() {
+        process.end().await;
+    }
+}
+
+async fn failed(process: &mut Option<Process>) {
+    match process {
+        Some(process) => process.failed().await,
+        None => std::future::pending().await,
+    }
+}

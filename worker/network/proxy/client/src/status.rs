@@ -1,0 +1,120 @@
+//! State and counters of a proxy.
+
+use crate::Table;
+use prost::Message;
+use std::collections::HashSet;
+
+/// Upper bounds of the buckets for the time until the response headers, in seconds.
+pub const DURATION_BOUNDS: &[f64] = &[
+    0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0,
+];
+
+/// 1xx to 5xx.
+pub const STATUS_CLASSES: usize = 5;
+
+/// Leaves room for sums of counters.
+const COUNT_MAX: u64 = 1 << 48;
+
+/// State of the proxy of a node.
+#[derive(Clone, PartialEq, Message)]
+pub struct Status {
+    /// Ports that another program has.
+    #[prost(uint32, repeated, tag = "1")]
+    pub taken_ports: Vec<u32>,
+    /// Why the proxy does not run; empty if it does.
+    #[prost(string, tag = "2")]
+    pub error: String,
+    /// Open connections of clients.
+    #[prost(uint64, tag = "3")]
+    pub connections: u64,
+    /// The stable side of every route, and the candidate side once it had a request.
+    #[prost(message, repeated, tag = "4")]
+    pub routes: Vec<RouteCounts>,
+}
+
+/// Totals for one side of a route, since the process or the route began.
+#[derive(Clone, PartialEq, Message)]
+pub struct RouteCounts {
+    /// ID of the service.
+    #[prost(string, tag = "1")]
+    pub service: String,
+    /// Host and path.
+    #[prost(string, tag = "2")]
+    pub route: String,
+    /// Shadow copies count for the candidates.
+    #[prost(bool, tag = "3")]
+    pub is_candidate: bool,
+    /// By status class. A missing response counts as 5xx, a client's own failure never does.
+    #[prost(uint64, repeated, tag = "4")]
+    pub responses: Vec<u64>,
+    /// One for each of [`DURATION_BOUNDS`], and one for the rest. Not cumulative.
+    #[prost(uint64, repeated, tag = "5")]
+    pub duration_buckets: Vec<u64>,
+    /// In seconds.
+    #[prost(double, tag = "6")]
+    pub duration_sum: f64,
+}
+
+impl Status {
+    /// Keeps only well-formed counters for the routes of `table`.
+    pub(crate) fn checked(mut self, table: &Table) -> Self {
+        let mut expected = HashSet::new();
+        for service in &table.services {
+            for route in &service.routes {
+                let name = format!("{}{}", route.host, route.path);
+                expected.extend([false, true].map(|side| (service.id.clone(), name.clone(), side)));
+            }
+        }
+        self.routes.retain(|counts| {
+            let mut numbers = counts.responses.iter().chain(&counts.duration_buckets);
+            counts.responses.len() == STATUS_CLASSES
+                && counts.duration_buckets.len() == DURATION_BOUNDS.len() + 1
+                && numbers.all(|&count| count < COUNT_MAX)
+                && (0.0..COUNT_MAX as f64).contains(&counts.duration_sum)
+                && expected.remove(&(
+                    counts.service.clone(),
+                    counts.route.clone(),
+                    counts.is_candidate,
+                ))
+        });
+        Self {
+            connections: self.connections.min(COUNT_MAX),
+            routes: self.routes,
+            ..Self::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Route, RoutedService};
+
+    #[test]
+    fn invented_counters_are_dropped() {
+        let service = RoutedService {
+            routes: vec![Route::default()],
+            ..RoutedService::default()
+        };
+        let table = Table {
+            services: vec![service],
+            ..Table::default()
+        };
+        let good = RouteCounts {
+            responses: vec![1; STATUS_CLASSES],
+            duration_buckets: vec![1; DURATION_BOUNDS.len() + 1],
+            ..RouteCounts::default()
+        };
+        let mut routes = vec![good.clone(); 7];
+        routes[0].route.push('x');
+        routes[1].responses.clear();
+        routes[2].duration_buckets.push(0);
+        routes[3].responses[0] = u64::MAX;
+        routes[4].duration_sum = f64::NAN;
+        let status = Status {
+            routes,
+            ..Status::default()
+        };
+        assert_eq!(status.checked(&table).routes, [good]);
+    }
+}

@@ -1,0 +1,104 @@
+//! The routes of a proxy, and the tasks behind them.
+
+use prost::Message;
+
+/// Everything that a proxy needs apart from keys.
+#[derive(Clone, PartialEq, Message)]
+pub struct Table {
+    #[prost(uint32, tag = "1")]
+    pub http_port: u32,
+    #[prost(uint32, tag = "2")]
+    pub https_port: u32,
+    /// Networks in CIDR notation whose forwarding headers are kept.
+    #[prost(string, repeated, tag = "3")]
+    pub trusted_proxies: Vec<String>,
+    #[prost(message, repeated, tag = "4")]
+    pub services: Vec<RoutedService>,
+}
+
+/// A service with routes.
+#[derive(Clone, PartialEq, Message)]
+pub struct RoutedService {
+    #[prost(string, tag = "1")]
+    pub id: String,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    #[prost(message, repeated, tag = "3")]
+    pub routes: Vec<Route>,
+    /// Only those that serve.
+    #[prost(message, repeated, tag = "4")]
+    pub tasks: Vec<Backend>,
+    /// Whether the client's address selects the task.
+    #[prost(bool, tag = "5")]
+    pub hashes_source: bool,
+    /// Without a trial, all tasks are equal.
+    #[prost(message, optional, tag = "6")]
+    pub trial: Option<Trial>,
+}
+
+/// A task that receives requests.
+#[derive(Clone, PartialEq, Message)]
+pub struct Backend {
+    /// IPv4 address, as from `Ipv4Addr::to_bits`. Another task may have it later.
+    #[prost(uint32, tag = "1")]
+    pub address: u32,
+    #[prost(string, tag = "2")]
+    pub task: String,
+    #[prost(string, tag = "3")]
+    pub node: String,
+    #[prost(bool, tag = "4")]
+    pub is_candidate: bool,
+}
+
+/// A host and path that lead to a service.
+#[derive(Clone, PartialEq, Message)]
+pub struct Route {
+    /// In lower case. It may start with `*.`.
+    #[prost(string, tag = "1")]
+    pub host: String,
+    /// Empty or like `/a/b`, with only unreserved characters.
+    #[prost(string, tag = "2")]
+    pub path: String,
+    /// The port in the container.
+    #[prost(uint32, tag = "3")]
+    pub port: u32,
+    #[prost(bool, tag = "4")]
+    pub tls: bool,
+    /// Whether the proxy answers ACME challenges for the host.
+    #[prost(bool, tag = "5")]
+    pub acme: bool,
+    /// Whether the tasks speak HTTP/2.
+    #[prost(bool, tag = "6")]
+    pub h2c: bool,
+    /// Whether `path` is removed from requests.
+    #[prost(bool, tag = "7")]
+    pub strip: bool,
+    /// Limit between the end of a request and the response headers; 0 disables it.
+    #[prost(uint64, tag = "8")]
+    pub timeout_ms: u64,
+}
+
+/// How requests are divided between stable tasks and candidates.
+#[derive(Clone, PartialEq, Message)]
+pub struct Trial {
+    /// Percentage for the candidates.
+    #[prost(uint32, tag = "1")]
+    pub share: u32,
+    /// Whether candidates receive copies, while stable tasks answer.
+    #[prost(bool, tag = "2")]
+    pub is_shadow: bool,
+    /// Requests that meet one of them always reach candidates.
+    #[prost(message, repeated, tag = "3")]
+    pub matches: Vec<Match>,
+}
+
+/// A header or cookie with an exact value.
+#[derive(Clone, PartialEq, Message)]
+pub struct Match {
+    #[prost(bool, tag = "1")]
+    pub is_cookie: bool,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    #[prost(string, tag = "3")]
+    pub value: String,
+}

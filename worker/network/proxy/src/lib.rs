@@ -1,1 +1,27 @@
-//! The proxy.
+//! The HTTP proxy of a node: terminates TLS and forwards requests to tasks by host and path.
+//!
+//! A request passes `connection`, `answer`, `forward` and `exchange`. The main thread talks to the
+//! daemon and closes idle connections. The other threads run one async task for each listener,
+//! connection, HTTP/2 stream, upgraded connection and shadow copy. They share a `State`, whose routes
+//! and keys are replaced as a whole.
+
+mod activity;
+mod answer;
+mod balancer;
+mod body;
+mod clients;
+mod connection;
+mod counters;
+mod exchange;
+mod forward;
+pub mod headers;
+mod link;
+mod privileges;
+pub mod process;
+pub mod refusal;
+pub mod routes;
+mod state;
+pub mod target;
+mod task;
+mod tls;
+pub mod trial;

@@ -1,1 +1,5 @@
-fn main(){}
+//! The proxy program: `swarm-proxy --socket PATH --release DIGEST`. Only the daemon starts it.
+
+fn main() -> anyhow::Result<()> {
+    proxy::process::main(&std::env::args_os().skip(1).collect::<Vec<_>>())
+}

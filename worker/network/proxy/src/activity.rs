@@ -1,0 +1,128 @@
+//! What the connection of a client is doing, and when it has waited for too long.
+
+use crate::state::lock;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+
+/// Limit for the handshake, for the headers of a request, and for closing.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// With HTTP/2, shorter writes are taken for answers to pings, which keep no connection open.
+const RESPONSE_BYTES_MIN: usize = 256;
+
+/// The connection of a client.
+pub(crate) struct Client {
+    pub(crate) activity: Mutex<Activity>,
+    /// Tells an HTTP/2 client to open no further stream.
+    pub(crate) go_away: Notify,
+    /// Closes the connection.
+    pub(crate) abort: OnceLock<AbortHandle>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Activity {
+    requests: usize,
+    since: Instant,
+    /// Whether the client has to finish a step, as opposed to being free to pause.
+    is_in_step: bool,
+    /// Known from the first request.
+    is_http2: bool,
+    /// Whether the end of a response waits for the client to read.
+    pub(crate) is_blocked: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Keep,
+    GoAway,
+    Close,
+}
+
+/// Keeps a connection from being idle.
+pub(crate) struct OpenRequest(Arc<Client>);
+
+impl Client {
+    pub(crate) fn new(now: Instant) -> Self {
+        let activity = Activity {
+            requests: 0,
+            since: now,
+            is_in_step: true,
+            is_http2: false,
+            is_blocked: false,
+        };
+        Self {
+            activity: Mutex::new(activity),
+            go_away: Notify::new(),
+            abort: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn open_request(self: &Arc<Self>, is_http2: bool) -> OpenRequest {
+        let mut activity = lock(&self.activity);
+        activity.requests += 1;
+        activity.is_in_step = false;
+        activity.is_http2 = is_http2;
+        OpenRequest(Arc::clone(self))
+    }
+
+    /// `None` while it has requests.
+    pub(crate) fn idle_since(&self) -> Option<Instant> {
+        let activity = lock(&self.activity);
+        (activity.requests == 0).then_some(activity.since)
+    }
+
+    pub(crate) fn close(&self) {
+        if let Some(task) = self.abort.get() {
+            task.abort();
+        }
+    }
+}
+
+impl Activity {
+    pub(crate) fn begin_step(&mut self, now: Instant) {
+        self.is_in_step = true;
+        self.since = now;
+    }
+
+    pub(crate) fn note_read(&mut self, now: Instant) {
+        if self.requests == 0 && !self.is_in_step && !self.is_http2 && !self.is_blocked {
+            self.begin_step(now);
+        }
+    }
+
+    pub(crate) fn note_write(&mut self, bytes: usize, now: Instant) {
+        if !self.is_in_step && bytes >= RESPONSE_BYTES_MIN {
+            self.since = now;
+        }
+    }
+
+    pub(crate) fn verdict(&self, now: Instant, is_retired: bool, is_stale: bool) -> Verdict {
+        let is_busy = self.requests > 0 || (self.is_blocked && !self.is_in_step);
+        let has_waited = |limit| !is_busy && now - self.since >= limit;
+        let limit = match (self.is_in_step, self.is_http2) {
+            (false, true) => IDLE_TIMEOUT + STEP_TIMEOUT,
+            (false, false) if is_stale => Duration::ZERO,
+            (false, false) => IDLE_TIMEOUT,
+            (true, _) => STEP_TIMEOUT,
+        };
+        if has_waited(limit) {
+            Verdict::Close
+        } else if self.is_http2 && (is_retired || has_waited(IDLE_TIMEOUT)) {
+            Verdict::GoAway
+        } else {
+            Verdict::Keep
+        }
+    }
+}
+
+impl Drop for OpenRequest {
+    fn drop(&mut self) {
+        let mut activity = lock(&self.0.activity);
+        activity.requests -= 1;
+        activity.since = Instant::now();
+    }
+}

@@ -1,0 +1,123 @@
+//! Selects a task of a service for each request.
+
+use crate::task::Task;
+use crate::trial::Decision;
+use proxy_client::RoutedService;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The serving tasks of a service.
+pub(crate) struct Balancer {
+    /// Without its routes.
+    pub(crate) spec: RoutedService,
+    /// Stable tasks and candidates.
+    sides: [Vec<Arc<Task>>; 2],
+}
+
+impl Balancer {
+    pub(crate) fn new(spec: RoutedService, previous: Option<&Arc<Self>>) -> Arc<Self> {
+        if let Some(same) = previous.filter(|previous| previous.spec == spec) {
+            return Arc::clone(same);
+        }
+        let known = previous.into_iter().flat_map(|previous| previous.tasks());
+        let known: HashMap<_, _> = known
+            .map(|task| ((&task.id, task.address.to_bits()), task))
+            .collect();
+        let mut sides = [Vec::new(), Vec::new()];
+        for backend in &spec.tasks {
+            let task = match known.get(&(&backend.task, backend.address)) {
+                Some(task) => Arc::clone(task),
+                None => Arc::new(Task::new(backend)),
+            };
+            sides[usize::from(backend.is_candidate && spec.trial.is_some())].push(task);
+        }
+        Arc::new(Self { spec, sides })
+    }
+
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
+        self.sides.iter().flatten()
+    }
+
+    /// Selects a task that has not `failed`, and says whether it is a candidate. `number` is the hash of
+    /// the source if the service asks for that, and otherwise random.
+    pub(crate) fn select(
+        &self,
+        decision: Decision,
+        number: u64,
+        failed: &[Arc<Task>],
+    ) -> Option<(Arc<Task>, bool)> {
+        let side = decision.is_candidate;
+        if failed.is_empty()
+            && !self.spec.hashes_source
+            && let Some(pair) = two_of(&self.sides[usize::from(side)], number)
+            && pair.iter().all(|task| !task.is_lost() && !task.is_silent())
+        {
+            return Some((Arc::clone(less_busy(pair)), side));
+        }
+        let rank = |task: &Task, is_candidate: bool| {
+            let shares_node = failed.iter().any(|failed| failed.node == task.node);
+            (
+                task.is_lost(),
+                is_candidate != side,
+                task.is_silent(),
+                shares_node,
+            )
+        };
+        let ranked: Vec<_> = [side, !side]
+            .into_iter()
+            .take(1 + usize::from(decision.falls_back))
+            .flat_map(|side| {
+                self.sides[usize::from(side)]
+                    .iter()
+                    .map(move |task| (task, side))
+            })
+            .filter(|(task, _)| !failed.iter().any(|failed| Arc::ptr_eq(failed, task)))
+            .map(|(task, side)| ((rank(task, side), side), task))
+            .collect();
+        let best = ranked.iter().map(|&(rank, _)| rank).min()?;
+        let tasks = ranked
+            .into_iter()
+            .filter_map(|(rank, task)| (rank == best).then_some(task));
+        let task = if self.spec.hashes_source {
+            // Rendezvous hashing: a task that comes or goes moves only its own clients.
+            tasks.max_by_key(|task| mix(task.hash ^ number))?
+        } else {
+            less_busy(two_of(&tasks.collect::<Vec<_>>(), number)?.map(|task| *task))
+        };
+        Some((Arc::clone(task), best.1))
+    }
+}
+
+/// Two different elements, or the only one twice.
+fn two_of<T>(all: &[T], random: u64) -> Option<[&T; 2]> {
+    let first = (random as u32 as usize).checked_rem(all.len())?;
+    let distance = 1 + (random >> 32) as usize % (all.len() - 1).max(1);
+    Some([&all[first], &all[(first + distance) % all.len()]])
+}
+
+fn less_busy([first, second]: [&Arc<Task>; 2]) -> &Arc<Task> {
+    std::cmp::min_by_key(first, second, |task| task.requests())
+}
+
+pub(crate) fn hash_address(address: IpAddr) -> u64 {
+    match address {
+        IpAddr::V4(address) => hash(&address.octets()),
+        IpAddr::V6(address) => hash(&address.octets()),
+    }
+}
+
+/// A hash on which all nodes and releases agree.
+pub(crate) fn hash(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .fold(1, |hash, &byte| mix(hash ^ u64::from(byte)))
+}
+
+/// One step of SplitMix64.
+fn mix(number: u64) -> u64 {
+    let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    number ^ (number >> 31)
+}

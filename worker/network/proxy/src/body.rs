@@ -1,0 +1,182 @@
+//! The bodies of requests and responses, which pass frame by frame.
+
+use crate::activity::OpenRequest;
+use crate::headers;
+use crate::link::Link;
+use crate::refusal::Refusal;
+use crate::state::lock;
+use crate::task::Load;
+use bytes::Bytes;
+use http::Version;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
+use tokio::sync::SemaphorePermit;
+
+/// The body of a request. The default is empty.
+#[derive(Default)]
+pub(crate) struct Upload {
+    body: Option<(Incoming, Progress)>,
+    is_http2: bool,
+}
+
+/// The stage of an upload, and when it last advanced.
+pub(crate) type Progress = Arc<Mutex<(Stage, Instant)>>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    AwaitsClient,
+    AwaitsTask,
+    Complete,
+    /// The client has aborted it, or sent invalid bytes.
+    Broken,
+}
+
+/// The body of a response, with everything that the request occupies.
+#[derive(Default)]
+pub(crate) struct Download {
+    text: Option<Bytes>,
+    source: Option<Source>,
+    has_ended: bool,
+    pub(crate) request: Option<OpenRequest>,
+    pub(crate) permit: Option<SemaphorePermit<'static>>,
+}
+
+/// A task that is responding.
+pub(crate) struct Source {
+    pub(crate) body: Incoming,
+    pub(crate) link: Link,
+    pub(crate) load: Load,
+    pub(crate) upload: Option<Progress>,
+}
+
+impl Upload {
+    pub(crate) fn new(body: Incoming, version: Version) -> Self {
+        let progress = || Arc::new(Mutex::new((Stage::AwaitsTask, Instant::now())));
+        Self {
+            body: (!body.is_end_stream()).then(|| (body, progress())),
+            is_http2: version == Version::HTTP_2,
+        }
+    }
+
+    /// `None` for an empty body.
+    pub(crate) fn progress(&self) -> Option<Progress> {
+        self.body.as_ref().map(|(_, progress)| Arc::clone(progress))
+    }
+}
+
+impl Body for Upload {
+    type Data = Bytes;
+    type Error = Refusal;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Refusal>>> {
+        let is_http2 = self.is_http2;
+        let Some((body, progress)) = &mut self.body else {
+            return Poll::Ready(None);
+        };
+        let Poll::Ready(frame) = Pin::new(&mut *body).poll_frame(cx) else {
+            lock(progress).0 = Stage::AwaitsClient;
+            return Poll::Pending;
+        };
+        let (stage, frame) = match frame {
+            Some(Ok(mut frame)) => {
+                if let Some(trailers) = frame.trailers_mut() {
+                    headers::rewrite_trailers(trailers);
+                }
+                // With HTTP/1, hyper asks for nothing after the announced length.
+                let is_last = frame.is_trailers()
+                    || body.is_end_stream()
+                    || body.size_hint().exact() == Some(0);
+                (
+                    if is_last {
+                        Stage::Complete
+                    } else {
+                        Stage::AwaitsTask
+                    },
+                    Some(Ok(frame)),
+                )
+            }
+            // hyper also reports a reset with the code NO_ERROR as the end.
+            None if !is_http2 || body.is_end_stream() => (Stage::Complete, None),
+            None | Some(Err(_)) => (Stage::Broken, Some(Err(Refusal::Body))),
+        };
+        *lock(progress) = (stage, Instant::now());
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_none()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body
+            .as_ref()
+            .map_or(SizeHint::with_exact(0), |(body, _)| body.size_hint())
+    }
+}
+
+impl Download {
+    pub(crate) fn from_text(text: String) -> Self {
+        let mut download = Self::default();
+        download.text = Some(text.into());
+        download
+    }
+
+    pub(crate) fn from_task(source: Source) -> Self {
+        let mut download = Self::default();
+        download.source = Some(source);
+        download
+    }
+}
+
+impl Body for Download {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let Some(source) = &mut self.source else {
+            return Poll::Ready(self.text.take().map(Frame::data).map(Ok));
+        };
+        let frame = ready!(Pin::new(&mut source.body).poll_frame(cx));
+        self.has_ended = frame
+            .as_ref()
+            .is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.source
+            .as_ref()
+            .map_or(self.text.is_none(), |source| source.body.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.source {
+            Some(source) => source.body.size_hint(),
+            None => SizeHint::with_exact(self.text.as_ref().map_or(0, Bytes::len) as u64),
+        }
+    }
+}
+
+impl Drop for Download {
+    /// A connection is only used again after both bodies were complete.
+    fn drop(&mut self) {
+        if let Some(source) = self.source.take()
+            && (self.has_ended || source.body.is_end_stream())
+            && source
+                .upload
+                .is_none_or(|upload| lock(&upload).0 == Stage::Complete)
+            && !source.link.is_closed()
+        {
+            source.load.finish(source.link);
+        }
+    }
+}

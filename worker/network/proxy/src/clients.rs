@@ -1,0 +1,100 @@
+//! All connections of clients, and the limit on their number.
+
+use crate::activity::{Client, Verdict};
+use crate::state::lock;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+/// Least time between two searches for idle connections, so that a flood does not pay one each.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) struct Clients {
+    count_max: usize,
+    list: Mutex<List>,
+}
+
+#[derive(Default)]
+struct List {
+    open: HashMap<u64, Arc<Client>>,
+    last_id: u64,
+    /// The result of the last search, with the longest idle one last.
+    idle: Vec<(Instant, u64)>,
+    search_at: Option<Instant>,
+}
+
+/// A place in the list, until it is dropped.
+pub(crate) struct Admission<'a> {
+    pub(crate) client: Arc<Client>,
+    clients: &'a Clients,
+    id: u64,
+}
+
+impl Clients {
+    pub(crate) fn new(count_max: usize) -> Self {
+        Self {
+            count_max,
+            list: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        lock(&self.list).open.len()
+    }
+
+    /// At the limit, closes the longest idle connection. `None` if all are busy.
+    pub(crate) fn admit(&self, now: Instant) -> Option<Admission<'_>> {
+        let mut list = lock(&self.list);
+        if list.open.len() >= self.count_max {
+            list.remove_longest_idle(now)?.close();
+        }
+        list.last_id += 1;
+        let (id, client) = (list.last_id, Arc::new(Client::new(now)));
+        list.open.insert(id, Arc::clone(&client));
+        Some(Admission {
+            client,
+            clients: self,
+            id,
+        })
+    }
+
+    /// Enforces the time limits. One pass over all costs less than a timer for each request.
+    pub(crate) fn sweep(&self, now: Instant, is_retired: bool, is_stale: bool) {
+        let clients: Vec<_> = lock(&self.list).open.values().cloned().collect();
+        for client in clients {
+            let verdict = lock(&client.activity).verdict(now, is_retired, is_stale);
+            match verdict {
+                Verdict::Keep => {}
+                Verdict::GoAway => client.go_away.notify_one(),
+                Verdict::Close => client.close(),
+            }
+        }
+    }
+}
+
+impl List {
+    fn remove_longest_idle(&mut self, now: Instant) -> Option<Arc<Client>> {
+        loop {
+            while let Some((since, id)) = self.idle.pop() {
+                if self.open.get(&id).and_then(|client| client.idle_since()) == Some(since) {
+                    return self.open.remove(&id);
+                }
+            }
+            if Some(now) < self.search_at {
+                return None;
+            }
+            self.search_at = Some(now + SEARCH_INTERVAL);
+            let open = self.open.iter();
+            self.idle = open
+                .filter_map(|(&id, client)| Some((client.idle_since()?, id)))
+                .collect();
+            self.idle.sort_unstable_by(|a, b| b.cmp(a));
+        }
+    }
+}
+
+impl Drop for Admission<'_> {
+    fn drop(&mut self) {
+        lock(&self.clients.list).open.remove(&self.id);
+    }
+}

@@ -1,0 +1,203 @@
+//! Accepts the connections of clients, and speaks TLS and HTTP on them.
+
+use crate::answer::{Peer, answer};
+use crate::clients::Admission;
+use crate::headers;
+use crate::link::{BUFFER_BYTES_MAX, WINDOW_BYTES, set_options};
+use crate::state::{State, lock};
+use http::{Request, Version};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use std::io::{self, IoSlice};
+use std::net::IpAddr;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
+
+const STREAMS_MAX: u32 = 128;
+
+/// Delay after reaching the limit of open files.
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+
+static HTTP: LazyLock<Builder<TokioExecutor>> = LazyLock::new(|| {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        .header_read_timeout(None)
+        .max_buf_size(headers::BYTES_MAX as usize);
+    builder
+        .http2()
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(headers::BYTES_MAX)
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(2 * WINDOW_BYTES)
+        .max_send_buf_size(BUFFER_BYTES_MAX);
+    builder
+});
+
+/// A connection with or without TLS.
+trait Stream: AsyncRead + AsyncWrite + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Send> Stream for T {}
+
+/// A connection that reports its activity.
+struct Watched {
+    stream: Pin<Box<dyn Stream>>,
+    admission: Admission<'static>,
+    is_blocked: bool,
+    is_lingering: bool,
+}
+
+/// Accepts connections. They continue when this future is dropped.
+pub(crate) async fn accept(state: &'static State, listener: TcpListener, tls: Option<TlsAcceptor>) {
+    loop {
+        let (stream, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                state.warn(format_args!("failed to accept a connection: {error}"));
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        let Some(admission) = state.clients.admit(Instant::now()) else {
+            state.warn(format_args!("too many busy connections"));
+            continue;
+        };
+        let (client, address) = (Arc::clone(&admission.client), peer.ip().to_canonical());
+        let task = state
+            .tracker
+            .spawn(serve(state, stream, address, tls.clone(), admission));
+        client.abort.get_or_init(|| task.abort_handle());
+    }
+}
+
+/// Errors are not logged: anyone on the internet can cause them.
+async fn serve(
+    state: &'static State,
+    stream: TcpStream,
+    address: IpAddr,
+    tls: Option<TlsAcceptor>,
+    admission: Admission<'static>,
+) -> Option<()> {
+    set_options(&stream).ok()?;
+    let mut peer = Peer {
+        address,
+        address_text: address.to_string().try_into().ok()?,
+        server_name: None,
+    };
+    let stream: Pin<Box<dyn Stream>> = match tls {
+        Some(tls) => {
+            let stream = tls.accept(stream).await.ok()?;
+            peer.server_name = Some(
+                stream
+                    .get_ref()
+                    .1
+                    .server_name()?
+                    .trim_end_matches('.')
+                    .to_owned(),
+            );
+            Box::pin(stream)
+        }
+        None => Box::pin(stream),
+    };
+    let client = Arc::clone(&admission.client);
+    lock(&client.activity).begin_step(Instant::now());
+    let service = service_fn(|request: Request<_>| {
+        let open = client.open_request(request.version() == Version::HTTP_2);
+        // hyper and tokio would move the large future several times.
+        Box::pin(answer(state, &peer, request, open))
+    });
+    let stream = TokioIo::new(Watched {
+        stream,
+        admission,
+        is_blocked: false,
+        is_lingering: false,
+    });
+    let mut connection = pin!(HTTP.serve_connection_with_upgrades(stream, service));
+    tokio::select! {
+        biased;
+        result = &mut connection => return result.ok(),
+        () = client.go_away.notified() => connection.as_mut().graceful_shutdown(),
+    }
+    connection.await.ok()
+}
+
+impl Watched {
+    fn set_blocked(&mut self, is_blocked: bool) {
+        if std::mem::replace(&mut self.is_blocked, is_blocked) != is_blocked {
+            lock(&self.admission.client.activity).is_blocked = is_blocked;
+        }
+    }
+}
+
+impl AsyncRead for Watched {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let result = ready!(self.stream.as_mut().poll_read(cx, buffer));
+        lock(&self.admission.client.activity).note_read(Instant::now());
+        Poll::Ready(result)
+    }
+}
+
+impl AsyncWrite for Watched {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let result = self.stream.as_mut().poll_write_vectored(cx, slices);
+        self.set_blocked(result.is_pending());
+        if let Poll::Ready(Ok(bytes)) = result {
+            lock(&self.admission.client.activity).note_write(bytes, Instant::now());
+        }
+        result
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let result = self.stream.as_mut().poll_flush(cx);
+        self.set_blocked(result.is_pending());
+        result
+    }
+
+    /// Discards what the client still sends. Closing with unread bytes resets the connection, which can
+    /// destroy the response that refuses an upload.
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.is_lingering {
+            ready!(self.stream.as_mut().poll_shutdown(cx))?;
+            if self.admission.client.idle_since().is_none() {
+                // The other direction of an upgraded connection continues.
+                return Poll::Ready(Ok(()));
+            }
+            self.is_lingering = true;
+            lock(&self.admission.client.activity).begin_step(Instant::now());
+        }
+        let mut bytes = [0; 4096];
+        loop {
+            let mut buffer = ReadBuf::new(&mut bytes);
+            ready!(self.stream.as_mut().poll_read(cx, &mut buffer))?;
+            if buffer.filled().is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Counts the responses of one side of a route.
+
+use http::StatusCode;
+use proxy_client::{DURATION_BOUNDS, RouteCounts, STATUS_CLASSES};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+#[derive(Default)]
+pub(crate) struct Counters {
+    responses: [AtomicU64; STATUS_CLASSES],
+    buckets: [AtomicU64; DURATION_BOUNDS.len() + 1],
+    duration_us: AtomicU64,
+}
+
+impl Counters {
+    pub(crate) fn count(&self, status: StatusCode, duration: Duration) {
+        let class = usize::from(status.as_u16() / 100).clamp(1, STATUS_CLASSES);
+        self.responses[class - 1].fetch_add(1, Relaxed);
+        let bucket = DURATION_BOUNDS.partition_point(|&bound| bound < duration.as_secs_f64());
+        self.buckets[bucket].fetch_add(1, Relaxed);
+        self.duration_us
+            .fetch_add(duration.as_micros() as u64, Relaxed);
+    }
+
+    pub(crate) fn is_used(&self) -> bool {
+        self.responses.iter().any(|count| count.load(Relaxed) > 0)
+    }
+
+    pub(crate) fn read(&self, service: String, route: String, is_candidate: bool) -> RouteCounts {
+        let read = |counts: &[AtomicU64]| counts.iter().map(|count| count.load(Relaxed)).collect();
+        RouteCounts {
+            service,
+            route,
+            is_candidate,
+            responses: read(&self.responses),
+            duration_buckets: read(&self.buckets),
+            duration_sum: self.duration_us.load(Relaxed) as f64 / 1e6,
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Sends a request to one task, and waits for the headers of its response.
+
+use crate::body::{Download, Progress, Source, Stage, Upload};
+use crate::headers;
+use crate::link::Link;
+use crate::refusal::Refusal;
+use crate::state::{State, lock};
+use crate::task::{IDLE_TIMEOUT, Load, Task};
+use http::header::UPGRADE;
+use http::request::Parts;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use proxy_client::Route;
+use std::error::Error as _;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::sleep_until;
+
+/// Longest pause in an upload before the response. Later ones are normal for streams in both
+/// directions.
+const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Servers close idle connections after as little as two seconds. A request that cannot be repeated
+/// avoids this race by taking no older connection.
+const FRESH_MAX: Duration = Duration::from_secs(1);
+
+/// After these times without a response, the connection becomes impatient, and patient again. Most
+/// responses come earlier, and cost no system call.
+const IMPATIENCE: [(Duration, bool); 2] = [
+    (Duration::from_millis(300), true),
+    (Duration::from_secs(3), false),
+];
+
+/// A request as tasks receive it.
+pub(crate) struct Outgoing {
+    pub(crate) head: Parts,
+    /// `None` once the request must not be sent again.
+    pub(crate) body: Option<Upload>,
+    pub(crate) is_repeatable: bool,
+    /// Whether the service has several tasks.
+    pub(crate) has_alternative: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error("failed to connect")]
+    Connect(#[source] io::Error),
+    #[error("no response")]
+    Closed(#[source] hyper::Error),
+    #[error("invalid response")]
+    Invalid(#[source] Option<hyper::Error>),
+    #[error("its node is lost")]
+    Lost,
+    #[error(transparent)]
+    Refused(Refusal),
+}
+
+impl Outgoing {
+    pub(crate) async fn send_to(
+        &mut self,
+        task: &Arc<Task>,
+        route: &Route,
+        state: &State,
+    ) -> Result<Response<Download>, Failure> {
+        let load = Load::new(task);
+        let upload = self.body.as_ref().and_then(Upload::progress);
+        let age_max = if self.is_repeatable {
+            IDLE_TIMEOUT
+        } else {
+            FRESH_MAX
+        };
+        let mut idle = task.take_idle(route, age_max, Instant::now());
+        loop {
+            let is_reused = idle.is_some();
+            let mut link = match idle.take() {
+                Some(link) => link,
+                None => Box::pin(Link::open(task.address, route, &state.tracker))
+                    .await
+                    .map_err(Failure::Connect)?,
+            };
+            let failure = match self.exchange(&mut link, route, upload.as_ref()).await {
+                Ok(response) => {
+                    return Ok(response.map(|body| {
+                        Download::from_task(Source {
+                            body,
+                            link,
+                            load,
+                            upload,
+                        })
+                    }));
+                }
+                Err(failure) => failure,
+            };
+            // A healthy task may have closed its idle connection at this moment.
+            let was_stale =
+                is_reused && matches!(failure, Failure::Closed(_)) && !failure.is_silence();
+            if !was_stale || self.body.is_none() || task.is_removed() {
+                return Err(failure);
+            }
+        }
+    }
+
+    async fn exchange(
+        &mut self,
+        link: &mut Link,
+        route: &Route,
+        upload: Option<&Progress>,
+    ) -> Result<Response<Incoming>, Failure> {
+        let body = self
+            .body
+            .take_if(|_| !self.is_repeatable)
+            .unwrap_or_default();
+        let response = link.send(Request::from_parts(self.head.clone(), body));
+        let timeout = (route.timeout_ms > 0).then(|| Duration::from_millis(route.timeout_ms));
+        let mut is_impatient = false;
+        let expiry = async {
+            let sent = Instant::now();
+            for (delay, setting) in IMPATIENCE {
+                if self.is_repeatable
+                    && self.has_alternative
+                    && timeout.is_none_or(|timeout| delay < timeout)
+                {
+                    sleep_until((sent + delay).into()).await;
+                    is_impatient = setting;
+                    link.set_impatient(setting);
+                }
+            }
+            expire(sent, upload, timeout).await
+        };
+        let result = tokio::select! {
+            biased;
+            result = response => result,
+            refusal = expiry => return Err(Failure::Refused(refusal)),
+        };
+        if is_impatient {
+            link.set_impatient(false);
+        }
+        let mut error = match result {
+            Ok(response) if self.accepts(&response) => return Ok(response),
+            Ok(_) => return Err(Failure::Invalid(None)),
+            Err(error) => error,
+        };
+        if let Some(unsent) = error.take_message() {
+            self.body = Some(unsent.into_body());
+        }
+        Err(match error.into_error() {
+            _ if upload.is_some_and(|upload| lock(upload).0 == Stage::Broken) => {
+                Failure::Refused(Refusal::Body)
+            }
+            error if error.is_parse() => Failure::Invalid(Some(error)),
+            error => Failure::Closed(error),
+        })
+    }
+
+    /// A task may only switch to the protocol that was requested.
+    fn accepts(&self, response: &Response<Incoming>) -> bool {
+        if response.status().is_informational() {
+            let protocols = self
+                .head
+                .headers
+                .get(UPGRADE)
+                .zip(response.headers().get(UPGRADE));
+            return protocols.is_some_and(|(ours, theirs)| {
+                ours.as_bytes().eq_ignore_ascii_case(theirs.as_bytes())
+            });
+        }
+        headers::has_plain_framing(response.headers())
+    }
+}
+
+impl Failure {
+    /// Whether nothing answers at the task's address.
+    pub(crate) fn is_silence(&self) -> bool {
+        std::iter::successors(self.source(), |&error| error.source())
+            .filter_map(|error| error.downcast_ref::<io::Error>())
+            .any(|error| {
+                matches!(
+                    error.kind(),
+                    ErrorKind::TimedOut | ErrorKind::HostUnreachable
+                )
+            })
+    }
+}
+
+/// Waits until the upload has paused for too long, or until `timeout` after its end.
+async fn expire(sent: Instant, upload: Option<&Progress>, timeout: Option<Duration>) -> Refusal {
+    let timeout = timeout.unwrap_or(Duration::MAX);
+    loop {
+        let (stage, since) = upload.map_or((Stage::Complete, sent), |upload| *lock(upload));
+        let (limit, refusal) = match stage {
+            Stage::AwaitsClient => (UPLOAD_PAUSE_MAX, Refusal::SlowUpload),
+            Stage::AwaitsTask => (UPLOAD_PAUSE_MAX, Refusal::Timeout),
+            Stage::Complete => (timeout, Refusal::Timeout),
+            Stage::Broken => return Refusal::Body,
+        };
+        let left = limit.saturating_sub(tokio::time::Instant::from(since).elapsed());
+        if left.is_zero() {
+            return refusal;
+        }
+        // The upload may end at any moment, which starts the timeout.
+        tokio::time::sleep(left.min(timeout)).await;
+    }
+}

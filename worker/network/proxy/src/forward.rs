@@ -1,0 +1,172 @@
+//! Gets a response from the tasks of a route, and counts it.
+
+use crate::body::{Download, Upload};
+use crate::exchange::{Failure, Outgoing};
+use crate::headers::SHADOW;
+use crate::refusal::Refusal;
+use crate::routes::Route;
+use crate::state::State;
+use crate::task::Task;
+use crate::trial::Decision;
+use http::header::UPGRADE;
+use http::{HeaderValue, Method, Response, StatusCode};
+use hyper::body::Body;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::timeout;
+
+/// Most tasks that are tried for a request.
+const ATTEMPTS_MAX: usize = 3;
+
+/// Limit for the headers, and again for the body, of the response to a shadow copy. It has no client
+/// that would give up.
+const COPY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A request on its way to a task.
+pub(crate) struct Forward {
+    pub(crate) state: &'static State,
+    pub(crate) route: Arc<Route>,
+    pub(crate) request: Outgoing,
+    pub(crate) decision: Decision,
+    /// Selects the task.
+    pub(crate) number: u64,
+    pub(crate) start: Instant,
+}
+
+impl Forward {
+    /// If the client leaves, hyper drops this future, and nothing is counted.
+    pub(crate) async fn run(&mut self) -> Result<Response<Download>, Refusal> {
+        let mut failed = Vec::new();
+        let mut side = self.decision.is_candidate;
+        let mut refusal = Refusal::NoTask;
+        while let Some((task, is_candidate)) = self.select(&failed) {
+            if is_candidate != side && !failed.is_empty() {
+                // The other side's response must not hide that this one gave none.
+                self.count(side, refusal.status());
+            }
+            side = is_candidate;
+            let loss = task.loss.notified();
+            let result = tokio::select! {
+                biased;
+                result = self.request.send_to(&task, &self.route.spec, self.state) => result,
+                () = loss => Err(Failure::Lost),
+            };
+            match result {
+                Ok(response) => {
+                    self.count(side, response.status());
+                    return Ok(response);
+                }
+                Err(failure) => refusal = self.note(&task, &failure),
+            }
+            failed.push(task);
+        }
+        self.count(side, refusal.status());
+        Err(refusal)
+    }
+
+    fn select(&self, failed: &[Arc<Task>]) -> Option<(Arc<Task>, bool)> {
+        if failed.is_empty() {
+            return self
+                .route
+                .service
+                .select(self.decision, self.number, failed);
+        }
+        if failed.len() == ATTEMPTS_MAX || self.request.body.is_none() {
+            return None;
+        }
+        // Time has passed, and other services may have the addresses of the earlier table.
+        let routes = self.state.routes.load();
+        routes
+            .services
+            .get(&self.route.service.spec.id)?
+            .select(self.decision, self.number, failed)
+    }
+
+    /// Draws the consequences of a failure. Returns the answer for the case that no other task helps.
+    fn note(&mut self, task: &Task, failure: &Failure) -> Refusal {
+        let (refusal, is_final) = match failure {
+            Failure::Connect(_) | Failure::Closed(_) | Failure::Lost => {
+                (Refusal::NoResponse, false)
+            }
+            Failure::Invalid(_) => (Refusal::NoResponse, true),
+            Failure::Refused(refusal) => (*refusal, true),
+        };
+        if is_final {
+            self.request.body = None;
+        }
+        if failure.is_silence() {
+            task.set_silent();
+        }
+        if refusal.status().is_server_error() {
+            let (route, reason) = (&self.route, failure::chain(failure));
+            self.state.warn(format_args!(
+                "route {}: task {} of {}, port {}: {reason}",
+                route.name(),
+                task.id,
+                route.service.spec.name,
+                route.spec.port
+            ));
+        }
+        refusal
+    }
+
+    fn count(&self, is_candidate: bool, status: StatusCode) {
+        self.route.counters[usize::from(is_candidate)].count(status, self.start.elapsed());
+    }
+
+    /// Sends a copy to a candidate, if the request only reads and the limit allows it.
+    pub(crate) fn shadow(&self) {
+        let head = &self.request.head;
+        let decision = Decision {
+            is_candidate: true,
+            ..Decision::default()
+        };
+        if matches!(head.method, Method::GET | Method::HEAD)
+            && self.request.is_repeatable
+            && !head.headers.contains_key(UPGRADE)
+            && self
+                .route
+                .service
+                .select(decision, self.number, &[])
+                .is_some()
+            && let Ok(permit) = self.state.copies.try_acquire()
+        {
+            let mut head = head.clone();
+            head.headers.insert(SHADOW, HeaderValue::from_static("1"));
+            let request = Outgoing {
+                head,
+                body: Some(Upload::default()),
+                ..self.request
+            };
+            let copy = Self {
+                route: Arc::clone(&self.route),
+                request,
+                decision,
+                ..*self
+            };
+            self.state.tracker.spawn(async move {
+                copy.discard().await;
+                drop(permit);
+            });
+        }
+    }
+
+    async fn discard(mut self) {
+        let limit = COPY_TIMEOUT.max(Duration::from_millis(self.route.spec.timeout_ms));
+        match timeout(limit, self.run()).await {
+            Ok(Ok(response)) => {
+                let mut body = response.into_body();
+                let read = async {
+                    while let Some(Ok(_)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+                    }
+                };
+                // An endless response is no error.
+                let _ = timeout(COPY_TIMEOUT, read).await;
+            }
+            Ok(Err(_)) => {}
+            Err(_) => self.count(true, Refusal::Timeout.status()),
+        }
+    }
+}

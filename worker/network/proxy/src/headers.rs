@@ -1,0 +1,179 @@
+//! Rewrites the headers of requests and responses for the next hop.
+
+use crate::refusal::Refusal;
+use crate::target::is_word;
+use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use std::net::IpAddr;
+
+pub(crate) const SHADOW: HeaderName = HeaderName::from_static("swarm-shadow");
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+
+/// Limit for all headers of a message.
+pub(crate) const BYTES_MAX: u32 = 64 << 10;
+
+/// Where a request comes from.
+pub struct Origin<'a> {
+    pub address: &'a HeaderValue,
+    pub authority: &'a HeaderValue,
+    pub is_tls: bool,
+    /// Whether the peer is a trusted proxy.
+    pub is_trusted: bool,
+}
+
+/// Prepares a request for a task.
+pub fn rewrite_request(headers: &mut HeaderMap, origin: &Origin<'_>) -> Result<(), Refusal> {
+    if !has_plain_framing(headers) {
+        return Err(Refusal::Body);
+    }
+    // hyper only limits its buffer, which the last read can exceed.
+    let sizes = headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len());
+    if sizes.sum::<usize>() > BYTES_MAX as usize {
+        return Err(Refusal::LargeHeaders);
+    }
+    let takes_trailers = has_element(headers, &TE, b"trailers");
+    remove_connection_options(headers);
+    remove_where(headers, |name| is_withheld(name, origin.is_trusted));
+    if takes_trailers {
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+    }
+    headers.insert(HOST, origin.authority.clone());
+    if headers.append(FORWARDED_FOR, origin.address.clone()) {
+        join(headers, FORWARDED_FOR, b", ");
+    }
+    let scheme = HeaderValue::from_static(if origin.is_tls { "https" } else { "http" });
+    headers.entry(FORWARDED_PROTO).or_insert(scheme);
+    headers
+        .entry(FORWARDED_HOST)
+        .or_insert_with(|| origin.authority.clone());
+    // HTTP/2 splits cookies, but HTTP/1 allows only one such header.
+    join(headers, COOKIE, b"; ");
+    Ok(())
+}
+
+/// Some servers merge trailers into the headers.
+pub(crate) fn rewrite_trailers(trailers: &mut HeaderMap) {
+    remove_where(trailers, |name| name == "host" || is_withheld(name, false));
+}
+
+/// Prepares a response for the client.
+pub fn rewrite_response(headers: &mut HeaderMap) {
+    if headers.contains_key(TRANSFER_ENCODING) {
+        headers.remove(CONTENT_LENGTH);
+    }
+    remove_connection_options(headers);
+    remove_where(headers, is_hop_by_hop);
+}
+
+/// Whether the message has no transfer coding other than one `chunked`.
+pub(crate) fn has_plain_framing(headers: &HeaderMap) -> bool {
+    let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
+    let is_chunked = |coding: &HeaderValue| coding.as_bytes().eq_ignore_ascii_case(b"chunked");
+    codings.next().is_none_or(is_chunked) && codings.next().is_none()
+}
+
+/// The protocol to which a client wants to switch, unless it carries HTTP: its requests would reach
+/// the task unchecked.
+pub fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
+    let protocol = headers.get(UPGRADE)?;
+    let name = protocol.to_str().ok()?.to_ascii_lowercase();
+    let is_allowed = has_element(headers, &CONNECTION, b"upgrade")
+        && name
+            .bytes()
+            .all(|byte| is_word(byte) || b"./".contains(&byte))
+        && !["h2", "http", "tls"]
+            .iter()
+            .any(|carrier| name.starts_with(carrier));
+    is_allowed.then(|| protocol.clone())
+}
+
+pub(crate) fn set_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
+    headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(UPGRADE, protocol);
+}
+
+/// The last address in `X-Forwarded-For` that is not a trusted proxy. Earlier ones can be forged.
+pub(crate) fn source(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
+    elements(headers, &FORWARDED_FOR, b',')
+        .rev()
+        .map_while(|text| str::from_utf8(text).ok()?.parse().ok())
+        .find(|&address| !is_trusted(address))
+}
+
+/// The elements of the lists in all headers with this name.
+pub(crate) fn elements<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+    separator: u8,
+) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
+    let lists = headers.get_all(name).into_iter();
+    lists
+        .flat_map(move |list| list.as_bytes().split(move |&byte| byte == separator))
+        .map(<[u8]>::trim_ascii)
+}
+
+fn has_element(headers: &HeaderMap, name: &HeaderName, wanted: &[u8]) -> bool {
+    elements(headers, name, b',').any(|element| element.eq_ignore_ascii_case(wanted))
+}
+
+fn is_hop_by_hop(name: &str) -> bool {
+    matches!(
+        name,
+        "connection"
+            | "keep-alive"
+            | "te"
+            | "transfer-encoding"
+            | "upgrade"
+            | "http2-settings"
+            | "proxy-connection"
+            | "proxy-authenticate"
+            | "proxy-authorization"
+    )
+}
+
+/// Whether a header of a client must not reach the task.
+fn is_withheld(name: &str, is_trusted: bool) -> bool {
+    // CGI and its heirs give `X_Real.IP` the variable of `X-Real-IP`, and read `Proxy` as `HTTP_PROXY`.
+    let is_odd = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
+    if name.contains(is_odd) {
+        let usual = name.replace(is_odd, "-");
+        return usual == "content-length" || is_withheld(&usual, false);
+    }
+    let is_forwarding =
+        name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip");
+    is_hop_by_hop(name)
+        || matches!(name, "expect" | "proxy" | "swarm-shadow")
+        || (is_forwarding && !is_trusted)
+}
+
+/// Removes `Connection` and the headers that it names.
+fn remove_connection_options(headers: &mut HeaderMap) {
+    join(headers, CONNECTION, b",");
+    if let Some(options) = headers.remove(CONNECTION) {
+        for option in String::from_utf8_lossy(options.as_bytes()).split(',') {
+            headers.remove(option.trim_ascii());
+        }
+    }
+}
+
+fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    let unwanted = headers.keys().filter(|name| is_unwanted(name.as_str()));
+    for name in unwanted.cloned().collect::<Vec<_>>() {
+        headers.remove(name);
+    }
+}
+
+/// Turns several headers with this name into one.
+fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
+    let values = headers.get_all(&name);
+    if values.iter().nth(1).is_some() {
+        let values: Vec<_> = values.iter().map(HeaderValue::as_bytes).collect();
+        if let Ok(joined) = HeaderValue::try_from(values.join(separator)) {
+            headers.insert(name, joined);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! A connection to a task.
+//!
+//! It carries one request at a time, also with HTTP/2. So a client that reads slowly or resets its
+//! streams cannot disturb others, and a task's limit on streams does not matter.
+
+use crate::body::Upload;
+use crate::headers;
+use crate::state::lock;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::client::conn::{TrySendError, http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use proxy_client::Route;
+use socket2::{SockRef, TcpKeepalive};
+use std::io::{self, IoSlice};
+use std::net::{Ipv4Addr, Shutdown};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_util::either::Either;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+
+/// Time in which a node must accept a connection, or acknowledge a request.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+/// Limit for each buffer of a connection or stream.
+pub(crate) const BUFFER_BYTES_MAX: usize = 128 << 10;
+
+/// How far the sender of an HTTP/2 stream may be ahead.
+pub(crate) const WINDOW_BYTES: u32 = 512 << 10;
+
+/// Ends a connection a minute after its peer has vanished.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(30))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(3);
+
+/// Dropping it closes the connection.
+pub(crate) struct Link {
+    sender: Sender,
+    port: u32,
+    socket: Socket,
+    driver: AbortOnDropHandle<hyper::Result<()>>,
+}
+
+enum Sender {
+    Http1(http1::SendRequest<Upload>),
+    Http2(http2::SendRequest<Upload>),
+}
+
+/// A socket whose options can change while hyper uses it.
+#[derive(Clone)]
+struct Socket(Arc<Mutex<TcpStream>>);
+
+impl Link {
+    pub(crate) async fn open(
+        address: Ipv4Addr,
+        route: &Route,
+        tracker: &TaskTracker,
+    ) -> io::Result<Self> {
+        let port = u16::try_from(route.port).map_err(io::Error::other)?;
+        let stream =
+            tokio::time::timeout(SILENCE_MAX, TcpStream::connect((address, port))).await??;
+        set_options(&stream)?;
+        let socket = Socket(Arc::new(Mutex::new(stream)));
+        let stream = TokioIo::new(socket.clone());
+        let (sender, driver) = if route.h2c {
+            let (sender, driver) = http2::Builder::new(TokioExecutor::new())
+                .max_header_list_size(headers::BYTES_MAX)
+                .initial_stream_window_size(WINDOW_BYTES)
+                .max_send_buf_size(BUFFER_BYTES_MAX)
+                .handshake(stream)
+                .await
+                .map_err(io::Error::other)?;
+            (Sender::Http2(sender), tracker.spawn(driver))
+        } else {
+            let (sender, driver) = http1::Builder::new()
+                .max_header_size(headers::BYTES_MAX as usize)
+                .max_buf_size(BUFFER_BYTES_MAX)
+                .handshake(stream)
+                .await
+                .map_err(io::Error::other)?;
+            (Sender::Http1(sender), tracker.spawn(driver.with_upgrades()))
+        };
+        Ok(Self {
+            sender,
+            port: route.port,
+            socket,
+            driver: AbortOnDropHandle::new(driver),
+        })
+    }
+
+    pub(crate) fn is_ready_for(&self, route: &Route) -> bool {
+        self.port == route.port
+            && match &self.sender {
+                Sender::Http1(sender) => !route.h2c && sender.is_ready(),
+                Sender::Http2(sender) => route.h2c && sender.is_ready(),
+            }
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.driver.is_finished()
+    }
+
+    /// The error contains the request if nothing of it was sent.
+    pub(crate) fn send(
+        &mut self,
+        request: Request<Upload>,
+    ) -> impl Future<Output = Result<Response<Incoming>, TrySendError<Request<Upload>>>> + use<>
+    {
+        match &mut self.sender {
+            Sender::Http1(sender) => Either::Left(sender.try_send_request(request)),
+            Sender::Http2(sender) => Either::Right(sender.try_send_request(request)),
+        }
+    }
+
+    /// Whether the connection fails if sent bytes stay unacknowledged for a second. As a permanent
+    /// setting, this would end uploads to slow tasks, and quiet streams after one lost probe.
+    pub(crate) fn set_impatient(&self, is_impatient: bool) {
+        let limit = is_impatient.then_some(SILENCE_MAX);
+        // Gossip and the route's timeout remain.
+        let _ = SockRef::from(&*lock(&self.socket.0)).set_tcp_user_timeout(limit);
+    }
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        // With HTTP/2, hyper has async tasks of its own, which end with the socket. It may be closed.
+        let _ = SockRef::from(&*lock(&self.socket.0)).shutdown(Shutdown::Both);
+    }
+}
+
+/// Options for the connections of both clients and tasks.
+pub(crate) fn set_options(stream: &TcpStream) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE)
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut *lock(&self.0)).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *lock(&self.0)).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut *lock(&self.0)).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *lock(&self.0)).poll_shutdown(cx)
+    }
+}

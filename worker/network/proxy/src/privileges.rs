@@ -1,0 +1,42 @@
+//! Gives up the privileges that the process has inherited from the daemon.
+
+use rustix::io::{Errno, Result};
+use rustix::process::{DumpableBehavior, Gid, Uid, geteuid, set_dumpable_behavior};
+use rustix::thread::{
+    CapabilitySet, CapabilitySets, set_capabilities, set_no_new_privs, set_thread_groups,
+    set_thread_res_gid, set_thread_res_uid,
+};
+
+/// User and group. Debian reserves this range, and images use only its end (65532 to 65534).
+const ID: u32 = 65_087;
+
+/// Must be called before any other thread exists: each has its own credentials.
+pub(crate) fn give_up() -> Result<()> {
+    if geteuid().is_root() {
+        // A user namespace can forbid changing the groups, and may have no user but root.
+        let (uid, gid) = (Uid::from_raw(ID), Gid::from_raw(ID));
+        tolerate(Errno::PERM, set_thread_groups(&[]))?;
+        tolerate(Errno::INVAL, set_thread_res_gid(gid, gid, gid))?;
+        tolerate(Errno::INVAL, set_thread_res_uid(uid, uid, uid))?;
+    }
+    let none = CapabilitySet::empty();
+    set_capabilities(
+        None,
+        CapabilitySets {
+            effective: none,
+            permitted: none,
+            inheritable: none,
+        },
+    )?;
+    set_no_new_privs(true)?;
+    // Changing the user has reset this to the system's default.
+    set_dumpable_behavior(DumpableBehavior::NotDumpable)
+}
+
+fn tolerate(expected: Errno, result: Result<()>) -> Result<()> {
+    if result == Err(expected) {
+        Ok(())
+    } else {
+        result
+    }
+}

@@ -1,0 +1,239 @@
+//! Lifecycle of the process: start, requests of the daemon, retirement.
+
+use crate::clients::Clients;
+use crate::connection::{ACCEPT_PAUSE, accept};
+use crate::state::State;
+use crate::task::Task;
+use crate::{privileges, tls};
+use anyhow::{Context, Result, bail};
+use fd_socket::{Channel, detach};
+use proxy_client::message::{self, LARGE_BYTES_MAX, Request, Response};
+use proxy_client::{PROGRAM, Status, Table};
+use rustix::process::{Resource, getrlimit};
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use tokio::net::{TcpListener, UnixListener, UnixStream};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+/// The OOM killer selects it after containers, but before the daemon: its memory depends on clients.
+const OOM_SCORE_ADJ: i16 = -400;
+
+const THREADS_MAX: usize = 16;
+const CONNECTIONS_MAX: u64 = 20_000;
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a new process waits for the daemon that has started it.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long connections continue after a successor has taken the sockets.
+const RETIREMENT_MAX: Duration = Duration::from_secs(3600);
+
+/// How long a retired process uses its table after losing the daemon. Active clients move meanwhile.
+const STALE_AFTER: Duration = Duration::from_secs(2);
+
+struct Process {
+    state: &'static State,
+    release: String,
+    tls: TlsAcceptor,
+    listeners: Vec<OwnedFd>,
+    acceptors: JoinSet<()>,
+    lost: HashSet<String>,
+    /// Tasks that have left the table, but may still have requests.
+    removed: Vec<Weak<Task>>,
+}
+
+/// Runs the program. Standard input is a socket to the daemon, which learns there whether it started.
+///
+/// Returns immediately in the started process. Its child serves and is not waited for.
+pub fn main(arguments: &[OsString]) -> Result<()> {
+    let words: Vec<_> = arguments
+        .iter()
+        .map(|word| word.to_str().unwrap_or_default())
+        .collect();
+    let (socket, release) = match words[..] {
+        ["--socket", _, "--release", _] => return Ok(detach::start_again(PROGRAM)?),
+        ["--socket", _, "--release", release, detach::DETACHED] => {
+            (Path::new(&arguments[1]), release)
+        }
+        _ => bail!("only swarmd starts this program"),
+    };
+    let first = detach::detach(PROGRAM, OOM_SCORE_ADJ)?;
+    let control = fd_socket::bind(socket)
+        .with_context(|| format!("failed to listen on {}", socket.display()));
+    let control = privileges::give_up()
+        .context("failed to give up privileges")
+        .and(control);
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads.min(THREADS_MAX))
+        .thread_name(PROGRAM)
+        .enable_all()
+        .build()?;
+    runtime.block_on(async {
+        detach::ignore_signals()?;
+        let failure = control.as_ref().err().map(|error| format!("{error:#}"));
+        let greeting = Response {
+            failure: failure.unwrap_or_default(),
+            ..Response::default()
+        };
+        message::send(
+            &mut Channel::new(UnixStream::from_std(first)?),
+            &greeting,
+            &[],
+        )
+        .await?;
+        let process = Process::new(release)?;
+        tokio::select! {
+            () = sweep(process.state) => Ok(()),
+            result = process.serve(UnixListener::from_std(control?)?) => result,
+        }
+    })
+}
+
+/// Closes connections that have waited for too long. Returns when a retired process is done.
+async fn sweep(state: &State) {
+    let mut retired_at = None;
+    loop {
+        sleep(SWEEP_INTERVAL).await;
+        let (now, is_retired) = (Instant::now(), state.is_retired.load(Relaxed));
+        state
+            .clients
+            .sweep(now, is_retired, state.is_stale.load(Relaxed));
+        state.routes.load().tasks().for_each(|task| task.sweep(now));
+        if is_retired
+            && (state.clients.count() == 0
+                || now - *retired_at.get_or_insert(now) >= RETIREMENT_MAX)
+        {
+            return;
+        }
+    }
+}
+
+impl Process {
+    fn new(release: &str) -> Result<Self> {
+        // Half of the descriptors are for connections to tasks.
+        let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let clients = Clients::new(CONNECTIONS_MAX.min(files_max / 2) as usize);
+        let state: &State = Box::leak(Box::new(State::new(clients)));
+        std::panic::set_hook(Box::new(|panic| state.warn(format_args!("{panic}"))));
+        Ok(Self {
+            state,
+            release: release.to_owned(),
+            tls: tls::acceptor(state)?,
+            listeners: Vec::new(),
+            acceptors: JoinSet::new(),
+            lost: HashSet::new(),
+            removed: Vec::new(),
+        })
+    }
+
+    /// Obeys one daemon after the other.
+    async fn serve(mut self, control: UnixListener) -> Result<()> {
+        let mut daemon = timeout(START_TIMEOUT, next_daemon(&control)).await?;
+        loop {
+            while self.obey(&mut daemon).await.is_ok() {}
+            drop(daemon);
+            if self.state.is_retired.load(Relaxed) {
+                drop(control);
+                sleep(STALE_AFTER).await;
+                self.state.is_stale.store(true, Relaxed);
+                self.state.clients.sweep(Instant::now(), true, true);
+                return std::future::pending().await;
+            }
+            if self.listeners.is_empty() {
+                return Ok(());
+            }
+            daemon = next_daemon(&control).await;
+        }
+    }
+
+    async fn obey(&mut self, daemon: &mut Channel) -> io::Result<()> {
+        let (request, sockets) = message::receive::<Request>(daemon, LARGE_BYTES_MAX).await?;
+        let state = self.state;
+        if let Some(keys) = request.keys {
+            state.keys.store(Arc::new(state.keys.load().updated(keys)));
+        }
+        if let Some(table) = request.table {
+            self.set_table(table);
+        }
+        if let Some(lost) = request.lost {
+            self.lost = lost.nodes.into_iter().collect();
+            let removed = self.removed.iter().filter_map(Weak::upgrade);
+            for task in state.routes.load().tasks().cloned().chain(removed) {
+                task.set_lost(self.lost.contains(&task.node));
+            }
+        }
+        if let Some(listeners) = request.listeners {
+            self.listen(sockets, &listeners.is_tls).await?;
+        }
+        if request.retires {
+            self.listen(Vec::new(), &[]).await?;
+            state.is_retired.store(true, Relaxed);
+        }
+        let response = Response {
+            release: self.release.clone(),
+            warnings: state.take_warnings(),
+            status: request.wants_status.then(|| Status {
+                connections: state.clients.count() as u64,
+                routes: state.routes.load().counts(),
+                ..Status::default()
+            }),
+            keys: request.wants_handover.then(|| state.keys.load().export()),
+            failure: String::new(),
+        };
+        let sockets = self.listeners.iter().filter(|_| request.wants_handover);
+        message::send(
+            daemon,
+            &response,
+            &sockets.map(AsFd::as_fd).collect::<Vec<_>>(),
+        )
+        .await
+    }
+
+    fn set_table(&mut self, table: Table) {
+        let routes = self.state.routes.load().updated(table);
+        let mut staying = HashSet::new();
+        for task in routes.tasks() {
+            task.set_lost(self.lost.contains(&task.node));
+            staying.insert(Arc::as_ptr(task));
+        }
+        self.removed.retain(|task| task.strong_count() > 0);
+        for task in self.state.routes.swap(Arc::new(routes)).tasks() {
+            if !staying.contains(&Arc::as_ptr(task)) {
+                task.remove();
+                self.removed.push(Arc::downgrade(task));
+            }
+        }
+    }
+
+    async fn listen(&mut self, sockets: Vec<OwnedFd>, is_tls: &[bool]) -> io::Result<()> {
+        self.acceptors.shutdown().await;
+        self.listeners = sockets;
+        for (socket, is_tls) in self.listeners.iter().zip(is_tls) {
+            let listener = TcpListener::from_std(socket.try_clone()?.into())?;
+            self.acceptors.spawn(accept(
+                self.state,
+                listener,
+                is_tls.then(|| self.tls.clone()),
+            ));
+        }
+        Ok(())
+    }
+}
+
+async fn next_daemon(control: &UnixListener) -> Channel {
+    loop {
+        match control.accept().await {
+            Ok((stream, _)) => return Channel::new(stream),
+            Err(_) => sleep(ACCEPT_PAUSE).await,
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The errors with which the proxy itself answers.
+
+use http::StatusCode;
+
+/// Why a request has no response of a task. The client receives the message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    #[error("the host is missing, invalid or ambiguous")]
+    Host,
+    #[error("the path is invalid or ambiguous")]
+    Path,
+    #[error("the body of the request is invalid")]
+    Body,
+    #[error("no route has this host and path")]
+    NoRoute,
+    #[error("CONNECT is not supported")]
+    Connect,
+    #[error("the upload made no progress")]
+    SlowUpload,
+    #[error("this connection is for another host")]
+    Misdirected,
+    #[error("the headers are too large")]
+    LargeHeaders,
+    #[error("the service sent no valid response")]
+    NoResponse,
+    #[error("the service has no running task")]
+    NoTask,
+    #[error("the host has no certificate yet")]
+    NoCertificate,
+    #[error("the proxy cannot take the request now")]
+    Unavailable,
+    #[error("the service did not respond in time")]
+    Timeout,
+}
+
+impl Refusal {
+    pub(crate) fn status(self) -> StatusCode {
+        match self {
+            Self::Host | Self::Path | Self::Body => StatusCode::BAD_REQUEST,
+            Self::NoRoute => StatusCode::NOT_FOUND,
+            Self::Connect => StatusCode::METHOD_NOT_ALLOWED,
+            Self::SlowUpload => StatusCode::REQUEST_TIMEOUT,
+            Self::Misdirected => StatusCode::MISDIRECTED_REQUEST,
+            Self::LargeHeaders => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+            Self::NoResponse => StatusCode::BAD_GATEWAY,
+            Self::NoTask | Self::NoCertificate | Self::Unavailable => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            Self::Timeout => StatusCode::GATEWAY_TIMEOUT,
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The table of routes, indexed by host and path.
+
+use crate::balancer::Balancer;
+use crate::counters::Counters;
+use crate::refusal::Refusal;
+use crate::target;
+use crate::task::Task;
+use ipnet::IpNet;
+use proxy_client::{RouteCounts, Table};
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// One version of the table.
+#[derive(Default)]
+pub struct Routes {
+    hosts: HashMap<String, Host>,
+    pub(crate) services: HashMap<String, Arc<Balancer>>,
+    pub(crate) https_port: u32,
+    trusted_proxies: Vec<IpNet>,
+}
+
+/// The routes of a host or wildcard.
+#[derive(Default)]
+pub struct Host {
+    pub(crate) name: String,
+    pub(crate) has_tls: bool,
+    pub(crate) has_acme: bool,
+    /// Sorted by path.
+    routes: Vec<Arc<Route>>,
+    path_bytes_max: usize,
+}
+
+/// A route with its tasks.
+pub struct Route {
+    pub spec: proxy_client::Route,
+    pub(crate) service: Arc<Balancer>,
+    /// For stable tasks and for candidates.
+    pub(crate) counters: Arc<[Counters; 2]>,
+}
+
+impl Routes {
+    /// The next version. Tasks and routes that stay keep their connections and counters.
+    pub fn updated(&self, table: Table) -> Self {
+        let trusted = table.trusted_proxies.iter();
+        let mut next = Self {
+            hosts: HashMap::with_capacity(self.hosts.len()),
+            services: HashMap::with_capacity(table.services.len()),
+            https_port: table.https_port,
+            trusted_proxies: trusted.filter_map(|text| text.parse().ok()).collect(),
+        };
+        for mut service in table.services {
+            let specs = std::mem::take(&mut service.routes);
+            let previous = self.services.get(&service.id);
+            let service = Balancer::new(service, previous);
+            for spec in specs {
+                let previous = self
+                    .hosts
+                    .get(&spec.host)
+                    .and_then(|host| host.exact(spec.path.as_bytes()))
+                    .filter(|route| route.service.spec.id == service.spec.id);
+                let counters =
+                    previous.map_or_else(Arc::default, |route| Arc::clone(&route.counters));
+                next.insert(Route {
+                    spec,
+                    service: Arc::clone(&service),
+                    counters,
+                });
+            }
+            next.services.insert(service.spec.id.clone(), service);
+        }
+        for host in next.hosts.values_mut() {
+            host.routes.sort_by(|a, b| a.spec.path.cmp(&b.spec.path));
+        }
+        next
+    }
+
+    fn insert(&mut self, route: Route) {
+        let host = self.hosts.entry(route.spec.host.clone()).or_default();
+        host.name.clone_from(&route.spec.host);
+        host.has_tls |= route.spec.tls;
+        host.has_acme |= route.spec.acme;
+        host.path_bytes_max = host.path_bytes_max.max(route.spec.path.len());
+        host.routes.push(Arc::new(route));
+    }
+
+    /// The host with this name, or else the wildcard for its first label.
+    pub fn host(&self, name: &str) -> Option<&Host> {
+        let wildcard = || self.hosts.get(&format!("*.{}", name.split_once('.')?.1));
+        self.hosts.get(name).or_else(wildcard)
+    }
+
+    pub(crate) fn trusts(&self, address: IpAddr) -> bool {
+        self.trusted_proxies
+            .iter()
+            .any(|network| network.contains(&address))
+    }
+
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
+        self.services.values().flat_map(|service| service.tasks())
+    }
+
+    pub(crate) fn counts(&self) -> Vec<RouteCounts> {
+        let mut counts = Vec::new();
+        for route in self.hosts.values().flat_map(|host| &host.routes) {
+            for (counters, is_candidate) in route.counters.iter().zip([false, true]) {
+                if !is_candidate || counters.is_used() {
+                    counts.push(counters.read(
+                        route.service.spec.id.clone(),
+                        route.name(),
+                        is_candidate,
+                    ));
+                }
+            }
+        }
+        counts
+    }
+}
+
+impl Host {
+    /// The route for a path. Tasks receive paths as they are, and read them in different ways, so all
+    /// readings must lead to the same route.
+    pub fn route(&self, path: &str) -> Result<&Arc<Route>, Refusal> {
+        let route = self.longest(path.as_bytes());
+        if let Some(lenient) = target::lenient_path(path)?
+            && self.longest(&lenient).map(Arc::as_ptr) != route.map(Arc::as_ptr)
+        {
+            return Err(Refusal::Path);
+        }
+        route.ok_or(Refusal::NoRoute)
+    }
+
+    fn longest(&self, path: &[u8]) -> Option<&Arc<Route>> {
+        (0..=path.len().min(self.path_bytes_max))
+            .rev()
+            .filter(|&end| path.get(end).is_none_or(|&byte| byte == b'/'))
+            .find_map(|end| self.exact(&path[..end]))
+    }
+
+    fn exact(&self, path: &[u8]) -> Option<&Arc<Route>> {
+        let index = self
+            .routes
+            .binary_search_by_key(&path, |route| route.spec.path.as_bytes());
+        self.routes.get(index.ok()?)
+    }
+}
+
+impl Route {
+    /// Host and path.
+    pub fn name(&self) -> String {
+        format!("{}{}", self.spec.host, self.spec.path)
+    }
+}

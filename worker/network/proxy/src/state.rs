@@ -1,0 +1,83 @@
+//! What all threads of the process share.
+
+use crate::clients::Clients;
+use crate::routes::Routes;
+use crate::tls::Keyring;
+use arc_swap::ArcSwap;
+use proxy_client::message::{WARNING_CHARS_MAX, WARNINGS_MAX};
+use std::fmt;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
+use tokio_util::task::TaskTracker;
+
+/// Most open requests to tasks. Without it, each connection could have 128.
+const REQUESTS_MAX: usize = 40_000;
+
+/// Most open shadow copies.
+const COPIES_MAX: usize = 100;
+
+/// Time in which at most [`WARNINGS_MAX`] errors are reported.
+const WARNING_PERIOD: Duration = Duration::from_secs(10);
+
+pub(crate) struct State {
+    pub(crate) routes: ArcSwap<Routes>,
+    pub(crate) keys: ArcSwap<Keyring>,
+    pub(crate) clients: Clients,
+    pub(crate) requests: Semaphore,
+    pub(crate) copies: Semaphore,
+    /// Whether a successor has the listening sockets.
+    pub(crate) is_retired: AtomicBool,
+    /// Whether the successor may have newer routes.
+    pub(crate) is_stale: AtomicBool,
+    /// Its async tasks end with their connections.
+    pub(crate) tracker: TaskTracker,
+    warnings: Mutex<Warnings>,
+}
+
+#[derive(Default)]
+struct Warnings {
+    texts: Vec<String>,
+    period_end: Option<Instant>,
+    count: usize,
+}
+
+impl State {
+    pub(crate) fn new(clients: Clients) -> Self {
+        Self {
+            routes: ArcSwap::default(),
+            keys: ArcSwap::default(),
+            clients,
+            requests: Semaphore::new(REQUESTS_MAX),
+            copies: Semaphore::new(COPIES_MAX),
+            is_retired: AtomicBool::new(false),
+            is_stale: AtomicBool::new(false),
+            tracker: TaskTracker::new(),
+            warnings: Mutex::default(),
+        }
+    }
+
+    /// Keeps an error for the daemon, which escapes and logs it.
+    pub(crate) fn warn(&self, text: fmt::Arguments<'_>) {
+        let (mut warnings, now) = (lock(&self.warnings), Instant::now());
+        if warnings.period_end < Some(now) {
+            warnings.period_end = Some(now + WARNING_PERIOD);
+            warnings.count = warnings.texts.len();
+        }
+        if warnings.count < WARNINGS_MAX {
+            warnings.count += 1;
+            let text = text.to_string().chars().take(WARNING_CHARS_MAX).collect();
+            warnings.texts.push(text);
+        }
+    }
+
+    pub(crate) fn take_warnings(&self) -> Vec<String> {
+        std::mem::take(&mut lock(&self.warnings).texts)
+    }
+}
+
+/// Ignores poisoning: a panic in one connection must not spread to the others.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,125 @@
+//! A task of a service: its load, its health and its idle connections.
+
+use crate::balancer::hash;
+use crate::link::Link;
+use crate::state::lock;
+use proxy_client::{Backend, Route};
+use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+/// Most idle connections to a task.
+const IDLE_MAX: usize = 1024;
+
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Number of sweeps, one each second, for which a silent task is avoided.
+const SILENT_SWEEPS: u8 = 3;
+
+pub(crate) struct Task {
+    pub(crate) id: String,
+    pub(crate) node: String,
+    pub(crate) address: Ipv4Addr,
+    pub(crate) hash: u64,
+    /// Wakes the waiting requests when gossip loses the node.
+    pub(crate) loss: Notify,
+    is_lost: AtomicBool,
+    silent_sweeps: AtomicU8,
+    requests: AtomicUsize,
+    /// With the time of their last use, the latest one last. `None` once the task has left the table.
+    idle: Mutex<Option<Vec<(Link, Instant)>>>,
+}
+
+/// Counts as an open request to a task.
+pub(crate) struct Load(Arc<Task>);
+
+impl Task {
+    pub(crate) fn new(backend: &Backend) -> Self {
+        Self {
+            id: backend.task.clone(),
+            node: backend.node.clone(),
+            address: backend.address.into(),
+            hash: hash(backend.task.as_bytes()),
+            loss: Notify::new(),
+            is_lost: AtomicBool::new(false),
+            silent_sweeps: AtomicU8::new(0),
+            requests: AtomicUsize::new(0),
+            idle: Mutex::new(Some(Vec::new())),
+        }
+    }
+
+    pub(crate) fn requests(&self) -> usize {
+        self.requests.load(Relaxed)
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        self.is_lost.load(Relaxed)
+    }
+
+    pub(crate) fn set_lost(&self, is_lost: bool) {
+        if !self.is_lost.swap(is_lost, Relaxed) && is_lost {
+            lock(&self.idle).iter_mut().for_each(Vec::clear);
+            self.loss.notify_waiters();
+        }
+    }
+
+    /// Whether packets to it were recently unanswered. Gossip needs longer to notice.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.silent_sweeps.load(Relaxed) > 0
+    }
+
+    pub(crate) fn set_silent(&self) {
+        self.silent_sweeps.store(SILENT_SWEEPS, Relaxed);
+    }
+
+    pub(crate) fn is_removed(&self) -> bool {
+        lock(&self.idle).is_none()
+    }
+
+    /// Closes its idle connections, and the others when their requests end.
+    pub(crate) fn remove(&self) {
+        *lock(&self.idle) = None;
+    }
+
+    /// The connection for a route that was used last, if it has been idle for less than `age_max`.
+    pub(crate) fn take_idle(&self, route: &Route, age_max: Duration, now: Instant) -> Option<Link> {
+        let mut idle = lock(&self.idle);
+        let idle = idle.as_mut()?;
+        let index = idle
+            .iter()
+            .rposition(|(link, _)| link.is_ready_for(route))?;
+        (now - idle[index].1 < age_max).then(|| idle.remove(index).0)
+    }
+
+    pub(crate) fn sweep(&self, now: Instant) {
+        self.silent_sweeps
+            .update(Relaxed, Relaxed, |left| left.saturating_sub(1));
+        if let Some(idle) = &mut *lock(&self.idle) {
+            idle.retain(|(link, since)| !link.is_closed() && now - *since < IDLE_TIMEOUT);
+        }
+    }
+}
+
+impl Load {
+    pub(crate) fn new(task: &Arc<Task>) -> Self {
+        task.requests.fetch_add(1, Relaxed);
+        Self(Arc::clone(task))
+    }
+
+    /// Ends the request, and keeps its connection for another one.
+    pub(crate) fn finish(self, link: Link) {
+        if let Some(idle) = &mut *lock(&self.0.idle)
+            && idle.len() < IDLE_MAX
+        {
+            idle.push((link, Instant::now()));
+        }
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        self.0.requests.fetch_sub(1, Relaxed);
+    }
+}

@@ -1,0 +1,114 @@
+//! The certificates of hosts, and their selection in handshakes.
+
+use crate::state::State;
+use proxy_client::{Certificate, Keys};
+use rustls::ServerConfig;
+use rustls::crypto::ring::{Ticketer, default_provider};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use tokio_rustls::TlsAcceptor;
+
+/// One version of the keys.
+#[derive(Default)]
+pub(crate) struct Keyring {
+    pub(crate) thumbprint: String,
+    hosts: HashMap<String, Arc<Entry>>,
+}
+
+struct Entry {
+    pem: Vec<u8>,
+    /// Filled at the first use: thousands of keys would delay the start by seconds.
+    parsed: OnceLock<Result<Arc<CertifiedKey>, &'static str>>,
+}
+
+struct Resolver(&'static State);
+
+impl Keyring {
+    /// The next version. An empty PEM stands for the present one.
+    pub(crate) fn updated(&self, keys: Keys) -> Self {
+        let entry = |Certificate { host, pem }| match self.hosts.get(&host) {
+            Some(known) if pem.is_empty() => (host, Arc::clone(known)),
+            _ => (
+                host,
+                Arc::new(Entry {
+                    pem,
+                    parsed: OnceLock::new(),
+                }),
+            ),
+        };
+        Self {
+            thumbprint: keys.thumbprint,
+            hosts: keys.certificates.into_iter().map(entry).collect(),
+        }
+    }
+
+    pub(crate) fn export(&self) -> Keys {
+        let certificates = self.hosts.iter().map(|(host, entry)| Certificate {
+            host: host.clone(),
+            pem: entry.pem.clone(),
+        });
+        Keys {
+            thumbprint: self.thumbprint.clone(),
+            certificates: certificates.collect(),
+        }
+    }
+
+    pub(crate) fn get(&self, host: &str, state: &State) -> Option<Arc<CertifiedKey>> {
+        let entry = self.hosts.get(host)?;
+        let parsed = entry.parsed.get_or_init(|| parse(&entry.pem)).clone();
+        parsed
+            .map_err(|reason| state.warn(format_args!("certificate of {host}: {reason}")))
+            .ok()
+    }
+}
+
+/// The errors are fixed texts, because those of the parser can quote the key.
+fn parse(pem: &[u8]) -> Result<Arc<CertifiedKey>, &'static str> {
+    // Each of several joined files can have a byte order mark.
+    let pem = String::from_utf8_lossy(pem).replace('\u{feff}', "");
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| "no private key")?;
+    let key = default_provider()
+        .key_provider
+        .load_private_key(key)
+        .map_err(|_| "unsupported private key")?;
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    let mut chain = chain.map_err(|_| "invalid PEM")?;
+    let leaf = chain.iter().position(|certificate| {
+        CertifiedKey::new(vec![certificate.clone()], Arc::clone(&key))
+            .keys_match()
+            .is_ok()
+    });
+    chain[..=leaf.ok_or("no certificate matches the private key")?].rotate_right(1);
+    Ok(Arc::new(CertifiedKey::new(chain, key)))
+}
+
+pub(crate) fn acceptor(state: &'static State) -> Result<TlsAcceptor, rustls::Error> {
+    let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(Resolver(state)));
+    config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
+    config.ticketer = Ticketer::new()?;
+    Ok(Arc::new(config).into())
+}
+
+impl ResolvesServerCert for Resolver {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let routes = self.0.routes.load();
+        let host = routes
+            .host(hello.server_name()?.trim_end_matches('.'))
+            .filter(|host| host.has_tls)?;
+        self.0.keys.load().get(&host.name, self.0)
+    }
+}
+
+impl fmt::Debug for Resolver {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Resolver")
+    }
+}

@@ -1,0 +1,83 @@
+//! Decides which side of a trial receives a request.
+
+use crate::headers::elements;
+use http::header::{CACHE_CONTROL, COOKIE, SET_COOKIE};
+use http::{HeaderMap, HeaderValue};
+use proxy_client::{Match, Trial};
+
+const COOKIE_NAME: &str = "swarm-trial";
+
+/// Where a request goes. The default is for services without a trial.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Decision {
+    pub is_candidate: bool,
+    /// Whether the other side may answer if this one cannot.
+    pub falls_back: bool,
+    /// Whether a candidate receives a copy.
+    pub is_copied: bool,
+    /// The number that the client receives as a cookie.
+    pub new_cookie: Option<u32>,
+}
+
+/// Decides by the headers, or else by `drawn`, a random number below 100.
+pub fn decide(trial: &Trial, headers: &HeaderMap, drawn: u32) -> Decision {
+    let side = |is_candidate| Decision {
+        is_candidate,
+        falls_back: true,
+        ..Decision::default()
+    };
+    if trial.matches.iter().any(|wanted| meets(headers, wanted)) {
+        return side(true);
+    }
+    if trial.is_shadow || trial.share == 0 {
+        return Decision {
+            is_copied: drawn < trial.share,
+            ..Decision::default()
+        };
+    }
+    if trial.share >= 100 {
+        return side(true);
+    }
+    let known = cookies(headers, COOKIE_NAME)
+        .filter_map(|value| str::from_utf8(value).ok()?.parse().ok())
+        .find(|&number: &u32| number < 100);
+    Decision {
+        new_cookie: known.is_none().then_some(drawn),
+        ..side(known.unwrap_or(drawn) < trial.share)
+    }
+}
+
+/// Sets the cookie, and keeps shared caches from giving it to other clients.
+pub fn set_cookie(headers: &mut HeaderMap, number: u32, is_tls: bool) {
+    let secure = if is_tls { "; Secure" } else { "" };
+    let cookie = format!("{COOKIE_NAME}={number}; Path=/; HttpOnly; SameSite=Lax{secure}");
+    headers.append(SET_COOKIE, cookie.try_into().expect("it is printable"));
+    let mut directives = b"private".to_vec();
+    for directive in elements(headers, &CACHE_CONTROL, b',') {
+        let lower = directive.to_ascii_lowercase();
+        if !matches!(&*lower, b"" | b"public" | b"private") && !lower.starts_with(b"s-maxage") {
+            directives.extend(b", ".iter().chain(directive));
+        }
+    }
+    let directives = directives
+        .try_into()
+        .unwrap_or(HeaderValue::from_static("no-store"));
+    headers.insert(CACHE_CONTROL, directives);
+}
+
+fn meets(headers: &HeaderMap, wanted: &Match) -> bool {
+    let value = wanted.value.as_bytes();
+    if wanted.is_cookie {
+        cookies(headers, &wanted.name).any(|found| found == value)
+    } else {
+        headers
+            .get_all(&wanted.name)
+            .iter()
+            .any(|found| found == value)
+    }
+}
+
+fn cookies<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
+    elements(headers, &COOKIE, b';')
+        .filter_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+}

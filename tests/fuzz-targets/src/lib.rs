@@ -11,6 +11,7 @@ mod identity;
 mod images;
 mod records;
 mod requests;
+mod routes;
 
 /// A function that processes untrusted bytes.
 pub type Target = fn(&[u8]);
@@ -37,6 +38,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("ignored_files", dockerfiles::ignored_files),
     ("docker_target", docker::target),
     ("docker_body", docker::body),
+    ("proxy_request", routes::proxy_request),
     ("copy", containers::copy),
     ("container_user", containers::container_user),
     ("seccomp_profile", containers::seccomp_profile),

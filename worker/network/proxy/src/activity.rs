@@ -126,3 +126,26 @@ impl Drop for OpenRequest {
         activity.since = Instant::now();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_waiting_connections_expire() {
+        let client = Arc::new(Client::new(Instant::now()));
+        let after = |seconds| {
+            let activity = lock(&client.activity);
+            activity.verdict(activity.since + Duration::from_secs(seconds), false, false)
+        };
+        assert_eq!([9, 10].map(after), [Verdict::Keep, Verdict::Close]);
+        let request = client.open_request(false);
+        assert_eq!(after(9999), Verdict::Keep);
+        drop(request);
+        assert_eq!([119, 120].map(after), [Verdict::Keep, Verdict::Close]);
+        lock(&client.activity).note_read(Instant::now());
+        assert_eq!(after(10), Verdict::Close);
+        drop(client.open_request(true));
+        assert_eq!([120, 130].map(after), [Verdict::GoAway, Verdict::Close]);
+    }
+}

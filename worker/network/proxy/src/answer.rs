@@ -34,7 +34,6 @@ pub(crate) struct Peer {
     pub(crate) server_name: Option<String>,
 }
 
-#[expect(clippy::large_enum_variant, reason = "the large one is the usual one")]
 enum Plan {
     Respond(Response<Download>),
     Forward(Forward),

@@ -121,3 +121,53 @@ fn mix(number: u64) -> u64 {
     let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     number ^ (number >> 31)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn balancer(tasks: u32, hashes_source: bool) -> Arc<Balancer> {
+        let tasks = (0..tasks)
+            .map(|number| proxy_client::Backend {
+                task: number.to_string(),
+                ..Default::default()
+            })
+            .collect();
+        Balancer::new(
+            RoutedService {
+                tasks,
+                hashes_source,
+                ..Default::default()
+            },
+            None,
+        )
+    }
+
+    fn selections(balancer: &Balancer) -> impl Iterator<Item = String> {
+        (0..1000).map(|seed| {
+            balancer
+                .select(Decision::default(), mix(seed), &[])
+                .unwrap()
+                .0
+                .id
+                .clone()
+        })
+    }
+
+    #[test]
+    fn busiest_task_is_avoided() {
+        let balancer = balancer(3, false);
+        let _load = crate::task::Load::new(&balancer.sides[0][1]);
+        assert!(selections(&balancer).all(|task| task != "1"));
+    }
+
+    #[test]
+    fn new_task_takes_only_its_share_of_sources() {
+        let (before, after) = (balancer(3, true), balancer(4, true));
+        let moved: Vec<_> = selections(&before)
+            .zip(selections(&after))
+            .filter(|(old, new)| old != new)
+            .collect();
+        assert!((200..300).contains(&moved.len()) && moved.iter().all(|(_, new)| new == "3"));
+    }
+}

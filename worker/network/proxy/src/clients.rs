@@ -98,3 +98,26 @@ impl Drop for Admission<'_> {
         lock(&self.clients.list).open.remove(&self.id);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn longest_idle_connection_makes_room() {
+        let (clients, start) = (Clients::new(3), Instant::now());
+        let admit = |second| clients.admit(start + Duration::from_secs(second));
+        let [busy, old, young] = [0, 1, 2].map(|second| admit(second).unwrap());
+        let mut tasks = tokio::task::JoinSet::<()>::new();
+        old.client
+            .abort
+            .set(tasks.spawn(std::future::pending()))
+            .unwrap();
+        let _request = busy.client.open_request(false);
+        let new = admit(3).unwrap();
+        assert!(!lock(&clients.list).open.contains_key(&old.id));
+        assert!(tasks.join_next().await.unwrap().is_err());
+        let _requests = [&young, &new].map(|open| open.client.open_request(false));
+        assert!(admit(4).is_none());
+    }
+}

@@ -202,3 +202,25 @@ async fn expire(sent: Instant, upload: Option<&Progress>, timeout: Option<Durati
         tokio::time::sleep(left.min(timeout)).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_upload_blames_the_side_that_pauses() {
+        for (stage, refusal, seconds) in [
+            (Stage::AwaitsClient, Refusal::SlowUpload, 60),
+            (Stage::AwaitsTask, Refusal::Timeout, 60),
+            (Stage::Complete, Refusal::Timeout, 7),
+        ] {
+            let start = tokio::time::Instant::now();
+            let upload = Arc::new((stage, start.into()).into());
+            assert_eq!(
+                expire(start.into(), Some(&upload), Some(Duration::from_secs(7))).await,
+                refusal
+            );
+            assert_eq!(start.elapsed().as_secs(), seconds);
+        }
+    }
+}

@@ -151,3 +151,100 @@ impl Route {
         format!("{}{}", self.spec.host, self.spec.path)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{SeedableRng, rngs::StdRng, seq::IndexedRandom};
+
+    fn routes() -> Routes {
+        let routes = [
+            ("a.test", ""),
+            ("a.test", "/api"),
+            ("a.test", "/api/v1"),
+            ("b.test", "/b"),
+            ("*.test", ""),
+        ]
+        .map(|(host, path)| proxy_client::Route {
+            host: host.into(),
+            path: path.into(),
+            ..Default::default()
+        });
+        let service = proxy_client::RoutedService {
+            routes: routes.into(),
+            ..Default::default()
+        };
+        Routes::default().updated(Table {
+            services: vec![service],
+            ..Table::default()
+        })
+    }
+
+    fn find(routes: &Routes, host: &str, path: &str) -> Result<String, Refusal> {
+        let host = routes.host(&target::host(&host.parse().unwrap())?);
+        Ok(host.ok_or(Refusal::NoRoute)?.route(path)?.name())
+    }
+
+    #[test]
+    fn exact_host_and_longest_prefix_win() {
+        for (host, path, expected) in [
+            ("A.Test.:80", "/apis", Ok("a.test")),
+            ("a.test", "/api", Ok("a.test/api")),
+            ("a.test", "/api/v1/", Ok("a.test/api/v1")),
+            ("a.test", "/api/x%2Fy//.z", Ok("a.test/api")),
+            ("c.test", "/api", Ok("*.test")),
+            ("b.test", "/", Err(Refusal::NoRoute)),
+            ("d.c.test", "/", Err(Refusal::NoRoute)),
+            ("test", "/", Err(Refusal::NoRoute)),
+            ("*.test", "/", Err(Refusal::Host)),
+            (".test", "/", Err(Refusal::Host)),
+            ("a.test:@b.test", "/", Err(Refusal::Host)),
+        ] {
+            assert_eq!(
+                find(&routes(), host, path),
+                expected.map(String::from),
+                "{host}{path}"
+            );
+        }
+    }
+
+    #[test]
+    fn dot_segments_and_ambiguous_paths_are_refused() {
+        for path in r"* /. /x/../y /%2e%2E/ /x/..;/y /x\..\y /..%00 //api /api%2fv1 /%61pi /api;x"
+            .split(' ')
+        {
+            assert_eq!(
+                find(&routes(), "a.test", path),
+                Err(Refusal::Path),
+                "{path}"
+            );
+        }
+    }
+
+    #[test]
+    fn normalizing_an_accepted_path_never_changes_its_route() {
+        let (routes, mut random) = (routes(), StdRng::seed_from_u64(1));
+        let pieces = ["/", "/", "api", "v1", ".", "%2e", "%2f", "\\", "%61pi"];
+        let steps = [
+            ("%2e", "."),
+            ("%2f", "/"),
+            ("\\", "/"),
+            ("//", "/"),
+            ("%61", "a"),
+        ];
+        for _ in 0..20_000 {
+            let mut path = String::from("/");
+            path.extend((0..5).map(|_| *pieces.choose(&mut random).unwrap()));
+            if let Ok(route) = find(&routes, "a.test", &path) {
+                for (from, to) in steps.sample(&mut random, 4) {
+                    path = path.replace(from, to);
+                    assert_eq!(
+                        find(&routes, "a.test", &path).as_ref(),
+                        Ok(&route),
+                        "{path}"
+                    );
+                }
+            }
+        }
+    }
+}

@@ -112,3 +112,23 @@ impl fmt::Debug for Resolver {
         formatter.write_str("Resolver")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chain_and_key_may_have_any_order() {
+        let other = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+        for algorithm in [&rcgen::PKCS_ED25519, &rcgen::PKCS_ECDSA_P384_SHA384] {
+            let key = rcgen::KeyPair::generate_for(algorithm).unwrap();
+            let leaf = rcgen::CertificateParams::default()
+                .self_signed(&key)
+                .unwrap();
+            let pem = format!("{other}\u{feff}{}", key.serialize_pem());
+            assert!(parse(pem.as_bytes()).is_err());
+            let pem = (pem + &leaf.pem()).replace('\n', "\r\n");
+            assert_eq!(&parse(pem.as_bytes()).unwrap().cert[0], leaf.der());
+        }
+    }
+}

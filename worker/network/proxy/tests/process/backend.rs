@@ -1,0 +1,87 @@
+//! The tasks behind the proxy: one server, in which task N has the address 127.0.1.N.
+
+use crate::client::{Body, full};
+use http::{Request, Response};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use tokio::net::TcpListener;
+use tokio_util::task::TaskTracker;
+
+#[derive(Default)]
+pub(crate) struct Tasks {
+    pub(crate) connections: TaskTracker,
+    pub(crate) hung: AtomicUsize,
+    pub(crate) copies: AtomicUsize,
+}
+
+impl Tasks {
+    pub(crate) async fn serve(self: Arc<Self>, listener: TcpListener) {
+        while let Ok((stream, peer)) = listener.accept().await {
+            stream.set_nodelay(true).unwrap();
+            let task = stream
+                .local_addr()
+                .unwrap()
+                .ip()
+                .to_string()
+                .replace("127.0.1.", "");
+            let tasks = Arc::clone(&self);
+            let service = hyper::service::service_fn(move |request| {
+                Arc::clone(&tasks).answer(request, task.clone(), peer)
+            });
+            self.connections.spawn(async move {
+                Builder::new(TokioExecutor::new())
+                    .serve_connection_with_upgrades(TokioIo::new(stream), service)
+                    .await
+            });
+        }
+    }
+
+    async fn answer(
+        self: Arc<Self>,
+        mut request: Request<Incoming>,
+        task: String,
+        peer: SocketAddr,
+    ) -> anyhow::Result<Response<Body>> {
+        let response = Response::builder()
+            .header("task", &task)
+            .header("peer", peer.port())
+            .header("cache-control", "public, max-age=9");
+        self.copies.fetch_add(
+            request.headers().contains_key("swarm-shadow").into(),
+            SeqCst,
+        );
+        let is_named = request.uri().query() == Some(&task);
+        Ok(match request.uri().path() {
+            "/hang" if is_named => {
+                self.hung.fetch_add(1, SeqCst);
+                std::future::pending().await
+            }
+            "/close" if is_named => anyhow::bail!("closing"),
+            "/echo" => response
+                .header("trailer", "grpc-status")
+                .body(request.into_body().boxed())?,
+            "/socket" => {
+                let upgrade = hyper::upgrade::on(&mut request);
+                self.connections.spawn(async {
+                    let (mut reader, mut writer) = tokio::io::split(TokioIo::new(upgrade.await?));
+                    anyhow::Ok(tokio::io::copy(&mut reader, &mut writer).await?)
+                });
+                response
+                    .status(101)
+                    .header("upgrade", "websocket")
+                    .body(full(""))?
+            }
+            _ => {
+                let (head, body) = request.into_parts();
+                let length = body.collect().await?.to_bytes().len();
+                let text = format!("{} {:?} {length} bytes", head.uri, head.headers);
+                response.body(full(&text.replace('"', "")))?
+            }
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! Clients of the proxy.
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, combinators::BoxBody};
+use test_machine::with_timeout;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+pub(crate) type Body = BoxBody<Bytes, hyper::Error>;
+
+pub(crate) fn full(text: &str) -> Body {
+    Full::from(text.to_owned())
+        .map_err(|never| match never {})
+        .boxed()
+}
+
+/// Opens a connection and sends text, with the line ends of HTTP.
+pub(crate) async fn send(text: &str) -> TcpStream {
+    let mut stream = TcpStream::connect("127.0.0.1:80").await.unwrap();
+    write(&mut stream, text).await;
+    stream
+}
+
+pub(crate) async fn write(stream: &mut TcpStream, text: &str) {
+    stream
+        .write_all(text.replace('\n', "\r\n").as_bytes())
+        .await
+        .unwrap();
+}
+
+/// Reads until the text ends with `end`, or else until the connection closes.
+pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin), end: Option<&str>) -> String {
+    let mut bytes = Vec::new();
+    while !end.is_some_and(|end| bytes.ends_with(end.as_bytes()))
+        && let Ok(1..) = with_timeout(stream.read_buf(&mut bytes)).await
+    {}
+    String::from_utf8_lossy(&bytes).into()
+}
+
+pub(crate) async fn raw(text: &str) -> String {
+    read(&mut send(text).await, None).await
+}
+
+/// The whole response for `HOST/PATH`. Without a host, it is `a.test`.
+pub(crate) async fn get(target: &str, headers: &str) -> String {
+    let (host, path) = target.split_once('/').unwrap();
+    let host = if host.is_empty() { "a.test" } else { host };
+    raw(&format!(
+        "GET /{path} HTTP/1.1\nhost: {host}\nconnection: close\n{headers}\n"
+    ))
+    .await
+}
+
+pub(crate) async fn websocket() -> TcpStream {
+    let mut stream =
+        send("GET /socket HTTP/1.1\nhost: a.test\nconnection: upgrade\nupgrade: websocket\n\n")
+            .await;
+    has(&read(&mut stream, Some("\r\n\r\n")).await, "1.1 101");
+    stream
+}
+
+pub(crate) async fn echoes(stream: &mut TcpStream) {
+    write(stream, "ping").await;
+    has(&read(stream, Some("ping")).await, "ping");
+}
+
+#[track_caller]
+pub(crate) fn has(text: &str, part: &str) {
+    assert!(text.contains(part), "no {part:?} in {text:?}");
+}
+
+pub(crate) fn header<'a>(response: &'a str, name: &str) -> Option<&'a str> {
+    response
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+}

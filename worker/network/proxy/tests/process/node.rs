@@ -1,0 +1,200 @@
+//! A node with the daemon's part, a proxy and tasks.
+
+use crate::backend::Tasks;
+use crate::client::Body;
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use proxy_client::{
+    Backend, Certificate, Keys, Options, ProgramSource, Proxy, Route, RoutedService, Table,
+};
+use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
+use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
+use std::path::Path;
+use std::sync::Arc;
+use test_machine::{Namespace, until};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_swarm-proxy");
+
+pub(crate) struct Node {
+    pub(crate) namespace: Namespace,
+    pub(crate) dir: tempfile::TempDir,
+    pub(crate) proxy: Proxy,
+    pub(crate) table: Table,
+    pub(crate) keys: Keys,
+    pub(crate) tasks: Arc<Tasks>,
+    pub(crate) background: JoinSet<()>,
+    daemon: JoinSet<()>,
+    roots: RootCertStore,
+}
+
+pub(crate) fn task(number: u32) -> Backend {
+    Backend {
+        address: 0x7f00_0100 + number,
+        task: format!("t{number}"),
+        node: format!("n{number}"),
+        is_candidate: number == 2,
+    }
+}
+
+pub(crate) fn service(host: &str, path: &str, number: u32) -> RoutedService {
+    let tls = host == "s.test";
+    let route = Route {
+        host: host.into(),
+        path: path.into(),
+        port: 8080,
+        tls,
+        acme: tls,
+        ..Route::default()
+    };
+    RoutedService {
+        id: format!("{host}{path}"),
+        routes: vec![route],
+        tasks: vec![task(number)],
+        ..RoutedService::default()
+    }
+}
+
+fn daemon(dir: &Path, program: &Path) -> (Proxy, JoinSet<()>) {
+    let (proxy, service) = Proxy::new(Options {
+        program: ProgramSource::Path(program.into()),
+        socket: dir.join("proxy.sock"),
+    });
+    (
+        proxy,
+        JoinSet::from_iter([service.run(CancellationToken::new())]),
+    )
+}
+
+impl Node {
+    pub(crate) async fn new() -> Self {
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = limit.maximum;
+        setrlimit(Resource::Nofile, limit).unwrap();
+        let (namespace, dir) = (Namespace::new().unwrap(), tempfile::tempdir().unwrap());
+        namespace.enter().unwrap();
+        let tasks = Arc::<Tasks>::default();
+        let listener = TcpListener::bind("0.0.0.0:8080").await.unwrap();
+        let background = JoinSet::from_iter([Arc::clone(&tasks).serve(listener)]);
+        let issued = rcgen::generate_simple_self_signed(["s.test".into()]).unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add(issued.cert.der().clone()).unwrap();
+        let pem = (issued.cert.pem() + &issued.signing_key.serialize_pem()).into();
+        let keys = Keys {
+            thumbprint: "print".into(),
+            certificates: vec![Certificate {
+                host: "s.test".into(),
+                pem,
+            }],
+        };
+        let table = Table {
+            http_port: 80,
+            https_port: 443,
+            trusted_proxies: vec![],
+            services: vec![service("a.test", "", 1), service("s.test", "", 1)],
+        };
+        let (proxy, daemon) = daemon(dir.path(), PROGRAM.as_ref());
+        proxy.set_keys(keys.clone()).await;
+        let node = Self {
+            namespace,
+            dir,
+            proxy,
+            table,
+            keys,
+            tasks,
+            background,
+            daemon,
+            roots,
+        };
+        node.apply().await;
+        node
+    }
+
+    pub(crate) async fn restart_daemon(&mut self, program: impl AsRef<Path>) {
+        self.daemon.shutdown().await;
+        (self.proxy, self.daemon) = daemon(self.dir.path(), program.as_ref());
+    }
+
+    pub(crate) async fn apply(&self) {
+        if self
+            .proxy
+            .set_table(Some(self.table.clone()))
+            .await
+            .is_err()
+        {
+            until("the proxy", async || {
+                self.proxy.status().await.unwrap().error.is_empty()
+            })
+            .await;
+        }
+    }
+
+    /// Changes the service of `a.test`.
+    pub(crate) async fn change(&mut self, change: impl FnOnce(&mut RoutedService)) {
+        change(&mut self.table.services[0]);
+        self.apply().await;
+    }
+
+    /// The responses of one side of `a.test`.
+    pub(crate) async fn responses(&self, is_candidate: bool) -> Vec<u64> {
+        self.apply().await;
+        let mut routes = self.proxy.status().await.unwrap().routes.into_iter();
+        routes
+            .find(|counts| counts.route == "a.test" && counts.is_candidate == is_candidate)
+            .unwrap_or_default()
+            .responses
+    }
+
+    pub(crate) async fn tls(
+        &self,
+        version: &'static SupportedProtocolVersion,
+    ) -> std::io::Result<TlsStream<TcpStream>> {
+        let mut config = ClientConfig::builder_with_protocol_versions(&[version])
+            .with_root_certificates(self.roots.clone())
+            .with_no_client_auth();
+        config.alpn_protocols = vec!["h2".into()];
+        let stream = TcpStream::connect(format!("127.0.0.1:{}", self.table.https_port)).await?;
+        stream.set_nodelay(true)?;
+        TlsConnector::from(Arc::new(config))
+            .connect("s.test".try_into().unwrap(), stream)
+            .await
+    }
+
+    pub(crate) async fn http2(&mut self) -> http2::SendRequest<Body> {
+        let stream = TokioIo::new(self.tls(&rustls::version::TLS13).await.unwrap());
+        let (sender, driver) = http2::handshake(TokioExecutor::new(), stream)
+            .await
+            .unwrap();
+        self.background.spawn(async { drop(driver.await) });
+        sender
+    }
+
+    /// The processes that were started with the socket of this test.
+    pub(crate) fn pids(&self) -> Vec<i32> {
+        let socket = format!("--socket\0{}/", self.dir.path().display());
+        std::fs::read_dir("/proc")
+            .unwrap()
+            .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
+            .filter(|pid| {
+                std::fs::read_to_string(format!("/proc/{pid}/cmdline"))
+                    .is_ok_and(|line| line.contains(&socket))
+            })
+            .collect()
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
+        for pid in self.pids() {
+            // It may have ended.
+            let _ = kill_process(Pid::from_raw(pid).unwrap(), signal);
+        }
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+    }
+}

@@ -1,0 +1,222 @@
+//! Routing, balancing, TLS and trials.
+
+use crate::client::{full, get, has, header, raw};
+use crate::node::{service, task};
+use http::Request;
+use http_body_util::BodyExt;
+use proxy_client::{Certificate, Keys, Match, Trial};
+use rustls::version::TLS12;
+use std::sync::atomic::Ordering::SeqCst;
+use test_machine::until;
+
+#[tokio::test]
+async fn changes_keep_pools_and_counters() {
+    let mut node = node!();
+    let first = get("/api", "").await;
+    node.table.services.push(service("a.test", "/api", 2));
+    node.table.services[2].routes[0].strip = true;
+    node.change(|service| service.name = "new".into()).await;
+    has(&get("/api?q", "").await, "\n/?q {");
+    has(&get("/api/x", "").await, "task: 2");
+    assert_eq!(header(&get("/", "").await, "peer"), header(&first, "peer"));
+    node.change(|service| service.tasks[0].task = "successor".into())
+        .await;
+    assert_ne!(header(&get("/", "").await, "peer"), header(&first, "peer"));
+    node.change(|service| service.tasks.clear()).await;
+    has(&get("/", "").await, "1.1 503");
+    assert_eq!(node.responses(false).await, [0, 3, 0, 0, 1]);
+    until("idle connections to close", async || {
+        node.tasks.connections.len() <= 1
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn ten_thousand_routes_and_certificates_fit() {
+    let mut node = node!();
+    for host in (0..10_000).map(|number| format!("{number}.test")) {
+        node.table.services.push(service(&host, "", 3));
+        let pem = node.keys.certificates[0].pem.clone();
+        node.keys.certificates.push(Certificate { host, pem });
+    }
+    node.proxy.set_keys(node.keys.clone()).await;
+    node.apply().await;
+    has(&get("9999.test/", "").await, "task: 3");
+    node.tls(&TLS12).await.unwrap();
+}
+
+#[tokio::test]
+async fn only_harmless_requests_are_repeated() {
+    let mut node = node!();
+    let post = async |path| {
+        raw(&format!(
+            "POST {path} HTTP/1.0\nhost: a.test\ncontent-length: 2\n\nhi"
+        ))
+        .await
+    };
+    node.namespace
+        .ip("route add table local prohibit 127.0.1.3")
+        .unwrap();
+    node.change(|service| service.tasks = vec![task(1), task(2), task(3)])
+        .await;
+    for _ in 0..30 {
+        has(&get("/close?1", "").await, "task: 2");
+        has(&post("/").await, " 2 bytes");
+    }
+    until("a failure", async || {
+        post("/close?1").await.contains(" 502 ")
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn requests_leave_lost_nodes() {
+    let mut node = node!();
+    let (response, ()) = tokio::join!(get("/hang?1", ""), async {
+        until("the request", async || node.tasks.hung.load(SeqCst) == 1).await;
+        node.change(|service| service.tasks.push(task(2))).await;
+        node.proxy.set_lost(vec!["n1".into()]).await;
+    });
+    has(&response, "task: 2");
+    for _ in 0..20 {
+        has(&get("/", "").await, "task: 2");
+    }
+    node.change(|service| service.tasks.truncate(1)).await;
+    has(&get("/", "").await, "task: 1");
+}
+
+#[tokio::test]
+async fn requests_leave_silent_nodes_before_gossip_notices() {
+    let mut node = node!();
+    has(&get("/", "").await, "task: 1");
+    node.change(|service| service.tasks.push(task(2))).await;
+    node.namespace.ip("link add void type bridge").unwrap();
+    node.namespace.ip("link set void up arp off").unwrap();
+    node.namespace
+        .set("net/ipv4/conf/void/route_localnet", "1")
+        .unwrap();
+    node.namespace
+        .ip("route add table local 127.0.1.1 dev void")
+        .unwrap();
+    for _ in 0..30 {
+        has(&get("/", "").await, "task: 2");
+    }
+}
+
+#[tokio::test]
+async fn https_serves_only_the_host_of_the_handshake() {
+    let mut node = node!();
+    let mut client = node.http2().await;
+    let request = Request::get("https://s.test/")
+        .header("cookie", "a=1")
+        .header("cookie", "b=2");
+    let response = client
+        .send_request(request.body(full("hi")).unwrap())
+        .await
+        .unwrap();
+    let seen = response.collect().await.unwrap().to_bytes();
+    for part in [
+        "cookie: a=1; b=2",
+        " host: s.test",
+        "proto: https",
+        " 2 bytes",
+    ] {
+        has(&String::from_utf8_lossy(&seen).replace('{', " "), part);
+    }
+    let request = Request::get("https://a.test/").body(full("")).unwrap();
+    assert_eq!(client.send_request(request).await.unwrap().status(), 421);
+}
+
+#[tokio::test]
+async fn http_redirects_once_there_is_a_certificate() {
+    let mut node = node!();
+    has(
+        &get("s.test:80/x?y", "").await,
+        "location: https://s.test/x?y",
+    );
+    node.table.https_port = 8443;
+    node.apply().await;
+    has(
+        &get("s.test/", "").await,
+        "308 Permanent Redirect\r\nlocation: https://s.test:8443/",
+    );
+    node.tls(&TLS12).await.unwrap();
+    node.proxy.set_keys(Keys::default()).await;
+    node.apply().await;
+    has(&get("s.test/", "").await, "1.1 503");
+    assert!(node.tls(&TLS12).await.is_err());
+}
+
+#[tokio::test]
+async fn challenges_are_answered_without_state() {
+    let _node = node!();
+    let ask =
+        async |host, token| get(&format!("{host}/.well-known/acme-challenge/{token}"), "").await;
+    has(&ask("s.test", "a-_1").await, "\na-_1.print");
+    has(&ask("s.test", "a").await, "text/plain");
+    has(&ask("s.test", "%3Cb").await, "1.1 404");
+    has(&ask("a.test", "a").await, "task: 1");
+}
+
+#[tokio::test]
+async fn cookie_and_matches_select_the_side() {
+    let mut node = node!();
+    let matches = [false, true].map(|is_cookie| Match {
+        is_cookie,
+        name: "Beta".into(),
+        value: "1".into(),
+    });
+    let trial = |share| {
+        Some(Trial {
+            share,
+            is_shadow: false,
+            matches: matches.to_vec(),
+        })
+    };
+    node.table.services[0].tasks.push(task(2));
+    node.change(|service| service.trial = trial(30)).await;
+    has(&get("/", "cookie: swarm-trial=29\n").await, "task: 2");
+    has(&get("/", "cookie: swarm-trial=30\n").await, "task: 1");
+    for _ in 0..20 {
+        let first = get("/", "").await;
+        has(&first, "cache-control: private, max-age=9");
+        let next = get(
+            "/",
+            &format!("cookie: {}\n", header(&first, "set-cookie").unwrap()),
+        )
+        .await;
+        assert_eq!(header(&first, "task"), header(&next, "task"));
+        assert_eq!(header(&next, "set-cookie"), None);
+    }
+    has(&get("/close?2", "beta: 1\n").await, "task: 1");
+    assert_eq!(node.responses(true).await[4], 1);
+    node.change(|service| service.tasks = vec![task(2)]).await;
+    has(&get("/", "cookie: swarm-trial=99\n").await, "task: 2");
+    node.change(|service| service.trial = trial(0)).await;
+    has(&get("/", "").await, "1.1 503");
+    has(&get("/", "cookie: a=b; Beta=1\n").await, "task: 2");
+}
+
+#[tokio::test]
+async fn shadow_copies_are_counted_and_limited() {
+    let mut node = node!();
+    node.table.services[0].tasks.push(task(2));
+    node.change(|service| {
+        service.trial = Some(Trial {
+            share: 100,
+            is_shadow: true,
+            matches: vec![],
+        })
+    })
+    .await;
+    has(&raw("DELETE / HTTP/1.0\nhost: a.test\n\n").await, "task: 1");
+    has(&get("/close?2", "").await, "task: 1");
+    until("the copy", async || {
+        node.responses(true).await == [0, 0, 0, 0, 1]
+    })
+    .await;
+    for _ in 0..150 {
+        has(&get("/hang?2", "").await, "task: 1");
+    }
+    until("the copies", async || node.tasks.copies.load(SeqCst) == 101).await;
+}

@@ -1,0 +1,101 @@
+//! Bodies and connections that last.
+
+use crate::client::{echoes, full, has, read, send, websocket, write};
+use crate::node::{service, task};
+use futures::SinkExt;
+use http::{HeaderMap, Request};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use std::time::Duration;
+use test_machine::{short_or_long, with_timeout};
+
+#[tokio::test]
+async fn events_pass_at_once_also_from_a_stopping_task() {
+    let mut node = node!();
+    let mut stream = send("GET /echo HTTP/1.1\nhost: a.test\ntransfer-encoding: chunked\n\n").await;
+    for _ in 0..3 {
+        write(&mut stream, "5\nevent\n").await;
+        has(&read(&mut stream, Some("event\r\n")).await, "event");
+        node.change(|service| service.tasks.clear()).await;
+    }
+}
+
+#[tokio::test]
+async fn both_directions_stream_with_trailers() {
+    let mut node = node!();
+    let mut client = node.http2().await;
+    for (h2c, has_trailers) in [(true, true), (true, false), (false, true), (false, false)] {
+        node.table.services[1].routes[0].h2c = h2c;
+        node.apply().await;
+        let (mut frames, body) = futures::channel::mpsc::channel(1);
+        let request = Request::post("https://s.test/echo")
+            .header("te", "trailers")
+            .header("trailer", "grpc-status");
+        let response = client.send_request(request.body(StreamBody::new(body).boxed()).unwrap());
+        let mut response = with_timeout(response).await.unwrap();
+        frames.send(Ok(Frame::data("hi".into()))).await.unwrap();
+        let frame = with_timeout(response.frame()).await.unwrap().unwrap();
+        assert_eq!(frame.into_data().unwrap(), "hi");
+        if has_trailers {
+            let trailers =
+                ["grpc-status", "x-real-ip"].map(|name| (name.parse().unwrap(), 0.into()));
+            frames
+                .send(Ok(Frame::trailers(HeaderMap::from_iter(trailers))))
+                .await
+                .unwrap();
+        }
+        drop(frames);
+        let rest = with_timeout(response.collect()).await.unwrap();
+        assert_eq!(
+            rest.trailers().map(HeaderMap::len),
+            has_trailers.then_some(1)
+        );
+        let large = Request::post("https://s.test/echo").body(full(&"x".repeat(3 << 20)));
+        let response = client.send_request(large.unwrap()).await.unwrap();
+        assert_eq!(
+            with_timeout(response.collect())
+                .await
+                .unwrap()
+                .to_bytes()
+                .len(),
+            3 << 20
+        );
+    }
+}
+
+#[tokio::test]
+async fn upload_outlasts_the_timeout() {
+    let mut node = node!();
+    node.change(|service| service.routes[0].timeout_ms = 2000)
+        .await;
+    let length = short_or_long(4, 121);
+    let mut stream = send(&format!(
+        "PUT / HTTP/1.0\nhost: a.test\ncontent-length: {length}\n\n"
+    ))
+    .await;
+    let mut pace = tokio::time::interval(Duration::from_secs(1));
+    for _ in 0..length {
+        pace.tick().await;
+        write(&mut stream, "x").await;
+    }
+    has(&read(&mut stream, None).await, &format!(" {length} bytes"));
+}
+
+#[tokio::test]
+async fn thousand_websockets_survive_hundred_changes() {
+    let mut node = node!();
+    let mut sockets = Vec::new();
+    for _ in 0..1000 {
+        sockets.push(websocket().await);
+    }
+    for number in 0..100 {
+        node.table
+            .services
+            .push(service(&format!("{number}.test"), "", 1));
+        node.change(|service| service.tasks = vec![task(number)])
+            .await;
+    }
+    for socket in &mut sockets {
+        echoes(socket).await;
+    }
+}

@@ -1,0 +1,140 @@
+//! Privileges, ports, crashes and upgrades.
+
+use crate::client::{echoes, full, get, has, read, send, websocket, write};
+use crate::node::{PROGRAM, task};
+use futures::future::join_all;
+use rustix::process::Signal;
+use std::cell::Cell;
+use std::net::TcpListener;
+use test_machine::until;
+
+const REQUEST: &str = "POST / HTTP/1.1\nhost: a.test\ncontent-length: 1\n\nx";
+
+#[tokio::test]
+async fn no_thread_has_privileges() {
+    let node = node!();
+    for thread in std::fs::read_dir(format!("/proc/{}/task", node.pids()[0])).unwrap() {
+        let status = std::fs::read_to_string(thread.unwrap().path().join("status")).unwrap();
+        for line in [
+            "Uid:\t65087\t65087\t65087",
+            "Gid:\t65087",
+            "CapPrm:\t0000000000000000",
+            "NoNewPrivs:\t1",
+        ] {
+            has(&status, line);
+        }
+    }
+}
+
+#[tokio::test]
+async fn taken_port_is_reported_and_retried() {
+    let mut node = node!();
+    let other = TcpListener::bind("127.0.0.1:444").unwrap();
+    node.table.https_port = 444;
+    node.apply().await;
+    assert_eq!(node.proxy.status().await.unwrap().taken_ports, [444]);
+    has(&get("/", "").await, "1.1 200");
+    drop(other);
+    until("the port", async || {
+        node.tls(&rustls::version::TLS13).await.is_ok()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn process_outlives_the_daemon_until_it_is_unwanted() {
+    let mut node = node!();
+    let pids = node.pids();
+    for program in [PROGRAM, "/missing", "/bin/false"] {
+        node.restart_daemon(program).await;
+        has(&get("/", "").await, "1.1 200");
+        node.apply().await;
+        node.http2().await;
+        assert_eq!(node.pids(), pids);
+    }
+    node.restart_daemon(PROGRAM).await;
+    until("the end", async || node.proxy.set_table(None).await.is_ok()).await;
+    until("the port", async || TcpListener::bind("0.0.0.0:80").is_ok()).await;
+    assert!(node.pids().is_empty() && node.proxy.status().await.is_none());
+}
+
+#[tokio::test]
+async fn crash_under_load_refuses_no_connection() {
+    let mut node = node!();
+    node.restart_daemon(PROGRAM).await;
+    node.apply().await;
+    let load = join_all((0..4).map(async |client| {
+        let mut failures = 0;
+        for round in 0..100 {
+            if (client, round) == (0, 20) {
+                node.signal(Signal::KILL);
+            }
+            failures += u32::from(!get("/", "").await.contains("1.1 200"));
+        }
+        failures
+    }));
+    // Only requests that the process had accepted can fail.
+    assert!(load.await.iter().all(|&failures| failures <= 1));
+    node.http2().await;
+}
+
+#[tokio::test]
+async fn stopped_process_is_replaced() {
+    let node = node!();
+    node.signal(Signal::STOP);
+    until("an error", async || {
+        node.proxy
+            .set_table(Some(node.table.clone()))
+            .await
+            .is_err()
+    })
+    .await;
+    has(&get("/", "").await, "1.1 200");
+}
+
+#[tokio::test]
+async fn upgrade_under_load_fails_no_request() {
+    let mut node = node!();
+    let next = node.dir.path().join("next");
+    std::fs::write(&next, [std::fs::read(PROGRAM).unwrap(), vec![0]].concat()).unwrap();
+    let (old, is_done) = (node.pids()[0], Cell::new(false));
+    let (mut socket, mut idle, mut http2) =
+        (websocket().await, send(REQUEST).await, node.http2().await);
+    read(&mut idle, Some("bytes")).await;
+    http2
+        .send_request(
+            http::Request::get("https://s.test/")
+                .body(full(""))
+                .unwrap(),
+        )
+        .await
+        .unwrap();
+    let load = join_all((0..4).map(async |_| {
+        let mut stream = send("").await;
+        while !is_done.get() {
+            write(&mut stream, REQUEST).await;
+            let response = read(&mut stream, Some("bytes")).await;
+            has(&response, "1.1 200");
+            if response.contains("connection: close") {
+                stream = send("").await;
+            }
+        }
+    }));
+    let upgrade = async {
+        node.restart_daemon(next).await;
+        node.apply().await;
+        node.change(|service| service.tasks = vec![task(2)]).await;
+        write(&mut idle, REQUEST).await;
+        has(&read(&mut idle, None).await, "task: 2");
+        until("GOAWAY", async || http2.is_closed()).await;
+        echoes(&mut socket).await;
+        drop((socket, idle));
+        until("the old process to end", async || {
+            !node.pids().contains(&old)
+        })
+        .await;
+        is_done.set(true);
+    };
+    tokio::join!(load, upgrade);
+    node.http2().await;
+}

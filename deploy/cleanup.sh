@@ -18,7 +18,7 @@ processes() {
     for process in /proc/[0-9]*; do
         read -r name 2> /dev/null < "$process/comm" || continue
         case $name in
-            swarm-shim | swarm-datapath) echo "${process#/proc/}" ;;
+            swarm-shim | swarm-datapath | swarm-proxy) echo "${process#/proc/}" ;;
         esac
     done
 }

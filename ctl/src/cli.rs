@@ -11,7 +11,7 @@ use clap::{Parser, Subcommand};
 use crate::commands::{
     backup, build, builder, client, compose, config, container, context, debug, docker_check,
     doctor, events, image, info, inspect, job, manifest, network, node, port_forward, registry,
-    search, secret, service, stack, swarm, system, token, version, volume,
+    route, search, secret, service, stack, swarm, system, token, version, volume,
 };
 use crate::connection::connect::Host;
 use crate::connection::context::{ContextStore, DEFAULT};
@@ -138,6 +138,11 @@ enum Command {
         #[command(subcommand)]
         command: volume::Command,
     },
+    /// Show the host names of services, and their certificates
+    Route {
+        #[command(subcommand)]
+        command: route::Command,
+    },
     /// Manage the registry logins of the swarm
     Registry {
         #[command(subcommand)]
@@ -221,6 +226,7 @@ impl Cli {
             Command::Volume { node, command } => {
                 Box::pin(command.run(&host.with_node(node.as_deref()))).await
             }
+            Command::Route { command } => command.run(host).await,
             Command::Registry { command } => command.run(host).await,
             Command::System { command } => command.run(host).await,
             Command::Login(command) => command.run(host).await,
@@ -337,7 +343,7 @@ mod tests {
                     Some("Restart") => &["restart_"],
                     Some("Update") => &["update_"],
                     Some("Rollback") => &["rollback_"],
-                    Some("Releases and scaling") => &["update_steps_", "autoscale_", "rebalance_"],
+                    Some("Releases and scaling") => &["update_", "autoscale_", "rebalance_"],
                     Some("Schedule") => &["schedule_"],
                     Some(heading) => panic!("add the flags of heading {heading} to this test"),
                 };

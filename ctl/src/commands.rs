@@ -30,6 +30,7 @@ pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod port_forward;
 pub(crate) mod registry;
+pub(crate) mod route;
 pub(crate) mod search;
 pub(crate) mod secret;
 pub(crate) mod service;

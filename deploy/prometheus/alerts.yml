@@ -134,3 +134,29 @@ groups:
         annotations:
           summary: Changes need {{ $value }} s to be committed
           action: The disks of the managers or the network between them are too slow. See docs/howto/sizing.md
+
+      - alert: SwarmProxyDown
+        expr: swarm_proxy_up == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The proxy of {{ $labels.instance }} cannot serve routes
+          action: Run `swarmctl doctor` on a manager.
+
+      - alert: SwarmRouteErrors
+        expr: >-
+          sum by (route) (rate(swarm_route_requests_total{side="stable",status="5xx"}[5m]))
+          / sum by (route) (rate(swarm_route_requests_total{side="stable"}[5m])) > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: More than 5 % of the requests to {{ $labels.route }} fail
+          action: Run `swarmctl route ls`, and read the logs of its service.
+
+      - alert: SwarmRouteCertificateLate
+        expr: max by (host) (swarm_route_certificate_renewal_timestamp_seconds) < time()
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate of {{ $labels.host }} is missing or expires soon
+          action: Run `swarmctl route ls` for the reason.

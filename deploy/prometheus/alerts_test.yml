@@ -156,3 +156,31 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 18m
         exp_samples: [{labels: '{alertname="SwarmCommitsSlow"}', value: 1}]
+  - name: SwarmProxyDown
+    interval: 1m
+    input_series:
+      - {series: 'swarm_proxy_up{instance="n1"}', values: '0x9'}
+      - {series: 'swarm_raft_is_leader{instance="n0"}', values: '1x500'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{labels: '{alertname="SwarmProxyDown"}', value: 1}]
+  - name: SwarmRouteErrors
+    interval: 1m
+    input_series:
+      - {series: 'swarm_route_requests_total{route="a",side="stable",status="5xx"}', values: '0+10x20'}
+      - {series: 'swarm_route_requests_total{route="a",side="stable",status="2xx"}', values: '0+90x20'}
+      - {series: 'swarm_raft_is_leader{instance="n0"}', values: '1x500'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{labels: '{alertname="SwarmRouteErrors"}', value: 1}]
+  - name: SwarmRouteCertificateLate
+    interval: 1m
+    input_series:
+      - {series: 'swarm_route_certificate_renewal_timestamp_seconds{host="a"}', values: '60x90'}
+      - {series: 'swarm_raft_is_leader{instance="n0"}', values: '1x500'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples: [{labels: '{alertname="SwarmRouteCertificateLate"}', value: 1}]

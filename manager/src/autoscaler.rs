@@ -1,7 +1,7 @@
-//! Runs the autoscaler with the load that nodes report to the dispatcher.
+//! Runs the planners that need the load and the requests that nodes report to the dispatcher.
 
 use dispatcher::Dispatcher;
-use orchestrator::Autoscaler;
+use orchestrator::{Autoscaler, ErrorRates};
 use store::{Change, Plan, PlanContext, Planner, State};
 
 use crate::leader_loop;
@@ -13,6 +13,7 @@ pub(crate) const NAME: &str = "autoscaler";
 pub(crate) async fn run(context: LoopContext) {
     let planner = WithReports {
         autoscaler: Autoscaler::default(),
+        error_rates: ErrorRates::default(),
         dispatcher: context.leader.dispatcher.clone(),
     };
     leader_loop::drive(NAME, Box::new(planner), context).await;
@@ -20,21 +21,35 @@ pub(crate) async fn run(context: LoopContext) {
 
 struct WithReports {
     autoscaler: Autoscaler,
+    error_rates: ErrorRates,
     dispatcher: Dispatcher,
 }
 
 impl Planner for WithReports {
     fn observe(&mut self, change: &Change) {
         self.autoscaler.observe(change);
+        self.error_rates.observe(change);
     }
 
     fn resync(&mut self, state: &State) {
         self.autoscaler.resync(state);
+        self.error_rates.resync(state);
     }
 
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         self.autoscaler
             .record(context.state, self.dispatcher.take_loads());
-        self.autoscaler.plan(context)
+        for (node, report) in self.dispatcher.take_requests() {
+            self.autoscaler
+                .record_requests(context.state, node, &report, context.now);
+            self.error_rates.record(&report);
+        }
+        let (mut plan, verdicts) = (
+            self.autoscaler.plan(context),
+            self.error_rates.plan(context),
+        );
+        plan.transactions.extend(verdicts.transactions);
+        plan.wake_at = plan.wake_at.into_iter().chain(verdicts.wake_at).min();
+        plan
     }
 }

@@ -90,6 +90,7 @@ impl InitialState {
             lost_volumes: vec![],
             lost_images: vec![],
             volume_moves: vec![],
+            acme_account: None,
             access: types::access::Access::default(),
         };
         let role = NodeRole::Manager;

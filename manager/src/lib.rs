@@ -48,4 +48,4 @@ pub use status::{LoopStatus, ManagerMonitor, ManagerStatus};
 pub use task_ends::EndedTasks;
 
 // Crates whose types are part of this interface.
-pub use {control_api, event_log, raft, signer, store};
+pub use {acme, control_api, event_log, raft, signer, store};

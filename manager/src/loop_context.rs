@@ -20,6 +20,7 @@ pub(crate) struct Leader {
     pub(crate) log_broker: LogBroker,
     pub(crate) system: System,
     pub(crate) nodes: Arc<dyn NodeDialer>,
+    pub(crate) internet: Arc<dyn acme::Internet>,
     /// One for each of [`LOOPS`](crate::loops::LOOPS).
     pub(crate) monitors: Arc<[LoopMonitor]>,
 }

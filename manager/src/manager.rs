@@ -92,6 +92,7 @@ impl Manager {
         let status = Arc::new(membership.clone());
         let api = ControlApi::new(store.clone(), proposer.clone(), status, leader)
             .with_registry(parts.registry)
+            .with_internet(parts.internet.clone())
             .with_own_images(parts.own_images)
             .with_events(events.clone())
             .with_identity(parts.tls.clone(), parts.cert_expiry_min)
@@ -119,17 +120,11 @@ impl Manager {
             tasks,
             system,
         };
-        this.spawn_leadership(parts.nodes);
+        this.spawn_leadership(parts.nodes, parts.internet);
         let counting = this.task_ends.clone().count(this.store.clone());
         this.tasks.spawn_endless("task counters", counting);
-        let remotes = match this.bootstrap(bootstrap, &parts.advertise_addr).await {
-            Ok(remotes) => remotes,
-            Err(error) => {
-                this.stop().await;
-                return Err(error);
-            }
-        };
-        this.spawn_joining(joined_tx, parts.node_id, parts.advertise_addr, remotes);
+        let remotes = this.bootstrap(bootstrap, &parts.advertise_addr).await; if remotes.is_err() { this.stop().await; }
+        this.spawn_joining(joined_tx, parts.node_id, parts.advertise_addr, remotes?);
         Ok(this)
     }
 
@@ -148,7 +143,7 @@ impl Manager {
         }
     }
 
-    fn spawn_leadership(&self, nodes: Arc<dyn NodeDialer>) {
+    fn spawn_leadership(&self, nodes: Arc<dyn NodeDialer>, internet: Arc<dyn acme::Internet>) {
         let leader = Leader {
             store: self.store.clone(),
             raft: self.raft.clone(),
@@ -156,6 +151,7 @@ impl Manager {
             log_broker: self.log_broker.clone(),
             system: self.system.clone(),
             nodes,
+            internet,
             monitors: self.monitors.clone(),
         };
         let stopping = self.tasks.stopping();

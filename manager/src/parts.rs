@@ -31,6 +31,8 @@ pub struct Parts {
     pub events: Option<event_log::DiskOptions>,
     /// Resolves the images of services. `None` if the nodes run no containers.
     pub registry: Option<registry::Client>,
+    /// Reaches ACME authorities, and resolves the hosts of routes.
+    pub internet: Arc<dyn acme::Internet>,
     /// The images of this machine. `None` if it runs no containers.
     pub own_images: Option<control_api::OwnImages>,
     /// Time and random numbers.

@@ -16,6 +16,7 @@ mod logs;
 mod message;
 mod network;
 mod node;
+mod route;
 mod service;
 mod stack;
 mod task;

@@ -89,6 +89,8 @@ pub const RULES: &[Rule] = &[
     ("/swarm.control.v1.Control/RunJob", CHANGE),
     ("/swarm.control.v1.Control/Promote", CHANGE),
     ("/swarm.control.v1.Control/Rebalance", CHANGE),
+    ("/swarm.control.v1.Control/ListRoutes", LOOK),
+    ("/swarm.control.v1.Control/RetryCertificate", CHANGE),
     ("/swarm.control.v1.Control/PlanService", CHANGE),
     ("/swarm.control.v1.Control/WatchService", LOOK),
     ("/swarm.control.v1.Control/ServiceLogs", LOOK_OR_FORWARDED),

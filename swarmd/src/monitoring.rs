@@ -13,6 +13,7 @@ mod family;
 mod manager;
 mod node;
 mod process;
+mod routes;
 mod scrape;
 mod server;
 
@@ -40,7 +41,12 @@ pub use self::family::reference;
 const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// All metrics, in the order of the reference page.
-static GROUPS: [&Group; 3] = [&node::GROUP, &manager::GROUP, &cluster::GROUP];
+static GROUPS: [&Group; 4] = [
+    &node::GROUP,
+    &manager::GROUP,
+    &cluster::GROUP,
+    &routes::GROUP,
+];
 
 /// Metrics with the time at which they were collected.
 type Collected = Option<(Instant, Exposition)>;

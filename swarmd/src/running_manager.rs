@@ -86,6 +86,7 @@ impl RunningManager {
         begin: Bootstrap,
     ) -> Result<Self, Error> {
         let parts = Parts {
+            internet: Arc::new(manager::acme::HostInternet),
             node_id: context.node_id,
             events: Some(event_options(&context.files, &context.raft_dir).await?),
             raft: raft_options(&context.files, context.raft_dir, context.timing).await?,

@@ -171,6 +171,7 @@ impl Simulation {
         let member_id = u64::try_from(member_id).expect("ids are counted");
         let key = DataKey::new([7; 32]);
         let parts = Parts {
+            internet: Arc::new(manager::acme::Offline),
             node_id: machine.node_id,
             advertise_addr: machine.addr.clone(),
             raft: raft::Options::in_memory(machine.disk.clone(), member_id, key),

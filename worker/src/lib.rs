@@ -29,7 +29,10 @@ pub use containers::NodeResources;
 pub use engine::{Engine, EngineOptions};
 pub use error::Error;
 pub use events;
-pub use executor::{ContainerStatistics, Error as ExecutorError, NetworkStatistics};
+pub use executor::{
+    ContainerStatistics, Error as ExecutorError, NetworkStatistics, ProxyStatistics,
+    RouteStatistics,
+};
 pub use host_check;
 pub use image_transfer::{ImageTransferService, PeerDialer};
 pub use images::Images;

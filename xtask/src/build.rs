@@ -11,11 +11,11 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 /// The packages with the programs that the demo, the tests and the benchmarks run.
-const PROGRAM_PACKAGES: [&str; 6] = [
+const PROGRAM_PACKAGES: [&str; 7] = [
     "swarmd",
     "swarmctl",
     "swarm-shim",
-    "swarm-datapath",
+    "swarm-datapath","swarm-proxy",
     "web-example",
     "swarm-harness",
 ];

@@ -177,6 +177,8 @@ control_service! {
         run_job(RunJobRequest) -> RunJobResponse = service::run_job;
         promote(PromoteRequest) -> PromoteResponse = service::promote;
         rebalance(RebalanceRequest) -> RebalanceResponse = service::rebalance;
+        list_routes(ListRoutesRequest) -> ListRoutesResponse = service::list_routes;
+        retry_certificate(RetryCertificateRequest) -> RetryCertificateResponse = service::retry_certificate;
         plan_service(PlanServiceRequest) -> PlanServiceResponse = service::plan;
         remove_service(RemoveServiceRequest) -> RemoveServiceResponse = service::remove;
         deploy_stack(DeployStackRequest) -> DeployStackResponse = stack::deploy;

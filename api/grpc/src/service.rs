@@ -72,6 +72,21 @@ pub(crate) async fn promote(
     Ok(wire::PromoteResponse { services })
 }
 
+pub(crate) async fn list_routes(
+    api: &ControlApi,
+    request: wire::ListRoutesRequest,
+) -> Result<wire::ListRoutesResponse, Error> {
+    Ok((&api.list_routes(request.checks_dns).await).into())
+}
+
+pub(crate) async fn retry_certificate(
+    api: &ControlApi,
+    request: wire::RetryCertificateRequest,
+) -> Result<wire::RetryCertificateResponse, Error> {
+    api.retry_certificate(&request.host).await?;
+    Ok(wire::RetryCertificateResponse {})
+}
+
 pub(crate) async fn rebalance(
     api: &ControlApi,
     request: wire::RebalanceRequest,

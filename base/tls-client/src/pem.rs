@@ -8,6 +8,7 @@ use rustls::pki_types::pem::{Error, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use x509_parser::parse_x509_certificate;
+use zeroize::Zeroizing;
 
 use crate::TrustedCertificates;
 
@@ -15,7 +16,7 @@ use crate::TrustedCertificates;
 #[derive(Debug)]
 pub struct PemFile {
     path: PathBuf,
-    content: Vec<u8>,
+    content: Zeroizing<Vec<u8>>,
 }
 
 /// A [`PemFile`] that cannot be used.
@@ -32,10 +33,15 @@ impl PemFile {
             path: path.to_owned(),
             reason: error.to_string(),
         })?;
-        Ok(Self {
-            path: path.to_owned(),
-            content: on_own_lines(&content),
-        })
+        Ok(Self::new(path, &content))
+    }
+
+    /// A file that is already in memory. Errors call it `name`.
+    pub fn new(name: impl Into<PathBuf>, content: &[u8]) -> Self {
+        Self {
+            path: name.into(),
+            content: Zeroizing::new(on_own_lines(content)),
+        }
     }
 
     /// The text of the file.
@@ -52,7 +58,7 @@ impl PemFile {
         Ok(())
     }
 
-    pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, PemFileError> {
+    pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, PemFileError> {
         let certificates: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(&self.content).collect();
         let certificates = certificates.map_err(|error| self.invalid(&error))?;
@@ -73,7 +79,8 @@ impl PemFile {
 /// Starts a line at the beginning of each certificate and key. Editors on Windows write a byte
 /// order mark before the first one, and `cat` joins files that do not end with a line break.
 fn on_own_lines(content: &[u8]) -> Vec<u8> {
-    let mut lines = Vec::with_capacity(content.len() + 1);
+    // Growing would leave copies of keys behind.
+    let mut lines = Vec::with_capacity(content.len() + content.len() / 10);
     for (at, byte) in content.iter().enumerate() {
         if content[at..].starts_with(b"-----BEGIN ") {
             lines.push(b'\n');

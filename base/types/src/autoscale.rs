@@ -1,4 +1,4 @@
-//! Autoscaling: the number of replicas follows the processor use of a service.
+//! Autoscaling: the number of replicas follows the processor use or the requests of a service.
 
 use std::time::Duration;
 
@@ -11,15 +11,17 @@ pub const REPORT_PERIOD: Duration = Duration::from_secs(2);
 
 const COOLDOWN_DEFAULT: Duration = Duration::from_mins(5);
 const COOLDOWN_MAX: Duration = Duration::from_hours(24);
-const NANO_CPUS_MIN: u64 = 1_000_000;
+const TARGET_MIN: u64 = 1_000_000;
 
 /// The limits and the target that the user requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Autoscale {
     pub min: u64,
     pub max: u64,
-    /// Target for each task, in billionths of a CPU.
+    /// Target for each task, in billionths of a CPU; 0 if there is none.
     pub nano_cpus: u64,
+    /// Target for each task, in billionths of a request per second; 0 if there is none.
+    pub nano_rps: u64,
     /// Time for which fewer replicas must have been enough before the service shrinks.
     pub cooldown: Duration,
 }
@@ -27,15 +29,16 @@ pub struct Autoscale {
 impl Autoscale {
     /// Parses `min=2,max=20,cpu=0.5,cooldown=5m`.
     pub fn parse(text: &str) -> Result<Self, String> {
-        const FORM: &str = "it must have max and cpu, and can have min and cooldown, each once, such as \
+        const FORM: &str = "it must have max and cpu or rps, and can have min and cooldown, each once, such as \
                             min=2,max=20,cpu=0.5,cooldown=5m";
-        let (mut min, mut max, mut cpu, mut cooldown) = (None, None, None, None);
+        let (mut min, mut max, mut cpu, mut rps, mut cooldown) = (None, None, None, None, None);
         for option in text.split(',') {
             let (key, value) = option.split_once('=').ok_or(FORM)?;
             let known = match key.trim() {
                 "min" => &mut min,
                 "max" => &mut max,
                 "cpu" => &mut cpu,
+                "rps" => &mut rps,
                 "cooldown" => &mut cooldown,
                 _ => return Err(FORM.to_owned()),
             };
@@ -49,12 +52,18 @@ impl Autoscale {
         };
         let min = count("min", min.unwrap_or("1"), 1)?;
         let cooldown = cooldown.map_or(Ok(COOLDOWN_DEFAULT), duration::parse).ok();
-        let nano_cpus = cpus::nano_cpus(cpu.ok_or(FORM)?).ok();
+        cpu.or(rps).ok_or(FORM)?;
+        let target = |text: Option<&str>| match text {
+            None => Some(0),
+            Some(text) => cpus::nano_cpus(text).ok().filter(|it| *it >= TARGET_MIN),
+        };
         Ok(Self {
             min,
             max: count("max", max.ok_or(FORM)?, min)?,
-            nano_cpus: nano_cpus
-                .filter(|target| *target >= NANO_CPUS_MIN)
+            nano_rps: target(rps).ok_or(
+                "rps must be a number of requests per second of at least 0.001, such as 200",
+            )?,
+            nano_cpus: target(cpu)
                 .ok_or("cpu must be a number of CPUs of at least 0.001, such as 0.5")?,
             cooldown: cooldown
                 .filter(|time| *time <= COOLDOWN_MAX)
@@ -99,6 +108,7 @@ mod tests {
             min: 1,
             max: 20,
             nano_cpus: 500_000_000,
+            nano_rps: 0,
             cooldown: COOLDOWN_DEFAULT,
         };
         for text in ["max=20,cpu=0.5", "cpu = .5, min=1, max=20, cooldown=300s"] {

@@ -9,7 +9,9 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Access;
+use crate::certificate::AcmeAccount;
 use crate::network::DATA_PATH_PORT_DEFAULT;
+use crate::route::RouteSettings;
 use crate::trust::TrustedKey;
 use crate::volume_move::VolumeMove;
 use crate::{ClusterId, Labels, Meta, NodeId, SecretBytes, Timestamp};
@@ -46,6 +48,7 @@ pub struct Cluster {
     pub lost_images: Vec<LostImage>,
     /// Moves of volumes in the order of their starts, as long as a node, a task or a client needs them.
     pub volume_moves: Vec<VolumeMove>,
+    pub acme_account: Option<AcmeAccount>,
 }
 
 /// A volume of a service whose node was removed. Tasks wait for it, so that none starts on an empty one.
@@ -108,6 +111,9 @@ pub struct ClusterSpec {
     pub external_cas: Vec<ExternalCa>,
     /// Keys of which the images of tasks need a signature.
     pub trusted_keys: Vec<TrustedKey>,
+    /// `None` means the defaults. In a request, it keeps the settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub routes: Option<RouteSettings>,
 }
 
 /// Network settings, fixed when the cluster is created.
@@ -157,6 +163,7 @@ impl Default for ClusterSpec {
             network: ClusterNetworkSpec::default(),
             external_cas: vec![],
             trusted_keys: vec![],
+            routes: None,
         }
     }
 }

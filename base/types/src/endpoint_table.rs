@@ -11,7 +11,9 @@ use std::sync::Arc;
 use crate::network::{
     Affinity, EndpointMode, Network, NetworkAttachment, PublishedPort, VirtualIp,
 };
-use crate::{NetworkId, NodeId, ServiceId, TaskId};
+use crate::route::{ProxySettings, Route};
+use crate::trial::Match;
+use crate::{NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 
 /// All records that a node has received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,6 +72,19 @@ pub struct ServiceEndpoint {
     pub aliases: Vec<(NetworkId, String)>,
     /// Percentage of new connections for the candidates of a trial.
     pub candidate_share: u8,
+    pub routing: Routing,
+}
+
+/// The settings of a service for proxies.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Routing {
+    pub routes: Vec<Route>,
+    /// Percentage of requests that are copied to the candidates of a trial.
+    pub shadow_share: u8,
+    /// Requests that always reach the candidates.
+    pub matches: Vec<Match>,
+    /// See [`Service::counted_since`](crate::Service::counted_since).
+    pub counted_since: Option<Timestamp>,
 }
 
 /// A node with which this node exchanges network traffic or gossip.
@@ -97,4 +112,6 @@ pub struct NetworkSettings {
     pub data_path_port: u16,
     /// Gossip keys: the first encrypts, all of them decrypt.
     pub gossip_keys: Vec<crate::secret_bytes::SecretBytes>,
+    /// Present if this node runs a proxy while routes exist.
+    pub proxy: Option<ProxySettings>,
 }

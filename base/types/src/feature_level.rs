@@ -27,7 +27,11 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 4 | jobs, stacks, dependencies between services, local containers on networks of the swarm, weights of block devices, trusted keys, `replace_after`, smaller snapshots |
 /// | 5 | copies of images, moves of volumes, requests to the machines of other nodes |
 /// | 6 | trials, autoscaling, rebalancing |
-pub const FEATURE_LEVEL: u32 = 6;
+/// | 7 | routes, their certificates, and the trials and autoscaling that count requests |
+pub const FEATURE_LEVEL: u32 = 7;
+
+/// The feature level that managers and nodes need for routes.
+pub const ROUTE_LEVEL: u32 = 7;
 
 /// The feature level that managers need for trials, autoscaling and rebalancing, and nodes for the first two.
 pub const RELEASE_LEVEL: u32 = 6;
@@ -110,6 +114,7 @@ pub fn required_level(spec: &ServiceSpec) -> u32 {
         (RELEASE_LEVEL, !spec.update_steps().is_empty()),
         (RELEASE_LEVEL, spec.autoscale().is_some()),
         (RELEASE_LEVEL, spec.rebalances()),
+        (ROUTE_LEVEL, spec.has_routes()),
         (task_level(&spec.task), true),
     ])
 }
@@ -123,6 +128,7 @@ pub fn cluster_level(spec: &ClusterSpec) -> u32 {
     highest([
         (TRUST_LEVEL, !spec.trusted_keys.is_empty()),
         (REPLACE_AFTER_LEVEL, has_own_time),
+        (ROUTE_LEVEL, spec.routes.is_some()),
     ])
 }
 

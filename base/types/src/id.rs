@@ -142,6 +142,10 @@ id!(
     ConfigId
 );
 id!(
+    /// ID of the certificate of a host.
+    CertificateId
+);
+id!(
     /// ID of a stack.
     StackId
 );

@@ -7,6 +7,7 @@ pub mod access;
 pub mod activity;
 pub mod address_conflict;
 pub mod autoscale;
+pub mod certificate;
 pub mod change_plan;
 pub mod cluster;
 pub mod constraint;
@@ -36,6 +37,7 @@ pub mod platform;
 pub mod preference;
 pub mod rebalance;
 pub mod resources;
+pub mod route;
 pub mod schedule;
 pub mod seccomp;
 pub mod secret;
@@ -59,6 +61,7 @@ pub mod volume;
 pub mod volume_move;
 
 pub use activity::Activity;
+pub use certificate::Certificate;
 pub use change_plan::ChangePlan;
 pub use cluster::{Cluster, ClusterSpec};
 pub use container_request::ContainerRequest;
@@ -67,7 +70,8 @@ pub use event::{Author, Event, EventFilter, EventIndex, EventKind, EventQuery};
 pub use feature_level::FEATURE_LEVEL;
 pub use format_version::FormatVersion;
 pub use id::{
-    ClientId, ClusterId, ConfigId, NetworkId, NodeId, SecretId, ServiceId, StackId, TaskId,
+    CertificateId, ClientId, ClusterId, ConfigId, NetworkId, NodeId, SecretId, ServiceId, StackId,
+    TaskId,
 };
 pub use log_driver::LogDriver;
 pub use network::{Network, NetworkSpec};

@@ -227,6 +227,9 @@ pub struct NodeNetwork {
     /// and DNS servers. See [`crate::address_conflict`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub machine_subnets: Vec<IpNet>,
+    /// Why its proxy does not serve all ports.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub proxy_problem: String,
 }
 
 impl NodeNetwork {

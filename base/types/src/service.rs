@@ -105,7 +105,10 @@ impl Service {
     #[must_use]
     pub fn trial_position(&self) -> Option<String> {
         let (step, last) = self.trial_step()?;
-        Some(format!("step {step}/{last}: {}%", self.trial?.share))
+        Some(match self.shadow_share() {
+            0 => format!("step {step}/{last}: {}%", self.trial?.share),
+            shadow => format!("step {step}/{last}: shadow-{shadow}%"),
+        })
     }
 
     /// The side of one of its tasks. Without a trial, all are stable.
@@ -121,6 +124,31 @@ impl Service {
         // A passed trial stops stable tasks. After a complete switch, no client returns to them meanwhile.
         let divides = |trial: &Trial| trial.state != TrialState::Passed || trial.share == 100;
         self.trial.filter(divides).map(|trial| trial.share)
+    }
+
+    /// The percentage of requests that proxies copy to the candidates.
+    #[must_use]
+    pub fn shadow_share(&self) -> u8 {
+        let step = |trial: Trial| {
+            self.spec
+                .update_steps()
+                .get(usize::from(trial.passed_steps))
+                .copied()
+        };
+        self.trial
+            .filter(Trial::has_reached_step)
+            .and_then(step)
+            .map_or(0, |step| step.shadow)
+    }
+
+    /// Present if proxies report its requests. The time is the start of the step whose error rate counts, if there
+    /// is one. Reports repeat it, so that no step is judged by the requests of another.
+    #[must_use]
+    pub fn counted_since(&self) -> Option<Timestamp> {
+        match self.trial.filter(Trial::has_reached_step) {
+            Some(trial) if self.spec.max_error_rate().is_some() => Some(trial.reached_at),
+            _ => (self.spec.autoscale()?.nano_rps > 0).then(Timestamp::default),
+        }
     }
 
     /// Whether a trial, an update or a rollback has not ended, also if it is paused.

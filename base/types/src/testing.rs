@@ -26,6 +26,7 @@ pub fn cluster() -> Cluster {
         lost_volumes: vec![],
         lost_images: vec![],
         volume_moves: vec![],
+        acme_account: None,
         access: crate::access::Access::default(),
         content_key: SecretBytes::default(),
         feature_level: FEATURE_LEVEL,

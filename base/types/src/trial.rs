@@ -1,9 +1,13 @@
 //! Trials: tasks with a new spec run beside all stable ones, and receive a share of the connections.
 
+mod http;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::http::{Match, REQUESTS_MIN, Verdict, error_rate, matches};
+use crate::route::RequestCounts;
 use crate::{Timestamp, Version, duration};
 
 const STEPS_MAX: usize = 20;
@@ -13,6 +17,8 @@ const STEPS_MAX: usize = 20;
 pub struct Step {
     /// Percentage of new connections for the candidates.
     pub share: u8,
+    /// Percentage of requests that are copied to the candidates, instead of a share.
+    pub shadow: u8,
     /// `None` waits for a promotion.
     pub duration: Option<Duration>,
 }
@@ -30,16 +36,27 @@ fn step(text: &str) -> Result<Step, String> {
         Some((share, time)) => (share, Some(time.trim())),
         None => (text, None),
     };
-    let share = share
+    let shadow = share.trim().strip_prefix("shadow-");
+    let share = shadow
+        .unwrap_or(share)
         .trim()
         .strip_suffix('%')
         .and_then(|number| number.trim_end().parse().ok());
     let share = share.filter(|share| *share <= 100).ok_or(
-        "each step must be a whole percentage from 0% to 100% with an optional duration, such as 5%:10m,50%",
+        "each step must be a whole percentage from 0% to 100% with an optional duration, such as 5%:10m,50% or shadow-20%",
     )?;
     let duration = time.map(duration::parse).transpose();
     let duration = duration.map_err(|problem| format!("duration of step {share}%: {problem}"))?;
-    Ok(Step { share, duration })
+    let (share, shadow) = if shadow.is_some() {
+        (0, share)
+    } else {
+        (share, 0)
+    };
+    Ok(Step {
+        share,
+        shadow,
+        duration,
+    })
 }
 
 /// The number of candidates for a share.
@@ -65,6 +82,8 @@ pub struct Trial {
     pub stable_version: Version,
     /// The other tasks up to this spec version are withdrawn. Later ones are candidates.
     pub withdrawn_version: Version,
+    /// The requests since `reached_at`, as they were when their verdict last changed.
+    pub requests: RequestCounts,
 }
 
 /// State of a trial. The last three only last until the superfluous tasks have their desired state.
@@ -121,6 +140,12 @@ impl Trial {
         }
     }
 
+    /// Whether the candidates have the share of the present step.
+    #[must_use]
+    pub fn has_reached_step(&self) -> bool {
+        matches!(self.state, TrialState::Running | TrialState::Waiting)
+    }
+
     /// Whether it has no result yet.
     #[must_use]
     pub fn is_open(&self) -> bool {
@@ -150,6 +175,7 @@ mod tests {
         let expected = [(5, Some(600)), (100, None)].map(|(share, secs)| Step {
             share,
             duration: secs.map(Duration::from_secs),
+            shadow: 0,
         });
         for text in ["5%:10m,100%", " 5 % : 600s , 100%\r\n"] {
             assert_eq!(steps(text).unwrap(), expected, "{text}");

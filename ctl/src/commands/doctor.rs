@@ -3,6 +3,7 @@
 mod cluster;
 mod images;
 mod node;
+pub(crate) mod routes;
 mod services;
 mod volumes;
 

@@ -6,6 +6,7 @@ pub(crate) mod init;
 pub(crate) mod join;
 pub(crate) mod join_token;
 pub(crate) mod leave;
+mod routes;
 mod trusted_keys;
 pub(crate) mod unlock;
 pub(crate) mod unlock_key;

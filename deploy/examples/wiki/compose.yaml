@@ -1,8 +1,9 @@
-# A wiki with a database, whose data is in a volume: http://localhost:8080
+# A wiki with a database, whose data is in a volume: http://wiki.localhost on a manager, or port
+# 8080 of any node. With WIKI_ROUTE=wiki.example.com, it has HTTPS: see docs/howto/routes.md.
 #
 #   head -c 24 /dev/urandom | base64 > password
 #   swarmctl stack deploy --wait
-#   curl --data 'Hello!' http://localhost:8080/home
+#   curl --data 'Hello!' http://wiki.localhost/home
 services:
   database:
     image: ${REDIS_IMAGE:-redis:8}
@@ -23,6 +24,8 @@ services:
       - {source: wiki, target: /srv/wiki.py}
     deploy:
       replicas: 2
+      labels:
+        swarm.route: ${WIKI_ROUTE:-wiki.localhost,tls=off},port=8000
       update_config: {order: start-first}
 
 volumes:

@@ -50,7 +50,8 @@ impl Planner for Allocator {
                 | Object::Cluster(_)
                 | Object::Secret(_)
                 | Object::Config(_)
-                | Object::Stack(_),
+                | Object::Stack(_)
+                | Object::Certificate(_),
             )
             | None => {}
         }
@@ -208,13 +209,13 @@ impl<'a> AllocationPass<'a> {
         }
     }
 
-    /// The ingress network, if the service publishes ports.
+    /// The ingress network, if the service publishes ports or has routes.
     pub(crate) fn ingress_of(
         &self,
         service: &Service,
     ) -> Result<Option<&'a Network>, AllocationError> {
         match self.ingress {
-            _ if !service::publishes(service) => Ok(None),
+            _ if !service.spec.needs_ingress() => Ok(None),
             Some(network) => Ok(Some(network)),
             None => Err(AllocationError::Nothing(
                 "no ingress network exists".to_owned(),

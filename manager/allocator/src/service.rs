@@ -11,12 +11,6 @@ use types::{Network, NetworkId, Service};
 
 use crate::allocator::{AllocationError, AllocationPass};
 
-/// True if a service publishes ports through the routing mesh.
-pub(crate) fn publishes(service: &Service) -> bool {
-    let mut ports = service.spec.endpoint.ports.iter();
-    ports.any(|port| port.mode == PublishMode::Ingress)
-}
-
 /// True if a service has the endpoint that its spec requests.
 pub(crate) fn has_endpoint(service: &Service, ingress: Option<&Network>) -> bool {
     let endpoint = &service.endpoint;
@@ -30,7 +24,7 @@ pub(crate) fn has_endpoint(service: &Service, ingress: Option<&Network>) -> bool
         EndpointMode::Vip => networks(service).collect(),
         EndpointMode::Dnsrr => BTreeSet::new(),
     };
-    if publishes(service) {
+    if service.spec.needs_ingress() {
         wanted.extend(ingress.map(|network| network.id));
     }
     held == wanted

@@ -33,6 +33,7 @@ pub struct ControlApi {
     /// Without it, images are not resolved.
     pub(crate) registry: Option<registry::Client>,
     pub(crate) own_images: Option<crate::OwnImages>,
+    pub(crate) internet: Arc<dyn acme::Internet>,
     pub(crate) cert_expiry_min: Duration,
     pub(crate) tls: Option<Tls>,
     /// Time and random numbers.
@@ -62,6 +63,7 @@ impl ControlApi {
             leader,
             registry: None,
             own_images: None,
+            internet: Arc::new(acme::Offline),
             cert_expiry_min: identity::NODE_VALIDITY_MIN,
             tls: None,
             system: System::host(),
@@ -97,6 +99,13 @@ impl ControlApi {
     #[must_use]
     pub fn with_registry(mut self, registry: Option<registry::Client>) -> Self {
         self.registry = registry;
+        self
+    }
+
+    /// Sets the way to ACME authorities and to DNS.
+    #[must_use]
+    pub fn with_internet(mut self, internet: Arc<dyn acme::Internet>) -> Self {
+        self.internet = internet;
         self
     }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use seal::{Plain, StoreKey};
 use store::{Action, Kind, Object, State, TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX};
+use types::feature_level::RELEASE_LEVEL;
 use types::filter::{self, Filter, Filters};
 use types::secret::{Content, ContentId, ContentSpec};
 use types::{Cluster, ContainerSpec, Meta, SecretBytes, Service, ServiceId, Version};
@@ -153,9 +154,11 @@ impl ControlApi {
                     .iter()
                     .any(|spec| uses(&spec.task.container, id))
             })
+            .chain(state.routes_with(id).map(|(_, service)| service))
             .map(|service| service.spec.name.as_str())
             .collect();
         names.sort_unstable();
+        names.dedup();
         let (kind, name) = (id.kind(), &content.spec.name);
         let plural = if names.len() == 1 {
             "service"
@@ -244,7 +247,7 @@ impl ControlApi {
             }
             let mut changed = batch.services.iter().filter_map(|id| state.service(*id));
             if changed.any(|service| !service.spec.update_steps().is_empty()) {
-                release::check_nodes(&state)?;
+                release::check_nodes(&state, RELEASE_LEVEL)?;
             }
             self.permit_actions(&batch.actions).await?;
             match self.propose(batch.actions).await {

@@ -32,6 +32,7 @@ mod node;
 mod plan;
 mod registry_login;
 mod root;
+mod route;
 mod secret;
 mod service;
 mod stack;
@@ -60,6 +61,7 @@ pub use network::{
 pub use node::{NodeList, NodeView};
 pub use registry_login::RegistryView;
 pub use root::RotateRoot;
+pub use route::route_list;
 pub use service::{
     PlannedMove, RebalancePlan, ServiceChanged, ServiceProgress, ServiceView, ServiceWatch,
     TaskProgress, UpdateService, UpdateTo,

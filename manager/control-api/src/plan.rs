@@ -80,7 +80,11 @@ fn object_id(action: &Action) -> Option<ObjectId> {
         Action::Remove { id, .. } => *id,
         _ => return None,
     };
-    (!matches!(id.kind(), Kind::Cluster | Kind::Task | Kind::Stack)).then_some(id)
+    (!matches!(
+        id.kind(),
+        Kind::Cluster | Kind::Task | Kind::Stack | Kind::Certificate
+    ))
+    .then_some(id)
 }
 
 fn objects(before: &State, after: &State, actions: &[Action]) -> Vec<ObjectPlan> {
@@ -151,6 +155,7 @@ pub(crate) fn name(object: &Object) -> String {
         Object::Config(it) => it.spec.name.clone(),
         Object::Network(it) => it.spec.name.clone(),
         Object::Stack(it) => it.name.clone(),
+        Object::Certificate(it) => it.host.clone(),
         Object::Task(_) | Object::Cluster(_) => object.id().text().to_owned(),
     }
 }

@@ -62,6 +62,7 @@ impl ControlApi {
                 None => false,
             };
             if !is_newest {
+                crate::route::check::new_content(&self.state(), id, &plain, None)?;
                 new_version = Some(vault.encode(id, read.newest() + 1, &plain)?);
             }
         }

@@ -110,7 +110,10 @@ impl ControlApi {
         self.check_level(required_level(spec))?;
         let warning = self.resolve_image(spec, image).await?;
         let warnings = validate::warnings(spec).into_iter();
-        Ok(warnings.chain(warning).collect())
+        Ok(warnings
+            .chain(warning)
+            .chain(crate::route::check::warning(&self.state(), spec))
+            .collect())
     }
 
     /// A service with this spec, which can refer to other objects by name. Reports errors early: the
@@ -128,9 +131,12 @@ impl ControlApi {
             });
         }
         let id = ServiceId::generate(&mut self.system.random());
-        state.check_service(id, &spec).map_err(Error::from_check)?;
         let mut service = Service::new(id, spec);
         release::check(state, None, &service)?;
+        state
+            .check_service(id, &service.spec)
+            .and_then(|()| state.check_route_conflicts(id, &service.spec))
+            .map_err(Error::from_check)?;
         let (schedule, now) = (service.spec.schedule.as_ref(), self.system.now());
         service.job_status = service.job_status.map(|_| JobStatus::new(schedule, now));
         Ok(service)

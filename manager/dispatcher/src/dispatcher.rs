@@ -11,6 +11,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use types::NodeId;
 use types::autoscale::TaskLoad;
+use types::route::RequestReport;
 
 use crate::Options;
 use crate::image_copies::Copier;
@@ -105,6 +106,12 @@ impl Dispatcher {
     /// The load that nodes have reported since the last call.
     pub fn take_loads(&self) -> Vec<TaskLoad> {
         self.leadership().map_or(vec![], |it| it.loads.take())
+    }
+
+    /// The requests that proxies have reported since the last call.
+    pub fn take_requests(&self) -> Vec<(NodeId, RequestReport)> {
+        self.leadership()
+            .map_or(vec![], |it| it.loads.take_requests())
     }
 
     /// The current leadership, if this manager is the leader.

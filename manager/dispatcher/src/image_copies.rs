@@ -98,6 +98,12 @@ async fn changed(watch: &mut Watch) {
 fn affects_copies(change: &Change) -> bool {
     matches!(
         change.new.as_ref().or(change.old.as_ref()),
-        Some(Object::Service(_) | Object::Stack(_) | Object::Node(_) | Object::Cluster(_))
+        Some(
+            Object::Service(_)
+                | Object::Stack(_)
+                | Object::Certificate(_)
+                | Object::Node(_)
+                | Object::Cluster(_)
+        )
     )
 }

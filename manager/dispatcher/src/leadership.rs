@@ -25,7 +25,7 @@ use crate::liveness::{Limits, Liveness, Loss};
 use crate::loads::Loads;
 use crate::mailbox::Mailbox;
 use crate::writer::Writer;
-use crate::{Answers, Options, SecretDrivers, assignments};
+use crate::{Answers, Options, SecretDrivers, assignments, route_keys};
 
 /// Status of a node that is only disconnected.
 const DAEMON_LOST: &str =
@@ -156,6 +156,16 @@ impl Leadership {
 
     /// Marks dirty records in the sessions that a commit affects.
     pub(crate) fn route(&self, commit: &Commit, now: Instant) {
+        if commit
+            .changes
+            .iter()
+            .any(|change| route_keys::is_of_interest(change, &commit.state))
+        {
+            commit
+                .state
+                .proxy_nodes()
+                .for_each(|node| self.mark_node(node, node));
+        }
         for change in &commit.changes {
             for marked in endpoints::concerns(change, &commit.state) {
                 self.mark_endpoints(&marked);

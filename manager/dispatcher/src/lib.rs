@@ -40,6 +40,7 @@ mod node_notice;
 mod options;
 mod orphans;
 mod reports;
+mod route_keys;
 mod secret_driver;
 mod service;
 mod session;

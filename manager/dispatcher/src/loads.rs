@@ -1,4 +1,4 @@
-//! The load of tasks with autoscaling: which ones a node measures, and its reports.
+//! The load of tasks with autoscaling: which ones a node measures, and its reports. Also those of proxies.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,11 +6,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use proto::dispatcher as wire;
 use store::State;
 use types::autoscale::TaskLoad;
-use types::{NodeId, Task, TaskId, Timestamp};
+use types::route::RequestReport;
+use types::{NodeId, ServiceId, Task, TaskId, Timestamp};
 
-/// The last report of each task, until the autoscaler takes it.
+/// The last report of each task and the sums of each proxy, until the autoscaler takes them.
 #[derive(Debug, Default)]
-pub(crate) struct Loads(Mutex<HashMap<TaskId, TaskLoad>>);
+pub(crate) struct Loads {
+    tasks: Mutex<HashMap<TaskId, TaskLoad>>,
+    requests: Mutex<HashMap<(NodeId, ServiceId), RequestReport>>,
+}
 
 impl Loads {
     /// Ignores the tasks that the node was not requested to measure, such as those of other nodes.
@@ -39,8 +43,44 @@ impl Loads {
         std::mem::take(&mut *self.lock()).into_values().collect()
     }
 
+    /// Ignores nodes without a proxy, which must not be able to end trials or to scale services.
+    pub(crate) fn add_requests(&self, state: &State, node: NodeId, message: wire::RequestReports) {
+        if !state.node(node).is_some_and(|node| state.has_proxy(node)) {
+            return;
+        }
+        let mut sums = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        for mut report in message
+            .reports
+            .into_iter()
+            .flat_map(RequestReport::try_from)
+        {
+            if state
+                .service(report.service)
+                .and_then(|it| it.counted_since())
+                != Some(report.counted_since)
+            {
+                continue;
+            }
+            if let Some(sum) = sums
+                .get(&(node, report.service))
+                .filter(|it| it.counted_since == report.counted_since)
+            {
+                report.elapsed = report.elapsed.saturating_add(sum.elapsed);
+                report.counts = report.counts.zip(sum.counts, u64::saturating_add);
+            }
+            sums.insert((node, report.service), report);
+        }
+    }
+
+    pub(crate) fn take_requests(&self) -> Vec<(NodeId, RequestReport)> {
+        let mut sums = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        sums.drain()
+            .map(|((node, _), report)| (node, report))
+            .collect()
+    }
+
     fn lock(&self) -> MutexGuard<'_, HashMap<TaskId, TaskLoad>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

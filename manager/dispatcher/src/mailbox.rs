@@ -18,7 +18,7 @@ const PERMISSIONS_MAX: usize = 1000;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Dirty {
     pub(crate) tasks: BTreeSet<TaskId>,
-    /// The node object, its copies of images, the managers or the root CAs.
+    /// The node object, its copies of images, the keys of its proxy, the managers or the root CAs.
     pub(crate) node: bool,
     /// A network check was requested.
     pub(crate) check: bool,

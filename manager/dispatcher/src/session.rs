@@ -29,6 +29,7 @@ use crate::network_check::{self, Checks, Next};
 use crate::node_events::{self, PendingEvents};
 use crate::node_notice::SentNotice;
 use crate::reports;
+use crate::route_keys::SentRouteKeys;
 use crate::stops::{self, Confirmations, HeldStops};
 use crate::traces;
 use crate::wireguard_keys;
@@ -54,6 +55,7 @@ pub(crate) struct Session {
     stops: HeldStops,
     confirmations: Confirmations,
     sent_notice: SentNotice,
+    route_keys: SentRouteKeys,
     measured: MeasuredTasks,
     /// The batch that is being stored.
     batch: Option<(u64, Written)>,
@@ -110,6 +112,7 @@ impl Session {
             confirmations: Confirmations::default(),
             sent_notice,
             measured: MeasuredTasks::default(),
+            route_keys: SentRouteKeys::default(),
             batch: None,
             attaching: JoinSet::new(),
             events: None,
@@ -277,6 +280,14 @@ impl Session {
         {
             self.send(manager_message::Message::Node(notice)).await?;
         }
+        if dirty.node || dirty.all {
+            for keys in self
+                .route_keys
+                .update(&state, self.node, self.contents.seal_key())
+            {
+                self.send(manager_message::Message::RouteKeys(keys)).await?;
+            }
+        }
         let endpoints = self.endpoints(&state, dirty.all, dirty.endpoints);
         let set = if dirty.all {
             let mut around = self.contents.complete(&state);
@@ -422,6 +433,13 @@ impl Session {
             Some(agent_message::Message::Load(report)) => {
                 let now = self.leadership.system.now();
                 self.leadership.loads.add(&report, &self.measured, now);
+                Ok(())
+            }
+            Some(agent_message::Message::Requests(reports)) => {
+                let state = self.leadership.store.state();
+                self.leadership
+                    .loads
+                    .add_requests(&state, self.node, reports);
                 Ok(())
             }
             Some(agent_message::Message::Register(_)) => {

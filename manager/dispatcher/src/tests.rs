@@ -6,5 +6,6 @@ pub(crate) mod contents;
 pub(crate) mod fixture;
 mod liveness;
 mod reports;
+mod routes;
 mod sessions;
 mod stops;

@@ -74,6 +74,7 @@ fn name(object: &Object) -> String {
         Object::Secret(secret) => secret.spec.name.clone(),
         Object::Config(config) => config.spec.name.clone(),
         Object::Network(network) => network.spec.name.clone(),
+        Object::Certificate(certificate) => certificate.host.clone(),
         Object::Stack(stack) => stack.name.clone(),
     }
 }
@@ -86,7 +87,7 @@ fn spec(object: &Object) -> Value {
     match object {
         Object::Node(node) => json(&node.spec),
         Object::Service(service) => json(&service.spec),
-        Object::Task(_) | Object::Stack(_) => Value::Null,
+        Object::Task(_) | Object::Stack(_) | Object::Certificate(_) => Value::Null,
         Object::Cluster(cluster) => json(&cluster.spec),
         Object::Secret(secret) => json(&secret.spec),
         Object::Config(config) => json(&config.spec),

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use store::{Change, Object, State};
 use types::service::ServiceMode;
-use types::{Event, EventKind, Node, Service, Task, TaskState, Timestamp};
+use types::{Certificate, Event, EventKind, Node, Service, Task, TaskState, Timestamp};
 
 /// The event of a change. `None` if users cannot see it, such as a new address.
 pub(crate) fn event(change: &Change, state: &State, now: Timestamp) -> Option<Event> {
@@ -28,6 +28,12 @@ pub(crate) fn event(change: &Change, state: &State, now: Timestamp) -> Option<Ev
         (Some(Object::Task(old)), Object::Task(task)) if action == "update" => {
             task_update(new(EventKind::Task, &task.name()), old, task, state)
         }
+        (old, Object::Certificate(_)) => certificate_update(
+            old.as_ref().and_then(Object::as_certificate),
+            change.new.as_ref()?.as_certificate()?,
+            state,
+            now,
+        ),
         (_, Object::Task(_) | Object::Cluster(_) | Object::Stack(_)) => None,
     }
 }
@@ -86,6 +92,25 @@ fn release_attributes(service: &Service) -> Vec<(&'static str, String)> {
     attributes.push(("rebalance.slots", slots.collect::<Vec<_>>().join(",")));
     attributes.push(("rebalance.error", service.rebalancing.error.clone()));
     attributes
+}
+
+/// A new certificate or a failure, as an event of the host's first service: clients know that kind.
+fn certificate_update(
+    old: Option<&Certificate>,
+    new: &Certificate,
+    state: &State,
+    now: Timestamp,
+) -> Option<Event> {
+    let expiry = |it: &Certificate| it.issued.as_ref().map(|it| it.not_after.to_string());
+    let visible = |it: &Certificate| (expiry(it), it.failures.count, it.failures.error.clone());
+    let (_, service) = state.routes_of_host(&new.host).next()?;
+    (old.map(visible).unwrap_or_default() != visible(new)).then(|| {
+        Event::of_cluster(now, EventKind::Service, "certificate", service.id)
+            .with("name", &service.spec.name)
+            .with("host", &new.host)
+            .with("expires", expiry(new).unwrap_or_default())
+            .with("error", &new.failures.error)
+    })
 }
 
 fn node_update(event: Event, old: &Node, new: &Node) -> Option<Event> {

@@ -1,16 +1,20 @@
 //! The autoscaler: a control loop that adds up the reported load of each service, and sets its replicas.
 
 mod demand;
+mod requests;
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use store::{Action, Change, Object, Plan, PlanContext, Planner, State, without_delaying_raft};
 use types::autoscale::{Autoscale, REPORT_PERIOD, Scaling, TaskLoad};
+use types::node::NodeState;
+use types::route::RequestReport;
 use types::trial::Side;
-use types::{Service, ServiceId, Task, TaskId, TaskState, Timestamp};
+use types::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 
-use self::demand::{Demand, Load, WINDOW};
+use self::demand::{Demand, Load, Target, WINDOW};
+use self::requests::RequestRates;
 
 /// Time in which a new task counts with at most the target, so that a costly start causes no growth.
 const WARM_UP: Duration = Duration::from_secs(30);
@@ -18,9 +22,16 @@ const WARM_UP: Duration = Duration::from_secs(30);
 /// Sets the replicas of services with autoscaling. Only the result is stored, so a new leader measures again.
 #[derive(Debug, Default)]
 pub struct Autoscaler {
-    services: BTreeMap<ServiceId, Demand>,
+    services: BTreeMap<ServiceId, Demands>,
     tasks: HashMap<TaskId, Measured>,
     planned_at: Timestamp,
+}
+
+#[derive(Debug, Default)]
+struct Demands {
+    cpu: Demand,
+    requests: Demand,
+    rates: RequestRates,
 }
 
 #[derive(Debug)]
@@ -64,8 +75,19 @@ impl Planner for Autoscaler {
         }
         if now.since(self.planned_at) >= REPORT_PERIOD {
             self.planned_at = now;
+            let proxies = state
+                .proxy_nodes()
+                .filter(|node| node.status.state != NodeState::Down);
+            let proxies: Vec<&Node> = proxies.map(AsRef::as_ref).collect();
             let actions = self.services.iter_mut().filter_map(|(id, demand)| {
-                scale(state, state.service(*id)?, &self.tasks, demand, now)
+                scale(
+                    state,
+                    state.service(*id)?,
+                    &self.tasks,
+                    &proxies,
+                    demand,
+                    now,
+                )
             });
             plan.add_independent(without_delaying_raft(self.tasks.len(), || {
                 actions.collect()
@@ -77,6 +99,34 @@ impl Planner for Autoscaler {
 }
 
 impl Autoscaler {
+    /// Records the report of a proxy for the next plan.
+    pub fn record_requests(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        report: &RequestReport,
+        now: Timestamp,
+    ) {
+        if let Some((demands, service)) = self
+            .services
+            .get_mut(&report.service)
+            .zip(state.service(report.service))
+        {
+            // Copies are no demand.
+            let candidate = if service.shadow_share() == 0 {
+                report.counts.candidate
+            } else {
+                0
+            };
+            demands.rates.add(
+                node,
+                report.counts.stable.saturating_add(candidate),
+                report.elapsed,
+                now,
+            );
+        }
+    }
+
     /// Records reports of nodes for the next plan.
     pub fn record(&mut self, state: &State, loads: impl IntoIterator<Item = TaskLoad>) {
         for last in loads {
@@ -103,14 +153,43 @@ fn scale(
     state: &State,
     service: &Service,
     measured: &HashMap<TaskId, Measured>,
-    demand: &mut Demand,
+    proxies: &[&Node],
+    demands: &mut Demands,
     now: Timestamp,
 ) -> Option<Action> {
     let (settings, stored) = (service.spec.autoscale()?, service.scaling.as_ref()?);
     let present = service.spec.mode.replicas()?;
     let (load, problem) = sum(state, service, &settings, measured, now);
-    demand.add(load, settings.cooldown, now);
-    let decision = demand.decide(&settings, present, !service.is_changing(), now)?;
+    let (rate, silent) = demands
+        .rates
+        .sum(proxies, present.saturating_mul(settings.nano_rps), now);
+    let problem = problem.or(silent.filter(|_| settings.nano_rps > 0));
+    let mut decisions = vec![];
+    for (demand, load, nanos, unit) in [
+        (&mut demands.cpu, load, settings.nano_cpus, "CPUs in use"),
+        (
+            &mut demands.requests,
+            rate,
+            settings.nano_rps,
+            "requests per second",
+        ),
+    ] {
+        if nanos == 0 {
+            *demand = Demand::default();
+            continue;
+        }
+        demand.add(load, settings.cooldown, now);
+        decisions.push(demand.decide(
+            &settings,
+            Target { nanos, unit },
+            present,
+            !service.is_changing(),
+            now,
+        ));
+    }
+    let decision = decisions
+        .into_iter()
+        .reduce(|a, b| Some(a?.larger(b?, present)))??;
     let limit = decision.is_limited.then(|| {
         format!(
             "the load needs more tasks than the maximum of {}",

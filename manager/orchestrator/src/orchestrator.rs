@@ -76,7 +76,11 @@ impl Planner for Orchestrator {
                 (Some(Object::Node(old)), Some(_)) => self.observe_node(old, node),
                 (_, _) => self.mark_node(node.id),
             },
-            Object::Secret(_) | Object::Config(_) | Object::Network(_) | Object::Stack(_) => {}
+            Object::Secret(_)
+            | Object::Config(_)
+            | Object::Network(_)
+            | Object::Stack(_)
+            | Object::Certificate(_) => {}
             Object::Cluster(cluster) => {
                 let moves = cluster.volume_moves.iter();
                 let stopping = moves.filter(|moving| moving.phase == MovePhase::Stopping);

@@ -33,11 +33,10 @@ impl Revision {
     pub(crate) fn new<'t>(service: &Service, tasks: impl Iterator<Item = &'t Task>) -> Self {
         let requested = &*service.spec.task;
         let ports = service.spec.endpoint.ports.iter();
-        let (host_ports, ingress_ports): (Vec<_>, Vec<_>) =
-            ports.partition(|port| port.mode == PublishMode::Host);
+        let host_ports = ports.filter(|port| port.mode == PublishMode::Host);
         let mut revision = Self {
-            host_ports: host_ports.into_iter().cloned().collect(),
-            is_published: !ingress_ports.is_empty(),
+            host_ports: host_ports.cloned().collect(),
+            is_published: service.spec.needs_ingress(),
             has_port_changes: false,
             versions: HashMap::from([(service.spec_version, SpecDiff::Same)]),
             current: service.spec_version,

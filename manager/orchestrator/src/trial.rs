@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use types::rebalance::Rebalancing;
 use types::task::CONTAINER_MISSING;
-use types::trial::{Side, Trial, TrialState};
+use types::trial::{Side, Trial, TrialState, Verdict};
 use types::update::{UpdateState, UpdateStatus};
 use types::{Service, Task, TaskState, Timestamp};
 
@@ -97,6 +97,13 @@ fn react_to_failures(
         && update::exceeds_ratio(view.update_config(), failed.len(), wanted)
     {
         update::fail(view, status, first, plan);
+    } else if verdict(view, trial) == Some(Verdict::Bad) {
+        let (new, stable) = trial.requests.error_rates();
+        let cause = format!(
+            "due to errors in {new:.1}% of {} requests to new tasks (stable: {stable:.1}%)",
+            trial.requests.candidate
+        );
+        update::fail_because(view, status, &cause, plan);
     } else if let Some(task) = candidates
         .values()
         .find_map(|slot| given_up(view, trial, slot))
@@ -125,6 +132,16 @@ fn react_to_failures(
         });
     }
     plan.service.is_some()
+}
+
+/// The verdict on the candidates of the present step, if their error rate is limited.
+fn verdict(view: &ServiceContext<'_>, trial: Trial) -> Option<Verdict> {
+    let limit = view
+        .service
+        .spec
+        .max_error_rate()
+        .filter(|_| trial.has_reached_step())?;
+    Some(trial.requests.verdict(limit))
 }
 
 /// Keeps all replicas running with the stable spec. Returns their slots.
@@ -214,6 +231,7 @@ fn count(view: &ServiceContext<'_>, wanted: usize, slots: &Slots<'_>) -> Candida
     };
     Candidates {
         wanted,
+        are_judged: view.service.spec.max_error_rate().is_some(),
         are_running: slots.len() == wanted && missing.is_empty(),
         obstacle,
     }

@@ -356,6 +356,16 @@ pub(crate) fn fail(
     plan: &mut ServicePlan<'_>,
 ) {
     let cause = format!("due to failure or early termination of task {}", failed.id);
+    fail_because(view, status, &cause, plan);
+}
+
+/// Pauses the update or rolls it back. `cause` starts with "due to".
+pub(crate) fn fail_because(
+    view: &ServiceContext<'_>,
+    status: &UpdateStatus,
+    cause: &str,
+    plan: &mut ServicePlan<'_>,
+) {
     let wants_rollback = view.update_config().failure_action == FailureAction::Rollback;
     let (state, message) = match &view.service.previous_spec {
         _ if view.is_rolling_back() => (

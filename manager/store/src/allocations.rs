@@ -172,7 +172,8 @@ impl Allocations {
                 | Object::Cluster(_)
                 | Object::Secret(_)
                 | Object::Config(_)
-                | Object::Stack(_),
+                | Object::Stack(_)
+                | Object::Certificate(_),
             )
             | None => {}
         }
@@ -185,7 +186,8 @@ impl Allocations {
                 | Object::Cluster(_)
                 | Object::Secret(_)
                 | Object::Config(_)
-                | Object::Stack(_),
+                | Object::Stack(_)
+                | Object::Certificate(_),
             )
             | None => {}
         }

@@ -21,7 +21,7 @@ use crate::{RefusalReason, State};
 const NAMES_MAX: usize = 5;
 
 /// Result of a check: the reason for the rejection, and a message or the name of the object.
-type Refused = Result<(), (RefusalReason, String)>;
+pub(crate) type Refused = Result<(), (RefusalReason, String)>;
 
 /// Networks that exist on every node and are not stored, as in Docker.
 pub const PREDEFINED: [NetworkDriver; 3] = [
@@ -32,7 +32,7 @@ pub const PREDEFINED: [NetworkDriver; 3] = [
 
 impl State {
     /// Checks whether a service with this spec can be stored. Its networks must exist, and its
-    /// ports must not be published by another service.
+    /// ports and routes must not belong to another service.
     pub fn check_service(&self, id: types::ServiceId, spec: &ServiceSpec) -> Refused {
         for attachment in &spec.task.networks {
             let target = &attachment.target;
@@ -54,7 +54,7 @@ impl State {
         for port in &spec.endpoint.ports {
             self.check_port(id, port)?;
         }
-        Ok(())
+        self.check_routes(id, spec)
     }
 
     /// The ingress network, which implements the routing mesh.
@@ -100,7 +100,7 @@ impl State {
 
     /// The purpose of a port that nodes use to communicate with each other. Publishing it would
     /// disconnect nodes, even those without a task of the service.
-    fn own_purpose(&self, port: &PublishedPort) -> Option<&'static str> {
+    pub(crate) fn own_purpose(&self, port: &PublishedPort) -> Option<&'static str> {
         let number = port.published_port;
         let serves = |status: &ManagerStatus| {
             let address = status.addr.parse::<SocketAddr>();
@@ -172,11 +172,19 @@ impl State {
         };
         let services = self.allocations().services_on(id);
         let services = services.filter_map(|id| Some(self.service(id)?.spec.name.clone()));
+        let routed = self
+            .routes()
+            .filter(|_| network.spec.ingress)
+            .map(|(_, service)| service);
         let publishing = self.services().filter(|service| {
             network.spec.ingress && ports_of(service).any(|p| p.mode == PublishMode::Ingress)
         });
         let names: std::collections::BTreeSet<String> = services
-            .chain(publishing.map(|service| service.spec.name.clone()))
+            .chain(
+                publishing
+                    .chain(routed)
+                    .map(|service| service.spec.name.clone()),
+            )
             .collect();
         let tasks = self.allocations().tasks_on(id);
         let tasks = tasks.filter_map(|id| self.task(id));
@@ -193,7 +201,9 @@ impl State {
         if !names.is_empty() {
             let hint = match (kind, network.spec.ingress) {
                 ("task" | "container", _) => "disconnect it, or wait until it has stopped",
-                (_, true) => "update it to publish no port in ingress mode first",
+                (_, true) => {
+                    "update it to have no route and to publish no port in ingress mode first"
+                }
                 (_, false) => "remove it, or update it with --network-rm, first",
             };
             return Err((

@@ -22,6 +22,7 @@ mod planner;
 mod progress;
 mod propose;
 mod record;
+mod routes;
 mod state;
 mod store;
 pub mod subnets;
@@ -40,6 +41,7 @@ pub use planner::{Plan, PlanContext, Planner};
 pub use progress::{LoopMonitor, Progress};
 pub use propose::{Propose, ProposeError};
 pub use record::EventRecord;
+pub use routes::SealedChain;
 pub use state::State;
 pub use store::{Commit, Event, RestoreError, Store, Watch};
 pub use transaction::{

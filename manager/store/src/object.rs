@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use types::id::ParseIdError;
 use types::{
-    Cluster, ClusterId, Config, ConfigId, Meta, Network, NetworkId, Node, NodeId, Secret, SecretId,
-    Service, ServiceId, Stack, StackId, Task, TaskId,
+    Certificate, CertificateId, Cluster, ClusterId, Config, ConfigId, Meta, Network, NetworkId,
+    Node, NodeId, Secret, SecretId, Service, ServiceId, Stack, StackId, Task, TaskId,
 };
 
 /// Defines [`Kind`], [`Object`] and [`ObjectId`]. Each kind has a type, an ID, a method that returns
@@ -127,6 +127,7 @@ kinds! {
     Config(ConfigId) as_config "config",
     Network(NetworkId) as_network "network",
     Stack(StackId) as_stack "stack",
+    Certificate(CertificateId) as_certificate "certificate",
 }
 
 impl fmt::Display for ObjectId {

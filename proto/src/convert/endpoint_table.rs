@@ -1,7 +1,7 @@
 //! Conversions of the endpoint table.
 
 use types::NetworkId;
-use types::endpoint_table::{NetworkSettings, Peer, ServiceEndpoint, TaskEndpoint};
+use types::endpoint_table::{NetworkSettings, Peer, Routing, ServiceEndpoint, TaskEndpoint};
 
 use super::ConvertError;
 use super::field::{Field, decode};
@@ -14,11 +14,12 @@ messages! {
         task = task_id, service = service_id, node = node_id
     }
     required ServiceEndpoint = dispatcher::ServiceEndpoint {
-        name, mode, affinity, ports, virtual_ips, aliases, candidate_share;
+        name, mode, affinity, ports, virtual_ips, aliases, candidate_share, routing;
         service = service_id
     }
     required Peer = dispatcher::Peer { index, data_path, wireguard_keys, alive; node = node_id }
-    required NetworkSettings = dispatcher::NetworkSettings { index, data_path_port, gossip_keys }
+    required NetworkSettings = dispatcher::NetworkSettings { index, data_path_port, gossip_keys, proxy }
+    omitted Routing = dispatcher::Routing { routes, shadow_share, matches, counted_since }
 }
 
 impl Field<dispatcher::NetworkAlias> for (NetworkId, String) {

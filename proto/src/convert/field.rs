@@ -13,10 +13,12 @@ use types::local::{HostMode, IpcMode, NetworkMode, PidMode};
 use types::network::NetworkTarget;
 use types::node::KeyDigest;
 use types::resources::GenericResources;
+use types::route::Route;
 use types::text::{Text, Value};
+use types::trial::Match;
 use types::{
-    ClientId, ClusterId, ConfigId, NetworkId, NodeId, SecretBytes, SecretId, ServiceId, StackId,
-    TaskId, TaskState, Timestamp, TraceContext, Version,
+    CertificateId, ClientId, ClusterId, ConfigId, NetworkId, NodeId, SecretBytes, SecretId,
+    ServiceId, StackId, TaskId, TaskState, Timestamp, TraceContext, Version,
 };
 
 use super::ConvertError;
@@ -106,6 +108,9 @@ texts!(
     SecretId,
     ServiceId,
     StackId,
+    CertificateId,
+    Route,
+    Match,
     TaskId,
     IpAddr,
     IpNet,

@@ -28,7 +28,7 @@ messages! {
     default NodeStatus = objects::NodeStatus { state, message, addr, is_unreachable }
     default NodeCertificate = objects::NodeCertificate { keys, renew_now }
     default NodeNetwork = objects::NodeNetwork {
-        data_path, wireguard_keys, machine_subnets,
+        data_path, wireguard_keys, machine_subnets, proxy_problem,
     }
     default NodeVolume = objects::NodeVolume { name, is_shared, imported_at }
     default TlsInfo = objects::TlsInfo {

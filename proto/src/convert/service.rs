@@ -34,7 +34,7 @@ messages! {
         trace, job_status, deployment, trial, scaling, rebalancing,
     }
     required Trial = objects::Trial {
-        state, passed_steps, share, reached_at, resumed_at, stable_version, withdrawn_version,
+        state, passed_steps, share, reached_at, resumed_at, stable_version, withdrawn_version, requests,
     }
     required Scaling = objects::Scaling { since, reason, problem }
     omitted Rebalancing = objects::Rebalancing { is_requested, moves, error, rests_until }

@@ -50,6 +50,8 @@ match path {
     "/swarm.control.v1.Control/RunJob" => Some(crate::packages::swarm::control::v1::RunJobRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/Promote" => Some(crate::packages::swarm::control::v1::PromoteRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/Rebalance" => Some(crate::packages::swarm::control::v1::RebalanceRequest::decode(bytes).map(drop)),
+    "/swarm.control.v1.Control/ListRoutes" => Some(crate::packages::swarm::control::v1::ListRoutesRequest::decode(bytes).map(drop)),
+    "/swarm.control.v1.Control/RetryCertificate" => Some(crate::packages::swarm::control::v1::RetryCertificateRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/PlanService" => Some(crate::packages::swarm::control::v1::PlanServiceRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/WatchService" => Some(crate::packages::swarm::control::v1::WatchServiceRequest::decode(bytes).map(drop)),
     "/swarm.control.v1.Control/ServiceLogs" => Some(crate::packages::swarm::control::v1::ServiceLogsRequest::decode(bytes).map(drop)),

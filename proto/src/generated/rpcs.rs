@@ -50,6 +50,8 @@
     "/swarm.control.v1.Control/RunJob",
     "/swarm.control.v1.Control/Promote",
     "/swarm.control.v1.Control/Rebalance",
+    "/swarm.control.v1.Control/ListRoutes",
+    "/swarm.control.v1.Control/RetryCertificate",
     "/swarm.control.v1.Control/PlanService",
     "/swarm.control.v1.Control/WatchService",
     "/swarm.control.v1.Control/ServiceLogs",

@@ -38,7 +38,7 @@ pub struct ContainerRequest {
 pub struct AgentMessage {
     #[prost(
         oneof = "agent_message::Message",
-        tags = "1, 2, 3, 4, 5, 110, 120, 130, 140, 150, 160, 170"
+        tags = "1, 2, 3, 4, 5, 110, 120, 130, 140, 150, 160, 170, 180"
     )]
     pub message: ::core::option::Option<agent_message::Message>,
 }
@@ -73,6 +73,8 @@ pub mod agent_message {
         EndpointsApplied(super::EndpointsApplied),
         #[prost(message, tag = "170")]
         Load(super::LoadReport),
+        #[prost(message, tag = "180")]
+        Requests(super::RequestReports),
     }
 }
 /// All tasks whose load the node must report, every two seconds. A session starts without any.
@@ -179,7 +181,7 @@ pub struct TaskReport {
 pub struct ManagerMessage {
     #[prost(
         oneof = "manager_message::Message",
-        tags = "1, 2, 3, 4, 5, 110, 120, 130, 131, 140, 141, 150, 160, 170"
+        tags = "1, 2, 3, 4, 5, 110, 120, 130, 131, 140, 141, 150, 160, 170, 180"
     )]
     pub message: ::core::option::Option<manager_message::Message>,
 }
@@ -216,6 +218,8 @@ pub mod manager_message {
         ConfirmEndpoints(super::ConfirmEndpoints),
         #[prost(message, tag = "170")]
         Measure(super::MeasureTasks),
+        #[prost(message, tag = "180")]
+        RouteKeys(super::RouteKeys),
     }
 }
 /// Requests a response when the load balancers and DNS of the node use the assignments sent before. The next message of
@@ -550,6 +554,8 @@ pub struct ServiceEndpoint {
     /// Percentage of new connections for the candidates of a trial.
     #[prost(uint32, tag = "8")]
     pub candidate_share: u32,
+    #[prost(message, optional, tag = "9")]
+    pub routing: ::core::option::Option<Routing>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NetworkAlias {
@@ -579,6 +585,9 @@ pub struct NetworkSettings {
     pub data_path_port: u32,
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub gossip_keys: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Present if the node runs a proxy while routes exist.
+    #[prost(message, optional, tag = "4")]
+    pub proxy: ::core::option::Option<super::super::objects::v1::ProxySettings>,
 }
 /// Data about the node itself and its managers. Sent at the start and after each change.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -635,6 +644,51 @@ pub struct TaskRecord {
     /// The managers have removed the task: stop it, and remove its container and this record.
     #[prost(bool, tag = "2")]
     pub withdrawn: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Routing {
+    #[prost(string, repeated, tag = "1")]
+    pub routes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "2")]
+    pub shadow_share: u32,
+    #[prost(string, repeated, tag = "3")]
+    pub matches: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Present if proxies must report the requests of the service, every second.
+    #[prost(uint64, optional, tag = "4")]
+    pub counted_since: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RequestReports {
+    #[prost(message, repeated, tag = "1")]
+    pub reports: ::prost::alloc::vec::Vec<RequestReport>,
+}
+/// The requests since the previous report.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestReport {
+    #[prost(string, tag = "1")]
+    pub service_id: ::prost::alloc::string::String,
+    /// From Routing.
+    #[prost(uint64, tag = "2")]
+    pub counted_since: u64,
+    #[prost(uint64, tag = "3")]
+    pub elapsed: u64,
+    #[prost(message, optional, tag = "4")]
+    pub counts: ::core::option::Option<super::super::objects::v1::RequestCounts>,
+}
+/// Changes of the keys for the proxy of the node. A session starts without any.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RouteKeys {
+    #[prost(string, tag = "1")]
+    pub thumbprint: ::prost::alloc::string::String,
+    /// Chain and key by host, encrypted with the key from Register. Empty removes the host.
+    #[prost(btree_map = "string, bytes", tag = "2")]
+    pub certificates: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::vec::Vec<u8>,
+    >,
+    /// The changes continue in the next message of this kind.
+    #[prost(bool, tag = "3")]
+    pub has_more: bool,
 }
 /// Generated client implementations.
 pub mod dispatcher_client {

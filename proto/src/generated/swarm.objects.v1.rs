@@ -64,6 +64,8 @@ pub struct Trial {
     pub stable_version: u64,
     #[prost(uint64, tag = "7")]
     pub withdrawn_version: u64,
+    #[prost(message, optional, tag = "8")]
+    pub requests: ::core::option::Option<RequestCounts>,
 }
 /// The reason for the number of replicas.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -737,6 +739,8 @@ pub struct NodeNetwork {
     /// Subnets that the machine uses, as text.
     #[prost(string, repeated, tag = "3")]
     pub machine_subnets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "4")]
+    pub proxy_problem: ::prost::alloc::string::String,
 }
 /// The trusted root and the issuer of a node's certificate.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -810,6 +814,8 @@ pub struct Cluster {
     /// In the order of their starts.
     #[prost(message, repeated, tag = "200")]
     pub volume_moves: ::prost::alloc::vec::Vec<VolumeMove>,
+    #[prost(message, optional, tag = "210")]
+    pub acme_account: ::core::option::Option<AcmeAccount>,
 }
 /// Volumes that move together. The phase says which copy is valid.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -977,6 +983,9 @@ pub struct ClusterSpec {
     pub autolock_managers: bool,
     #[prost(message, repeated, tag = "90")]
     pub trusted_keys: ::prost::alloc::vec::Vec<TrustedKey>,
+    /// In a request, absent keeps the settings.
+    #[prost(message, optional, tag = "210")]
+    pub routes: ::core::option::Option<RouteSettings>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrustedKey {
@@ -1427,6 +1436,105 @@ pub struct BlockedPath {
     /// Size of the lost packets if smaller ones arrive.
     #[prost(uint32, tag = "4")]
     pub packet_bytes: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RouteSettings {
+    #[prost(message, optional, tag = "1")]
+    pub proxy: ::core::option::Option<ProxySettings>,
+    /// Select the nodes with a proxy. None selects the managers.
+    #[prost(string, repeated, tag = "2")]
+    pub constraints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "3")]
+    pub acme_directory: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub acme_root: ::prost::alloc::string::String,
+    /// Only managers set it.
+    #[prost(string, tag = "5")]
+    pub acme_terms: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProxySettings {
+    #[prost(uint32, tag = "1")]
+    pub http_port: u32,
+    #[prost(uint32, tag = "2")]
+    pub https_port: u32,
+    #[prost(string, repeated, tag = "3")]
+    pub trusted_proxies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestCounts {
+    #[prost(uint64, tag = "1")]
+    pub stable: u64,
+    #[prost(uint64, tag = "2")]
+    pub stable_errors: u64,
+    #[prost(uint64, tag = "3")]
+    pub candidate: u64,
+    #[prost(uint64, tag = "4")]
+    pub candidate_errors: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcmeAccount {
+    #[prost(bytes = "vec", tag = "1")]
+    pub key: ::prost::alloc::vec::Vec<u8>,
+    #[prost(string, tag = "2")]
+    pub thumbprint: ::prost::alloc::string::String,
+}
+/// The certificate of a host with routes. Keys are encrypted with the content key of the cluster.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Certificate {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub meta: ::core::option::Option<Meta>,
+    #[prost(string, tag = "3")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub directory: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "5")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "6")]
+    pub issued: ::core::option::Option<IssuedCertificate>,
+    #[prost(message, optional, tag = "7")]
+    pub order: ::core::option::Option<OpenOrder>,
+    #[prost(message, optional, tag = "8")]
+    pub failures: ::core::option::Option<OrderFailures>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IssuedCertificate {
+    #[prost(bytes = "vec", tag = "1")]
+    pub pem: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, tag = "2")]
+    pub not_before: u64,
+    #[prost(uint64, tag = "3")]
+    pub not_after: u64,
+    #[prost(uint64, tag = "4")]
+    pub renew_at: u64,
+    #[prost(uint64, tag = "5")]
+    pub ask_at: u64,
+    #[prost(string, tag = "6")]
+    pub directory: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenOrder {
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub key: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OrderFailures {
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
+    #[prost(uint64, tag = "2")]
+    pub first_at: u64,
+    #[prost(uint64, repeated, tag = "3")]
+    pub recent: ::prost::alloc::vec::Vec<u64>,
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub next_at: u64,
+    #[prost(uint64, tag = "6")]
+    pub retry_after: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

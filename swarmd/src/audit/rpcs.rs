@@ -57,6 +57,7 @@ const IN_RAFT_LOG: &[&str] = &[
     "Control/Promote",
     "Control/PruneNetworks",
     "Control/Rebalance",
+    "Control/RetryCertificate",
     "Control/RemoveClient",
     "Control/RemoveConfig",
     "Control/RemoveJoinToken",

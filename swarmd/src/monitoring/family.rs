@@ -36,6 +36,7 @@ pub(super) struct Family {
 pub(super) enum Kind {
     Counter,
     Gauge,
+    Histogram,
 }
 
 /// Defines a value that can decrease.
@@ -72,7 +73,7 @@ impl Family {
     pub(super) fn full_name(&self) -> String {
         let suffix = match self.kind {
             Kind::Counter => "_total",
-            Kind::Gauge => "",
+            Kind::Gauge | Kind::Histogram => "",
         };
         format!("{}{suffix}", self.name)
     }
@@ -87,6 +88,7 @@ impl Family {
         let kind = match self.kind {
             Kind::Counter => MetricType::Counter,
             Kind::Gauge => MetricType::Gauge,
+            Kind::Histogram => MetricType::Histogram,
         };
         let mut samples = Samples {
             family: self,
@@ -116,29 +118,48 @@ impl Samples<'_> {
 
     /// Adds a value with its labels, in the order of the definition.
     pub(super) fn add<const N: usize>(&mut self, labels: [&str; N], value: impl Value) {
-        debug_assert_eq!(N, self.family.labels.len(), "{}", self.family.name);
+        let kind = self.family.kind;
+        self.write(&labels, |encoder| match kind {
+            Kind::Counter => encoder.encode_counter::<NoLabelSet, f64, f64>(&value.number(), None),
+            Kind::Gauge | Kind::Histogram => encoder.encode_gauge(&value.number()),
+        });
+    }
+
+    /// Adds a histogram. Each bucket has its upper bound, and the count above the previous one.
+    pub(super) fn add_histogram(&mut self, labels: &[&str], sum: f64, buckets: &[(f64, u64)]) {
+        let count = buckets
+            .iter()
+            .map(|(_, count)| *count)
+            .fold(0, u64::saturating_add);
+        self.write(labels, |encoder| {
+            encoder.encode_histogram::<NoLabelSet>(sum, count, buckets, None)
+        });
+    }
+
+    fn write(
+        &mut self,
+        labels: &[&str],
+        encode: impl FnOnce(&mut MetricEncoder<'_>) -> fmt::Result,
+    ) {
+        debug_assert_eq!(
+            labels.len(),
+            self.family.labels.len(),
+            "{}",
+            self.family.name
+        );
         self.count += 1;
         if self.count > SERIES_MAX || self.result.is_err() {
             return;
         }
         let names = self.family.labels.iter().copied();
-        let labels: Vec<(&str, String)> = names.zip(labels.map(label)).collect();
-        self.result = self.write(&labels, value.number());
-    }
-
-    fn write(&mut self, labels: &[(&str, String)], value: f64) -> fmt::Result {
-        let mut encoder = match labels.is_empty() {
-            true => return write(&mut self.encoder, self.family.kind, value),
-            false => self.encoder.encode_family(&labels)?,
+        let labels: Vec<(&str, String)> = names.zip(labels.iter().copied().map(label)).collect();
+        self.result = match labels.is_empty() {
+            true => encode(&mut self.encoder),
+            false => self
+                .encoder
+                .encode_family(&labels)
+                .and_then(|mut it| encode(&mut it)),
         };
-        write(&mut encoder, self.family.kind, value)
-    }
-}
-
-fn write(encoder: &mut MetricEncoder<'_>, kind: Kind, value: f64) -> fmt::Result {
-    match kind {
-        Kind::Counter => encoder.encode_counter::<NoLabelSet, f64, f64>(&value, None),
-        Kind::Gauge => encoder.encode_gauge(&value),
     }
 }
 

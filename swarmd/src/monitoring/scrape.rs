@@ -31,6 +31,7 @@ pub(super) struct Scrape {
     pub(super) is_disk_full: bool,
     pub(super) containers: Vec<ContainerStatistics>,
     pub(super) networks: NetworkStatistics,
+    pub(super) proxy: Option<worker::ProxyStatistics>,
     /// Only on managers.
     pub(super) manager: Option<ManagerStatus>,
     /// Number of time series above the limit.
@@ -54,6 +55,7 @@ impl Scrape {
             is_disk_full: worker::host_check::disk::shortage(dir).is_some(),
             containers,
             networks: environment.engine.networks.statistics(),
+            proxy: environment.engine.networks.proxy_statistics().await,
             manager: monitor.map(|monitor| monitor.status()),
             dropped: AtomicU64::new(0),
         }

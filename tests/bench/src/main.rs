@@ -30,6 +30,7 @@ mod recovery;
 mod releases;
 mod results;
 mod rounds;
+mod routes;
 mod run;
 mod scale;
 mod scrape;
@@ -141,7 +142,8 @@ const MEASUREMENTS: &[Measurement] = &[
         peer: None,
         run: releases::all,
     },
-    Measurement {
+    Measurement { name: "routes", peer: Some(routes::load::with_peers), run: routes::all },
+Measurement {
         name: "events",
         peer: None,
         run: events::readers_and_job,
@@ -279,7 +281,7 @@ fn main() -> Result<()> {
             broken.push(measurement.name);
         }
         if let Some(measure) = measurement.peer.filter(|_| peer) {
-            measure(&programs, &mut results).context("failed to measure Docker")?;
+            measure(&programs, &mut results).context("failed to measure the peer")?;
         }
         results.end_round();
     }

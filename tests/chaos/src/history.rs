@@ -120,7 +120,7 @@ pub enum Call {
     Mark(u64),
 }
 
-/// A request of a client outside the swarm, on a new connection to a published port.
+/// A request of a client outside the swarm, on a new connection.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Request {
     /// The node whose address the client used. It is a member, but may have a fault.
@@ -134,6 +134,8 @@ pub struct Request {
 pub enum RequestKind {
     /// Only needs the web service, which is start-first and has no data.
     Page,
+/// Like a page, but with HTTPS through the proxy of the node.
+Routed,
     /// The web service passes this row to the database, which synchronizes it before it answers.
     Write(u64),
 }

@@ -30,6 +30,8 @@ pub enum Client {
     Prometheus,
     Testcontainers,
     Traefik,
+/// Not a client: a peer of the benchmarks.
+Caddy,
 }
 
 /// A registry and the package there.
@@ -66,7 +68,8 @@ impl Client {
             Self::Dockerode => (Npm("dockerode@5.0.1"), "node_modules"),
             Self::Prometheus => (CondaForge("prometheus=2.34.0"), "bin/prometheus"),
             Self::Testcontainers => (PyPi("testcontainers==4.15.0"), ""),
-            Self::Traefik => (CondaForge("traefik=3.7.1"), "bin/traefik"),
+            Self::Caddy => (CondaForge("caddy=2.11.2"), "bin/caddy"),
+Self::Traefik => (CondaForge("traefik=3.7.1"), "bin/traefik"),
         }
     }
 

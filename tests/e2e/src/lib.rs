@@ -1,6 +1,8 @@
 //! Shared code of the end-to-end tests: labs, applications and a seeded random number generator.
 
 pub mod applications;
+pub mod authority;
+pub mod browser;
 pub mod calls;
 pub mod clients;
 pub mod docker;
@@ -9,6 +11,8 @@ pub mod dockerd;
 pub mod load;
 pub mod pages;
 pub mod released;
+pub mod server;
+pub mod site;
 
 use std::fmt::Write as _;
 use std::os::unix::fs::PermissionsExt;

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Makes an archive with the state that given programs store, see README.md.
-#   make.sh PROGRAMS IMAGE.tar ARCHIVE.tar.xz     (as root; needs ip, openssl, tar and xz)
+#   make.sh PROGRAMS IMAGE.tar ARCHIVE.tar.xz     (as root; needs ip, openssl, pebble, tar and xz)
 # IMAGE.tar is a root file system with the static program /hello, which answers each connection at
 # port 8080 with /hello.txt, /data/file, /run/secrets/secret1 and /config1.
 name=10.97.0.9:5000/hello:1 # no node has this address, so no registry is ever used
@@ -138,7 +138,17 @@ ctl 4 swarm unlock-key -q >"$O/expected/unlock-key"
 ctl 4 service create -q -d --name later --replicas 3 --constraint node.labels.none==x $name
 ctl 4 service create -q --name tried --autoscale max=1,cpu=1 --rebalance --update-order start-first $name >/dev/null || die tried
 ctl 4 service update -q --env-add A=B --update-steps 0%:1s,5% tried >/dev/null || die trial
-ctl 4 service inspect later tried >"$O/expected/locked-services.json"
+# A certificate of an authority that validates nothing.
+openssl req -x509 -newkey rsa -nodes -subj /CN=pebble -addext subjectAltName=IP:10.97.0.4 -addext basicConstraints=CA:FALSE \
+  -keyout "$W/pebble.key" -out "$W/pebble.crt" 2>/dev/null
+echo '{"pebble": {"listenAddress": ":14000", "certificate": "pebble.crt", "privateKey": "pebble.key"}}' >"$W/pebble.json"
+(cd "$W" && PEBBLE_VA_ALWAYS_VALID=1 PEBBLE_VA_NOSLEEP=1 ip netns exec $T-4 pebble -config pebble.json >/dev/null 2>&1 &)
+echo 10.97.0.4 shop.example.com >"$W/hosts"; nsenter -m -t "$(cat "$W/pid.4")" mount --bind "$W/hosts" /etc/hosts
+for _ in $(seq 30); do ctl 4 update --acme https://10.97.0.4:14000/dir --acme-root "$W/pebble.crt" && break; sleep 1; done
+ctl 4 service create -q --name routed --route shop.example.com,port=8080 $name >/dev/null || die route
+for _ in $(seq 30); do ctl 4 route ls | grep -q valid, && break; sleep 1; done
+ctl 4 route ls --format '{{.Route}}={{.Expires}}' | grep '=2' >"$O/expected/routes" || die certificate
+ctl 4 service inspect later tried routed >"$O/expected/locked-services.json"
 power_off 4
 
 for pair in 1:manager 2:worker 4:locked; do mkdir "$O/${pair#*:}"; cp -a --sparse=always "$W/${pair%:*}/state" "$W/${pair%:*}/run" "$O/${pair#*:}/"; done

@@ -3,7 +3,7 @@
 //! `GET /` returns a greeting, `/whoami` the client address, `/bytes/N` N bytes, and `/slow/MS` a
 //! response after MS milliseconds. `/health` returns the health of the service, and `/exit/N`
 //! responds and exits with code N. `PUT` returns the number of received bytes. All other requests
-//! return 404.
+//! return 404. A WebSocket at any path echoes its messages.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -32,7 +32,7 @@ struct Request {
     body_bytes: u64,
     /// True if the client keeps the connection open.
     keep_alive: bool,
-}
+websocket_key: Option<String>,}
 
 struct Response {
     status: &'static str,
@@ -56,6 +56,7 @@ pub(crate) fn serve(client: TcpStream, service: &Service) -> std::io::Result<Opt
             return Ok(None);
         };
         log(&format!("{} {}", from.ip().to_canonical(), request.line));
+if let Some(key) = &request.websocket_key { return crate::websocket::echo(reader, key).map(|()| None); }
         let received = std::io::copy(
             &mut Read::take(&mut reader, request.body_bytes),
             &mut std::io::sink(),
@@ -108,7 +109,8 @@ fn read(reader: &mut BufReader<TcpStream>) -> std::io::Result<Option<Request>> {
         if name.eq_ignore_ascii_case("content-length") {
             let length: u64 = value.parse().map_err(std::io::Error::other)?;
             request.body_bytes = length.min(BODY_BYTES_MAX);
-        } else if name.eq_ignore_ascii_case("connection") {
+        } else if name.eq_ignore_ascii_case("sec-websocket-key") { request.websocket_key = Some(value.to_owned());
+} else if name.eq_ignore_ascii_case("connection") {
             request.keep_alive &= !value.eq_ignore_ascii_case("close");
         }
         line.clear();
@@ -133,7 +135,7 @@ fn response(request: &Request, received: u64, from: SocketAddr, service: &Servic
         let Service { host, version, .. } = service;
         format!("hello from {host}, version {version}\n")
     };
-    if method == "PUT" {
+    if service.fault == "error" { response.status = "500 Internal Server Error"; } else if service.fault == "hang" { std::thread::sleep(Duration::from_millis(SLOW_MS_MAX)); } else if method == "PUT" {
         response.body = format!("received {received} bytes\n");
     } else if path == "/" {
         response.body = greeting();

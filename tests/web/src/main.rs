@@ -5,11 +5,13 @@
 //! (default 8080). `NAME` (default: the hostname) and `VERSION` (default 1) identify the service in
 //! responses. If `READY_FILE` is set, the service is healthy only while this file exists.
 //! `START_SECONDS` (default 0) is the time before it listens, as for programs that start slowly.
+//! `FAULT` makes it a bad version: with `error`, HTTP responses have the status 500; with `hang`, they take a minute.
 //!
 //! `web check` is the health check: it queries the service in the same container.
 
 mod http;
 mod message;
+mod websocket;
 
 use std::io::Write;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
@@ -31,6 +33,7 @@ struct Service {
     host: String,
     version: String,
     ready_file: Option<String>,
+fault: String,
     /// Number of open connections.
     clients: AtomicUsize,
     is_ending: AtomicBool,
@@ -69,7 +72,7 @@ fn main() -> std::io::Result<()> {
     let service = Arc::new(Service {
         host: env("NAME", &uname.nodename().to_string_lossy()),
         version: env("VERSION", "1"),
-        ready_file: std::env::var("READY_FILE").ok(),
+        ready_file: std::env::var("READY_FILE").ok(),fault: env("FAULT", ""),
         clients: AtomicUsize::new(0),
         is_ending: AtomicBool::new(false),
     });

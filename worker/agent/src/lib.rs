@@ -30,6 +30,7 @@ mod notice;
 mod options;
 mod outbox;
 mod permissions;
+mod routes;
 mod session;
 mod stop_delay;
 mod task_records;

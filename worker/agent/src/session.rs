@@ -10,6 +10,7 @@ use tokio::sync::{OwnedMutexGuard, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
+use types::certificate::RouteKeys;
 use types::host_check::{HostCheck, HostCheckOrder};
 use types::node::{NodeDescription, TlsInfo};
 use types::{Activity, FEATURE_LEVEL, NodeId, System, Timestamp};
@@ -24,7 +25,7 @@ use crate::load::LoadMeter;
 use crate::managers::Managers;
 use crate::outbox::Batch;
 use crate::tasks::Tasks;
-use crate::{Announcement, ContainerPermissions, NodeNotice, announcement, logs};
+use crate::{Announcement, ContainerPermissions, NodeNotice, announcement, logs, routes};
 
 /// Number of heartbeat periods without a message after which the manager counts as gone. It answers
 /// every heartbeat.
@@ -90,6 +91,11 @@ pub(crate) async fn run(
     shutdown: &CancellationToken,
 ) -> Ended {
     let publisher = logs::publish(established.channel, context.tasks.clone(), context.node_id);
+    let requests = routes::report_requests(
+        context.endpoints.watch(),
+        context.networks.clone(),
+        established.outgoing.clone(),
+    );
     let mut session = Session {
         context,
         outgoing: established.outgoing,
@@ -101,6 +107,7 @@ pub(crate) async fn run(
         applying: JoinSet::new(),
         attaching: Attaching::default(),
         load: LoadMeter::default(),
+        route_keys: RouteKeys::default(),
     };
     // The first confirmation tells the leader that it can request them.
     session.confirm_endpoints();
@@ -116,6 +123,7 @@ pub(crate) async fn run(
     tokio::select! {
         ended = session.hold(established.incoming, shutdown) => ended,
         never = publisher => match never {},
+        never = requests => match never {},
     }
 }
 
@@ -132,6 +140,7 @@ struct Session<'a> {
     applying: JoinSet<()>,
     attaching: Attaching,
     load: LoadMeter,
+    route_keys: RouteKeys,
 }
 
 impl Session<'_> {
@@ -233,27 +242,23 @@ impl Session<'_> {
             Some(manager_message::Message::Heartbeat(ack)) => {
                 self.period = period(ack.heartbeat_period);
             }
-            Some(manager_message::Message::Assignments(set)) => {
-                let mut changes = self.cursor.accept(set)?;
-                let tasks = &self.context.tasks;
-                if changes.is_complete && tasks.are_newer_than(changes.version, self.recovered_at) {
-                    tracing::warn!(
-                        version = changes.version,
-                        "the managers have an old state: keeping tasks that it does not contain"
-                    );
-                    changes.replaces_all = false;
-                }
-                let endpoints = std::mem::take(&mut changes.networks);
-                self.context
-                    .endpoints
-                    .apply(endpoints, changes.replaces_all);
-                self.context.tasks.apply(changes);
-            }
+            Some(manager_message::Message::Assignments(set)) => self.assign(set)?,
             Some(manager_message::Message::Ack(ack)) => {
                 self.context.tasks.shared.outbox.acknowledge(ack.sequence);
             }
             Some(manager_message::Message::Node(notice)) => self.notice(notice),
             Some(manager_message::Message::Measure(request)) => self.load.measure(&request),
+            Some(manager_message::Message::RouteKeys(keys)) => {
+                let Context {
+                    tasks, networks, ..
+                } = &*self.context;
+                routes::receive_keys(
+                    &mut self.route_keys,
+                    keys,
+                    &tasks.shared.contents,
+                    &**networks,
+                );
+            }
             Some(manager_message::Message::CheckNetworks(order)) => self.check(&order),
             Some(manager_message::Message::ConfirmEndpoints(_)) => self.confirm_endpoints(),
             Some(manager_message::Message::Probe(wire::HeartbeatProbe {})) => {
@@ -285,6 +290,24 @@ impl Session<'_> {
             // A message of a newer release.
             None => {}
         }
+        Ok(())
+    }
+
+    fn assign(&mut self, set: wire::Assignments) -> Result<(), Ended> {
+        let mut changes = self.cursor.accept(set)?;
+        let tasks = &self.context.tasks;
+        if changes.is_complete && tasks.are_newer_than(changes.version, self.recovered_at) {
+            tracing::warn!(
+                version = changes.version,
+                "the managers have an old state: keeping tasks that it does not contain"
+            );
+            changes.replaces_all = false;
+        }
+        let endpoints = std::mem::take(&mut changes.networks);
+        self.context
+            .endpoints
+            .apply(endpoints, changes.replaces_all);
+        self.context.tasks.apply(changes);
         Ok(())
     }
 

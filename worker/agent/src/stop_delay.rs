@@ -107,6 +107,7 @@ mod tests {
             mode: EndpointMode::Vip,
             affinity: Affinity::None,
             candidate_share: 0,
+            routing: types::endpoint_table::Routing::default(),
             ports: vec![],
             virtual_ips: vec![],
             aliases: vec![],

@@ -52,13 +52,15 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    /// The published ports of a task. If there are none, the ports that its image exposes to the
+    /// The published and routed ports of a task. If there are none, the ports that its image exposes to the
     /// networks of the task.
     pub(crate) fn new(task: &Task, endpoints: &EndpointTable, exposed: &[String]) -> Self {
         let service = endpoints.services.get(&task.service_id);
         let ingress = service.iter().flat_map(|service| &service.ports);
         let target = |port: &PublishedPort| (port.protocol, port.target_port);
-        let published: BTreeSet<_> = ingress.chain(&task.host_ports).map(target).collect();
+        let mut published: BTreeSet<_> = ingress.chain(&task.host_ports).map(target).collect();
+        let routes = service.iter().flat_map(|service| &service.routing.routes);
+        published.extend(routes.map(|route| (Protocol::Tcp, route.port)));
         let are_published = !published.is_empty();
         let mut ports = match are_published || task.attachments.is_empty() {
             true => published,
@@ -255,7 +257,7 @@ mod tests {
             name: "web".to_owned(),
             mode: EndpointMode::default(),
             affinity: Affinity::default(),
-            candidate_share: 0,
+            candidate_share: 0,routing: types::endpoint_table::Routing::default(),
             ports: vec![published(8080)],
             virtual_ips: vec![],
             aliases: vec![],

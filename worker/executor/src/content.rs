@@ -158,6 +158,12 @@ impl Contents {
         self.key.open(&RegistryLogin::task_context(task), sealed)
     }
 
+    /// Decrypts the certificate chain and the key of a host.
+    pub fn open_route_key(&self, host: &str, sealed: &[u8]) -> Result<Plain, seal::Error> {
+        self.key
+            .open(&types::certificate::key_context(host), sealed)
+    }
+
     fn held(&self) -> MutexGuard<'_, BTreeMap<ContentKey, Content>> {
         // No code panics while it holds the lock, and each change is atomic.
         self.held.lock().unwrap_or_else(PoisonError::into_inner)

@@ -20,5 +20,5 @@ pub use error::Error;
 pub use executor::Executor;
 pub use images::{ImageSource, ImageSources, SignatureSources};
 pub use networks::{ConnectedContainers, DeadPeers, NodeNetworks};
-pub use statistics::{ContainerStatistics, NetworkStatistics};
+pub use statistics::{ContainerStatistics, NetworkStatistics, ProxyStatistics, RouteStatistics};
 pub use step::{Action, Outcome, RETRY_DELAY, action, step};

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tokio::sync::watch;
+use types::certificate::RouteKeys;
 use types::endpoint_table::EndpointTable;
 use types::host_check::{BlockedPath, Finding, HostCheckOrder};
 use types::local::{ConnectedContainer, ContainerAttachments};
@@ -12,7 +13,7 @@ use types::network_check::NetworkCheck;
 use types::node::NodeNetwork;
 use types::{NodeId, TaskId};
 
-use crate::{Error, NetworkStatistics};
+use crate::{Error, NetworkStatistics, ProxyStatistics};
 
 /// Peers that no gossip member can reach; `None` while the node does not run gossip.
 pub type DeadPeers = Option<Arc<BTreeSet<NodeId>>>;
@@ -42,7 +43,7 @@ pub trait NodeNetworks: Send + Sync + 'static {
     /// means that the node is in no cluster.
     fn set_endpoints(&self, endpoints: Arc<EndpointTable>);
 
-    /// Waits until load balancers and DNS use the latest endpoint table.
+    /// Waits until load balancers, the proxy and DNS use the latest endpoint table.
     async fn endpoints_applied(&self);
 
     /// Peers that gossip considers dead, as they change.
@@ -61,6 +62,12 @@ pub trait NodeNetworks: Send + Sync + 'static {
         containers: &ConnectedContainers,
         attached: Vec<ContainerAttachments>,
     );
+
+    /// Replaces all keys of the proxy.
+    fn set_route_keys(&self, keys: RouteKeys);
+
+    /// `None` if the node needs no proxy.
+    async fn proxy_statistics(&self) -> Option<ProxyStatistics>;
 
     /// Counters since the daemon started.
     fn statistics(&self) -> NetworkStatistics;

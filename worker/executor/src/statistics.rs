@@ -34,3 +34,26 @@ pub struct NetworkStatistics {
     /// Changes that the kernel rejected.
     pub failed_changes: u64,
 }
+
+/// Counters of a machine's proxy since its start.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ProxyStatistics {
+    /// Whether it runs and has all of its ports.
+    pub is_up: bool,
+    pub connections: u64,
+    pub routes: Vec<RouteStatistics>,
+}
+
+/// The requests of a route to one side of its service.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RouteStatistics {
+    pub service: types::ServiceId,
+    /// Host and path.
+    pub route: String,
+    pub is_candidate: bool,
+    /// By status class, from 1xx to 5xx.
+    pub responses: [u64; 5],
+    /// Upper bounds in seconds, each with the number of requests above the previous one.
+    pub durations: Vec<(f64, u64)>,
+    pub seconds: f64,
+}

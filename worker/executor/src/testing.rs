@@ -83,6 +83,12 @@ pub struct NoNetworks {
 
 #[boxed::future]
 impl NodeNetworks for NoNetworks {
+    fn set_route_keys(&self, _: types::certificate::RouteKeys) {}
+
+    async fn proxy_statistics(&self) -> Option<crate::ProxyStatistics> {
+        None
+    }
+
     fn describe(&self) -> NodeNetwork {
         NodeNetwork::default()
     }

@@ -71,7 +71,7 @@ pub use error::Error;
 pub use filter::NAMES_PORT;
 pub use inputs::{DEFAULT_BRIDGE, NetworkInputs};
 pub use interface_options::{InterfaceOptions, is_interface_name};
-pub use listeners::programs_on_node_ports;
+pub use listeners::{program_on_tcp_port, programs_on_node_ports};
 pub use local::{first_host, next_pool};
 pub use message::NAMED_BRIDGE_GROUP;
 pub use mtu::path;

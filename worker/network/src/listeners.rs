@@ -108,6 +108,12 @@ pub fn programs_on_node_ports() -> Vec<(String, String)> {
     ports.into_iter().filter_map(program).collect()
 }
 
+/// Returns the program that listens on a port as `name (pid 12)`, if it is visible. Blocks.
+#[must_use]
+pub fn program_on_tcp_port(port: u16) -> Option<String> {
+    program_of(Listeners::read().at(Protocol::Tcp, port, None)?)
+}
+
 /// `0100007F:1F90`: the address in words of native byte order, and the port.
 fn socket_address(text: &str) -> Option<(IpAddr, u16)> {
     let (address, port) = text.split_once(':')?;

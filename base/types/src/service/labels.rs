@@ -2,9 +2,14 @@
 
 use super::ServiceSpec;
 use crate::autoscale::Autoscale;
-use crate::trial::{self, Step};
+use crate::network::PublishMode;
+use crate::route::{self, Route};
+use crate::trial::{self, Match, Step};
 
 pub const UPDATE_STEPS: &str = "swarm.update-steps";
+pub const UPDATE_MATCH: &str = "swarm.update-match";
+pub const UPDATE_MAX_ERROR_RATE: &str = "swarm.update-max-error-rate";
+pub const ROUTE: &str = "swarm.route";
 pub const AUTOSCALE: &str = "swarm.autoscale";
 pub const REBALANCE: &str = "swarm.rebalance";
 
@@ -13,6 +18,9 @@ pub fn check(key: &str, value: &str) -> Result<(), String> {
     match key {
         _ if value.trim().is_empty() => Ok(()),
         UPDATE_STEPS => trial::steps(value).map(drop),
+        UPDATE_MATCH => trial::matches(value).map(drop),
+        UPDATE_MAX_ERROR_RATE => trial::error_rate(value).map(drop),
+        ROUTE => route::list(value).map(drop),
         AUTOSCALE => Autoscale::parse(value).map(drop),
         REBALANCE => boolean(value).map(drop),
         _ => Ok(()),
@@ -41,6 +49,38 @@ impl ServiceSpec {
     #[must_use]
     pub fn rebalances(&self) -> bool {
         self.setting(REBALANCE, boolean) == Some(true)
+    }
+
+    #[must_use]
+    pub fn update_matches(&self) -> Vec<Match> {
+        self.setting(UPDATE_MATCH, trial::matches)
+            .unwrap_or_default()
+    }
+
+    /// In percentage points above the rate of the stable tasks.
+    #[must_use]
+    pub fn max_error_rate(&self) -> Option<f64> {
+        self.setting(UPDATE_MAX_ERROR_RATE, trial::error_rate)
+    }
+
+    #[must_use]
+    pub fn routes(&self) -> Vec<Route> {
+        self.setting(ROUTE, route::list).unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn has_routes(&self) -> bool {
+        !self.routes().is_empty()
+    }
+
+    /// Whether its tasks need the ingress network, for the routing mesh or for proxies.
+    #[must_use]
+    pub fn needs_ingress(&self) -> bool {
+        self.endpoint
+            .ports
+            .iter()
+            .any(|port| port.mode == PublishMode::Ingress)
+            || self.has_routes()
     }
 
     fn setting<T>(&self, key: &str, parse: fn(&str) -> Result<T, String>) -> Option<T> {

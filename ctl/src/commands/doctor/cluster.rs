@@ -43,6 +43,8 @@ pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>
     let mut found = findings(&checks, &nodes);
     let nodes: Vec<Node> = nodes.into_iter().map(|(node, _)| node).collect();
     found.extend(Box::pin(super::services::check(connection, &nodes)).await?);
+    let routes = crate::commands::route::list(connection, true).await?;
+    found.extend(super::routes::findings(&routes, types::Timestamp::now()));
     Ok((nodes.len(), found))
 }
 

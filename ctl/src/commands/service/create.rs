@@ -9,6 +9,7 @@ use proto::control::{CreateServiceRequest, PlanServiceRequest};
 use types::constraint::Constraint;
 use types::network::{NetworkAttachmentSpec, PublishedPort};
 use types::preference::Preference;
+use types::route::Route;
 use types::service::ServiceMode;
 use types::{Service, ServiceSpec};
 
@@ -36,6 +37,7 @@ use crate::output::change_plan::PlanFlags;
   swarmctl service create --name web --replicas 3 web:1
   swarmctl service create --name web --network host --replicas-max-per-node 1 --replicas 5 web:1
   swarmctl service create --name web --network front --publish 8080:80 --replicas 3 web:1
+  swarmctl service create --name shop --route shop.example.com,port=8080 shop:1
   swarmctl service create --mode global --constraint node.role==worker agent:2 --verbose
   swarmctl service create --volume db:/var/lib/postgresql/data postgres:18
   swarmctl service create --limit-memory 64m --mount type=tmpfs,target=/tmp,tmpfs-size=16m web:1
@@ -73,6 +75,10 @@ pub(crate) struct Create {
     /// Publish a port, such as 8080:80, 127.0.0.1:8080:80 or published=53,target=53,protocol=udp,mode=host
     #[arg(short, long, value_name = "PORT", value_parser = ports)]
     publish: Vec<Vec<PublishedPort>>,
+    /// Serve HTTP and HTTPS under HOST[/PATH], such as shop.example.com,port=8080; further options:
+    /// tls=auto|off|secret:NAME, protocol=http|h2c, strip=true, timeout=60s
+    #[arg(long, value_name = "ROUTE")]
+    route: Vec<Route>,
     /// Secret to expose, such as db-password or source=db-password,target=pw,uid=33,mode=0400
     #[arg(long, value_name = "SECRET", value_parser = reference)]
     secret: Vec<Reference>,
@@ -140,6 +146,7 @@ impl Create {
             .for_each(|warning| output::note(format!("warning: {warning}")));
         let service = Service::try_from(created.service.unwrap_or_default())?;
         local_ports::warn(&connection, &service).await;
+        crate::commands::route::report(&connection, std::slice::from_ref(&service.spec)).await;
         output::line(service.id)?;
         wait.wait(&connection, &service, Operation::Update).await
     }
@@ -161,6 +168,7 @@ impl Create {
             },
             ..ServiceSpec::default()
         };
+        super::release::change_routes(&mut spec, &[], &self.route)?;
         spec.endpoint.ports = self.publish.into_iter().flatten().collect();
         let task = Arc::make_mut(&mut spec.task);
         task.placement.constraints = self.constraint;

@@ -116,9 +116,17 @@ impl Page {
             ));
         }
         if let Some((settings, scaling)) = service.spec.autoscale().zip(service.scaling.as_ref()) {
-            let target = types::cpus::decimal(settings.nano_cpus);
+            let targets = [
+                (settings.nano_cpus, "CPUs"),
+                (settings.nano_rps, "requests per second"),
+            ];
+            let targets = targets
+                .iter()
+                .filter(|(nanos, _)| *nanos > 0)
+                .map(|(nanos, unit)| format!("{} {unit}", types::cpus::decimal(*nanos)));
+            let target = targets.collect::<Vec<_>>().join(" and ");
             self.line(format_args!(
-                "Autoscale:\t{} to {}, {target} CPUs per task",
+                "Autoscale:\t{} to {}, {target} per task",
                 settings.min, settings.max
             ));
             self.line(format_args!(

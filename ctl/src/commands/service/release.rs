@@ -1,9 +1,12 @@
-//! Flags for trials, autoscaling and rebalancing. Each one sets the service label `swarm.NAME`.
+//! Flags for routes, trials, autoscaling and rebalancing. Each one sets the service label `swarm.NAME`.
 
 use clap::Args;
 use types::ServiceSpec;
 use types::feature_level::{RELEASE_LEVEL, required_level, unsupporting_manager};
-use types::service::labels::{self, AUTOSCALE, REBALANCE, UPDATE_STEPS};
+use types::route::{Route, host_and_path};
+use types::service::labels::{
+    self, AUTOSCALE, REBALANCE, ROUTE, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
+};
 
 use crate::connection::connect::Connection;
 use crate::error::Error;
@@ -13,10 +16,17 @@ use crate::flags::node::nodes;
 #[command(next_help_heading = "Releases and scaling")]
 pub(crate) struct ReleaseFlags {
     /// Try updates beside the old tasks with these shares of the connections, such as 5%:10m,50%; a step
-    /// without a duration waits for `service promote`; empty removes the steps
+    /// without a duration waits for `service promote`; shadow-20% copies requests of routes; empty removes the steps
     #[arg(long, value_name = "STEPS", value_parser = label(UPDATE_STEPS))]
     update_steps: Option<String>,
-    /// Scale to this many CPUs in use per task, such as min=2,max=20,cpu=0.5,cooldown=5m; empty ends it
+    /// Send requests of routes to the new tasks of a trial if they have cookie:NAME=VALUE or header:NAME=VALUE
+    #[arg(long, value_name = "CONDITION", value_parser = label(UPDATE_MATCH))]
+    update_match: Vec<String>,
+    /// Take the --update-failure-action if the new tasks of a trial fail this many more requests than the old, such as 2%
+    #[arg(long, value_name = "PERCENT", value_parser = label(UPDATE_MAX_ERROR_RATE))]
+    update_max_error_rate: Option<String>,
+    /// Scale to this many CPUs in use (cpu) or requests per second (rps) per task,
+    /// such as min=2,max=20,cpu=0.5,cooldown=5m; empty ends it
     #[arg(long, value_name = "OPTIONS", value_parser = label(AUTOSCALE))]
     autoscale: Option<String>,
     /// Move tasks to nodes with fewer tasks automatically; needs --update-order start-first
@@ -32,6 +42,11 @@ impl ReleaseFlags {
     pub(crate) fn apply(self, spec: &mut ServiceSpec) {
         for (key, value) in [
             (UPDATE_STEPS, self.update_steps),
+            (
+                UPDATE_MATCH,
+                (!self.update_match.is_empty()).then(|| self.update_match.join(" ")),
+            ),
+            (UPDATE_MAX_ERROR_RATE, self.update_max_error_rate),
             (AUTOSCALE, self.autoscale),
             (REBALANCE, self.rebalance),
         ] {
@@ -42,6 +57,40 @@ impl ReleaseFlags {
             }
         }
     }
+}
+
+/// Removes routes by host and path, and adds others. A new one replaces that with its host and path.
+pub(super) fn change_routes(
+    spec: &mut ServiceSpec,
+    removed: &[String],
+    added: &[Route],
+) -> Result<(), Error> {
+    if removed.is_empty() && added.is_empty() {
+        return Ok(());
+    }
+    let label = spec.labels.get(ROUTE).map_or("", String::as_str);
+    let mut routes = types::route::list(label)
+        .map_err(|problem| Error::Failed(format!("label {ROUTE}: {problem}")))?;
+    for text in removed {
+        let name = host_and_path(text.split(',').next().unwrap_or_default()).ok();
+        let found = routes
+            .iter()
+            .position(|it| Some((it.host.clone(), it.path.clone())) == name);
+        routes.remove(found.ok_or_else(|| {
+            Error::Failed(format!("service {} has no route {text:?}", spec.name))
+        })?);
+    }
+    routes.retain(|it| added.iter().all(|new| new.name() != it.name()));
+    let texts: Vec<String> = routes
+        .iter()
+        .chain(added)
+        .map(ToString::to_string)
+        .collect();
+    match texts.is_empty() {
+        true => spec.labels.remove(ROUTE),
+        false => spec.labels.insert(ROUTE.to_owned(), texts.join(" ")),
+    };
+    Ok(())
 }
 
 /// Fails if the autoscaler owns the number of replicas.
@@ -61,20 +110,15 @@ pub(crate) async fn check_managers(
     connection: &Connection,
     specs: &[ServiceSpec],
 ) -> Result<(), Error> {
-    if specs
-        .iter()
-        .all(|spec| required_level(spec) < RELEASE_LEVEL)
-    {
+    let level = specs.iter().map(required_level).max().unwrap_or_default();
+    if level < RELEASE_LEVEL {
         return Ok(());
     }
     let nodes = nodes(connection).await?;
-    match unsupporting_manager(
-        nodes.iter().filter(|it| it.description.is_some()),
-        RELEASE_LEVEL,
-    ) {
+    match unsupporting_manager(nodes.iter().filter(|it| it.description.is_some()), level) {
         None => Ok(()),
         Some(manager) => Err(Error::Failed(format!(
-            "manager {} does not support update steps, autoscaling and rebalancing: upgrade all managers first",
+            "manager {} does not support the routes, update steps, autoscaling or rebalancing of this request: upgrade all managers first",
             manager.hostname()
         ))),
     }

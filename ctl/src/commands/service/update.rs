@@ -11,6 +11,7 @@ use types::container_spec::{Capability, Mount, MountTarget, Ulimit, UlimitName};
 use types::image::ImageName;
 use types::network::{NetworkAttachmentSpec, NetworkTarget, PublishedPort};
 use types::preference::Preference;
+use types::route::Route;
 use types::{Labels, ServiceSpec, TaskSpec, Text};
 
 use super::devices::DeviceUpdateFlags;
@@ -126,6 +127,12 @@ pub(crate) struct Update {
     /// Remove a published port by its target port, such as 80 or 53/udp
     #[arg(long, value_name = "TARGET", value_parser = ports)]
     publish_rm: Vec<Vec<PublishedPort>>,
+    /// Add or update a route, such as shop.example.com/api,port=9000
+    #[arg(long, value_name = "ROUTE")]
+    route_add: Vec<Route>,
+    /// Remove a route by its host and path
+    #[arg(long, value_name = "HOST[/PATH]")]
+    route_rm: Vec<String>,
     /// Add or update a supplementary group of the container user
     #[arg(long, value_name = "GROUP")]
     group_add: Vec<String>,
@@ -216,6 +223,7 @@ impl Update {
     fn apply(&self, spec: &mut ServiceSpec) -> Result<(), Error> {
         // Removes before it adds, so that -rm and -add of the same object replace it.
         change_labels(&mut spec.labels, &self.label_rm, &self.label_add);
+        super::release::change_routes(spec, &self.route_rm, &self.route_add)?;
         let (removed, new) = (self.publish_rm.iter(), self.publish_add.iter());
         change_ports(&mut spec.endpoint.ports, removed.flatten(), new.flatten());
         let task = Arc::make_mut(&mut spec.task);

@@ -28,20 +28,27 @@ pub(crate) async fn write(
     let mut control = connection.control();
     let mut tries = 0;
     loop {
-        let request = request(connection, key, what, image).await?;
-        match control.update_service(request).await.map_err(Error::from) {
+        let request = Box::pin(request(connection, key, what, image)).await?;
+        match Box::pin(control.update_service(request)).await.map_err(Error::from) {
             Ok(response) => {
                 let response = response.into_inner();
                 for warning in response.warnings {
                     output::note(format!("warning: {warning}"));
                 }
-                let service = Service::try_from(response.service.unwrap_or_default())?;
+                let service = Box::new(Service::try_from(response.service.unwrap_or_default())?);
                 let before = service.previous_spec.as_ref();
                 if before.is_none_or(|before| before.endpoint.ports != service.spec.endpoint.ports)
                 {
                     local_ports::warn(connection, &service).await;
                 }
-                return Ok(service);
+                if before.is_none_or(|before| before.routes() != service.spec.routes()) {
+                    Box::pin(crate::commands::route::report(
+                        connection,
+                        std::slice::from_ref(&service.spec),
+                    ))
+                    .await;
+                }
+                return Ok(*service);
             }
             Err(error) if error.is_stale() && tries < STALE_RETRIES_MAX => tries += 1,
             Err(error) => return Err(error),

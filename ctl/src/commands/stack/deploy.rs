@@ -40,11 +40,13 @@ impl Deploy {
                 self.deploy.pin(spec, &digest);
             }
         }
+        let services = spec.services.clone();
         let request = self.deploy.request(&connection, spec).await?;
         let response = connection.control().deploy_stack(request).await?;
         let plan = outcome(&project, response.into_inner())?;
         let name = &project.name;
         report::changes(&connection, name, &plan).await?;
+        crate::commands::route::report(&connection, &services).await;
         let wait = self.wait.wait(&connection, name, &plan, Operation::Update);
         wait.await
     }

@@ -8,6 +8,7 @@ use types::ClusterSpec;
 use types::cluster::ExternalCa;
 use types::duration;
 
+use super::routes::RouteFlags;
 use super::trusted_keys::TrustedKeyFlags;
 use super::unlock_instructions;
 use crate::connection::connect::{Connection, Host};
@@ -20,6 +21,7 @@ use crate::output::human::go_duration;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl update --cert-expiry 720h         Applies at the next renewal
+  swarmctl update --acme letsencrypt         Get certificates for routes
   swarmctl update --autolock=true            Print the new unlock key
   swarmctl update --rotate-data-keys         Re-encrypt the Raft logs
   swarmctl update --trusted-key cosign.pub   Run only signed images
@@ -63,6 +65,8 @@ pub(crate) struct Update {
     rotate_data_keys: bool,
     #[command(flatten)]
     trusted_keys: TrustedKeyFlags,
+    #[command(flatten)]
+    routes: RouteFlags,
 }
 
 impl Update {
@@ -102,6 +106,23 @@ impl Update {
             };
             let updated = control.update_cluster(request).await?.into_inner().cluster;
             let updated = updated.and_then(|it| it.spec).unwrap_or_default();
+            if spec.routes.is_some() && updated.routes.is_none() {
+                return Err(Error::Failed(
+                    "this manager does not support routes: upgrade all managers first".to_owned(),
+                ));
+            }
+            let terms = updated
+                .routes
+                .map(|it| it.acme_terms)
+                .filter(|it| !it.is_empty());
+            if let Some(terms) = terms.filter(|new| {
+                stored
+                    .routes
+                    .as_ref()
+                    .is_none_or(|old| old.acme_terms != *new)
+            }) {
+                output::line(format!("Accepted the terms of service: {terms}"))?;
+            }
             if self.replace_after.is_some() && updated.replace_after.is_none() {
                 let problem =
                     "this manager does not support --replace-after: upgrade all managers first";
@@ -140,6 +161,7 @@ impl Update {
         spec.replace_after = self.replace_after.or(spec.replace_after);
         spec.snapshot_interval = self.snapshot_interval.unwrap_or(spec.snapshot_interval);
         spec.task_history_limit = self.task_history_limit.unwrap_or(spec.task_history_limit);
+        self.routes.apply(&mut spec.routes);
         spec.autolock_managers = self.autolock.unwrap_or(spec.autolock_managers);
         spec
     }

@@ -1,6 +1,7 @@
 //! Updates the settings of the cluster, the unlock key and the data encryption keys.
 
 use store::{Action, Object};
+use types::certificate::AcmeAccount;
 use types::feature_level::cluster_level;
 use types::{Cluster, ClusterSpec, Version};
 use zeroize::Zeroizing;
@@ -25,15 +26,18 @@ impl ControlApi {
     /// # Errors
     /// Fails if a setting is out of range, the settings changed since they were read, or there is
     /// no unlock key to replace.
-    pub async fn update_cluster(&self, update: ClusterUpdate) -> Result<ClusterView, Error> {
-        if let Some((spec, _)) = &update.spec {
+    pub async fn update_cluster(&self, mut update: ClusterUpdate) -> Result<ClusterView, Error> {
+        let mut account = None;
+        if let Some((spec, version)) = &mut update.spec {
             validate::cluster_spec(spec, self.cert_expiry_min)?;
             self.check_level(cluster_level(spec))?;
+            account = self.register(spec, version).await?;
         }
         let new_key = new_unlock_key()?;
         let mut tries = 0;
         loop {
-            let cluster = plan(&*self.stored_cluster()?, &update, &new_key)?;
+            let mut cluster = plan(&*self.stored_cluster()?, &update, &new_key)?;
+            cluster.acme_account = account.clone().or(cluster.acme_account);
             match self
                 .propose(vec![Action::Update(Object::from(cluster))])
                 .await
@@ -44,6 +48,51 @@ impl ControlApi {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Registers at a changed ACME authority, so that a wrong address fails the request, and records its terms.
+    async fn register(
+        &self,
+        spec: &mut ClusterSpec,
+        version: &mut Version,
+    ) -> Result<Option<AcmeAccount>, Error> {
+        let before = self.stored_cluster()?;
+        let Some(settings) = spec
+            .routes
+            .as_mut()
+            .filter(|_| before.meta.version == *version)
+        else {
+            return Ok(None);
+        };
+        let known = before.acme().filter(|it| {
+            (&it.acme_directory, &it.acme_root) == (&settings.acme_directory, &settings.acme_root)
+        });
+        settings.acme_terms = known.map(|it| it.acme_terms.clone()).unwrap_or_default();
+        if known.is_some() || settings.acme_directory.is_empty() {
+            return Ok(None);
+        }
+        let key = self.store_key().await?;
+        let registered = acme::register(
+            self.internet.clone(),
+            self.system.clone(),
+            settings,
+            before.acme_account.as_ref(),
+            &key,
+        )
+        .await;
+        let (account, terms) = registered.map_err(|error| {
+            Error::Precondition(format!(
+                "failed to register at {}: {error}",
+                settings.acme_directory
+            ))
+        })?;
+        settings.acme_terms = terms;
+        // The first use of the store's key has changed the cluster.
+        let after = self.stored_cluster()?;
+        if after.spec == before.spec {
+            *version = after.meta.version;
+        }
+        Ok(Some(account))
     }
 
     /// The key that unlocks restarted managers. Empty if autolock is disabled.
@@ -76,6 +125,7 @@ fn plan(cluster: &Cluster, update: &ClusterUpdate, new_key: &str) -> Result<Clus
         cluster.spec = ClusterSpec {
             // Earlier clients do not know it.
             replace_after: spec.replace_after.or(cluster.spec.replace_after),
+            routes: spec.routes.clone().or(cluster.spec.routes),
             ..spec.clone()
         };
         cluster.feature_level = cluster.feature_level.max(cluster_level(spec));

@@ -43,7 +43,9 @@ fn spec(object: &Object) -> Value {
         Object::Secret(it) => with_version(&it.spec, it.newest()),
         Object::Config(it) => with_version(&it.spec, it.newest()),
         Object::Network(it) => json(&it.spec),
-        Object::Task(_) | Object::Cluster(_) | Object::Stack(_) => Value::Null,
+        Object::Task(_) | Object::Cluster(_) | Object::Stack(_) | Object::Certificate(_) => {
+            Value::Null
+        }
     }
 }
 
@@ -53,7 +55,9 @@ fn defaults(object: &Object) -> Value {
         Object::Service(_) => json(&ServiceSpec::default()),
         Object::Secret(_) | Object::Config(_) => json(&ContentSpec::default()),
         Object::Network(_) => json(&NetworkSpec::default()),
-        Object::Task(_) | Object::Cluster(_) | Object::Stack(_) => Value::Null,
+        Object::Task(_) | Object::Cluster(_) | Object::Stack(_) | Object::Certificate(_) => {
+            Value::Null
+        }
     }
 }
 

@@ -1,10 +1,12 @@
-//! Checks the settings of trials, autoscaling and rebalancing against a service and the nodes.
+//! Checks the settings of routes, trials, autoscaling and rebalancing against a service and the nodes.
 
 use store::State;
-use types::feature_level::{RELEASE_LEVEL, supports};
+use types::feature_level::{RELEASE_LEVEL, ROUTE_LEVEL, supports};
 use types::network::{PublishMode, PublishedPort};
 use types::node::NodeState;
-use types::service::labels::{self, AUTOSCALE, REBALANCE, UPDATE_STEPS};
+use types::service::labels::{
+    self, AUTOSCALE, REBALANCE, ROUTE, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
+};
 use types::update::UpdateOrder;
 use types::{Service, ServiceSpec, cpus};
 
@@ -22,6 +24,10 @@ pub(super) fn check(
         // An earlier version may have stored the label for another program.
         let is_known = stored.is_some_and(|it| it.spec.labels.get(key) == Some(value));
         let problem = match key.as_str() {
+            ROUTE if spec.has_routes() => crate::route::check::routes(state, stored, service),
+            _ if needs_route(key, spec) && !spec.has_routes() => {
+                Some("it needs a route (--route), because only proxies see requests".to_owned())
+            }
             UPDATE_STEPS if !spec.update_steps().is_empty() => {
                 mode(spec).or_else(|| steps(service))
             }
@@ -38,9 +44,22 @@ pub(super) fn check(
     }
     let starts = |has: fn(&Service) -> bool| has(service) && !stored.is_some_and(has);
     if starts(|it| it.open_trial().is_some()) || starts(|it| it.scaling.is_some()) {
-        check_nodes(state)?;
+        check_nodes(state, RELEASE_LEVEL)?;
+    }
+    if starts(|it| it.spec.has_routes()) {
+        check_nodes(state, ROUTE_LEVEL)?;
     }
     Ok(())
+}
+
+fn needs_route(key: &str, spec: &ServiceSpec) -> bool {
+    match key {
+        UPDATE_STEPS => spec.update_steps().iter().any(|step| step.shadow > 0),
+        UPDATE_MATCH => !spec.update_matches().is_empty(),
+        UPDATE_MAX_ERROR_RATE => spec.max_error_rate().is_some(),
+        AUTOSCALE => spec.autoscale().is_some_and(|it| it.nano_rps > 0),
+        _ => false,
+    }
 }
 
 fn mode(spec: &ServiceSpec) -> Option<String> {
@@ -114,15 +133,20 @@ fn rebalance(spec: &ServiceSpec) -> Option<String> {
     interrupts.then(|| "rebalancing needs the update order start-first (--update-order)".to_owned())
 }
 
-/// Nodes of earlier versions ignore shares and report no load.
-pub(crate) fn check_nodes(state: &State) -> Result<(), Error> {
+/// Nodes of earlier versions ignore shares and routes, and report no load.
+pub(crate) fn check_nodes(state: &State, level: u32) -> Result<(), Error> {
     let mut nodes = state
         .nodes()
         .filter(|it| it.status.state != NodeState::Down && it.description.is_some());
-    match nodes.find(|node| !supports(node, RELEASE_LEVEL)) {
+    let features = if level == ROUTE_LEVEL {
+        "routes"
+    } else {
+        "update steps and autoscaling"
+    };
+    match nodes.find(|node| !supports(node, level)) {
         None => Ok(()),
         Some(node) => Err(Error::Precondition(format!(
-            "update steps and autoscaling need feature level {RELEASE_LEVEL}, which node {} does not support: \
+            "{features} need feature level {level}, which node {} does not support: \
              upgrade all nodes first",
             node.hostname()
         ))),

@@ -134,7 +134,11 @@ impl ControlApi {
             format!("service {} scales automatically, so the number of replicas is ignored: change min and max in its label {AUTOSCALE}", stored.spec.name)
         });
         let warnings = validate::warnings(&changed.spec).into_iter();
-        let warnings = warnings.chain(warning).chain(ignored).collect();
+        let warnings = warnings
+            .chain(warning)
+            .chain(ignored)
+            .chain(crate::route::check::warning(&state, &changed.spec))
+            .collect();
         Ok((changed, warnings))
     }
 
@@ -149,6 +153,9 @@ impl ControlApi {
         super::resolve(state, &mut spec)?;
         let mut changed = stored.with_spec(spec);
         release::check(state, Some(stored), &changed)?;
+        state
+            .check_route_conflicts(changed.id, &changed.spec)
+            .map_err(Error::from_check)?;
         // A change of a secret does not repeat a job, but one by a user does.
         changed.job_status = stored.updated_job(&changed.spec, self.system.now());
         Ok(changed)

@@ -121,7 +121,8 @@ impl ServiceWatch {
                     | Object::Secret(_)
                     | Object::Config(_)
                     | Object::Network(_)
-                    | Object::Stack(_),
+                    | Object::Stack(_)
+                    | Object::Certificate(_),
                 )
                 | None => false,
             },
@@ -129,7 +130,8 @@ impl ServiceWatch {
             | Object::Secret(_)
             | Object::Config(_)
             | Object::Network(_)
-            | Object::Stack(_) => false,
+            | Object::Stack(_)
+            | Object::Certificate(_) => false,
         }
     }
 }

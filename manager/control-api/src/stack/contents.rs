@@ -35,8 +35,11 @@ impl Draft<'_> {
             changed.spec.labels.clone_from(&spec.labels);
             let mut version = stored.newest();
             if let Some(plain) = plain {
+                crate::route::check::new_content(&draft.state, id, plain, Some(&draft.stack))?;
+                // Routes always use the newest version.
+                let reusable = draft.state.routes_with(id).next().map_or(usize::MAX, |_| 1);
                 let mut known = None;
-                for candidate in stored.versions.iter().rev() {
+                for candidate in stored.versions.iter().rev().take(reusable) {
                     if known.is_none() && vault.contains(id, candidate, plain)? {
                         known = Some(candidate.number);
                     }

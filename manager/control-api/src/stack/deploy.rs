@@ -113,6 +113,10 @@ fn deploy_service(
     input.image.apply(task, stored.as_ref().map(|it| &it.spec));
     draft.select_versions(&mut task.container);
     draft.changes.warnings.extend(validate::warnings(&spec));
+    draft
+        .changes
+        .warnings
+        .extend(crate::route::check::warning(&draft.state, &spec));
     let Some(stored) = stored else {
         let mut service = draft.api.new_service(&draft.state, spec)?;
         if let Some(json) = &input.credentials {
@@ -175,7 +179,7 @@ fn problem(state: &State, spec: &ServiceSpec, error: &Error) -> ObjectProblem {
                 Kind::Config => "ContainerSpec.Configs",
                 Kind::Network => "Networks",
                 Kind::Service => "DependsOn",
-                Kind::Node | Kind::Task | Kind::Cluster | Kind::Stack => "",
+                Kind::Node | Kind::Task | Kind::Cluster | Kind::Stack | Kind::Certificate => "",
             };
             field.clone_into(&mut problem.field);
             problem.value.clone_from(key);

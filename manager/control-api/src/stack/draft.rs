@@ -341,6 +341,6 @@ pub(super) fn members(state: &State, stack: &str, kind: Kind) -> Vec<Object> {
             let members = state.configs().filter(|it| is_member(&it.spec.labels));
             members.cloned().map(Object::Config).collect()
         }
-        Kind::Node | Kind::Task | Kind::Cluster | Kind::Stack => vec![],
+        Kind::Node | Kind::Task | Kind::Cluster | Kind::Stack | Kind::Certificate => vec![],
     }
 }

@@ -49,13 +49,15 @@ impl Transactions {
         }
         if !fits(&parts.main) {
             let ports = published_ports(&parts.main);
+            let mut changed = parts.main.iter().filter_map(changed_service);
+            let takes_routes = changed.any(|service| service.spec.has_routes());
             let can_follow = |action: &Action| match action {
                 Action::Remove {
                     id: ObjectId::Service(id),
                     ..
-                } => !state
-                    .service(*id)
-                    .is_some_and(|service| holds_any(service, &ports)),
+                } => !state.service(*id).is_some_and(|service| {
+                    holds_any(service, &ports) || takes_routes && service.spec.has_routes()
+                }),
                 Action::Remove {
                     id: ObjectId::Stack(_),
                     ..
@@ -114,12 +116,16 @@ impl ControlApi {
     }
 }
 
-/// The ports that the services in these actions request.
-fn published_ports(actions: &[Action]) -> BTreeSet<u16> {
-    let services = actions.iter().filter_map(|action| match action {
+fn changed_service(action: &Action) -> Option<&Service> {
+    match action {
         Action::Create(object) | Action::Update(object) => object.as_service(),
         _ => None,
-    });
+    }
+}
+
+/// The ports that the services in these actions request.
+fn published_ports(actions: &[Action]) -> BTreeSet<u16> {
+    let services = actions.iter().filter_map(changed_service);
     let ports = services.flat_map(|service| &service.spec.endpoint.ports);
     ports
         .map(|port| port.published_port)

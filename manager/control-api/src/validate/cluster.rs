@@ -22,6 +22,9 @@ const TRUSTED_KEYS_MAX: usize = 100;
 pub fn cluster_spec(spec: &ClusterSpec, cert_expiry_min: Duration) -> Checked {
     labels("Labels", &spec.labels)?;
     cluster_network(&spec.network)?;
+    spec.routes
+        .iter()
+        .try_for_each(crate::route::check::settings)?;
     if spec.node_cert_expiry < cert_expiry_min {
         let min = if cert_expiry_min == identity::NODE_VALIDITY_MIN {
             "1h".to_owned()

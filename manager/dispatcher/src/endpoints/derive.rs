@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use proto::objects;
 use store::State;
 use template::task::TaskNode;
-use types::endpoint_table::{NetworkSettings, Peer, ServiceEndpoint, TaskEndpoint};
+use types::endpoint_table::{NetworkSettings, Peer, Routing, ServiceEndpoint, TaskEndpoint};
 use types::network::{NetworkAttachment, PublishMode};
 use types::node::{NodeDescription, NodeState};
-use types::trial::Side;
+use types::trial::{Side, TrialState};
 use types::{Meta, Network, NetworkId, Node, NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
 /// Returns the networks of a node: those of its tasks with their configuration networks, and the
@@ -67,6 +67,9 @@ pub(super) fn settings(state: &State, node: NodeId) -> NetworkSettings {
         data_path_port: cluster.map_or(types::network::DATA_PATH_PORT_DEFAULT, |cluster| {
             cluster.spec.network.data_path_port
         }),
+        proxy: cluster
+            .filter(|it| state.node(node).is_some_and(|node| it.has_proxy(node)))
+            .map(|it| it.proxy_settings()),
         gossip_keys: cluster.map_or_else(Vec::new, |cluster| cluster.gossip_keys.clone()),
     }
 }
@@ -155,6 +158,11 @@ pub(super) fn service(
         name: service.spec.name.clone(),
         mode: service.spec.endpoint.mode,
         affinity: service.spec.endpoint.affinity,
+        routing: if is_on_ingress {
+            routing(service)
+        } else {
+            Routing::default()
+        },
         candidate_share: service.candidate_share().unwrap_or_default(),
         ports: ports
             .filter(|port| is_on_ingress && port.mode == PublishMode::Ingress)
@@ -166,6 +174,22 @@ pub(super) fn service(
             .flat_map(|(id, aliases)| aliases.iter().map(move |alias| (id, alias.clone())))
             .collect(),
     })
+}
+
+pub(super) fn routing(service: &Service) -> Routing {
+    let is_tried = service
+        .open_trial()
+        .is_some_and(|it| it.state != TrialState::Paused);
+    Routing {
+        routes: service.spec.routes(),
+        shadow_share: service.shadow_share(),
+        matches: if is_tried {
+            service.spec.update_matches()
+        } else {
+            vec![]
+        },
+        counted_since: service.counted_since(),
+    }
 }
 
 /// Networks that a service requests, with its aliases.

@@ -9,7 +9,7 @@ use types::{Timestamp, cpus};
 /// Time over which the load is averaged, and after which a report is missing.
 pub(super) const WINDOW: Duration = Duration::from_secs(6);
 
-/// The sum over the tasks of a service, in billionths of a CPU. Missing reports make it a range.
+/// The sum over the tasks of a service, in billionths of a unit. Missing reports make it a range.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     least: u64,
@@ -32,11 +32,30 @@ pub(super) struct Demand {
     peaks: VecDeque<(Timestamp, u64)>,
 }
 
+/// The load that a task should have.
+#[derive(Clone, Copy)]
+pub(super) struct Target {
+    pub(super) nanos: u64,
+    pub(super) unit: &'static str,
+}
+
 pub(super) struct Decision {
     /// Another number of replicas, with its reason.
     pub(super) change: Option<(u64, String)>,
     /// Whether the maximum has prevented growth during the cooldown.
     pub(super) is_limited: bool,
+}
+
+impl Decision {
+    /// The decision for two targets: the larger number.
+    pub(super) fn larger(self, other: Self, replicas: u64) -> Self {
+        let wanted =
+            |change: &Option<(u64, String)>| change.as_ref().map_or(replicas, |(count, _)| *count);
+        Self {
+            change: std::cmp::max_by_key(self.change, other.change, wanted),
+            is_limited: self.is_limited || other.is_limited,
+        }
+    }
 }
 
 impl Demand {
@@ -68,26 +87,24 @@ impl Demand {
     pub(super) fn decide(
         &self,
         settings: &Autoscale,
+        Target { nanos, unit }: Target,
         replicas: u64,
         may_shrink: bool,
         now: Timestamp,
     ) -> Option<Decision> {
         let measured = Some(now.since(self.start?.0)).filter(|time| *time >= WINDOW)?;
         let (mean, peak) = (self.mean().least, self.peaks.front()?.1);
-        let wanted = |load: u64| settings.limit(load.div_ceil(settings.nano_cpus));
+        let wanted = |load: u64| settings.limit(load.div_ceil(nanos));
         let exceeds = |load: u64, replicas: u64| {
-            let capacity = replicas.saturating_mul(settings.nano_cpus);
+            let capacity = replicas.saturating_mul(nanos);
             load > capacity.saturating_add(capacity / 10)
         };
         let change = if exceeds(mean, replicas) && wanted(mean) > replicas {
-            Some((wanted(mean), format!("{} CPUs in use", cpus::decimal(mean))))
+            Some((wanted(mean), format!("{} {unit}", cpus::decimal(mean))))
         } else if may_shrink && measured >= settings.cooldown && wanted(peak) < replicas {
             Some((
                 wanted(peak),
-                format!(
-                    "at most {} CPUs in use during the cooldown",
-                    cpus::decimal(peak)
-                ),
+                format!("at most {} {unit} during the cooldown", cpus::decimal(peak)),
             ))
         } else {
             None
@@ -119,7 +136,8 @@ mod tests {
                 settings.cooldown,
                 now,
             );
-            let decision = demand.decide(&settings, replicas, true, now);
+            let target = Target {nanos: settings.nano_cpus, unit: "CPUs"};
+let decision = demand.decide(&settings, target, replicas, true, now);
             if let Some((count, _)) = decision.and_then(|it| it.change) {
                 (replicas, changes) = (count, changes + 1);
             }

@@ -1,12 +1,15 @@
 //! The steps of an open trial: their number of candidates, their end and their description.
 
 use types::Timestamp;
-use types::trial::{Step, Trial, TrialState};
+use types::route::RequestCounts;
+use types::trial::{REQUESTS_MIN, Step, Trial, TrialState};
 
 /// The candidates that the present step needs.
 pub(super) struct Candidates {
     pub(super) wanted: usize,
     pub(super) are_running: bool,
+    /// Whether their error rate is limited.
+    pub(super) are_judged: bool,
     /// The reason why some do not run, if it is known.
     pub(super) obstacle: Option<String>,
 }
@@ -18,7 +21,9 @@ fn present(trial: Trial, steps: &[Step]) -> Option<&Step> {
 /// The number of candidates. It only falls after the share.
 pub(super) fn candidates(trial: Trial, steps: &[Step], replicas: u64) -> usize {
     let step = present(trial, steps).or(steps.last());
-    let share = step.map_or(0, |step| step.share).max(trial.share);
+    let share = step
+        .map_or(0, |step| step.share.max(step.shadow))
+        .max(trial.share);
     usize::try_from(types::trial::candidates(replicas, share)).unwrap_or(usize::MAX)
 }
 
@@ -26,6 +31,13 @@ pub(super) fn candidates(trial: Trial, steps: &[Step], replicas: u64) -> usize {
 pub(super) fn end(trial: Trial, steps: &[Step]) -> Option<Timestamp> {
     let duration = present(trial, steps)?.duration?;
     (trial.state == TrialState::Running).then(|| trial.reached_at.plus(duration))
+}
+
+/// Whether a step that sends requests to the candidates has too few of them for an error rate.
+fn lacks_requests(trial: Trial, steps: &[Step], candidates: &Candidates) -> bool {
+    candidates.are_judged
+        && trial.requests.candidate < REQUESTS_MIN
+        && present(trial, steps).is_some_and(|step| step.share.max(step.shadow) > 0)
 }
 
 /// The next state of a trial that is not paused.
@@ -40,7 +52,10 @@ pub(super) fn next(trial: Trial, steps: &[Step], candidates: &Candidates, now: T
             ..trial
         };
     };
-    if candidates.are_running && end(trial, steps).is_some_and(|at| at <= now) {
+    if candidates.are_running
+        && !lacks_requests(trial, steps, candidates)
+        && end(trial, steps).is_some_and(|at| at <= now)
+    {
         return trial.advanced();
     }
     Trial {
@@ -48,6 +63,11 @@ pub(super) fn next(trial: Trial, steps: &[Step], candidates: &Candidates, now: T
             .duration
             .map_or(TrialState::Waiting, |_| TrialState::Running),
         share: step.share,
+        requests: if is_starting {
+            RequestCounts::default()
+        } else {
+            trial.requests
+        },
         reached_at: if is_starting { now } else { trial.reached_at },
         ..trial
     }
@@ -69,19 +89,29 @@ pub(super) fn describe(
         1 => "1 new task".to_owned(),
         count => format!("{count} new tasks"),
     };
-    let share = trial.share;
+    let shadow = present(trial, steps)
+        .map(|step| step.shadow)
+        .filter(|it| *it > 0);
+    let traffic = |share: u8| shadow.map_or(format!("{share}%"), |it| format!("copies of {it}%"));
+    let share = traffic(trial.share);
     let is_starting = trial.state == TrialState::Starting;
     let text = match (present(trial, steps), end(trial, steps)) {
         (None, _) => "all steps have passed".to_owned(),
         (Some(step), _) if is_starting => {
-            format!("{position}: starting new tasks for {}%", step.share)
+            format!("{position}: starting new tasks for {}", traffic(step.share))
         }
         (Some(_), Some(at)) => {
             let at = Timestamp::from_secs(at.since(Timestamp::default()).as_secs());
-            format!("{position}: {share}% to {tasks}, until {at}")
+            let text = format!("{position}: {share} to {tasks}, until {at}");
+            match lacks_requests(trial, steps, candidates) {
+                true => {
+                    format!("{text}, waiting for {REQUESTS_MIN} requests to judge the error rate")
+                }
+                false => text,
+            }
         }
         (Some(_), None) => format!(
-            "{position}: {share}% to {tasks}, waiting for `swarmctl service promote {service}`"
+            "{position}: {share} to {tasks}, waiting for `swarmctl service promote {service}`"
         ),
     };
     match &candidates.obstacle {

@@ -64,7 +64,8 @@ impl Step {
             | Object::Task(_)
             | Object::Cluster(_)
             | Object::Network(_)
-            | Object::Stack(_) => Ok(()),
+            | Object::Stack(_)
+            | Object::Certificate(_) => Ok(()),
         }
     }
 
@@ -78,14 +79,17 @@ impl Step {
             | ObjectId::Task(_)
             | ObjectId::Cluster(_)
             | ObjectId::Network(_)
-            | ObjectId::Stack(_) => return Ok(()),
+            | ObjectId::Stack(_)
+            | ObjectId::Certificate(_) => return Ok(()),
         };
         let refers = |spec: &ContainerSpec| spec.contents().any(|it| it.id == content);
         let mut specs = self
             .state
             .services()
             .flat_map(|it| [&it.spec, it.stable_spec()]);
-        if specs.any(|spec| refers(&spec.task.container)) {
+        if specs.any(|spec| refers(&spec.task.container))
+            || self.state.routes_with(content).next().is_some()
+        {
             return Err((RefusalReason::InUse, id.to_string()));
         }
         Ok(())

@@ -67,6 +67,7 @@ fn node_and_cluster_roundtrip() {
 
     let cluster = Cluster {
         id: ClusterId::from_number(1),
+        acme_account: None,
         meta: meta(),
         spec: ClusterSpec {
             labels: labels(),

@@ -1,7 +1,9 @@
 //! The application of the chaos tests. `ROLE` selects its part.
 //!
 //! A request is one line: `page`, `busy`, `write NUMBER` or `rows`. The response ends with `ok` if it has
-//! succeeded. Each process stays connected to the test, which so sees when it starts and ends.
+//! succeeded. An HTTP request is one for `page`.
+//!
+//! Each process stays connected to the test, which so sees when it starts and ends.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -75,7 +77,14 @@ fn serve(listener: &TcpListener, handler: Handler) {
 fn respond(mut client: TcpStream, handler: Handler) -> io::Result<()> {
     client.set_read_timeout(Some(STEP_MAX))?;
     let mut request = String::new();
-    BufReader::new(&client).read_line(&mut request)?;
+    let mut reader = BufReader::new(&client);
+reader.read_line(&mut request)?;
+if request.starts_with("GET ") {
+    while reader.read_line(&mut request)? > 2 {}
+    let page = handler("page")?;
+    let head = format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", page.len());
+    return client.write_all((head + &page).as_bytes());
+}
     let response = handler(request.trim_end());
     let response = response.unwrap_or_else(|error| format!("{}: {error}.", variable("TASK")));
     client.write_all(response.as_bytes())

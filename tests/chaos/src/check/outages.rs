@@ -12,7 +12,7 @@ pub(super) enum Effect {
     /// Other nodes do not reach the machine.
     Unreachable,
     NoDaemon,
-    /// No gossip, DNS and encryption.
+    /// No gossip, DNS, encryption and proxy.
     NoDataPath,
     /// Packets arrive late or not at all.
     Lossy,

@@ -63,7 +63,7 @@ pub(super) fn wait_for_success(cluster: &Cluster) {
     let is_new = |span: Span, outcome: &Outcome| span.start >= since && *outcome == Outcome::Done;
     drop(cluster.retry(WORK_MAX, || {
         let history = cluster.history();
-        let mut kinds = [false; 5];
+        let mut kinds = [false; 6];
         for operation in &history.operations {
             let kind = match operation.call {
                 Call::Read(_) => 0,
@@ -73,7 +73,7 @@ pub(super) fn wait_for_success(cluster: &Cluster) {
             kinds[kind] |= is_new(operation.span, &operation.outcome);
         }
         for request in &history.requests {
-            let kind = 3 + usize::from(request.kind == RequestKind::Page);
+            let kind = match request.kind { RequestKind::Page => 3, RequestKind::Routed => 4, RequestKind::Write(_) => 5 };
             kinds[kind] |= is_new(request.span, &request.outcome);
         }
         ensure!(!kinds.contains(&false), "a client has had no success");
@@ -90,20 +90,19 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
     if cluster.roles().absent.contains(&node) {
         return;
     }
-    let (kind, line) = if turn.is_multiple_of(2) {
-        let row = unique(node, turn);
-        (RequestKind::Write(row), format!("write {row}"))
-    } else {
-        (RequestKind::Page, "page".to_owned())
-    };
-    let start = cluster.clock.now();
-    let outcome = match request(cluster, node, &line) {
+let (start, row) = (cluster.clock.now(), unique(node, turn));
+let (kind, response) = match turn % 3 {
+0 => (RequestKind::Write(row), request(cluster, node, &format!("write {row}"))),
+1 => (RequestKind::Page, request(cluster, node, "page")),
+_ => (RequestKind::Routed, cluster.site.get(cluster.addresses[node], "/", &[])),
+};
+let outcome = match response {
         Ok(response) if response.starts_with("Candidate") => {
             cluster.history().candidate_answers.push((start, node));
             Outcome::Done
         }
         Ok(_) => Outcome::Done,
-        Err(error) if kind == RequestKind::Page => Outcome::Failed(format!("{error:#}")),
+        Err(error) if !matches!(kind, RequestKind::Write(_)) => Outcome::Failed(format!("{error:#}")),
         Err(error) => Outcome::Unknown(format!("{error:#}")),
     };
     let span = Span::new(start, cluster.clock.now());

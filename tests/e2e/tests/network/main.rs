@@ -11,4 +11,5 @@ mod mesh;
 mod overlay;
 mod partition;
 mod releases;
+mod routes;
 mod verify;

@@ -29,6 +29,7 @@ fn settings(keys: Vec<SecretBytes>) -> NetworkSettings {
     NetworkSettings {
         index: 3,
         data_path_port: 4789,
+        proxy: None,
         gossip_keys: keys,
     }
 }

@@ -49,7 +49,7 @@ fn update_networks(machine: &Machine) {
     let settings = NetworkSettings {
         index: 1,
         data_path_port: 4789,
-        gossip_keys: vec![],
+        proxy: None, gossip_keys: vec![],
     };
     let reach = EndpointTable {
         settings: Some(settings),

@@ -17,7 +17,7 @@ use types::network::EndpointMode;
 use types::{Network, NetworkId, TaskId};
 
 use crate::local_records::LocalRecords;
-use crate::networks::{host_resolv_conf, user_resolv_conf};
+use crate::resolv_conf::{host_resolv_conf, user_resolv_conf};
 
 mod check;
 mod trials;

@@ -238,6 +238,7 @@ mod tests {
             settings: Some(NetworkSettings {
                 index: 1,
                 data_path_port: 4789,
+                proxy: None,
                 gossip_keys: keys,
             }),
             peers: peers.iter().map(peer).collect::<BTreeMap<_, _>>(),

@@ -1,5 +1,5 @@
 //! Network services of a node: attaches tasks to their networks, and configures DNS, gossip and
-//! encryption in the datapath process.
+//! encryption in the datapath process, and routes in the proxy.
 
 mod connections;
 mod container_networks;
@@ -8,6 +8,8 @@ mod encryption;
 mod gossip;
 mod local_records;
 mod networks;
+mod resolv_conf;
+mod routes;
 mod swarm_attachments;
 mod wireguard_keys;
 
@@ -16,8 +18,6 @@ pub use network::wireguard::Wireguard;
 pub use network::{Error, Interface, NAMED_BRIDGE_GROUP, Sandbox, machine_subnets};
 pub use networks::containers::PortConflict;
 pub use networks::local::{LocalEndpoint, LocalNetwork, LocalNetworkError};
-pub use networks::{
-    Networks, Options, attachments, default_sysctls, host_resolv_conf, reachable_resolv_conf,
-    user_resolv_conf,
-};
+pub use networks::{Networks, Options, attachments, default_sysctls};
+pub use resolv_conf::{host_resolv_conf, reachable_resolv_conf, user_resolv_conf};
 pub use wireguard_keys::KeyTiming;

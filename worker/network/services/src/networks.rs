@@ -1,15 +1,16 @@
 //! Networks of the node's tasks: attachments, DNS, gossip and encryption.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use background::TaskGroup;
-use datapath_client::resolv_conf::ResolvConf;
-use datapath_client::{DNS_ADDRESS, Datapath, ProgramSource};
+use datapath_client::{Datapath, ProgramSource};
 use events::Journal;
-use executor::{ConnectedContainers, DeadPeers, Error, NetworkStatistics, NodeNetworks};
+use executor::{
+    ConnectedContainers, DeadPeers, Error, NetworkStatistics, NodeNetworks, ProxyStatistics,
+};
 use ipnet::IpNet;
 use network::wireguard::Wireguard;
 use network::{
@@ -17,6 +18,7 @@ use network::{
     Sandbox,
 };
 use tokio::sync::watch;
+use types::certificate::RouteKeys;
 use types::container_spec::DnsConfig;
 use types::endpoint_table::EndpointTable;
 use types::host_check::{BlockedPath, Finding, HostCheckOrder};
@@ -32,6 +34,7 @@ use crate::discovery::Discovery;
 use crate::encryption::Encryption;
 use crate::gossip::{self, Gossip};
 use crate::local_records::LocalRecords;
+use crate::routes::Routes;
 use crate::swarm_attachments::SwarmAttachments;
 use crate::wireguard_keys::KeyTiming;
 
@@ -59,7 +62,7 @@ pub struct Options {
     pub state_dir: PathBuf,
     /// Existing directory on a tmpfs, for keys.
     pub run_dir: PathBuf,
-    /// Program of the datapath process.
+    /// Program of the datapath process. With it, the node can also run the proxy next to the daemon's program.
     pub datapath: Option<ProgramSource>,
     /// Rotation of the keys for encrypted networks.
     pub key_timing: KeyTiming,
@@ -69,11 +72,12 @@ pub struct Options {
     pub events: Journal,
 }
 
-/// Services of the datapath process.
+/// Services of the datapath process and of the proxy.
 struct DatapathServices {
     discovery: Discovery,
     gossip: Gossip,
     encryption: Encryption,
+    routes: Routes,
 }
 
 /// State received so far.
@@ -88,6 +92,7 @@ struct ReceivedState {
     lost: Arc<BTreeSet<NodeId>>,
     /// Subnets of the machine in the latest description of the node.
     described_subnets: Vec<IpNet>,
+    described_proxy_problem: String,
 }
 
 impl Networks {
@@ -104,6 +109,10 @@ impl Networks {
         } = options;
         tracing::info!(%wireguard, "selected the WireGuard implementation for encrypted networks");
         let socket = state_dir.join("datapath.sock");
+        let proxy = proxy_client::Options {
+            program: ProgramSource::BesideExecutable,
+            socket: state_dir.join("proxy.sock"),
+        };
         let network = NetworkHandle::open(network::Options {
             wireguard,
             ..network::Options::new(state_dir)
@@ -136,9 +145,11 @@ impl Networks {
                 sandboxes: network.watch_sandboxes(),
                 containers: containers.subscribe(),
             };
+            let gossip = Gossip::start(datapath.clone(), tasks, on_change);
             DatapathServices {
                 discovery: Discovery::start(datapath.clone(), local, tasks),
-                gossip: Gossip::start(datapath.clone(), tasks, on_change),
+                routes: Routes::start(proxy, gossip.lost(), tasks),
+                gossip,
                 encryption: Encryption::start(network.clone(), datapath, wireguard, keys, tasks),
             }
         });
@@ -155,6 +166,10 @@ impl Networks {
 
     fn discovery(&self) -> Option<&Discovery> {
         self.process.as_ref().map(|process| &process.discovery)
+    }
+
+    fn routes(&self) -> Option<&Routes> {
+        self.process.as_ref().map(|process| &process.routes)
     }
 
     fn apply(&self, known: &ReceivedState) {
@@ -323,7 +338,12 @@ impl NodeNetworks for Networks {
         let machine_subnets = self.network.machine_subnets();
         let mut known = self.known();
         known.described_subnets.clone_from(&machine_subnets);
+        known.described_proxy_problem = self
+            .routes()
+            .map(|it| it.problem.borrow().clone())
+            .unwrap_or_default();
         NodeNetwork {
+            proxy_problem: known.described_proxy_problem.clone(),
             data_path: known.data_path.clone(),
             wireguard_keys: encryption.map_or_else(Vec::new, Encryption::describe),
             machine_subnets,
@@ -338,8 +358,19 @@ impl NodeNetworks for Networks {
                 None => std::future::pending().await,
             }
         };
+        let problem = self.known().described_proxy_problem.clone();
+        let proxy = async {
+            self.routes()?
+                .problem
+                .clone()
+                .wait_for(|it| *it != problem)
+                .await
+                .ok()
+                .map(drop)
+        };
         tokio::select! {
             () = keys => {}
+            Some(()) = proxy => {}
             () = self.network.machine_subnets_changed(&described) => {}
         }
     }
@@ -360,8 +391,9 @@ impl NodeNetworks for Networks {
 
     fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {
         let mut known = self.known();
-        if let Some(discovery) = self.discovery() {
-            discovery.set_endpoints(Arc::clone(&endpoints));
+        if let Some(process) = &self.process {
+            process.discovery.set_endpoints(Arc::clone(&endpoints));
+            process.routes.set_endpoints(Arc::clone(&endpoints));
         }
         // The endpoint table contains settings unless the node has left the swarm.
         if let (Some(process), None) = (&self.process, &endpoints.settings) {
@@ -374,8 +406,9 @@ impl NodeNetworks for Networks {
     async fn endpoints_applied(&self) {
         // A thread that has stopped ends the worker, and with it the session that waits for this.
         drop(self.network.flush().await);
-        if let Some(discovery) = self.discovery() {
-            discovery.flush().await;
+        if let Some(process) = &self.process {
+            process.discovery.flush().await;
+            process.routes.flush().await;
         }
     }
 
@@ -399,6 +432,16 @@ impl NodeNetworks for Networks {
         attached: Vec<ContainerAttachments>,
     ) {
         self.swarm.respond(containers, attached);
+    }
+
+    fn set_route_keys(&self, keys: RouteKeys) {
+        if let Some(routes) = self.routes() {
+            routes.set_keys(keys);
+        }
+    }
+
+    async fn proxy_statistics(&self) -> Option<ProxyStatistics> {
+        self.routes()?.statistics().await
     }
 
     fn statistics(&self) -> NetworkStatistics {
@@ -531,50 +574,6 @@ pub fn default_sysctls() -> BTreeMap<String, String> {
     defaults
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .into()
-}
-
-/// DNS settings of the user.
-pub fn user_resolv_conf(dns: &DnsConfig) -> ResolvConf {
-    ResolvConf {
-        servers: dns.nameservers.clone(),
-        search: dns.search.clone(),
-        options: dns.options.clone(),
-    }
-}
-
-/// DNS settings of the node. Blocks.
-pub fn host_resolv_conf() -> ResolvConf {
-    let text = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-    let mut conf = ResolvConf::parse(&text);
-    if conf.servers.is_empty() {
-        // The default of C libraries.
-        conf.servers = vec![Ipv4Addr::LOCALHOST.into()];
-    }
-    conf
-}
-
-/// DNS settings of the node for a container without user-defined networks. Blocks.
-pub fn reachable_resolv_conf() -> ResolvConf {
-    let upstream = std::fs::read_to_string("/run/systemd/resolve/resolv.conf");
-    let upstream = ResolvConf::parse(&upstream.unwrap_or_default());
-    reachable(host_resolv_conf(), &upstream)
-}
-
-/// Replaces servers at loopback addresses, which refer to the container itself there: by those of
-/// systemd-resolved, or by the embedded DNS server, which queries them from the node.
-fn reachable(mut conf: ResolvConf, upstream: &ResolvConf) -> ResolvConf {
-    conf.servers.retain(|server| !server.is_loopback());
-    if conf.servers.is_empty() {
-        let others = upstream
-            .servers
-            .iter()
-            .filter(|server| !server.is_loopback());
-        conf.servers = others.copied().collect();
-    }
-    if conf.servers.is_empty() {
-        conf.servers = vec![DNS_ADDRESS.into()];
-    }
-    conf
 }
 
 /// Converts a network error: another node may succeed, unless the error is temporary.

@@ -45,6 +45,7 @@ fn view(spec: NetworkSpec) -> NetworkInputs {
         settings: Some(NetworkSettings {
             index: 1,
             data_path_port: 4789,
+            proxy: None,
             gossip_keys: vec![],
         }),
         networks: BTreeMap::from([(id, Arc::new(network))]),

@@ -40,6 +40,7 @@ fn view(nodes: &[(u128, bool)]) -> NetworkInputs {
         mode: EndpointMode::Vip,
         affinity: Affinity::None,
         candidate_share: 0,
+        routing: types::endpoint_table::Routing::default(),
         ports: vec![],
         virtual_ips: vec![VirtualIp {
             network,

@@ -267,6 +267,7 @@ impl Lab {
             mode: EndpointMode::Vip,
             affinity: Affinity::None,
             candidate_share: 0,
+            routing: types::endpoint_table::Routing::default(),
             ports: vec![PublishedPort {
                 published_port: published,
                 target_port: target,
@@ -311,6 +312,7 @@ impl Lab {
             settings: Some(NetworkSettings {
                 index: node.index,
                 data_path_port: 4789,
+                proxy: None,
                 gossip_keys: vec![],
             }),
             networks: self

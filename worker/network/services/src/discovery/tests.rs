@@ -50,6 +50,7 @@ fn records_are_derived_per_network() {
         mode: EndpointMode::Vip,
         affinity: Affinity::None,
         candidate_share: 0,
+        routing: types::endpoint_table::Routing::default(),
         ports: vec![],
         virtual_ips: vec![VirtualIp {
             network: web.id,
@@ -103,6 +104,7 @@ fn name_is_hidden_on_networks_without_its_service() {
         mode: EndpointMode::Vip,
         affinity: Affinity::None,
         candidate_share: 0,
+        routing: types::endpoint_table::Routing::default(),
         ports: vec![],
         virtual_ips: vec![VirtualIp {
             network: web.id,

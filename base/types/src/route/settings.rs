@@ -1,0 +1,87 @@
+//! Settings of the cluster for its proxies and certificates.
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use crate::constraint::{Constraint, all_match};
+use crate::feature_level::{ROUTE_LEVEL, supports};
+use crate::{Cluster, Node, NodeRole};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RouteSettings {
+    pub proxy: ProxySettings,
+    /// Select the nodes with a proxy; none selects the managers.
+    pub constraints: Vec<Constraint>,
+    /// URL of the authority's directory. While it is empty, no authority is contacted.
+    #[serde(rename = "ACMEDirectory")]
+    pub acme_directory: String,
+    /// PEM certificates that are trusted for this URL instead of those of the system.
+    #[serde(rename = "ACMERoot")]
+    pub acme_root: String,
+    /// URL of the accepted terms of service. Only managers set it.
+    #[serde(rename = "ACMETerms")]
+    pub acme_terms: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ProxySettings {
+    #[serde(rename = "HTTPPort")]
+    pub http_port: u16,
+    #[serde(rename = "HTTPSPort")]
+    pub https_port: u16,
+    /// Clients whose forwarding headers are kept.
+    pub trusted_proxies: Vec<IpNet>,
+}
+
+impl Default for ProxySettings {
+    fn default() -> Self {
+        Self {
+            http_port: 80,
+            https_port: 443,
+            trusted_proxies: vec![],
+        }
+    }
+}
+
+impl ProxySettings {
+    #[must_use]
+    pub fn ports(&self) -> [u16; 2] {
+        [self.http_port, self.https_port]
+    }
+}
+
+impl Cluster {
+    #[must_use]
+    pub fn proxy_settings(&self) -> ProxySettings {
+        self.spec
+            .routes
+            .as_ref()
+            .map(|it| it.proxy.clone())
+            .unwrap_or_default()
+    }
+
+    /// Whether a node runs a proxy while routes exist.
+    #[must_use]
+    pub fn has_proxy(&self, node: &Node) -> bool {
+        let constraints = self
+            .spec
+            .routes
+            .as_ref()
+            .map_or(&[][..], |it| &it.constraints);
+        self.feature_level >= ROUTE_LEVEL
+            && supports(node, ROUTE_LEVEL)
+            && (!constraints.is_empty() || node.role == NodeRole::Manager)
+            && all_match(constraints, node)
+    }
+
+    /// Its settings, if they name an ACME authority.
+    #[must_use]
+    pub fn acme(&self) -> Option<&RouteSettings> {
+        self.spec
+            .routes
+            .as_ref()
+            .filter(|it| !it.acme_directory.is_empty())
+    }
+}

@@ -1,0 +1,144 @@
+//! The settings of trials that need a route: requests that select the candidates, and their error rate.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::route::RequestCounts;
+
+const MATCHES_MAX: usize = 10;
+/// Number of requests to candidates from which their error rate counts.
+pub const REQUESTS_MIN: u64 = 100;
+const ERRORS_MIN: u64 = 5;
+
+/// A cookie or header with which a request always reaches the candidates.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Match {
+    pub is_cookie: bool,
+    pub name: String,
+    pub value: String,
+}
+
+/// Parses conditions that are separated by white space. A request must meet one of them.
+pub fn matches(text: &str) -> Result<Vec<Match>, String> {
+    if text.split_whitespace().nth(MATCHES_MAX).is_some() {
+        return Err(format!("it can have at most {MATCHES_MAX} conditions"));
+    }
+    text.split_whitespace().map(str::parse).collect()
+}
+
+impl FromStr for Match {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        const FORM: &str =
+            "it must be cookie:NAME=VALUE or header:NAME=VALUE, such as cookie:beta=1";
+        let (kind, rest) = text.split_once(':').ok_or(FORM)?;
+        let (name, value) = rest.split_once('=').ok_or(FORM)?;
+        let is_valid = matches!(kind, "cookie" | "header")
+            && !name.is_empty()
+            && name
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || b"-_.".contains(&it))
+            && value.bytes().all(|it| it.is_ascii_graphic() && it != b';');
+        let parsed = Self {
+            is_cookie: kind == "cookie",
+            name: name.to_owned(),
+            value: value.to_owned(),
+        };
+        is_valid.then_some(parsed).ok_or_else(|| FORM.to_owned())
+    }
+}
+
+impl fmt::Display for Match {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.is_cookie { "cookie" } else { "header" };
+        write!(f, "{kind}:{}={}", self.name, self.value)
+    }
+}
+
+/// Parses the percentage points by which the candidates' error rate may exceed that of stable tasks.
+pub fn error_rate(text: &str) -> Result<f64, String> {
+    let number = text
+        .trim()
+        .strip_suffix('%')
+        .and_then(|it| it.trim_end().parse().ok());
+    let rate = number.filter(|rate| (0.0..100.0).contains(rate));
+    rate.ok_or_else(|| "it must be a percentage below 100%, such as 2% or 0.5%".to_owned())
+}
+
+/// The judgment of candidates by the requests of a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    TooFewRequests,
+    Good,
+    Bad,
+}
+
+impl RequestCounts {
+    /// The error rates of the candidates and of the stable tasks, in percent.
+    #[must_use]
+    #[expect(clippy::cast_precision_loss, reason = "a ratio, not a count")]
+    pub fn error_rates(&self) -> (f64, f64) {
+        let rate = |errors: u64, all: u64| 100.0 * errors as f64 / all.max(1) as f64;
+        (
+            rate(self.candidate_errors, self.candidate),
+            rate(self.stable_errors, self.stable),
+        )
+    }
+
+    #[must_use]
+    pub fn verdict(&self, max_error_rate: f64) -> Verdict {
+        let (candidate, stable) = self.error_rates();
+        if self.candidate < REQUESTS_MIN {
+            Verdict::TooFewRequests
+        } else if self.candidate_errors >= ERRORS_MIN && candidate > stable + max_error_rate {
+            Verdict::Bad
+        } else {
+            Verdict::Good
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn candidates_fail_with_enough_errors_above_the_stable_rate() {
+        for (candidate, candidate_errors, stable, stable_errors, verdict) in [
+            (0, 0, 0, 0, Verdict::TooFewRequests),
+            (99, 99, 900, 0, Verdict::TooFewRequests),
+            (100, 4, 900, 0, Verdict::Good),
+            (100, 5, 900, 0, Verdict::Bad),
+            (100, 5, 0, 0, Verdict::Bad),
+            (100, 100, 900, 900, Verdict::Good),
+            (1000, 120, 1000, 100, Verdict::Good),
+            (1000, 121, 1000, 100, Verdict::Bad),
+        ] {
+            let counts = RequestCounts {
+                stable,
+                stable_errors,
+                candidate,
+                candidate_errors,
+            };
+            assert_eq!(counts.verdict(2.0), verdict, "{counts:?}");
+        }
+    }
+
+    #[test]
+    fn invalid_settings_are_rejected() {
+        for text in [
+            "beta=1",
+            "cookie:beta",
+            "query:a=1",
+            "header:=1",
+            "cookie:a=1;b=2",
+            "header:ä=1",
+        ] {
+            assert!(matches(text).is_err(), "{text}");
+        }
+        for text in ["2", "-1%", "100%", "NaN%", "%"] {
+            assert!(error_rate(text).is_err(), "{text}");
+        }
+    }
+}

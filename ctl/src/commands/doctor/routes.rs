@@ -1,0 +1,123 @@
+//! Problems of routes: their proxies, DNS records and certificates.
+
+use types::Timestamp;
+use types::host_check::Finding;
+use types::route::{RouteList, RouteStatus, Tls};
+
+use super::OfNode;
+use crate::commands::route;
+
+pub(super) fn findings(list: &RouteList, now: Timestamp) -> Vec<OfNode> {
+    let mut findings = of_proxies(list);
+    for of_host in list.routes.chunk_by(|a, b| a.route.host == b.route.host) {
+        let status = &of_host[0];
+        let dns = (!status.dns_problem.is_empty()).then(|| {
+            let remedy = format!(
+                "point its records to {}, or to a NAT or load balancer in front of them",
+                route::addresses(list)
+            );
+            Finding::warning("dns", &status.dns_problem, remedy)
+        });
+        findings.extend(
+            dns.into_iter()
+                .chain(certificate(status, now))
+                .map(|it| (status.route.host.clone(), it)),
+        );
+    }
+    findings
+}
+
+pub(crate) fn of_proxies(list: &RouteList) -> Vec<OfNode> {
+    let Some(first) = list.routes.first() else {
+        return vec![];
+    };
+    if list.proxies.is_empty() {
+        let remedy = "change it with `swarmctl update --route-constraint`, or the labels of a node";
+        let finding = Finding::error("routes", "no node meets the constraint for proxies", remedy);
+        return vec![(first.route.host.clone(), finding)];
+    }
+    let failing = list
+        .proxies
+        .iter()
+        .filter(|it| it.is_down || !it.problem.is_empty());
+    let findings = failing.map(|proxy| {
+        let finding = match proxy.is_down {
+            true => Finding::warning("routes", "the node has a proxy, but is down", "remove its address from DNS until it returns"),
+            false => Finding::error(
+                "routes",
+                format!("the proxy cannot serve: {}", proxy.problem),
+                "repair this on the node, or use `swarmctl update --route-ports` or --route-constraint",
+            ),
+        };
+        (proxy.hostname.clone(), finding)
+    });
+    findings.collect()
+}
+
+fn certificate(status: &RouteStatus, now: Timestamp) -> Option<Finding> {
+    let has_problem = match status.not_after.is_set() {
+        true => status.late_at() <= now,
+        false => !status.certificate_problem.is_empty(),
+    };
+    let remedy = match &status.route.tls {
+        Tls::Secret(name) => format!("store a new one with `swarmctl secret update {name} FILE`"),
+        Tls::Auto | Tls::Off => format!(
+            "let the authority reach port 80 at all addresses of the host, then run `swarmctl route retry {}`",
+            status.route.host
+        ),
+    };
+    has_problem.then(|| Finding {
+        is_error: status.not_after <= now,
+        ..Finding::warning("certificate", route::certificate(status, now), remedy)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificate_is_a_problem_if_it_has_failed_or_is_in_its_last_sixth() {
+        let day = |number: u64| Timestamp::from_secs(number * 24 * 3600);
+        for (expiry, next_order, problem, today, is_error, text) in [
+            (0, 0, "", 1, None, "ordering"),
+            (
+                0,
+                3,
+                "why",
+                1,
+                Some(true),
+                "failed: why; next attempt in 2 days",
+            ),
+            (90, 60, "", 1, None, "valid, renewal in 59 days"),
+            (
+                90,
+                0,
+                "why",
+                74,
+                None,
+                "valid for 16 days, renewal failed: why",
+            ),
+            (90, 0, "", 75, Some(false), "valid for 15 days"),
+            (90, 0, "", 90, Some(true), "expired"),
+        ] {
+            let status = RouteStatus {
+                route: "a.example".parse().unwrap(),
+                service: String::new(),
+                running_tasks: 1,
+                desired_tasks: 1,
+                not_before: day(0),
+                not_after: day(expiry),
+                next_order_at: day(next_order),
+                certificate_problem: problem.to_owned(),
+                dns_problem: String::new(),
+            };
+            assert_eq!(route::certificate(&status, day(today)), text);
+            assert_eq!(
+                certificate(&status, day(today)).map(|it| it.is_error),
+                is_error,
+                "{text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! `swarmctl route`
+
+use clap::{Args, Subcommand};
+use proto::control::{ListRoutesRequest, RetryCertificateRequest};
+use types::route::{RouteList, RouteStatus, Tls};
+use types::{ServiceSpec, Timestamp};
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::output;
+use crate::output::format::{Column, Format, hidden, print_list, row, shown};
+use crate::output::human;
+
+const COLUMNS: [Column; 6] = [
+    shown("Route", "ROUTE"),
+    shown("Service", "SERVICE"),
+    shown("Tasks", "TASKS"),
+    shown("Certificate", "CERTIFICATE"),
+    hidden("TLS", "TLS"),
+    hidden("Expires", "EXPIRES"),
+];
+
+/// The subcommands of `swarmctl route`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    #[command(alias = "list")]
+    Ls(Ls),
+    Retry(Retry),
+}
+
+impl Command {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let connection = host.connect().await?;
+        match self {
+            Self::Ls(command) => command.run(&connection).await,
+            Self::Retry(Retry { name }) => {
+                connection
+                    .control()
+                    .retry_certificate(RetryCertificateRequest { host: name.clone() })
+                    .await?;
+                Ok(output::line(name)?)
+            }
+        }
+    }
+}
+
+/// Order a certificate again now, after a failure
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl route retry shop.example.com")]
+pub(crate) struct Retry {
+    /// Host of a route
+    #[arg(value_name = "HOST")]
+    name: String,
+}
+
+/// List routes, their certificates, and the addresses for DNS
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl route ls
+  swarmctl route ls --format '{{.Route}} {{.Expires}}'
+
+Services get routes with `service create --route` and `service update --route-add`.")]
+pub(crate) struct Ls {
+    /// Format output as table, json or a Go template such as {{.Route}}
+    #[arg(long)]
+    format: Option<Format>,
+    /// Only display hosts and paths
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+impl Ls {
+    async fn run(self, connection: &Connection) -> Result<(), Error> {
+        let (list, now) = (list(connection, false).await?, Timestamp::now());
+        let rows = list.routes.iter().map(|it| {
+            let cells = [
+                it.route.name(),
+                format!("{}:{}", it.service, it.route.port),
+                format!("{}/{}", it.running_tasks, it.desired_tasks),
+                certificate(it, now),
+                it.route.tls.to_string(),
+                if it.not_after.is_set() {
+                    it.not_after.to_string()
+                } else {
+                    String::new()
+                },
+            ];
+            row(&COLUMNS, cells.map(Into::into))
+        });
+        print_list(&COLUMNS, rows.collect(), self.format.as_ref(), self.quiet)?;
+        if self.format.is_none() && !self.quiet && !list.proxies.is_empty() {
+            output::text(format!("\nAddresses for DNS: {}", addresses(&list)))?;
+        }
+        warn_of_proxies(&list);
+        Ok(())
+    }
+}
+
+/// Managers of earlier versions have no routes.
+pub(crate) async fn list(connection: &Connection, checks_dns: bool) -> Result<RouteList, Error> {
+    match connection
+        .control()
+        .list_routes(ListRoutesRequest { checks_dns })
+        .await
+    {
+        Err(status)
+            if matches!(
+                status.code(),
+                tonic::Code::Unimplemented | tonic::Code::PermissionDenied
+            ) =>
+        {
+            Ok(RouteList::default())
+        }
+        listed => Ok(listed?.into_inner().try_into()?),
+    }
+}
+
+/// Prints the state of the routes of deployed services. Their change has happened, so errors are ignored.
+pub(crate) async fn report(connection: &Connection, specs: &[ServiceSpec]) {
+    if specs.iter().any(ServiceSpec::has_routes)
+        && let Ok(list) = list(connection, false).await
+    {
+        for it in list
+            .routes
+            .iter()
+            .filter(|it| specs.iter().any(|spec| spec.name == it.service))
+        {
+            output::note(format!(
+                "route {}, certificate: {}",
+                it.route.name(),
+                certificate(it, Timestamp::now())
+            ));
+        }
+        warn_of_proxies(&list);
+    }
+}
+
+fn warn_of_proxies(list: &RouteList) {
+    for (node, finding) in super::doctor::routes::of_proxies(list) {
+        output::note(format!("warning: {node}: {}", finding.problem));
+    }
+}
+
+/// The addresses of the nodes with a proxy.
+pub(crate) fn addresses(list: &RouteList) -> String {
+    let known = list
+        .proxies
+        .iter()
+        .filter_map(|it| Some(format!("{} ({})", it.addr?, it.hostname)));
+    known.collect::<Vec<_>>().join(", ")
+}
+
+/// The state of a route's certificate.
+pub(crate) fn certificate(it: &RouteStatus, now: Timestamp) -> String {
+    let until = |time: Timestamp| match time.since(now).as_secs() / (24 * 3600) {
+        days @ 2.. => format!("{days} days"),
+        _ => human::duration(time.since(now)).to_lowercase(),
+    };
+    let (problem, next) = (
+        &it.certificate_problem,
+        Some(it.next_order_at).filter(|at| *at > now).map(until),
+    );
+    let attempt = next
+        .as_ref()
+        .map(|time| format!("; next attempt in {time}"))
+        .unwrap_or_default();
+    let validity = match it.not_after {
+        _ if it.route.tls == Tls::Off => return "none".to_owned(),
+        end if !end.is_set() && problem.is_empty() => return "ordering".to_owned(),
+        end if !end.is_set() => return format!("failed: {problem}{attempt}"),
+        end if end <= now => "expired".to_owned(),
+        end => match next.filter(|_| problem.is_empty()) {
+            Some(time) => format!("valid, renewal in {time}"),
+            None => format!("valid for {}", until(end)),
+        },
+    };
+    if problem.is_empty() {
+        validity
+    } else {
+        format!("{validity}, renewal failed: {problem}{attempt}")
+    }
+}

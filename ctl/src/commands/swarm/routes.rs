@@ -1,0 +1,89 @@
+//! Flags of `swarmctl update` for proxies and their certificates.
+
+use std::net::IpAddr;
+
+use clap::Args;
+use ipnet::IpNet;
+use types::route::RouteSettings;
+
+#[derive(Args, Debug, Default, PartialEq)]
+pub(super) struct RouteFlags {
+    /// Get certificates for routes from this authority, and accept its terms: letsencrypt, letsencrypt-staging,
+    /// the URL of an ACME directory, or off
+    #[arg(long, value_name = "AUTHORITY", value_parser = directory)]
+    acme: Option<String>,
+    /// Trust this root certificate for the URL of --acme
+    #[arg(long, value_name = "FILE", requires = "acme", value_parser = root)]
+    acme_root: Option<String>,
+    /// Ports on which proxies accept HTTP and HTTPS (default 80,443)
+    #[arg(long, value_name = "HTTP,HTTPS", value_parser = ports)]
+    route_ports: Option<(u16, u16)>,
+    /// Select the nodes with a proxy, which get the keys of all routes (default node.role==manager)
+    #[arg(long, value_name = "CONSTRAINT")]
+    route_constraint: Vec<String>,
+    /// Replace the addresses whose X-Forwarded headers are kept; empty removes them
+    #[arg(long, value_name = "CIDR", value_parser = subnets)]
+    route_trusted_proxy: Vec<Vec<IpNet>>,
+}
+
+impl RouteFlags {
+    pub(super) fn apply(&self, settings: &mut Option<RouteSettings>) {
+        if *self == Self::default() {
+            return;
+        }
+        let settings = settings.get_or_insert_default();
+        if let Some(directory) = &self.acme {
+            settings.acme_directory.clone_from(directory);
+            settings.acme_root = self.acme_root.clone().unwrap_or_default();
+        }
+        if let Some(ports) = self.route_ports {
+            (settings.proxy.http_port, settings.proxy.https_port) = ports;
+        }
+        if !self.route_constraint.is_empty() {
+            let constraints = self.route_constraint.iter().filter(|it| !it.is_empty());
+            settings.constraints = constraints.map(|it| it.as_str().into()).collect();
+        }
+        if !self.route_trusted_proxy.is_empty() {
+            settings.proxy.trusted_proxies = self.route_trusted_proxy.concat();
+        }
+    }
+}
+
+fn directory(text: &str) -> Result<String, &'static str> {
+    Ok(match text {
+        "letsencrypt" => "https://acme-v02.api.letsencrypt.org/directory",
+        "letsencrypt-staging" => "https://acme-staging-v02.api.letsencrypt.org/directory",
+        "off" | "" => "",
+        url if url.starts_with("https://") => url,
+        _ => return Err("it must be letsencrypt, letsencrypt-staging, an https:// URL or off"),
+    }
+    .to_owned())
+}
+
+/// Reads a little more than managers accept.
+fn root(path: &str) -> std::io::Result<String> {
+    let text = std::io::read_to_string(std::io::Read::take(std::fs::File::open(path)?, 128 << 10))?;
+    if text.is_empty() {
+        Err(std::io::Error::other("the file is empty"))
+    } else {
+        Ok(text)
+    }
+}
+
+fn ports(text: &str) -> Result<(u16, u16), &'static str> {
+    let ports = text
+        .split_once(',')
+        .and_then(|(http, https)| Some((http.trim().parse().ok()?, https.trim().parse().ok()?)));
+    ports.ok_or("it must be two ports, such as 80,443")
+}
+
+fn subnets(text: &str) -> Result<Vec<IpNet>, &'static str> {
+    let parts = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+    let subnets = parts.map(|it| {
+        it.parse()
+            .or_else(|_| it.parse::<IpAddr>().map(IpNet::from))
+    });
+    subnets
+        .collect::<Result<_, _>>()
+        .map_err(|_| "it must be an address or a subnet, such as 10.0.0.0/24")
+}

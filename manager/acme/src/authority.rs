@@ -1,0 +1,208 @@
+//! The connection to an ACME authority: its directory, the account of the cluster, and `Retry-After`.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::header::{RETRY_AFTER, USER_AGENT};
+use http::{Request, Response, Uri};
+use http_body_util::{BodyExt as _, Full};
+use instant_acme::{Account, BodyWrapper, BytesResponse, HttpClient, Key};
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use seal::{Plain, StoreKey};
+use types::certificate::AcmeAccount;
+use types::route::RouteSettings;
+use types::{SecretBytes, System, Timestamp};
+
+use crate::{Error, Internet, internet};
+
+const ACCOUNT_CONTEXT: &[u8] = b"ACME account";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+const URL_BYTES_MAX: usize = 2048;
+const ROOT_BYTES_MAX: usize = 64 << 10;
+/// The longest quota of Let's Encrypt is that of a week.
+const RETRY_AFTER_MAX: Duration = Duration::from_hours(7 * 24);
+
+/// Checks the address and the root of an authority, without contacting it.
+pub fn check_settings(settings: &RouteSettings) -> Result<(), Error> {
+    let url = &settings.acme_directory;
+    let is_https = url
+        .parse::<Uri>()
+        .is_ok_and(|it| it.scheme_str() == Some("https"));
+    if !url.is_empty() && (!is_https || url.len() > URL_BYTES_MAX) {
+        return Err(Error::invalid("the directory must be an https:// URL"));
+    }
+    match settings.acme_root.len() {
+        0 => Ok(()),
+        ..=ROOT_BYTES_MAX if !settings.acme_root.contains("PRIVATE KEY") => {
+            internet::trusted(&settings.acme_root)
+                .map(drop)
+                .map_err(Error::invalid)
+        }
+        _ => Err(Error::Invalid(format!(
+            "the root must have at most {ROOT_BYTES_MAX} bytes, and no private key"
+        ))),
+    }
+}
+
+/// Registers the `known` account or a new one, and so accepts the terms. Returns it with their address.
+#[boxed::future]
+pub async fn register(
+    internet: Arc<dyn Internet>,
+    system: System,
+    settings: &RouteSettings,
+    known: Option<&AcmeAccount>,
+    store_key: &StoreKey,
+) -> Result<(AcmeAccount, String), Error> {
+    let key = match known {
+        Some(known) => known.key.clone(),
+        None => {
+            let new = Plain::new(Key::generate_pkcs8()?.1.secret_pkcs8_der().to_vec());
+            SecretBytes::new(store_key.seal(ACCOUNT_CONTEXT, new)?)
+        }
+    };
+    let authority = Authority::new(internet, system, settings, &key, store_key)?;
+    let terms = authority.terms().await?;
+    let thumbprint = authority.account().await?.key_thumbprint().to_owned();
+    Ok((AcmeAccount { key, thumbprint }, terms))
+}
+
+/// Clones share the last `Retry-After`.
+#[derive(Clone)]
+pub(crate) struct Authority {
+    internet: Arc<dyn Internet>,
+    system: System,
+    directory: String,
+    root: String,
+    key: Arc<Plain>,
+    retry_after: Arc<AtomicU64>,
+}
+
+impl Authority {
+    pub(crate) fn new(
+        internet: Arc<dyn Internet>,
+        system: System,
+        settings: &RouteSettings,
+        key: &SecretBytes,
+        store_key: &StoreKey,
+    ) -> Result<Self, Error> {
+        Ok(Self {
+            internet,
+            system,
+            directory: settings.acme_directory.clone(),
+            root: settings.acme_root.clone(),
+            key: Arc::new(store_key.open(ACCOUNT_CONTEXT, key.bytes())?),
+            retry_after: Arc::default(),
+        })
+    }
+
+    /// Finds the account by its key. An authority that has lost it registers it again.
+    pub(crate) async fn account(&self) -> Result<Account, Error> {
+        let der = PrivatePkcs8KeyDer::from(self.key.as_slice());
+        let key = (
+            Key::from_pkcs8_der(der.clone_key())?,
+            der.clone_key().into(),
+        );
+        let builder = Account::builder_with_http(Box::new(self.clone()));
+        Ok(builder
+            .create_from_key(key, self.directory.clone())
+            .await?
+            .0)
+    }
+
+    /// A client for the requests that need no account.
+    pub(crate) async fn anonymous(&self) -> Result<Account, Error> {
+        let builder = Account::builder_with_http(Box::new(self.clone()));
+        Ok(builder
+            .from_parts(
+                String::new(),
+                self.key.as_slice().into(),
+                self.directory.clone(),
+            )
+            .await?)
+    }
+
+    /// The time from the last response; not set if it had none.
+    pub(crate) fn retry_after(&self) -> Timestamp {
+        Timestamp(self.retry_after.load(Ordering::Relaxed))
+    }
+
+    async fn terms(&self) -> Result<String, Error> {
+        let request = Request::get(&self.directory)
+            .header(USER_AGENT, "swarmd")
+            .body(Bytes::new());
+        let response = self.send(request.map_err(Error::invalid)?).await;
+        let response = response.map_err(|error| Error::Unavailable(error.to_string()))?;
+        let directory: serde_json::Value =
+            serde_json::from_slice(response.body()).unwrap_or_default();
+        let terms = directory["meta"]["termsOfService"]
+            .as_str()
+            .filter(|it| it.len() <= URL_BYTES_MAX);
+        Ok(terms.unwrap_or_default().to_owned())
+    }
+
+    async fn send(&self, request: Request<Bytes>) -> io::Result<Response<Bytes>> {
+        let server = request
+            .uri()
+            .authority()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let failed =
+            |problem: String| io::Error::other(format!("request to {server} failed: {problem}"));
+        if request.uri().scheme_str() != Some("https") {
+            return Err(failed("the authority names a URL without https".to_owned()));
+        }
+        let sent = tokio::time::timeout(
+            REQUEST_TIMEOUT,
+            self.internet.request(request, self.root.clone()),
+        )
+        .await;
+        let sent = sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let mut response = sent.map_err(|error| failed(failure::chain(&error)))?;
+        // The library would add any number to the clock of the machine, and requires one for renewal information.
+        let header = response.headers_mut().insert(RETRY_AFTER, 0.into());
+        let at = header.and_then(|it| retry_time(it.to_str().ok()?, self.system.now()));
+        self.retry_after
+            .store(at.unwrap_or_default().0, Ordering::Relaxed);
+        match response.status() {
+            status if status.is_success() || response.body().starts_with(b"{") => Ok(response),
+            status => Err(failed(format!("status {status}"))),
+        }
+    }
+}
+
+impl HttpClient for Authority {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
+        let this = self.clone();
+        Box::pin(async move {
+            let (head, body) = request.into_parts();
+            let Ok(body) = body.collect().await;
+            let response = this.send(Request::from_parts(head, body.to_bytes())).await;
+            Ok(response
+                .map_err(|error| instant_acme::Error::Other(error.into()))?
+                .map(Full::new)
+                .into())
+        })
+    }
+}
+
+/// Parses seconds or a date.
+fn retry_time(header: &str, now: Timestamp) -> Option<Timestamp> {
+    let date = || {
+        httpdate::parse_http_date(header)
+            .ok()?
+            .duration_since(UNIX_EPOCH)
+            .ok()
+    };
+    let delay = match header.trim().parse() {
+        Ok(secs) => Duration::from_secs(secs),
+        Err(_) => date()?.saturating_sub(now.since(Timestamp::default())),
+    };
+    Some(now.plus(delay.min(RETRY_AFTER_MAX)))
+}

@@ -1,0 +1,60 @@
+//! Reasons why there is no certificate.
+
+use instant_acme::Problem;
+
+/// Maximum length of a text from the authority, which is stored.
+const DETAIL_CHARS_MAX: usize = 500;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// Repeating the request would not help.
+    #[error("{0}")]
+    Refused(String),
+    /// The same order can continue later.
+    #[error("{0}")]
+    Unavailable(String),
+    /// A setting, certificate or key cannot be used.
+    #[error("{0}")]
+    Invalid(String),
+    #[error("failed to create a key or a request")]
+    Key(#[from] rcgen::Error),
+    #[error(transparent)]
+    Seal(#[from] seal::Error),
+    #[error(transparent)]
+    Store(#[from] store::ProposeError),
+}
+
+impl Error {
+    pub(crate) fn invalid(problem: impl ToString) -> Self {
+        Self::Invalid(problem.to_string())
+    }
+}
+
+impl From<instant_acme::Error> for Error {
+    fn from(error: instant_acme::Error) -> Self {
+        match error {
+            instant_acme::Error::Api(problem) => {
+                let is_nonce = problem
+                    .r#type
+                    .as_ref()
+                    .is_some_and(|it| it.ends_with(":badNonce"));
+                match is_nonce || matches!(problem.status, Some(429 | 500..)) {
+                    true => Self::Unavailable(detail(&problem)),
+                    false => Self::Refused(detail(&problem)),
+                }
+            }
+            instant_acme::Error::Json(_) => {
+                Self::Unavailable("the response is not that of an ACME authority".to_owned())
+            }
+            other => Self::Unavailable(other.to_string().chars().take(DETAIL_CHARS_MAX).collect()),
+        }
+    }
+}
+
+pub(crate) fn detail(problem: &Problem) -> String {
+    let text = problem.detail.as_ref().or(problem.r#type.as_ref());
+    text.map_or("the authority gives no reason", String::as_str)
+        .chars()
+        .take(DETAIL_CHARS_MAX)
+        .collect()
+}

@@ -1,0 +1,137 @@
+//! Requests and name resolution outside of the cluster, which simulations replace.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::HOST;
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_util::rt::TokioIo;
+use tls_client::{PemFile, PemFileError, TrustedCertificates};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use tokio_rustls::TlsConnector;
+
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
+
+#[boxed::future]
+pub trait Internet: Send + Sync + 'static {
+    /// Sends a request to its URL, without a time limit. Trusts the PEM certificates in `root`, or those of the
+    /// system if it is empty.
+    async fn request(&self, request: Request<Bytes>, root: String) -> io::Result<Response<Bytes>>;
+
+    /// The addresses of a host; none if DNS fails.
+    async fn resolve(&self, host: String) -> BTreeSet<IpAddr>;
+}
+
+/// Reaches nothing.
+pub struct Offline;
+
+#[boxed::future]
+impl Internet for Offline {
+    async fn request(
+        &self,
+        _request: Request<Bytes>,
+        _root: String,
+    ) -> io::Result<Response<Bytes>> {
+        Err(io::ErrorKind::NetworkUnreachable.into())
+    }
+
+    async fn resolve(&self, _host: String) -> BTreeSet<IpAddr> {
+        BTreeSet::new()
+    }
+}
+
+/// Uses the network and the resolver of this machine.
+pub struct HostInternet;
+
+#[boxed::future]
+impl Internet for HostInternet {
+    async fn request(&self, request: Request<Bytes>, root: String) -> io::Result<Response<Bytes>> {
+        let url = request.uri().clone();
+        let host = url
+            .host()
+            .unwrap_or_default()
+            .trim_matches(['[', ']'])
+            .to_owned();
+        let is_plain = url.scheme_str() == Some("http");
+        let port = url.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
+        let stream = TcpStream::connect((host.as_str(), port)).await?;
+        stream.set_nodelay(true)?;
+        if is_plain {
+            return exchange(Box::new(stream), request).await;
+        }
+        let trusted = background::blocking(move || trusted(&root))
+            .await
+            .map_err(io::Error::other)?;
+        let config =
+            tls_client::config(Arc::new(trusted), None, false).map_err(io::Error::other)?;
+        let name = host.try_into().map_err(io::Error::other)?;
+        let stream = TlsConnector::from(Arc::new(config))
+            .connect(name, stream)
+            .await?;
+        exchange(Box::new(stream), request).await
+    }
+
+    async fn resolve(&self, host: String) -> BTreeSet<IpAddr> {
+        let found = tokio::time::timeout(RESOLVE_TIMEOUT, lookup_host((host, 0))).await;
+        found
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|it| it.ip())
+            .collect()
+    }
+}
+
+pub(crate) fn trusted(root: &str) -> Result<TrustedCertificates, PemFileError> {
+    if root.is_empty() {
+        return Ok(tls_client::system_certificates());
+    }
+    let mut trusted = TrustedCertificates::default();
+    PemFile::new("root", root.as_bytes()).add_to(&mut trusted)?;
+    Ok(trusted)
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+async fn exchange(
+    stream: Box<dyn Stream>,
+    mut request: Request<Bytes>,
+) -> io::Result<Response<Bytes>> {
+    let url = std::mem::take(request.uri_mut());
+    *request.uri_mut() = url
+        .path_and_query()
+        .cloned()
+        .map(Into::into)
+        .unwrap_or_default();
+    let host = url
+        .authority()
+        .map_or("", |it| it.as_str())
+        .try_into()
+        .map_err(io::Error::other)?;
+    request.headers_mut().entry(HOST).or_insert(host);
+    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
+    let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
+    let response = async move {
+        let (head, body) = sender
+            .send_request(request.map(Full::new))
+            .await
+            .map_err(io::Error::other)?
+            .into_parts();
+        let body = Limited::new(body, RESPONSE_BYTES_MAX)
+            .collect()
+            .await
+            .map_err(io::Error::other)?;
+        Ok(Response::from_parts(head, body.to_bytes()))
+    };
+    // The connection ends with the sender, which reports its errors.
+    tokio::join!(response, connection).0
+}

@@ -1,0 +1,175 @@
+//! The leader's loop: starts a job for each host whose certificate needs something.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use store::{Action, Event, Kind, LoopMonitor, ObjectId, Propose, State, Store, Watch};
+use tokio::task::JoinSet;
+use types::route::Tls;
+use types::{Certificate, System, Timestamp, Version};
+
+use crate::job::Job;
+use crate::{Error, Internet, schedule};
+
+const JOBS_MAX: usize = 4;
+/// Time between two jobs for a host, unless something has changed.
+const REST: Duration = Duration::from_mins(1);
+/// Timers do not follow a clock that is set.
+const SLEEP_MAX: Duration = Duration::from_mins(10);
+/// Time in which changes are collected, because each plan reads all routes.
+const PAUSE: Duration = Duration::from_millis(50);
+
+#[derive(Clone)]
+pub struct Issuer {
+    pub store: Store,
+    pub proposer: Arc<dyn Propose>,
+    pub internet: Arc<dyn Internet>,
+    pub system: System,
+}
+
+/// The versions of the cluster and of a host's certificate.
+type Versions = [Option<Version>; 2];
+
+impl Issuer {
+    /// Runs until it is dropped.
+    #[boxed::future]
+    pub async fn run(&self, monitor: LoopMonitor) {
+        let mut watch = self.store.watch();
+        let (mut jobs, mut busy) = (JoinSet::new(), BTreeSet::new());
+        let mut ended: BTreeMap<String, (Timestamp, Versions)> = BTreeMap::new();
+        loop {
+            let (state, now) = (self.store.state(), self.system.now());
+            let mut due = due_times(&state);
+            ended.retain(|host, (at, seen)| {
+                due.contains_key(host) && *at <= now && *seen == versions(&state, host)
+            });
+            due.retain(|host, _| !busy.contains(host));
+            let rested = |(host, at): (String, Timestamp)| {
+                (
+                    ended
+                        .get(&host)
+                        .map_or(at, |(end, _)| end.plus(REST).max(at)),
+                    host,
+                )
+            };
+            let mut queue: BTreeSet<_> = due.into_iter().map(rested).collect();
+            let mut delay = None;
+            while jobs.len() < JOBS_MAX
+                && delay.is_none()
+                && let Some((at, host)) = queue.pop_first()
+            {
+                if at > now {
+                    delay = Some(at.since(now).min(SLEEP_MAX));
+                } else {
+                    busy.insert(host.clone());
+                    let this = self.clone();
+                    jobs.spawn(async move { (this.serve(&host).await, host) });
+                }
+            }
+            monitor.record_run(now, state.version(), jobs.len());
+            drop(state);
+            tokio::select! {
+                () = self.changed(&mut watch, &monitor, jobs.len()) => {}
+                () = tokio::time::sleep(delay.unwrap_or_default()), if delay.is_some() => {}
+                Some(done) = jobs.join_next() => {
+                    let Some((result, host)) = background::joined(done) else { return };
+                    if let Err(error) = result {
+                        tracing::warn!(host, error = failure::chain(&error), "failed to update a certificate");
+                        monitor.record_error(self.system.now(), error);
+                    }
+                    busy.remove(&host);
+                    let seen = versions(&self.store.state(), &host);
+                    ended.insert(host, (self.system.now(), seen));
+                }
+            }
+        }
+    }
+
+    /// Waits for a change that can affect certificates.
+    async fn changed(&self, watch: &mut Watch, monitor: &LoopMonitor, jobs: usize) {
+        while let Event::Commit(commit) = watch.next().await {
+            monitor.record_run(self.system.now(), commit.version, jobs);
+            let mut kinds = commit
+                .changes
+                .iter()
+                .map(|change| change.object().id().kind());
+            let has_account = commit
+                .state
+                .cluster()
+                .is_some_and(|it| it.acme_account.is_some());
+            if has_account
+                && kinds
+                    .any(|kind| matches!(kind, Kind::Service | Kind::Cluster | Kind::Certificate))
+            {
+                tokio::time::sleep(PAUSE).await;
+                break;
+            }
+        }
+        while watch.try_next().is_some() {}
+    }
+
+    async fn serve(&self, host: &str) -> Result<(), Error> {
+        let state = self.store.state();
+        if is_needed(&state, host) {
+            let job = Job::new(self, &state, host)?;
+            drop(state);
+            return Box::pin(job.run()).await;
+        }
+        if let Some(old) = state
+            .certificate(host)
+            .filter(|it| kept_until(it) <= self.system.now())
+        {
+            let removal = Action::Remove {
+                id: ObjectId::Certificate(old.id),
+                version: Some(old.meta.version),
+            };
+            self.proposer.propose(vec![removal]).await?;
+        }
+        Ok(())
+    }
+}
+
+fn is_needed(state: &State, host: &str) -> bool {
+    state
+        .routes_of_host(host)
+        .any(|(route, _)| route.tls == Tls::Auto)
+}
+
+/// A route that returns finds its certificate, its open order and its failures, and so costs no quota.
+fn kept_until(certificate: &Certificate) -> Timestamp {
+    let expiry = certificate
+        .issued
+        .as_ref()
+        .map(|it| it.not_after)
+        .unwrap_or_default();
+    expiry.max(
+        certificate
+            .meta
+            .updated_at
+            .plus(Duration::from_hours(7 * 24)),
+    )
+}
+
+fn due_times(state: &State) -> BTreeMap<String, Timestamp> {
+    let unused = state
+        .certificates()
+        .filter(|it| !is_needed(state, &it.host));
+    let mut times: BTreeMap<_, _> = unused.map(|it| (it.host.clone(), kept_until(it))).collect();
+    if let Some(settings) = state.cluster().and_then(|cluster| cluster.acme()) {
+        for (route, _) in state.routes().filter(|(route, _)| route.tls == Tls::Auto) {
+            let due = state
+                .certificate(&route.host)
+                .map(|it| schedule::due_at(it, &settings.acme_directory));
+            times.insert(route.host.clone(), due.unwrap_or_default());
+        }
+    }
+    times
+}
+
+fn versions(state: &State, host: &str) -> Versions {
+    [
+        state.cluster().map(|it| it.meta.version),
+        state.certificate(host).map(|it| it.meta.version),
+    ]
+}

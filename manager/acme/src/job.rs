@@ -1,0 +1,387 @@
+//! The work for one host: asks when to renew, watches its addresses, and orders its certificate.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::HOST;
+use instant_acme::{
+    Account, CertificateIdentifier, ChallengeStatus, ChallengeType, Identifier, NewOrder, Order,
+    OrderStatus,
+};
+use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use seal::{Plain, StoreKey};
+use store::{Action, State};
+use tokio::time::{sleep, timeout};
+use types::certificate::{Failures, Issued, OpenOrder, key_context};
+use types::node::NodeState;
+use types::{Certificate, CertificateId, SecretBytes, Timestamp};
+
+use crate::authority::Authority;
+use crate::chain::from_unix;
+use crate::error::detail;
+use crate::{Chain, Error, Issuer, schedule};
+
+/// Time limit for an attempt. The next one continues its order.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(3);
+const POLL_MIN: Duration = Duration::from_millis(100);
+const POLL_MAX: Duration = Duration::from_secs(3);
+/// Time that proxies have to learn of a new route, and time for the response of one.
+const PROXIES_TIMEOUT: Duration = Duration::from_secs(10);
+const PROXY_TIMEOUT: Duration = Duration::from_secs(1);
+const PROXIES_MAX: usize = 16;
+/// After so many failures, an order is given up even if the authority has not refused it.
+const FAILURES_PER_ORDER: u32 = 8;
+const ADDRESSES_MAX: usize = 16;
+const NO_ADDRESS: &str = "the host has no address in DNS";
+
+pub(crate) struct Job<'a> {
+    issuer: &'a Issuer,
+    authority: Authority,
+    store_key: StoreKey,
+    thumbprint: String,
+    http_port: u16,
+    certificate: Certificate,
+    saved: Option<Certificate>,
+}
+
+impl<'a> Job<'a> {
+    pub(crate) fn new(issuer: &'a Issuer, state: &State, host: &str) -> Result<Self, Error> {
+        let parts = state
+            .cluster()
+            .and_then(|it| Some((it, it.acme()?, it.acme_account.as_ref()?)));
+        let (cluster, settings, account) =
+            parts.ok_or_else(|| Error::invalid("the swarm has no authority"))?;
+        let store_key = StoreKey::try_from(cluster.content_key.bytes())?;
+        let certificate = match state.certificate(host) {
+            Some(stored) if stored.directory == settings.acme_directory => {
+                Certificate::clone(stored)
+            }
+            stored => Certificate {
+                id: stored.map_or_else(
+                    || CertificateId::generate(&mut issuer.system.random()),
+                    |it| it.id,
+                ),
+                meta: stored.map(|it| it.meta).unwrap_or_default(),
+                host: host.to_owned(),
+                directory: settings.acme_directory.clone(),
+                addresses: [].into(),
+                issued: stored.and_then(|it| it.issued.clone()),
+                order: None,
+                failures: Failures::default(),
+            },
+        };
+        Ok(Self {
+            issuer,
+            authority: Authority::new(
+                issuer.internet.clone(),
+                issuer.system.clone(),
+                settings,
+                &account.key,
+                &store_key,
+            )?,
+            store_key,
+            thumbprint: account.thumbprint.clone(),
+            http_port: settings.proxy.http_port,
+            certificate,
+            saved: state.certificate(host).map(|it| Certificate::clone(it)),
+        })
+    }
+
+    pub(crate) async fn run(mut self) -> Result<(), Error> {
+        if self.present().is_some_and(|it| it.renew_at > self.now()) {
+            self.request_window().await;
+        } else if self.resolve().await && self.certificate.failures.next_at <= self.now() {
+            let ordered = timeout(ATTEMPT_TIMEOUT, Box::pin(self.order())).await;
+            match ordered.unwrap_or_else(|_| {
+                Err(Error::Unavailable(
+                    "the authority did not finish the order in time".to_owned(),
+                ))
+            }) {
+                Ok(()) => tracing::info!(host = self.certificate.host, "received a certificate"),
+                Err(error @ Error::Store(_)) => return Err(error),
+                Err(error) => self.record_failure(&error),
+            }
+        }
+        self.save().await
+    }
+
+    fn now(&self) -> Timestamp {
+        self.issuer.system.now()
+    }
+
+    /// The certificate of this authority.
+    fn present(&self) -> Option<&Issued> {
+        self.certificate
+            .issued
+            .as_ref()
+            .filter(|it| it.directory == self.certificate.directory)
+    }
+
+    fn identifier(&self) -> Option<CertificateIdentifier<'static>> {
+        let chain = Chain::check(
+            &self.open(&self.present()?.pem).ok()?,
+            &self.certificate.host,
+        )
+        .ok()?;
+        CertificateIdentifier::try_from(&chain.leaf).ok()
+    }
+
+    /// Without an answer, the time of the renewal stays.
+    async fn request_window(&mut self) {
+        let window = async {
+            let (info, _) = self
+                .authority
+                .anonymous()
+                .await
+                .ok()?
+                .renewal_info(&self.identifier()?)
+                .await
+                .ok()?;
+            let window = info.suggested_window;
+            Some(from_unix(window.start.unix_timestamp())..from_unix(window.end.unix_timestamp()))
+        };
+        let (window, now) = (window.await, self.now());
+        if let Some(issued) = &mut self.certificate.issued {
+            schedule::record_window(
+                issued,
+                window,
+                self.authority.retry_after(),
+                self.issuer.system.random_u32(),
+                now,
+            );
+        }
+    }
+
+    /// Returns whether the host has an address.
+    async fn resolve(&mut self) -> bool {
+        let Certificate {
+            host,
+            addresses,
+            failures,
+            ..
+        } = &mut self.certificate;
+        let found = self.issuer.internet.resolve(host.clone()).await;
+        if found.is_empty() {
+            NO_ADDRESS.clone_into(&mut failures.error);
+            return false;
+        }
+        let found = found.into_iter().take(ADDRESSES_MAX).collect();
+        if found != *addresses || failures.error == NO_ADDRESS {
+            *addresses = found;
+            schedule::record_new_addresses(failures);
+        }
+        true
+    }
+
+    fn record_failure(&mut self, error: &Error) {
+        let (text, now) = (failure::chain(error), self.now());
+        tracing::warn!(host = self.certificate.host, error = ?text, "failed to order a certificate");
+        let failures = &mut self.certificate.failures;
+        schedule::record_failure(failures, text, self.authority.retry_after(), now);
+        if !matches!(error, Error::Unavailable(_))
+            || failures.count.is_multiple_of(FAILURES_PER_ORDER)
+        {
+            self.certificate.order = None;
+        }
+    }
+
+    /// Continues the open order, or starts one.
+    async fn order(&mut self) -> Result<(), Error> {
+        let account = self.authority.account().await?;
+        let (mut order, key) = match &self.certificate.order {
+            Some(open) => (
+                account.order(open.url.clone()).await?,
+                self.open(&open.key)?,
+            ),
+            None => {
+                let key = Plain::new(KeyPair::generate()?.serialize_pem().into_bytes());
+                let order = self.new_order(&account).await?;
+                self.certificate.order = Some(OpenOrder {
+                    url: order.url().to_owned(),
+                    key: self.seal(key.clone())?,
+                });
+                self.save().await?;
+                (order, key)
+            }
+        };
+        let chain = self.complete(&mut order, &key).await?;
+        let pem = Plain::new([chain.as_bytes(), b"\n", &key].concat());
+        let Chain {
+            not_before,
+            not_after,
+            ..
+        } = Chain::check(&pem, &self.certificate.host)?;
+        self.certificate.issued = Some(Issued {
+            pem: self.seal(pem)?,
+            not_before,
+            not_after,
+            renew_at: schedule::default_renewal(not_before..not_after, self.now()),
+            ask_at: self.now().plus(Duration::from_hours(1)),
+            directory: self.certificate.directory.clone(),
+        });
+        (self.certificate.order, self.certificate.failures) = (None, Failures::default());
+        Ok(())
+    }
+
+    async fn new_order(&self, account: &Account) -> Result<Order, Error> {
+        let names = [Identifier::Dns(self.certificate.host.clone())];
+        if let Some(old) = self.identifier() {
+            match account
+                .new_order(&NewOrder::new(&names).replaces(old))
+                .await
+            {
+                // The authority lacks ARI, or knows of another replacement, as after the restore of a backup.
+                Err(_) if !self.authority.retry_after().is_set() => {}
+                result => return Ok(result?),
+            }
+        }
+        Ok(account.new_order(&NewOrder::new(&names)).await?)
+    }
+
+    /// Takes an order from any status to its chain.
+    async fn complete(&self, order: &mut Order, key: &[u8]) -> Result<String, Error> {
+        let (mut handled, mut pause) = (None, POLL_MIN);
+        loop {
+            let status = order.state().status;
+            let step = match status {
+                OrderStatus::Valid => return Ok(order.certificate().await?.unwrap_or_default()),
+                OrderStatus::Invalid => return Err(Error::Refused(reason(order).await)),
+                OrderStatus::Pending if handled != Some(status) => {
+                    self.accept_challenges(order).await
+                }
+                OrderStatus::Ready if handled != Some(status) => self.finalize(order, key).await,
+                _ => Ok(()),
+            };
+            if let Err(error @ Error::Unavailable(_)) = step {
+                return Err(error);
+            }
+            sleep(self.authority.retry_after().since(self.now()).max(pause)).await;
+            (handled, pause) = (Some(status), POLL_MAX.min(2 * pause));
+            // A step is also refused if the previous leader has just taken it.
+            if order.refresh().await?.status == status {
+                step?;
+            }
+        }
+    }
+
+    async fn accept_challenges(&self, order: &mut Order) -> Result<(), Error> {
+        // A proxy that stays behind may not be in DNS.
+        drop(timeout(PROXIES_TIMEOUT, self.until_proxies_answer()).await);
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await {
+            let mut authorization = authorization?;
+            let challenge = authorization.challenge(ChallengeType::Http01);
+            let mut challenge = challenge
+                .ok_or_else(|| Error::invalid("the authority offers no HTTP-01 challenge"))?;
+            if challenge.status == ChallengeStatus::Pending {
+                challenge.set_ready().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The authority tries only once, and a new route takes a moment to reach the proxies.
+    async fn until_proxies_answer(&self) {
+        loop {
+            let state = self.issuer.store.state();
+            let ready = state
+                .proxy_nodes()
+                .filter(|node| node.status.state == NodeState::Ready);
+            let addrs =
+                ready.filter_map(|node| Some(SocketAddr::new(node.status.addr?, self.http_port)));
+            let probes: Vec<_> = addrs
+                .take(PROXIES_MAX)
+                .map(|addr| self.answers(addr))
+                .collect();
+            if !probes.is_empty() && !futures::future::join_all(probes).await.contains(&false) {
+                return;
+            }
+            sleep(POLL_MIN).await;
+        }
+    }
+
+    /// True also if a firewall between the nodes hides the answer.
+    async fn answers(&self, proxy: SocketAddr) -> bool {
+        let request = http::Request::get(format!(
+            "http://{proxy}/.well-known/acme-challenge/check-of-the-swarm-leader"
+        ));
+        let Ok(request) = request
+            .header(HOST, &self.certificate.host)
+            .body(Bytes::new())
+        else {
+            return true;
+        };
+        let response = timeout(
+            PROXY_TIMEOUT,
+            self.issuer.internet.request(request, String::new()),
+        )
+        .await;
+        response.ok().is_none_or(|it| {
+            it.is_ok_and(|it| it.body().trim_ascii().ends_with(self.thumbprint.as_bytes()))
+        })
+    }
+
+    async fn finalize(&self, order: &mut Order, key: &[u8]) -> Result<(), Error> {
+        let key = KeyPair::from_pem(str::from_utf8(key).map_err(Error::invalid)?)?;
+        let mut request = CertificateParams::new([self.certificate.host.clone()])?;
+        request.distinguished_name = DistinguishedName::new();
+        Ok(order
+            .finalize_csr(request.serialize_request(&key)?.der())
+            .await?)
+    }
+
+    fn seal(&self, plain: Plain) -> Result<SecretBytes, Error> {
+        Ok(SecretBytes::new(
+            self.store_key
+                .seal(&key_context(&self.certificate.host), plain)?,
+        ))
+    }
+
+    fn open(&self, sealed: &SecretBytes) -> Result<Plain, Error> {
+        Ok(self
+            .store_key
+            .open(&key_context(&self.certificate.host), sealed.bytes())?)
+    }
+
+    /// Stores the certificate if this job has changed it. That overwrites the only change of others, a retry.
+    async fn save(&mut self) -> Result<(), Error> {
+        let stored = self
+            .issuer
+            .store
+            .state()
+            .certificate(&self.certificate.host)
+            .cloned();
+        if self.saved.as_ref() == Some(&self.certificate) {
+            return Ok(());
+        }
+        let new = self.certificate.clone();
+        let action = match stored {
+            Some(stored) => Action::Update(
+                Certificate {
+                    meta: stored.meta,
+                    ..new
+                }
+                .into(),
+            ),
+            None => Action::Create(new.into()),
+        };
+        self.issuer.proposer.propose(vec![action]).await?;
+        self.saved = Some(self.certificate.clone());
+        Ok(())
+    }
+}
+
+/// Why an order is invalid.
+async fn reason(order: &mut Order) -> String {
+    let own = order.state().error.as_ref().map(detail);
+    let authorization = order.authorizations().next().await.and_then(|it| {
+        it.ok()?
+            .challenges
+            .iter()
+            .find_map(|it| it.error.as_ref().map(detail))
+    });
+    authorization
+        .or(own)
+        .unwrap_or_else(|| "the order has expired or was refused".to_owned())
+}

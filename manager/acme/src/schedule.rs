@@ -1,0 +1,110 @@
+//! When certificates are ordered, as pure functions. The limits are below those of Let's Encrypt: five failures
+//! of a name in an hour, and 1,152 in a row, of which one is forgiven each day.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use types::certificate::{Failures, Issued};
+use types::{Certificate, Timestamp};
+
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
+const FAILURES_PER_HOUR: usize = 4;
+/// Later changes of addresses advance no attempt: those of a CDN change all the time.
+const ADVANCED_FAILURES_MAX: u32 = 50;
+
+/// The time of the next order at this authority.
+#[must_use]
+pub fn order_at(certificate: &Certificate, directory: &str) -> Timestamp {
+    let issued = certificate
+        .issued
+        .as_ref()
+        .filter(|it| it.directory == directory);
+    let failures = Some(&certificate.failures).filter(|_| certificate.directory == directory);
+    issued
+        .map(|it| it.renew_at)
+        .max(failures.map(|it| it.next_at))
+        .unwrap_or_default()
+}
+
+/// The time from which there is something to do. Between failures, that is to watch the addresses.
+pub(crate) fn due_at(certificate: &Certificate, directory: &str) -> Timestamp {
+    let issued = certificate
+        .issued
+        .as_ref()
+        .filter(|it| it.directory == directory && certificate.directory == directory);
+    issued
+        .map(|it| it.renew_at.min(it.ask_at))
+        .unwrap_or_default()
+}
+
+pub(crate) fn record_failure(
+    failures: &mut Failures,
+    error: String,
+    retry_after: Timestamp,
+    now: Timestamp,
+) {
+    if failures.count == 0 {
+        failures.first_at = now;
+    }
+    failures.count += 1;
+    failures.recent.push(now);
+    failures
+        .recent
+        .drain(..failures.recent.len().saturating_sub(FAILURES_PER_HOUR));
+    let delay = match failures.count {
+        1 => Duration::from_mins(1),
+        2 => Duration::from_mins(5),
+        3 => Duration::from_mins(15),
+        4 => HOUR,
+        _ if now.since(failures.first_at) < 7 * DAY => 6 * HOUR,
+        _ => DAY,
+    };
+    (failures.error, failures.retry_after) = (error, retry_after);
+    failures.next_at = now.plus(delay).max(earliest(failures));
+}
+
+/// The earliest time to which an attempt can be advanced.
+#[must_use]
+pub fn earliest(failures: &Failures) -> Timestamp {
+    let oldest = failures.recent.iter().rev().nth(FAILURES_PER_HOUR - 1);
+    oldest
+        .map(|at| at.plus(HOUR))
+        .unwrap_or_default()
+        .max(failures.retry_after)
+}
+
+pub(crate) fn record_new_addresses(failures: &mut Failures) {
+    if failures.count < ADVANCED_FAILURES_MAX {
+        failures.next_at = earliest(failures);
+    }
+}
+
+/// After two thirds of the lifetime. A wrong clock must not cause one order after the other.
+pub(crate) fn default_renewal(validity: Range<Timestamp>, now: Timestamp) -> Timestamp {
+    let third = validity.end.since(validity.start) / 3;
+    validity
+        .start
+        .plus(2 * third)
+        .max(now.plus(third.min(2 * DAY)))
+}
+
+/// Follows the window that the authority suggests (RFC 9773), if it has given one.
+pub(crate) fn record_window(
+    issued: &mut Issued,
+    window: Option<Range<Timestamp>>,
+    ask_at: Timestamp,
+    random: u32,
+    now: Timestamp,
+) {
+    if let Some(window) = window.filter(|it| !it.is_empty() && it.end <= issued.not_after) {
+        issued.renew_at = window
+            .start
+            .plus(window.end.since(window.start) / 1000 * (random % 1000));
+    }
+    issued.ask_at = if ask_at.is_set() {
+        ask_at.clamp(now.plus(HOUR), now.plus(DAY))
+    } else {
+        now.plus(6 * HOUR)
+    };
+}

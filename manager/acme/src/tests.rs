@@ -1,0 +1,305 @@
+//! The issuer with an authority of the test, in simulated time.
+
+mod authority;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use seal::StoreKey;
+use store::testing::LocalProposer;
+use store::{Action, LoopMonitor, ObjectId, Store};
+use tokio::time::{Instant, sleep, timeout};
+use types::id::OsRandom;
+use types::route::RouteSettings;
+use types::service::labels::ROUTE;
+use types::{
+    Certificate, Cluster, FEATURE_LEVEL, Meta, Network, NetworkId, NetworkSpec, SecretBytes,
+    ServiceId, System, Timestamp, testing,
+};
+
+use self::authority::{LATENCY, TestAuthority, URL};
+use crate::{Chain, Issuer, register};
+
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
+const HOST: &str = "shop.example.com";
+
+struct World {
+    issuer: Issuer,
+    authority: Arc<TestAuthority>,
+    start: Timestamp,
+}
+
+impl World {
+    /// A cluster with an account and a route.
+    async fn new() -> Self {
+        let (start, instant) = (Timestamp::now(), Instant::now());
+        let system = System::new(move || start.plus(instant.elapsed()), OsRandom);
+        let authority = Arc::new(TestAuthority {
+            system: system.clone(),
+            records: Default::default(),
+        });
+        authority.records().addresses.insert([192, 0, 2, 1].into());
+        let settings = RouteSettings {
+            acme_directory: format!("{URL}/directory"),
+            ..RouteSettings::default()
+        };
+        let key = StoreKey::try_from(&[7; 32][..]).unwrap();
+        let (account, terms) = register(authority.clone(), system.clone(), &settings, None, &key)
+            .await
+            .unwrap();
+        assert_eq!(terms, "terms");
+        authority.records().requests.clear();
+        let mut cluster = Cluster {
+            content_key: SecretBytes::new(vec![7; 32]),
+            acme_account: Some(account),
+            feature_level: FEATURE_LEVEL,
+            ..testing::cluster()
+        };
+        cluster.spec.routes = Some(settings);
+        let spec = NetworkSpec {
+            ingress: true,
+            ..NetworkSpec::default()
+        };
+        let ingress = Network {
+            id: NetworkId::from_number(1),
+            meta: Meta::default(),
+            spec,
+            subnets: vec![],
+        };
+        let store = Store::new();
+        let proposer = Arc::new(LocalProposer::new(store.clone()));
+        let world = Self {
+            issuer: Issuer {
+                store,
+                proposer,
+                internet: authority.clone(),
+                system,
+            },
+            authority,
+            start,
+        };
+        world.apply(Action::Create(cluster.into())).await;
+        world.apply(Action::Create(ingress.into())).await;
+        world.deploy(HOST).await;
+        world
+    }
+
+    async fn apply(&self, action: Action) {
+        self.issuer.proposer.propose(vec![action]).await.unwrap();
+    }
+
+    async fn deploy(&self, routes: &str) {
+        let mut service = testing::service(1);
+        service
+            .spec
+            .labels
+            .insert(ROUTE.to_owned(), routes.to_owned());
+        self.apply(Action::Create(service.into())).await;
+    }
+
+    async fn remove(&self) {
+        self.apply(Action::Remove {
+            id: ObjectId::Service(ServiceId::from_number(1)),
+            version: None,
+        })
+        .await;
+    }
+
+    /// Runs a new leader for this time.
+    async fn lead(&self, time: Duration) {
+        timeout(time, self.issuer.run(LoopMonitor::default()))
+            .await
+            .unwrap_err();
+    }
+
+    fn certificate(&self) -> Arc<Certificate> {
+        self.issuer.store.state().certificate(HOST).unwrap().clone()
+    }
+
+    /// The times of all orders, in this unit.
+    fn orders(&self, unit: Duration) -> Vec<u64> {
+        self.authority
+            .records()
+            .orders
+            .iter()
+            .map(|it| it.at.since(self.start).as_secs() / unit.as_secs())
+            .collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_lost_at_any_request_leaves_one_certificate() {
+    let complete = World::new().await;
+    complete.lead(MINUTE).await;
+    let requests = complete.authority.records().requests.clone();
+    assert!(requests.len() >= 10);
+    for at in requests {
+        let world = World::new().await;
+        let until = world.start.plus(at.since(complete.start) + LATENCY / 2);
+        world.lead(until.since(world.issuer.system.now())).await;
+        assert!(
+            world
+                .issuer
+                .store
+                .state()
+                .certificates()
+                .all(|it| it.issued.is_none())
+        );
+        world.lead(MINUTE / 2).await;
+        assert!(world.certificate().issued.is_some());
+        assert_eq!(
+            world
+                .authority
+                .records()
+                .orders
+                .iter()
+                .filter(|it| it.status != "pending")
+                .count(),
+            1
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn month_of_failures_stays_within_the_limits_and_ends_alone() {
+    let world = World::new().await;
+    world.authority.records().fails_validation = true;
+    for _ in 0..72 {
+        world.lead(10 * HOUR).await;
+    }
+    let times = world.orders(MINUTE);
+    let pauses: Vec<u64> = times.windows(2).map(|two| two[1] - two[0]).collect();
+    let expected = [1, 5, 15, 60]
+        .into_iter()
+        .chain([360; 28])
+        .chain([1440; 22]);
+    assert_eq!(pauses.len(), 54, "{pauses:?}");
+    assert!(
+        expected
+            .zip(&pauses)
+            .all(|(least, it)| (least..least + 3).contains(it)),
+        "{pauses:?}"
+    );
+    assert_eq!(world.certificate().failures.error, "port 80 timed out");
+    world.authority.records().fails_validation = false;
+    world.lead(DAY).await;
+    assert!(world.certificate().issued.is_some() && world.certificate().failures.count == 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn changed_addresses_advance_four_attempts_in_an_hour() {
+    let world = World::new().await;
+    world.authority.records().addresses.clear();
+    world.lead(HOUR).await;
+    assert_eq!(world.authority.records().requests, []);
+    world.authority.records().fails_validation = true;
+    for last in 0..60 {
+        world.authority.records().addresses = [[192, 0, 2, last].into()].into();
+        world.lead(MINUTE).await;
+    }
+    assert_eq!(world.orders(MINUTE), [60, 61, 62, 63]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_keeps_the_expired_certificate_and_respects_retry_after() {
+    let world = World::new().await;
+    world.lead(MINUTE).await;
+    let issued = world.certificate().issued.clone();
+    sleep(100 * DAY).await;
+    for (header, pause) in [("7200", 2 * HOUR), ("18446744073709551615", 7 * DAY)] {
+        world.authority.records().outage = Some(header);
+        world.authority.records().requests.clear();
+        world.lead(pause - MINUTE).await;
+        assert_eq!(world.authority.records().requests.len(), 1);
+        assert_eq!(world.certificate().issued, issued);
+    }
+    world.authority.records().outage = None;
+    world.lead(HOUR).await;
+    assert_eq!(world.orders(DAY), [0, 107]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewal_is_in_the_window_of_the_authority_or_after_two_thirds() {
+    let world = World::new().await;
+    world.lead(61 * DAY).await;
+    world.authority.records().window =
+        Some(world.start.plus(63 * DAY)..world.start.plus(63 * DAY + HOUR / 2));
+    world.lead(2 * DAY + 50 * MINUTE).await;
+    assert_eq!(world.orders(DAY), [0, 60, 63]);
+    let replaces: Vec<_> = world
+        .authority
+        .records()
+        .orders
+        .iter()
+        .map(|it| it.replaces.is_string())
+        .collect();
+    assert_eq!(replaces, [false, false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn certificate_outlives_its_route_until_it_expires() {
+    let world = World::new().await;
+    world.lead(MINUTE).await;
+    world.remove().await;
+    world.lead(30 * DAY).await;
+    world.deploy(HOST).await;
+    world.lead(MINUTE).await;
+    world.remove().await;
+    world.lead(61 * DAY).await;
+    assert_eq!(world.orders(DAY), [0]);
+    assert_eq!(world.issuer.store.state().certificates().count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn four_orders_are_open_and_another_authority_replaces_all() {
+    let world = World::new().await;
+    world.remove().await;
+    world
+        .deploy("a.test a.test/path b.test c.test d.test e.test f.test,tls=off")
+        .await;
+    world.lead(Duration::from_secs(5)).await;
+    assert_eq!(world.orders(DAY).len(), 4);
+    world.lead(MINUTE).await;
+    let mut cluster = Cluster::clone(world.issuer.store.state().cluster().unwrap());
+    cluster.spec.routes.as_mut().unwrap().acme_directory += "/other";
+    world.apply(Action::Update(cluster.into())).await;
+    world.lead(MINUTE).await;
+    assert_eq!(world.orders(DAY).len(), 10);
+}
+
+#[test]
+fn own_certificate_needs_its_key_and_the_host() {
+    let new = || rcgen::generate_simple_self_signed(["*.Example.com".to_owned()]).unwrap();
+    let (own, other_key) = (new(), new().signing_key.serialize_pem());
+    let (chain, key) = (own.cert.pem(), own.signing_key.serialize_pem());
+    let saved_on_windows = format!("\u{feff}{}{chain}", key.trim()).replace('\n', "\r\n");
+    for (pem, host, problem) in [
+        (saved_on_windows, HOST, None),
+        (chain.clone() + &key, "*.example.com", None),
+        (
+            chain.clone() + &key,
+            "example.com",
+            Some("not for example.com"),
+        ),
+        (
+            chain.clone() + &key,
+            "a.b.example.com",
+            Some("not for a.b.example.com"),
+        ),
+        (
+            chain.clone() + &other_key,
+            HOST,
+            Some("does not belong to the key"),
+        ),
+        (chain, HOST, Some("no unencrypted key")),
+        (key, HOST, Some("no certificate")),
+    ] {
+        match (Chain::check(pem.as_bytes(), host), problem) {
+            (Ok(_), None) => {}
+            (Err(error), Some(problem)) if error.to_string().contains(problem) => {}
+            other => panic!("{host}: {other:?}"),
+        }
+    }
+}

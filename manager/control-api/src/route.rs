@@ -1,0 +1,172 @@
+//! Routes with the state of their certificates and proxies.
+
+pub(crate) mod check;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use acme::schedule;
+use futures::StreamExt as _;
+use store::{Action, State};
+use types::node::NodeState;
+use types::route::{ProxyStatus, Route, RouteList, RouteStatus, Tls, host_and_path};
+use types::{Certificate, Timestamp};
+
+use crate::{ControlApi, Error, Invalid, ServiceView};
+
+const LOOKUPS_MAX: usize = 16;
+/// Hosts that are not resolved in this time stay unchecked.
+const DNS_TIMEOUT: Duration = Duration::from_secs(15);
+
+impl ControlApi {
+    /// Lists the routes. This manager resolves their hosts on request.
+    pub async fn list_routes(&self, checks_dns: bool) -> RouteList {
+        let state = self.state();
+        let mut list = route_list(&state);
+        let hosts = list
+            .routes
+            .iter()
+            .filter(|it| checks_dns && it.route.is_in_dns());
+        let hosts: BTreeSet<String> = hosts.map(|it| it.route.host.clone()).collect();
+        let lookups = futures::stream::iter(hosts)
+            .map(|host| async { (host.clone(), self.internet.resolve(host).await) });
+        let found: BTreeMap<_, _> = lookups
+            .buffer_unordered(LOOKUPS_MAX)
+            .take_until(tokio::time::sleep(DNS_TIMEOUT))
+            .collect()
+            .await;
+        for status in &mut list.routes {
+            let problem = found
+                .get(&status.route.host)
+                .and_then(|it| dns_problem(&state, &status.route.host, it));
+            status.dns_problem = problem.unwrap_or_default();
+        }
+        list
+    }
+
+    /// Repeats the failed order of a host now.
+    pub async fn retry_certificate(&self, host: &str) -> Result<(), Error> {
+        let (host, _) = host_and_path(host).map_err(|problem| Invalid::new("Host", problem))?;
+        let (state, now) = (self.state(), self.system.now());
+        if !state
+            .routes_of_host(&host)
+            .any(|(route, _)| route.tls == Tls::Auto)
+        {
+            return Err(Error::Precondition(format!(
+                "{host} has no route with tls=auto"
+            )));
+        }
+        self.stored_cluster()?
+            .acme()
+            .ok_or_else(|| Error::Precondition(check::NO_AUTHORITY.to_owned()))?;
+        let Some(failed) = state
+            .certificate(&host)
+            .filter(|it| !it.failures.error.is_empty())
+        else {
+            return Err(Error::Precondition(format!(
+                "no order for {host} has failed"
+            )));
+        };
+        let earliest = schedule::earliest(&failed.failures);
+        if earliest > now {
+            return Err(Error::Precondition(format!(
+                "the limits of the authority allow the next attempt for {host} in {} min",
+                earliest.since(now).as_secs() / 60 + 1
+            )));
+        }
+        let mut changed = Certificate::clone(failed);
+        changed.failures.next_at = Timestamp::default();
+        self.propose(vec![Action::Update(changed.into())])
+            .await
+            .map(drop)
+    }
+}
+
+#[must_use]
+pub fn route_list(state: &State) -> RouteList {
+    let mut views = BTreeMap::new();
+    let routes = state.routes().map(|(route, service)| {
+        status(
+            state,
+            route,
+            views
+                .entry(service.id)
+                .or_insert_with(|| ServiceView::new(state, service)),
+        )
+    });
+    let proxies = state.proxy_nodes().map(|node| ProxyStatus {
+        hostname: node.hostname(),
+        addr: node.status.addr,
+        is_down: node.status.state == NodeState::Down,
+        problem: node
+            .description
+            .as_ref()
+            .map(|it| it.network.proxy_problem.clone())
+            .unwrap_or_default(),
+    });
+    let mut list = RouteList {
+        routes: routes.collect(),
+        proxies: proxies.collect(),
+    };
+    list.proxies.sort_by(|a, b| a.hostname.cmp(&b.hostname));
+    list
+}
+
+fn status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {
+    let (mut validity, mut next_order_at, mut problem) = (None, None, None);
+    if route.tls == Tls::Auto {
+        let (certificate, settings) = (
+            state.certificate(&route.host),
+            state.cluster().and_then(|it| it.acme()),
+        );
+        validity = certificate
+            .and_then(|it| it.issued.as_ref())
+            .map(|it| (it.not_before, it.not_after));
+        next_order_at = certificate
+            .zip(settings)
+            .map(|(it, settings)| schedule::order_at(it, &settings.acme_directory));
+        problem = match settings {
+            Some(_) => certificate.map(|it| it.failures.error.clone()),
+            None => Some(check::NO_AUTHORITY.to_owned()),
+        };
+    } else {
+        match check::own_chain(state, route) {
+            Ok(chain) => validity = chain.map(|it| (it.not_before, it.not_after)),
+            Err(error) => problem = Some(error),
+        }
+    }
+    let (not_before, not_after) = validity.unwrap_or_default();
+    RouteStatus {
+        route: route.clone(),
+        service: view.service.spec.name.clone(),
+        running_tasks: view.running_tasks,
+        desired_tasks: view.desired_tasks,
+        not_before,
+        not_after,
+        next_order_at: next_order_at.unwrap_or_default(),
+        certificate_problem: problem.unwrap_or_default(),
+        dns_problem: String::new(),
+    }
+}
+
+/// Addresses of NAT and load balancers are unknown, unless the authority has reached a proxy through them.
+fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<String> {
+    let Some(first) = found.first() else {
+        return Some("the host has no address in DNS".to_owned());
+    };
+    let validated = state
+        .certificates()
+        .filter(|it| it.issued.is_some() && it.failures.count == 0);
+    let mut known = state
+        .proxy_nodes()
+        .filter_map(|node| node.status.addr)
+        .chain(validated.flat_map(|it| it.addresses.iter().copied()));
+    let has_balancer = !state.cluster()?.proxy_settings().trusted_proxies.is_empty();
+    (!has_balancer && !known.any(|address| found.contains(&address))).then(|| {
+        format!("{host} points to {first}, which is not the address of a node with a proxy")
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,143 @@
+//! Checks routes, their own certificates, and the settings of the cluster for them.
+
+use acme::Chain;
+use seal::StoreKey;
+use store::State;
+use types::network::PORTS_DYNAMIC;
+use types::route::{Route, RouteSettings, Tls};
+use types::secret::ContentId;
+use types::stack::STACK_LABEL;
+use types::{Service, ServiceSpec};
+
+use crate::Invalid;
+
+pub(super) const NO_AUTHORITY: &str = "the swarm has no authority for certificates: accept the terms of one with `swarmctl update --acme letsencrypt`";
+const LIST_MAX: usize = 100;
+
+/// The problem with the routes of a new or changed service. The store finds conflicts with others.
+pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service) -> Option<String> {
+    let spec = &service.spec;
+    if spec.mode.is_job() {
+        return Some("a job cannot have routes".to_owned());
+    }
+    if let Some(network) = spec
+        .task
+        .networks
+        .iter()
+        .find(|it| it.target.is_exclusive())
+    {
+        return Some(format!(
+            "proxies cannot reach tasks on network {}",
+            network.target
+        ));
+    }
+    let (known, stable) = (
+        stored.map(|it| it.spec.routes()).unwrap_or_default(),
+        service.stable_spec().routes(),
+    );
+    let has_authority = state.cluster().is_some_and(|it| it.acme().is_some());
+    spec.routes().iter().find_map(|route| match &route.tls {
+        Tls::Auto if !has_authority && !known.contains(route) => Some(format!("{NO_AUTHORITY}, or add tls=off or tls=secret:NAME")),
+        Tls::Secret(name) if state.secret_by_name(name).is_none() => Some(match spec.labels.get(STACK_LABEL) {
+            Some(stack) => format!("secret {name} not found; the names of this stack's secrets start with {stack}_"),
+            None => format!("secret {name} not found"),
+        }),
+        _ if service.open_trial().is_some() && stable.iter().all(|it| it.port != route.port) => Some(format!(
+            "the stable tasks have no route to port {}: add it in an update of its own, or remove the steps",
+            route.port
+        )),
+        _ => own_chain(state, route).err(),
+    })
+}
+
+/// The certificate in the secret of a route.
+pub(super) fn own_chain(state: &State, route: &Route) -> Result<Option<Chain>, String> {
+    // The plan of a first secret has a key of its own.
+    let key = state
+        .cluster()
+        .and_then(|it| StoreKey::try_from(it.content_key.bytes()).ok());
+    let (Tls::Secret(name), Some(key)) = (&route.tls, key) else {
+        return Ok(None);
+    };
+    let chain = state
+        .chain(route)
+        .ok_or_else(|| format!("secret {name} has a driver, but routes need stored content"))?;
+    let plain = key
+        .open(&chain.context, chain.sealed)
+        .map_err(acme::Error::from);
+    plain
+        .and_then(|pem| Chain::check(&pem, &route.host))
+        .map(Some)
+        .map_err(|error| format!("secret {name}: {error}"))
+}
+
+/// Checks new content of a secret against the routes that use it, except those that this stack deploys with it.
+pub(crate) fn new_content(
+    state: &State,
+    id: ContentId,
+    pem: &[u8],
+    stack: Option<&String>,
+) -> Result<(), Invalid> {
+    for (route, service) in state.routes_with(id) {
+        if (stack.is_none() || service.spec.labels.get(STACK_LABEL) != stack)
+            && let Err(error) = Chain::check(pem, &route.host)
+        {
+            return Err(Invalid::new(
+                "Data",
+                format!(
+                    "route {} of service {} cannot use it: {error}",
+                    route.name(),
+                    service.spec.name
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The warning for the first HTTPS route.
+pub(crate) fn warning(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let is_first = spec.routes().iter().any(|it| it.tls != Tls::Off)
+        && state.routes().all(|(it, _)| it.tls == Tls::Off);
+    (is_first && !state.ingress()?.spec.encrypted).then(|| {
+        "HTTPS ends at the proxy: between nodes, requests are plaintext unless the ingress network is encrypted".to_owned()
+    })
+}
+
+pub(crate) fn settings(settings: &RouteSettings) -> Result<(), Invalid> {
+    let ports @ [http, https] = settings.proxy.ports();
+    if http == https
+        || ports
+            .iter()
+            .any(|port| *port == 0 || PORTS_DYNAMIC.contains(port))
+    {
+        return Err(Invalid::new(
+            "Routes.Proxy",
+            format!(
+                "cannot use ports {http},{https}: they must differ, and be neither 0 nor among the automatically \
+             published ones, {} to {}",
+                PORTS_DYNAMIC.start(),
+                PORTS_DYNAMIC.end()
+            ),
+        ));
+    }
+    if settings
+        .constraints
+        .len()
+        .max(settings.proxy.trusted_proxies.len())
+        > LIST_MAX
+    {
+        return Err(Invalid::new(
+            "Routes",
+            format!("there can be at most {LIST_MAX} constraints and {LIST_MAX} trusted proxies"),
+        ));
+    }
+    if let Some(constraint) = settings.constraints.iter().find(|it| !it.has_known_key()) {
+        let problem = format!(
+            "{:?} is no constraint such as node.role==manager or node.labels.edge==true",
+            constraint.to_string()
+        );
+        return Err(Invalid::new("Routes.Constraints", problem));
+    }
+    acme::check_settings(settings).map_err(|error| Invalid::new("Routes.ACME", error))
+}

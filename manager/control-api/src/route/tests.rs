@@ -1,0 +1,221 @@
+//! Requests with routes, and their conflicts.
+
+use store::Action;
+use types::network::PublishedPort;
+use types::service::ServiceMode;
+use types::service::labels::{AUTOSCALE, ROUTE, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS};
+use types::{
+    Cluster, FEATURE_LEVEL, Meta, Network, NetworkId, NetworkSpec, Node, SecretSpec, Service,
+    ServiceId, ServiceSpec,
+};
+
+use crate::testing::{Fixture, spec};
+use crate::{ClusterUpdate, Error, UpdateContent, UpdateService};
+
+/// A cluster that has not used routes yet.
+async fn upgraded() -> Fixture {
+    let fixture = Fixture::new(1, 1).await;
+    let cluster = Cluster {
+        feature_level: 6,
+        ..Cluster::clone(&fixture.api.stored_cluster().unwrap())
+    };
+    fixture.act(Action::Update(cluster.into())).await;
+    for node in fixture.store.state().nodes() {
+        let mut node = Node::clone(node);
+        node.description.as_mut().unwrap().feature_level = FEATURE_LEVEL;
+        fixture.act(Action::Update(node.into())).await;
+    }
+    let spec = NetworkSpec {
+        ingress: true,
+        ..NetworkSpec::default()
+    };
+    fixture
+        .put(Network {
+            id: NetworkId::from_number(1),
+            meta: Meta::default(),
+            spec,
+            subnets: vec![],
+        })
+        .await;
+    fixture
+}
+
+fn labeled(name: &str, key: &str, value: &str) -> ServiceSpec {
+    ServiceSpec {
+        labels: [(key.to_owned(), value.to_owned())].into(),
+        ..spec(name)
+    }
+}
+
+fn publishing(name: &str, published_port: u16) -> ServiceSpec {
+    let mut spec = spec(name);
+    spec.endpoint.ports = vec![PublishedPort {
+        published_port,
+        target_port: 80,
+        ..PublishedPort::default()
+    }];
+    spec
+}
+
+#[track_caller]
+fn refused<T>(result: Result<T, Error>, problem: &str) {
+    let error = result.err().expect(problem).to_string();
+    assert!(error.contains(problem), "{error}");
+}
+
+async fn set_ports(fixture: &Fixture, http: u16, https: u16) -> Result<(), Error> {
+    let mut cluster = fixture.api.cluster()?;
+    let proxy = &mut cluster.spec.routes.get_or_insert_default().proxy;
+    (proxy.http_port, proxy.https_port) = (http, https);
+    let spec = Some((cluster.spec, cluster.meta.version));
+    fixture
+        .api
+        .update_cluster(ClusterUpdate {
+            spec,
+            ..ClusterUpdate::default()
+        })
+        .await
+        .map(drop)
+}
+
+#[tokio::test]
+async fn conflicting_routes_are_refused_with_their_owner() {
+    let Fixture { api, .. } = upgraded().await;
+    let web = api
+        .create_service(labeled("web", ROUTE, "a.test,tls=off"))
+        .await
+        .unwrap()
+        .service;
+    let job = ServiceSpec {
+        mode: ServiceMode::GlobalJob {},
+        ..labeled("x", ROUTE, "b.test,tls=off")
+    };
+    for (spec, problem) in [
+        (
+            labeled("x", ROUTE, "A.test./,tls=off"),
+            "belongs to service web",
+        ),
+        (labeled("x", ROUTE, "b.test"), "--acme letsencrypt"),
+        (
+            labeled("x", ROUTE, "b.test,tls=secret:no"),
+            "secret no not found",
+        ),
+        (labeled("x", ROUTE, "b.test,prot=1"), "the options are"),
+        (job, "a job cannot"),
+        (publishing("x", 443), "route a.test of service web"),
+        (labeled("x", UPDATE_STEPS, "shadow-5%"), "needs a route"),
+        (labeled("x", UPDATE_MATCH, "cookie:a=1"), "needs a route"),
+        (labeled("x", UPDATE_MAX_ERROR_RATE, "1%"), "needs a route"),
+        (labeled("x", AUTOSCALE, "max=2,rps=9"), "needs a route"),
+    ] {
+        refused(api.create_service(spec).await, problem);
+    }
+    let web = api
+        .update_service(UpdateService::to(web.id, web.meta.version, spec("web")))
+        .await
+        .unwrap()
+        .service;
+    api.create_service(labeled("next", ROUTE, "a.test,tls=off"))
+        .await
+        .unwrap();
+    refused(
+        api.update_service(UpdateService::rollback(web.id, web.meta.version))
+            .await,
+        "belongs to service next",
+    );
+}
+
+#[tokio::test]
+async fn routes_use_other_ports_beside_traefik() {
+    let fixture = upgraded().await;
+    let (api, web) = (&fixture.api, labeled("web", ROUTE, "a.test,tls=off"));
+    api.create_service(publishing("traefik", 80)).await.unwrap();
+    refused(api.create_service(web.clone()).await, "service traefik");
+    set_ports(&fixture, 81, 444).await.unwrap();
+    api.create_service(web).await.unwrap();
+    for (port, problem) in [
+        (80, "service traefik"),
+        (2377, "managers"),
+        (444, "must differ"),
+        (30000, "30000 to"),
+    ] {
+        refused(set_ports(&fixture, port, 444).await, problem);
+    }
+    // The update of an earlier client.
+    let mut cluster = api.cluster().unwrap();
+    let settings = cluster.spec.routes.take();
+    let update = ClusterUpdate {
+        spec: Some((cluster.spec, cluster.meta.version)),
+        ..ClusterUpdate::default()
+    };
+    assert_eq!(
+        api.update_cluster(update).await.unwrap().spec.routes,
+        settings
+    );
+}
+
+#[tokio::test]
+async fn label_from_an_earlier_manager_is_applied_as_it_was() {
+    let fixture = upgraded().await;
+    for (id, name) in [(1, "a"), (2, "b")] {
+        fixture
+            .put(Service::new(
+                ServiceId::from_number(id),
+                labeled(name, ROUTE, "a.test"),
+            ))
+            .await;
+    }
+    assert_eq!(fixture.api.list_routes(false).await.routes, []);
+}
+
+#[tokio::test]
+async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
+    let Fixture { api, .. } = upgraded().await;
+    let content = |host: &str| {
+        let new = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
+        let pem = new.cert.pem() + &new.signing_key.serialize_pem();
+        api.seal_key().seal(b"Cert", pem.into_bytes().into()).ok()
+    };
+    let spec = SecretSpec {
+        name: "Cert".to_owned(),
+        ..SecretSpec::default()
+    };
+    let secret = api
+        .create_secret(spec.clone(), content("a.test"))
+        .await
+        .unwrap();
+    refused(
+        api.create_service(labeled("web", ROUTE, "b.test,tls=secret:Cert"))
+            .await,
+        "not for b.test",
+    );
+    let created = api
+        .create_service(labeled("web", ROUTE, "a.test,tls=secret:Cert"))
+        .await
+        .unwrap();
+    assert!(created.warnings.concat().contains("plaintext"));
+    refused(
+        api.create_service(labeled("api", ROUTE, "a.test/api,tls=off"))
+            .await,
+        "must agree",
+    );
+    refused(api.remove_secret("Cert").await, "service: web");
+    let update = |host| UpdateContent {
+        id: secret.id,
+        version: secret.meta.version,
+        spec: spec.clone(),
+        data: content(host),
+        services: None,
+    };
+    refused(
+        api.update_secret(update("b.test")).await,
+        "route a.test of service web",
+    );
+    assert_eq!(
+        api.update_secret(update("a.test")).await.unwrap().services,
+        []
+    );
+    let list = api.list_routes(true).await;
+    assert!(list.routes[0].not_after.is_set() && list.routes[0].dns_problem.contains("no address"));
+    assert_eq!(list.proxies.len(), 1);
+}

@@ -1,0 +1,95 @@
+//! The certificates and keys of routes, which only nodes with a proxy receive.
+
+use std::collections::BTreeMap;
+
+use proto::dispatcher as wire;
+use seal::{SealKey, StoreKey};
+use store::{Change, Object, State};
+use types::certificate::key_context;
+use types::feature_level::ROUTE_LEVEL;
+use types::service::labels::ROUTE;
+use types::{NodeId, Version};
+
+/// With the largest chains, a message has 2 MiB.
+const HOSTS_PER_MESSAGE: usize = 64;
+
+/// The keys that a session has sent.
+#[derive(Debug, Default)]
+pub(crate) struct SentRouteKeys {
+    /// `None` before the first message, which replaces the keys of earlier sessions.
+    thumbprint: Option<String>,
+    hosts: BTreeMap<String, (Version, Vec<u8>)>,
+}
+
+impl SentRouteKeys {
+    /// Returns the changes for a node.
+    pub(crate) fn update(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        seal_key: Option<&SealKey>,
+    ) -> Vec<wire::RouteKeys> {
+        let Some((cluster, seal_key)) = state
+            .cluster()
+            .filter(|it| it.feature_level >= ROUTE_LEVEL)
+            .zip(seal_key)
+        else {
+            return vec![];
+        };
+        let has_proxy = state.node(node).is_some_and(|node| cluster.has_proxy(node));
+        let routes = state.routes().take_while(|_| has_proxy);
+        let chains: BTreeMap<_, _> = routes
+            .filter_map(|(route, _)| Some((&route.host, state.chain(route)?)))
+            .collect();
+        let removed = self
+            .hosts
+            .extract_if(.., |host, _| !chains.contains_key(host));
+        let mut changes: Vec<_> = removed.map(|(host, _)| (host, vec![])).collect();
+        for (host, chain) in chains {
+            let source = (chain.version, chain.context);
+            if self.hosts.get(host) == Some(&source) {
+                continue;
+            }
+            let plain = StoreKey::try_from(cluster.content_key.bytes())
+                .and_then(|key| key.open(&source.1, chain.sealed));
+            match plain.and_then(|plain| seal_key.seal(&key_context(host), plain)) {
+                Ok(sealed) => changes.push((host.clone(), sealed)),
+                Err(error) => tracing::error!(host, %node, %error, "failed to send a certificate"),
+            }
+            self.hosts.insert(host.clone(), source);
+        }
+        let account = cluster.acme_account.as_ref().filter(|_| has_proxy);
+        let thumbprint = account.map(|it| it.thumbprint.clone()).unwrap_or_default();
+        if changes.is_empty() && self.thumbprint.as_ref() == Some(&thumbprint) {
+            return vec![];
+        }
+        self.thumbprint = Some(thumbprint.clone());
+        let parts = changes
+            .chunks(HOSTS_PER_MESSAGE)
+            .map(|part| wire::RouteKeys {
+                certificates: part.iter().cloned().collect(),
+                has_more: true,
+                ..Default::default()
+            });
+        parts
+            .chain([wire::RouteKeys {
+                thumbprint,
+                ..Default::default()
+            }])
+            .collect()
+    }
+}
+
+/// Whether a change can affect the keys of all proxies.
+pub(crate) fn is_of_interest(change: &Change, state: &State) -> bool {
+    match change.object() {
+        Object::Certificate(_) | Object::Cluster(_) => true,
+        Object::Secret(secret) => state.routes_with(secret.id.into()).next().is_some(),
+        Object::Service(_) => {
+            let [old, new] = [&change.old, &change.new]
+                .map(|it| it.as_ref()?.as_service()?.spec.labels.get(ROUTE));
+            old != new
+        }
+        _ => false,
+    }
+}

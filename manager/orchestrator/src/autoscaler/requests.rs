@@ -1,0 +1,62 @@
+//! The request rate of a service, as the sum over all proxies.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use types::{Node, NodeId, Timestamp};
+
+use super::demand::{Load, WINDOW};
+
+#[derive(Debug, Default)]
+pub(super) struct RequestRates(BTreeMap<NodeId, Reports>);
+
+/// The reports of a proxy since the last sum, or those before it if none has followed.
+#[derive(Debug, Default)]
+struct Reports {
+    requests: u64,
+    elapsed: Duration,
+    received_at: Timestamp,
+    are_used: bool,
+}
+
+impl RequestRates {
+    pub(super) fn add(&mut self, node: NodeId, requests: u64, elapsed: Duration, now: Timestamp) {
+        let earlier = self
+            .0
+            .remove(&node)
+            .filter(|it| !it.are_used)
+            .unwrap_or_default();
+        let reports = Reports {
+            requests: earlier.requests.saturating_add(requests),
+            elapsed: earlier.elapsed.saturating_add(elapsed),
+            received_at: now,
+            are_used: false,
+        };
+        self.0.insert(node, reports);
+    }
+
+    /// In billionths of a request per second, with the first problem. If a proxy is silent, the service may
+    /// use all of its `capacity`.
+    pub(super) fn sum(
+        &mut self,
+        proxies: &[&Node],
+        capacity: u64,
+        now: Timestamp,
+    ) -> (Load, Option<String>) {
+        self.0.retain(|_, it| now.since(it.received_at) <= WINDOW);
+        let mut rate = 0_u64;
+        for reports in self.0.values_mut() {
+            reports.are_used = true;
+            let own = (u128::from(reports.requests) * 10_u128.pow(18))
+                .checked_div(reports.elapsed.as_nanos());
+            rate = rate.saturating_add(u64::try_from(own.unwrap_or(0)).unwrap_or(u64::MAX));
+        }
+        let silent = proxies.iter().find(|node| !self.0.contains_key(&node.id));
+        let mut load = Load::default();
+        load.add(rate, silent.map_or(rate, |_| rate.max(capacity)));
+        (
+            load,
+            silent.map(|node| format!("node {} reports no requests", node.hostname())),
+        )
+    }
+}

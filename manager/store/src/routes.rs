@@ -1,0 +1,223 @@
+//! The routes of all services, and their conflicts with each other and with published ports.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use types::certificate::key_context;
+use types::feature_level::ROUTE_LEVEL;
+use types::network::{Protocol, PublishedPort};
+use types::route::{ProxySettings, Route, Tls};
+use types::secret::{ContentId, ContentKey};
+use types::{Cluster, Node, Service, ServiceId, ServiceSpec, Version};
+
+use crate::conflict::Refused;
+use crate::{RefusalReason, State};
+
+/// Routes by host, path and service.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RouteIndex(OrdMap<(String, String, ServiceId), Arc<Route>>);
+
+impl RouteIndex {
+    pub(crate) fn add(&mut self, service: &Service) {
+        for route in service.spec.routes() {
+            self.0.insert(
+                (route.host.clone(), route.path.clone(), service.id),
+                Arc::new(route),
+            );
+        }
+    }
+
+    pub(crate) fn remove(&mut self, service: &Service) {
+        for route in service.spec.routes() {
+            self.0.remove(&(route.host, route.path, service.id));
+        }
+    }
+}
+
+/// A certificate chain with its key, encrypted with the content key of the cluster.
+pub struct SealedChain<'a> {
+    pub sealed: &'a [u8],
+    /// Authenticated data of the encryption.
+    pub context: Vec<u8>,
+    /// Version of the object that contains it.
+    pub version: Version,
+}
+
+impl State {
+    /// The certificate that a route has now.
+    pub fn chain(&self, route: &Route) -> Option<SealedChain<'_>> {
+        match &route.tls {
+            Tls::Off => None,
+            Tls::Auto => {
+                let certificate = self.certificate(&route.host)?;
+                Some(SealedChain {
+                    sealed: certificate.issued.as_ref()?.pem.bytes(),
+                    context: key_context(&route.host),
+                    version: certificate.meta.version,
+                })
+            }
+            Tls::Secret(name) => {
+                let secret = self.secret_by_name(name)?;
+                let newest = secret.versions.last()?;
+                let key = ContentKey {
+                    id: secret.id.into(),
+                    version: newest.number,
+                    task: None,
+                };
+                Some(SealedChain {
+                    sealed: newest.data.bytes(),
+                    context: key.context(),
+                    version: secret.meta.version,
+                })
+            }
+        }
+    }
+
+    /// All routes, ordered by host and path.
+    pub fn routes(&self) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
+        self.routes_from(String::new())
+    }
+
+    pub fn routes_of_host(&self, host: &str) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
+        self.routes_from(host.to_owned())
+            .take_while(move |(route, _)| route.host == host)
+    }
+
+    /// The routes whose certificate is in this secret.
+    pub fn routes_with(&self, content: ContentId) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
+        let tls = match content {
+            ContentId::Secret(id) => self
+                .secret(id)
+                .map(|it| Tls::Secret(it.spec.name.to_lowercase())),
+            ContentId::Config(_) => None,
+        };
+        self.routes()
+            .filter(move |(route, _)| Some(&route.tls) == tls.as_ref())
+    }
+
+    fn routes_from(&self, host: String) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
+        let routes = self.routes.0.range((host, String::new(), ServiceId::MIN)..);
+        let routes = routes.take_while(|_| self.cluster_with_routes().is_some());
+        routes.filter_map(|((_, _, id), route)| Some((&**route, self.service(*id)?)))
+    }
+
+    /// Below this level, managers of earlier versions must come to the same result. They see a plain label.
+    fn cluster_with_routes(&self) -> Option<&Arc<Cluster>> {
+        self.cluster().filter(|it| it.feature_level >= ROUTE_LEVEL)
+    }
+
+    /// Whether a node runs a proxy while routes exist.
+    pub fn has_proxy(&self, node: &Node) -> bool {
+        self.cluster()
+            .is_some_and(|cluster| cluster.has_proxy(node))
+    }
+
+    pub fn proxy_nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
+        self.nodes().filter(|node| self.has_proxy(node))
+    }
+
+    pub(crate) fn check_routes(&self, id: ServiceId, spec: &ServiceSpec) -> Refused {
+        self.cluster_with_routes()
+            .map_or(Ok(()), |_| self.check_route_conflicts(id, spec))
+    }
+
+    /// The part of [`Self::check_service`] that only applies once the cluster has the feature level for routes. The plan
+    /// of the first route precedes that.
+    pub fn check_route_conflicts(&self, id: ServiceId, spec: &ServiceSpec) -> Refused {
+        let settings = self
+            .cluster()
+            .map(|it| it.proxy_settings())
+            .unwrap_or_default();
+        let routes = spec.routes();
+        let is_of_proxy = |port: &&PublishedPort| {
+            port.protocol == Protocol::Tcp && settings.ports().contains(&port.published_port)
+        };
+        if let Some(port) = spec.endpoint.ports.iter().find(is_of_proxy) {
+            let others = self.routes().filter(|(_, service)| service.id != id);
+            let mut all = others
+                .map(|(route, service)| (route, &service.spec))
+                .chain(routes.iter().map(|route| (route, spec)));
+            if let Some((route, owner)) = all.next() {
+                return conflict(format!(
+                    "port {}/tcp is in use by route {} of service {}: publish another port, or move the routes \
+                     with `swarmctl update --route-ports`",
+                    port.published_port,
+                    route.name(),
+                    owner.name
+                ));
+            }
+        }
+        if routes.is_empty() {
+            return Ok(());
+        }
+        if self.ingress().is_none() {
+            return conflict("routes need an ingress network: create one with `network create --ingress -d overlay NAME`".to_owned());
+        }
+        self.check_proxy_ports(&settings, Some(id))?;
+        routes
+            .iter()
+            .try_for_each(|route| self.check_route(id, route))
+    }
+
+    fn check_route(&self, id: ServiceId, route: &Route) -> Refused {
+        if let Tls::Secret(name) = &route.tls
+            && self.secret_by_name(name).is_none()
+        {
+            return Err((RefusalReason::NotFound, format!("secret {name}")));
+        }
+        for (other, service) in self
+            .routes_of_host(&route.host)
+            .filter(|(_, it)| it.id != id)
+        {
+            let (name, owner) = (other.name(), &service.spec.name);
+            if other.path == route.path {
+                return conflict(format!(
+                    "route {name} already belongs to service {owner}: remove it there first"
+                ));
+            }
+            if other.tls != route.tls {
+                return conflict(format!(
+                    "route {name} of service {owner} has tls={}, and all routes of a host must agree: use the \
+                     same, or remove it there first",
+                    other.tls
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks whether the present routes can use these settings.
+    pub(crate) fn check_proxy_settings(&self, settings: &ProxySettings) -> Refused {
+        self.routes()
+            .next()
+            .map_or(Ok(()), |_| self.check_proxy_ports(settings, None))
+    }
+
+    fn check_proxy_ports(&self, settings: &ProxySettings, ignored: Option<ServiceId>) -> Refused {
+        for published_port in settings.ports() {
+            let mut holders = self
+                .allocations()
+                .port_holders(Protocol::Tcp, published_port);
+            let holder = holders
+                .find(|(id, _)| Some(*id) != ignored)
+                .and_then(|(id, _)| self.service(id));
+            let port = PublishedPort {
+                published_port,
+                protocol: Protocol::Tcp,
+                ..PublishedPort::default()
+            };
+            let user = holder.map(|it| format!("service {}", it.spec.name));
+            if let Some(user) = user.as_deref().or_else(|| self.own_purpose(&port)) {
+                return conflict(format!(
+                    "routes need port {published_port}/tcp, which is in use by {user}: free it, or select other \
+                     ports with `swarmctl update --route-ports`"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn conflict(text: String) -> Refused {
+    Err((RefusalReason::Conflict, text))
+}

@@ -1,0 +1,87 @@
+//! The ACME authority pebble and its DNS server, on the hub of a lab.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Result;
+use harness::{Lab, has_package, run, wait_for, words};
+use serde_json::json;
+
+use crate::server::Server;
+
+pub struct Authority {
+    pebble: Server,
+    _dns: Server,
+    /// The arguments of `swarmctl` that select it.
+    pub consent: String,
+    /// The root of the certificates that it issues.
+    pub root: PathBuf,
+}
+
+impl Authority {
+    /// If not, prints why the test is skipped.
+    #[must_use]
+    pub fn is_installed() -> bool {
+        ["pebble", "openssl", "curl"].iter().all(|it| has_package(it, it))
+    }
+
+    /// Starts both servers. DNS knows only these hosts, and gives them this address.
+    pub fn start(lab: &Lab, hosts: &[&str], address: IpAddr) -> Result<Self> {
+        let (dir, own, dns) = (lab.dir(), lab.outside_addresses()[0], lab.dns_server());
+        let certificate = self_signed(dir, "pebble", &format!("IP:{own}"))?;
+        let config = json!({"pebble": {
+            "listenAddress": format!("{own}:14000"),
+            "managementListenAddress": format!("{own}:15000"),
+            "certificate": "pebble.crt",
+            "privateKey": "pebble.key",
+            "httpPort": 80,
+        }});
+        std::fs::write(dir.join("pebble.json"), config.to_string())?;
+        let pebble = format!("PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -dnsserver {dns}:53");
+        let dns = format!("pebble-challtestsrv -dns01={dns}:53 -defaultIPv4= -defaultIPv6= -http01= -https01= -tlsalpn01=");
+        let authority = Self {
+            pebble: lab.outside(|| Server::start(dir, "pebble", &pebble))?,
+            _dns: lab.outside(|| Server::start(dir, "dns", &dns))?,
+            consent: format!("update --acme https://{own}:14000/dir --acme-root {}", certificate.display()),
+            root: dir.join("root.crt"),
+        };
+        curl(lab, &format!("-o root.crt https://{own}:15000/roots/0 https://{own}:14000/dir"))?;
+        hosts.iter().try_for_each(|host| Self::point(lab, host, address))?;
+        Ok(authority)
+    }
+
+    /// Replaces the address of a host.
+    pub fn point(lab: &Lab, host: &str, address: IpAddr) -> Result<()> {
+        let record = json!({"host": host, "addresses": [address.to_string()]});
+        curl(lab, &format!("-d {record} 127.0.0.1:8055/clear-a 127.0.0.1:8055/add-a"))
+    }
+
+    /// The number of times that pebble has logged a text.
+    #[must_use]
+    pub fn count(&self, text: &str) -> usize {
+        self.pebble.output().matches(text).count()
+    }
+
+    #[must_use]
+    pub fn issued(&self) -> usize {
+        self.count("Issued certificate")
+    }
+}
+
+fn curl(lab: &Lab, line: &str) -> Result<()> {
+    let mut curl = Command::new("curl");
+    curl.current_dir(lab.dir()).args(words("-fsS --fail-early --noproxy * --cacert pebble.crt")).args(words(line));
+    lab.outside(|| wait_for(line, || run(&mut curl).map(|_| Ok(()))))
+}
+
+/// Writes `NAME.crt`, `NAME.key`, and both as `NAME.pem`, for a subject such as `DNS:example.com`. Returns the first.
+pub fn self_signed(dir: &Path, name: &str, subject: &str) -> Result<PathBuf> {
+    let script = format!(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} \
+         -addext 'subjectAltName={subject}' -addext basicConstraints=CA:FALSE -keyout {name}.key -out {name}.crt \
+         && cat {name}.crt {name}.key >{name}.pem"
+    );
+    run(Command::new("sh").current_dir(dir).args(["-c", &script]))?;
+    Ok(dir.join(format!("{name}.crt")))
+}

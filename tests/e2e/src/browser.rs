@@ -1,0 +1,82 @@
+//! Headless Chromium on the hub of a lab, controlled through WebDriver.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use harness::{Lab, Namespace, TIMEOUT, has_package, run, wait_for, words};
+use serde_json::{Value, json};
+
+use crate::server::Server;
+
+const OPTIONS: &str = "--headless --no-sandbox --no-proxy-server --disable-gpu --disable-dev-shm-usage \
+    --disable-background-networking --disable-component-update";
+
+pub struct Browser {
+    hub: Namespace,
+    session: String,
+    _driver: Server,
+}
+
+impl Browser {
+    /// If not, prints why the test is skipped.
+    #[must_use]
+    pub fn is_installed() -> bool {
+// On Ubuntu, the program is a script that starts a snap, which cannot see the files of a lab.
+if std::fs::read_to_string("/usr/bin/chromedriver").is_ok_and(|it| it.contains("snap")) {
+harness::skip("needs a Chromium that is not a snap"); return false; }
+        has_package("chromedriver", "chromium-driver") && has_package("certutil", "libnss3-tools") && has_package("curl", "curl")
+    }
+
+    /// Starts a browser that also trusts `root`, and finds `*.example.com` at the first node.
+    pub fn start(lab: &Lab, root: Option<&Path>) -> Result<Self> {
+        let home = lab.dir().join("browser");
+        let trusted = home.join(".pki/nssdb");
+        std::fs::create_dir_all(&trusted)?;
+        if let Some(root) = root {
+            run(Command::new("certutil").current_dir(trusted).args(words("-A -d sql:. -t C,, -n root -i")).arg(root))?;
+        }
+        let hub = lab.namespaces().pop().context("a lab has a hub")?;
+        let mut browser = Self {
+            hub: Namespace::open(format!("/run/netns/{hub}"))?,
+            session: String::new(),
+            _driver: lab.outside(|| Server::start(&home, "driver", "HOME=$PWD TMPDIR=$PWD chromedriver --port=9515"))?,
+        };
+        wait_for("chromedriver", || browser.call("status", &Value::Null).map(Ok))?;
+        let hosts = format!("--host-resolver-rules=MAP *.example.com {}", lab.node(0).address());
+        let options = json!({"capabilities": {"alwaysMatch": {
+            "goog:chromeOptions": {"args": ([words(OPTIONS), vec![&hosts]].concat())},
+            "goog:loggingPrefs": {"browser": "WARNING"},
+            "timeouts": {"script": TIMEOUT.as_secs() * 1000},
+        }}});
+        let session = browser.call("session", &options)?;
+        browser.session = format!("session/{}/", session["sessionId"].as_str().context("no session")?);
+        Ok(browser)
+    }
+
+    /// Sends a command of WebDriver; without a body, as GET.
+    pub fn call(&self, command: &str, body: &Value) -> Result<Value> {
+        let mut curl = Command::new("curl");
+        curl.args(["-sS", "--noproxy", "*", &format!("127.0.0.1:9515/{}{command}", self.session)]);
+        if !body.is_null() {
+            curl.args(["-d", &body.to_string()]);
+        }
+        let value = serde_json::from_str::<Value>(&self.hub.inside(|| run(&mut curl))?)?["value"].take();
+        ensure!(value["error"].is_null(), "{command} {body}: {}", value["message"]);
+        Ok(value)
+    }
+
+    pub fn open(&self, url: &str) -> Result<()> {
+        self.call("url", &json!({ "url": url })).map(drop)
+    }
+
+    /// The value of an expression of JavaScript, or that of its promise.
+    pub fn evaluate(&self, expression: &str) -> Result<Value> {
+        self.call("execute/sync", &json!({"script": format!("return {expression}"), "args": []}))
+    }
+
+    /// The visible text of the page.
+    pub fn text(&self) -> Result<String> {
+        Ok(self.evaluate("document.body.innerText")?.as_str().unwrap_or_default().to_owned())
+    }
+}

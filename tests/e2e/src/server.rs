@@ -1,0 +1,43 @@
+//! Programs that run beside a test, and end with it even if it is killed.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use anyhow::Result;
+
+/// A program in a PID namespace of its own. All its processes end on drop.
+pub struct Server {
+    init: Child,
+    log: PathBuf,
+}
+
+impl Server {
+    /// Runs a line of the shell in `dir`, in the network namespace of the calling thread.
+    pub fn start(dir: &Path, name: &str, line: &str) -> Result<Self> {
+        let log = dir.join(format!("{name}.log"));
+        let file = File::create(&log)?;
+        let init = Command::new("unshare")
+            .args(["--pid", "--fork", "--mount-proc", "sh", "-c"])
+            .arg(format!("{line} & read end"))
+            .current_dir(dir)
+            .stdin(Stdio::piped())
+            .stdout(file.try_clone()?)
+            .stderr(file)
+            .spawn()?;
+        Ok(Self { init, log })
+    }
+
+    /// All that it has printed.
+    #[must_use]
+    pub fn output(&self) -> String {
+        std::fs::read_to_string(&self.log).unwrap_or_default()
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // This closes its input first.
+        drop(self.init.wait());
+    }
+}

@@ -1,0 +1,103 @@
+//! Requests to the host of a route, from the calling thread's network namespace.
+
+use std::io::{Read, Write};
+use std::net::{IpAddr, TcpStream};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use harness::{Lab, wait_for};
+use rustls::client::Resumption;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+use crate::docker::http::Response;
+
+const STEP_MAX: Duration = Duration::from_secs(5);
+
+/// A host. Each request has a connection of its own.
+#[derive(Clone)]
+pub struct Site {
+    host: String,
+    tls: Option<Arc<ClientConfig>>,
+}
+
+impl Site {
+    #[must_use]
+    pub fn http(host: &str) -> Self {
+        Self { host: host.to_owned(), tls: None }
+    }
+
+    /// Trusts only the certificate in this file.
+    pub fn https(host: &str, root: &Path) -> Result<Self> {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(root)?)?;
+        let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        config.resumption = Resumption::disabled();
+        Ok(Self { tls: Some(Arc::new(config)), ..Self::http(host) })
+    }
+
+    /// Sends a request such as `GET /`, with headers such as `Cookie: a=1`.
+    pub fn request(&self, node: IpAddr, call: &str, headers: &[&str]) -> Result<Response> {
+        let first = format!("{call} HTTP/1.1\r\nHost: {}\r\nConnection: close", self.host);
+        let request = [&[first.as_str()], headers, &["\r\n"]].concat().join("\r\n");
+        match self.tls {
+            Some(_) => exchange(self.handshake(node)?, &request),
+            None => exchange(connect(node, 80)?, &request),
+        }
+    }
+
+    /// Returns the text of a successful response.
+    pub fn get(&self, node: IpAddr, path: &str, headers: &[&str]) -> Result<String> {
+        let response = self.request(node, &format!("GET {path}"), headers)?;
+        ensure!(response.status == 200, "{node}: {} {}", response.status, response.text());
+        Ok(response.text())
+    }
+
+    /// Waits until these nodes of the lab serve it.
+    pub fn wait(&self, lab: &Lab, nodes: impl IntoIterator<Item = usize>) -> Result<()> {
+        for node in nodes.into_iter().map(|it| lab.node(it).address()) {
+            lab.outside(|| wait_for(&self.host, || self.get(node, "/", &[]).map(Ok)))?;
+        }
+        Ok(())
+    }
+
+    /// The verified certificate that a node presents.
+    pub fn certificate(&self, node: IpAddr) -> Result<Vec<u8>> {
+        Ok(self.handshake(node)?.conn.peer_certificates().context("no certificate")?[0].to_vec())
+    }
+
+    fn handshake(&self, node: IpAddr) -> Result<StreamOwned<ClientConnection, TcpStream>> {
+        let config = self.tls.clone().context("the site has no TLS")?;
+        let connection = ClientConnection::new(config, self.host.clone().try_into()?)?;
+        let mut stream = StreamOwned::new(connection, connect(node, 443)?);
+        while stream.conn.is_handshaking() {
+            stream.conn.complete_io(&mut stream.sock)?;
+        }
+        Ok(stream)
+    }
+
+    /// Opens a connection with TLS that stays idle after a request.
+    pub fn idle(&self, node: IpAddr) -> Result<TcpStream> {
+        let mut stream = self.handshake(node)?;
+        stream.write_all(format!("GET / HTTP/1.1\r\nHost: {}\r\n\r\n", self.host).as_bytes())?;
+        stream.read_exact(&mut [0])?;
+        Ok(stream.sock)
+    }
+}
+
+fn connect(node: IpAddr, port: u16) -> Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&(node, port).into(), STEP_MAX)?;
+    stream.set_read_timeout(Some(STEP_MAX))?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+fn exchange(mut stream: impl Read + Write, request: &str) -> Result<Response> {
+    let mut response = vec![];
+    stream.write_all(request.as_bytes())?;
+    stream.read_to_end(&mut response)?;
+    Response::parse(&response)
+}

@@ -1,0 +1,157 @@
+//! Routes as clients see them, while services, daemons and nodes change.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod certificates;
+mod trials;
+
+use std::io::Write as _;
+use std::net::{IpAddr, SocketAddr, TcpListener};
+
+use harness::demo::{Demo, Silent};
+use harness::{Lab, Node, Probe, Programs, eventually, wait_for};
+use swarm_e2e::calls::{Conversation, is_refused};
+use swarm_e2e::load::Load;
+use swarm_e2e::site::Site;
+
+const CREATE: &str = "service create -q --update-order start-first --update-monitor 0s --rollback-monitor 0s \
+    --update-parallelism 0 --no-resolve-image";
+
+/// The route for [`Load`] and [`Conversation`].
+const PLAIN: &str = "--route service,port=8080,tls=off";
+
+const ON_ALL_NODES: &str = "update --route-constraint node.platform.os==linux";
+
+fn swarm(managers: usize, workers: usize) -> Option<Lab> {
+    let mut lab = swarm_e2e::lab()?;
+    lab.form_swarm(managers, workers).unwrap();
+    Demo::new(&mut lab, &mut Silent, None).wait_nodes_ready(managers + workers).unwrap();
+    lab.load_example("1").unwrap();
+    Some(lab)
+}
+
+fn addresses(lab: &Lab) -> Vec<IpAddr> {
+    lab.nodes().iter().map(Node::address).collect()
+}
+
+fn start_load(lab: &Lab, nodes: usize) -> Load {
+    Site::http("service").wait(lab, 0..nodes).unwrap();
+    let ports: Vec<_> = addresses(lab)[..nodes].iter().map(|it| SocketAddr::new(*it, 80)).collect();
+    Load::start(lab, &ports)
+}
+
+fn wait_responses(load: &Load) {
+    let before = load.responses();
+    eventually("responses", || Ok(load.responses() > before + 100)).unwrap();
+}
+
+/// Waits until a command prints a text, with any exit code.
+#[track_caller]
+fn wait_output(node: &Node, line: &str, expected: &str) {
+    wait_for(expected, || {
+        let text = node.finish(line, "").text();
+        Ok(text.contains(expected).then_some(()).ok_or(text))
+    })
+    .unwrap();
+}
+
+/// Programs with a proxy of another release.
+fn next_release(lab: &Lab) -> Programs {
+    let swarmd = &lab.programs().swarmd;
+    for name in ["swarmd", "swarm-datapath", "swarm-proxy"] {
+        std::fs::copy(swarmd.with_file_name(name), lab.dir().join(name)).unwrap();
+    }
+    let proxy = std::fs::File::options().append(true).open(lab.dir().join("swarm-proxy"));
+    proxy.unwrap().write_all(b"next").unwrap();
+    Programs { swarmd: lab.dir().join("swarmd"), ..lab.programs().clone() }
+}
+
+#[test]
+fn update_drain_restart_upgrade_and_lost_node_fail_no_request() {
+    let Some(mut lab) = swarm(1, 2) else { return };
+    let programs = next_release(&lab);
+    lab.node(0).run(ON_ALL_NODES);
+    lab.node(0).run(&format!("{CREATE} --name web --replicas 3 {PLAIN} web:1"));
+    let load = start_load(&lab, 2);
+    lab.node(0).run("service update -q --env-add VERSION=2 web");
+    lab.node(0).run("node update --availability drain n2");
+    eventually("the drain", || Ok(lab.node(1).pids_of("web")?.is_empty())).unwrap();
+
+    let proxies = |lab: &Lab| lab.node(0).pids_of("swarm-proxy").unwrap();
+    let first = proxies(&lab);
+    lab.node(0).stop_daemon(9).unwrap();
+    wait_responses(&load);
+    lab.node(0).start_daemon().unwrap();
+    wait_output(lab.node(0), "route ls", "3/3");
+    assert_eq!(proxies(&lab), first);
+
+    lab.node_mut(0).install(programs);
+    lab.node(0).stop_daemon(15).unwrap();
+    lab.node(0).start_daemon().unwrap();
+    eventually("the end of the old proxy", || Ok(!proxies(&lab).contains(&first[0]))).unwrap();
+    wait_responses(&load);
+
+    let tasks = Probe::of_service(&lab, 0, "web", 3).unwrap();
+    assert!(tasks.iter().any(|it| it.node == 2));
+    lab.node(2).plug(false).unwrap();
+    wait_output(lab.node(0), "node ls", "Down");
+    wait_responses(&load);
+    assert_eq!(load.stop().unwrap().lost, [""; 0]);
+}
+
+/// All nodes connect from the same address.
+#[test]
+fn proxies_with_equal_source_ports_reach_one_task() {
+    let Some(lab) = swarm(1, 2) else { return };
+    lab.node(0).run(ON_ALL_NODES);
+    lab.node(0).run(&format!("{CREATE} --name web {PLAIN} web:1"));
+    Site::http("service").wait(&lab, 0..3).unwrap();
+    let mut open = vec![];
+    for node in lab.nodes() {
+        node.inside(|| Ok(std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", "20000 20007")?)).unwrap();
+        for _ in 0..8 {
+            let mut client = lab.outside(|| Conversation::with((node.address(), 80).into())).unwrap();
+            client.send("POST /slow/2000", "close", b"not repeated").unwrap();
+            open.push(client);
+        }
+    }
+    for mut client in open {
+        assert!(client.response().unwrap().starts_with("hello"));
+    }
+}
+
+#[test]
+fn proxy_runs_only_for_routes_and_keeps_services_apart() {
+    let Some(lab) = swarm(1, 1) else { return };
+    let (manager, site) = (lab.node(0), Site::http("service"));
+    let taken = manager.inside(|| Ok(TcpListener::bind("0.0.0.0:80")?)).unwrap();
+    assert_eq!(manager.pids_of("swarm-proxy").unwrap(), [0; 0]);
+    manager.run(&format!("{CREATE} --name web --env NAME=web {PLAIN} web:1"));
+    for line in ["route ls", "doctor"] {
+        wait_output(manager, line, "port 80/tcp is in use by");
+    }
+    drop(taken);
+    site.wait(&lab, [0]).unwrap();
+    assert_eq!(lab.node(1).pids_of("swarm-proxy").unwrap(), [0; 0]);
+
+    manager.run(&format!("{CREATE} --name api --mode global --env NAME=api --route service/api,port=8080,tls=off,strip web:1"));
+    let get = |path| lab.outside(|| site.get(manager.address_v6(), path, &[]));
+    eventually("the path", || Ok(get("/api/whoami")?.contains("host=api"))).unwrap();
+    assert!(get("/whoami").unwrap().contains("host=web"));
+
+    let web = Probe::of_service(&lab, 0, "web", 1).unwrap().remove(0);
+    let subnet = manager.ctl_json(&["network", "inspect", "ingress"]).unwrap();
+    let at = SocketAddr::new(web.address_in(subnet[0]["IPAM"]["Config"][0]["Subnet"].as_str().unwrap()).unwrap(), 8080);
+    manager.inside(|| Conversation::with(at)).unwrap();
+    for api in Probe::of_service(&lab, 0, "api", 2).unwrap() {
+        assert!(api.connect(at).is_err(), "{api:?}");
+    }
+
+    manager.run("service update -q --route-add other,port=8080,tls=off --route-rm service web");
+    Site::http("other").wait(&lab, [0]).unwrap();
+    assert_eq!(Probe::of_service(&lab, 0, "web", 1).unwrap()[0].task, web.task);
+    manager.run("service rm web api");
+    eventually("the end of the proxy", || {
+        Ok(manager.pids_of("swarm-proxy")?.is_empty() && lab.outside(|| is_refused((manager.address(), 80).into()))?)
+    })
+    .unwrap();
+}

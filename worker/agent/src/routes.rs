@@ -1,0 +1,115 @@
+//! The part of a session that concerns the proxy: receives its keys, and reports its requests.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use executor::{Contents, NodeNetworks, ProxyStatistics};
+use proto::dispatcher::{self as wire, agent_message};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use types::certificate::RouteKeys;
+use types::endpoint_table::EndpointTable;
+use types::route::{RequestCounts, RequestReport};
+use types::{SecretBytes, ServiceId, Timestamp};
+
+const REPORT_PERIOD: Duration = Duration::from_secs(1);
+
+/// Applies changes to the keys of this session, and passes on complete sets.
+pub(crate) fn receive_keys(
+    keys: &mut RouteKeys,
+    changes: wire::RouteKeys,
+    contents: &Contents,
+    networks: &dyn NodeNetworks,
+) {
+    for (host, sealed) in changes.certificates {
+        if sealed.is_empty() {
+            keys.certificates.remove(&host);
+            continue;
+        }
+        match contents.open_route_key(&host, &sealed) {
+            Ok(plain) => drop(
+                keys.certificates
+                    .insert(host, SecretBytes::new(plain.to_vec())),
+            ),
+            Err(error) => tracing::error!(host, %error, "failed to decrypt a certificate"),
+        }
+    }
+    if !changes.has_more {
+        keys.thumbprint = changes.thumbprint;
+        networks.set_route_keys(keys.clone());
+    }
+}
+
+/// Reports the requests of the services for which the table asks. Without them, it neither reads nor reports.
+pub(crate) async fn report_requests(
+    mut table: watch::Receiver<Arc<EndpointTable>>,
+    networks: Arc<dyn NodeNetworks>,
+    outgoing: mpsc::Sender<wire::AgentMessage>,
+) -> Infallible {
+    while table.wait_for(|it| !counted(it).is_empty()).await.is_ok() {
+        let (mut start, mut before) = (Instant::now(), totals(networks.proxy_statistics().await));
+        loop {
+            let services = counted(&table.borrow());
+            if services.is_empty() {
+                break;
+            }
+            // The requests of the next step go into the next report.
+            drop(
+                tokio::time::timeout(REPORT_PERIOD, table.wait_for(|it| counted(it) != services))
+                    .await,
+            );
+            let after = totals(networks.proxy_statistics().await);
+            if let (Some(before), Some(after)) = (&before, &after) {
+                let report = |(service, counted_since)| {
+                    let [before, after] =
+                        [before, after].map(|it| it.get(&service).copied().unwrap_or_default());
+                    let counts = after.zip(before, u64::saturating_sub);
+                    (&RequestReport {
+                        service,
+                        counted_since,
+                        elapsed: start.elapsed(),
+                        counts,
+                    })
+                        .into()
+                };
+                let reports = wire::RequestReports {
+                    reports: services.into_iter().map(report).collect(),
+                };
+                // The session notices a connection that is stuck.
+                drop(outgoing.try_send(wire::AgentMessage {
+                    message: Some(agent_message::Message::Requests(reports)),
+                }));
+            }
+            (start, before) = (Instant::now(), after);
+        }
+    }
+    std::future::pending().await
+}
+
+fn counted(table: &EndpointTable) -> Vec<(ServiceId, Timestamp)> {
+    let has_proxy = table.settings.as_ref().is_some_and(|it| it.proxy.is_some());
+    let services = table.services.values().take_while(|_| has_proxy);
+    services
+        .filter_map(|it| Some((it.service, it.routing.counted_since?)))
+        .collect()
+}
+
+/// `None` if the proxy has failed to answer, because its next totals would then count as new requests.
+fn totals(statistics: Option<ProxyStatistics>) -> Option<BTreeMap<ServiceId, RequestCounts>> {
+    let mut totals: BTreeMap<ServiceId, RequestCounts> = BTreeMap::new();
+    for route in statistics
+        .filter(|it| it.is_up || !it.routes.is_empty())?
+        .routes
+    {
+        let sum = totals.entry(route.service).or_default();
+        let (all, errors) = match route.is_candidate {
+            true => (&mut sum.candidate, &mut sum.candidate_errors),
+            false => (&mut sum.stable, &mut sum.stable_errors),
+        };
+        *all = route.responses.into_iter().fold(*all, u64::saturating_add);
+        *errors = errors.saturating_add(route.responses[4]);
+    }
+    Some(totals)
+}

@@ -1,0 +1,263 @@
+//! Configures the proxy from the endpoint table, and reports its problems.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use background::TaskGroup;
+use executor::{DeadPeers, ProxyStatistics, RouteStatistics};
+use proxy_client::{
+    Backend, Certificate, DURATION_BOUNDS, Keys, Proxy, RouteCounts, RoutedService, Status, Table,
+    Trial,
+};
+use tokio::sync::watch;
+use types::certificate::RouteKeys;
+use types::endpoint_table::{EndpointTable, ServiceEndpoint};
+use types::network::Affinity;
+use types::route::Tls;
+
+/// Interval at which the problem of a proxy is read.
+const CHECK_PERIOD: Duration = Duration::from_secs(2);
+
+/// The proxy of an earlier daemon continues with its table and its keys until new ones are set.
+pub(crate) struct Routes {
+    proxy: Proxy,
+    /// Each table has the next number.
+    table: watch::Sender<(u64, Arc<EndpointTable>)>,
+    applied: watch::Receiver<u64>,
+    keys: watch::Sender<RouteKeys>,
+    pub(crate) problem: watch::Receiver<String>,
+}
+
+impl Routes {
+    pub(crate) fn start(
+        options: proxy_client::Options,
+        lost: watch::Receiver<DeadPeers>,
+        tasks: &TaskGroup,
+    ) -> Self {
+        let (proxy, service) = Proxy::new(options);
+        let supervising = service.run(tasks.stopping());
+        tasks.spawn("connection to the proxy", async move {
+            supervising.await;
+            Ok(())
+        });
+        let (table, keys) = (watch::Sender::default(), watch::Sender::default());
+        let sender = Sender {
+            proxy: proxy.clone(),
+            table: table.subscribe(),
+            keys: keys.subscribe(),
+            lost,
+            applied: watch::Sender::default(),
+            problem: watch::Sender::default(),
+        };
+        let (applied, problem) = (sender.applied.subscribe(), sender.problem.subscribe());
+        tasks.spawn_endless("routes", sender.run());
+        Self {
+            proxy,
+            table,
+            applied,
+            keys,
+            problem,
+        }
+    }
+
+    pub(crate) fn set_endpoints(&self, endpoints: Arc<EndpointTable>) {
+        // The node has left the swarm.
+        if endpoints.settings.is_none() {
+            self.set_keys(RouteKeys::default());
+        }
+        self.table
+            .send_modify(|table| *table = (table.0 + 1, endpoints));
+    }
+
+    pub(crate) fn set_keys(&self, keys: RouteKeys) {
+        self.keys.send_replace(keys);
+    }
+
+    /// Waits until the proxy uses the last table, or has failed.
+    pub(crate) async fn flush(&self) {
+        let last = self.table.borrow().0;
+        drop(
+            self.applied
+                .clone()
+                .wait_for(|number| *number >= last)
+                .await,
+        );
+    }
+
+    pub(crate) async fn statistics(&self) -> Option<ProxyStatistics> {
+        self.flush().await;
+        let status = self.proxy.status().await?;
+        let route = |counts: RouteCounts| {
+            Some(RouteStatistics {
+                service: counts.service.parse().ok()?,
+                route: counts.route,
+                is_candidate: counts.is_candidate,
+                responses: counts.responses.try_into().ok()?,
+                durations: DURATION_BOUNDS
+                    .iter()
+                    .copied()
+                    .chain([f64::MAX])
+                    .zip(counts.duration_buckets)
+                    .collect(),
+                seconds: counts.duration_sum,
+            })
+        };
+        Some(ProxyStatistics {
+            is_up: status.error.is_empty() && status.taken_ports.is_empty(),
+            connections: status.connections,
+            routes: status.routes.into_iter().filter_map(route).collect(),
+        })
+    }
+}
+
+/// Sends the latest inputs.
+struct Sender {
+    proxy: Proxy,
+    table: watch::Receiver<(u64, Arc<EndpointTable>)>,
+    keys: watch::Receiver<RouteKeys>,
+    lost: watch::Receiver<DeadPeers>,
+    applied: watch::Sender<u64>,
+    problem: watch::Sender<String>,
+}
+
+impl Sender {
+    async fn run(mut self) {
+        let (mut sent, mut trouble) = (None, (vec![], String::new()));
+        let mut check = tokio::time::interval(CHECK_PERIOD);
+        check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            let is_watched = matches!(sent, Some(Some(_))) || !self.problem.borrow().is_empty();
+            tokio::select! {
+                biased;
+                Ok(()) = self.keys.changed() => {
+                    let keys = keys(&self.keys.borrow_and_update());
+                    self.proxy.set_keys(keys).await;
+                }
+                Ok(()) = self.lost.changed() => {
+                    let lost = self.lost.borrow_and_update().clone().unwrap_or_default();
+                    self.proxy.set_lost(lost.iter().map(ToString::to_string).collect()).await;
+                }
+                Ok(()) = self.table.changed() => {
+                    let (number, endpoints) = self.table.borrow_and_update().clone();
+                    let table = table(&endpoints);
+                    if sent.as_ref() != Some(&table) {
+                        // The client tries again, and its status has the error.
+                        drop(self.proxy.set_table(table.clone()).await);
+                        sent = Some(table);
+                    }
+                    self.applied.send_replace(number);
+                }
+                _ = check.tick(), if is_watched => {
+                    let Status { taken_ports, error, .. } = self.proxy.status().await.unwrap_or_default();
+                    if (&taken_ports, &error) != (&trouble.0, &trouble.1) {
+                        trouble = (taken_ports.clone(), error.clone());
+                        self.problem.send_replace(background::blocking(move || describe(&taken_ports, error)).await);
+                    }
+                }
+                else => return,
+            }
+        }
+    }
+}
+
+/// Blocks.
+fn describe(taken_ports: &[u32], error: String) -> String {
+    let taken = taken_ports.iter().map(|port| {
+        let program = u16::try_from(*port)
+            .ok()
+            .and_then(network::program_on_tcp_port);
+        format!(
+            "port {port}/tcp is in use by {}",
+            program.as_deref().unwrap_or("another program")
+        )
+    });
+    taken
+        .chain(Some(error).filter(|it| !it.is_empty()))
+        .collect::<Vec<_>>()
+        .join("; ")
+}
+
+fn keys(keys: &RouteKeys) -> Keys {
+    let certificates = keys.certificates.iter().map(|(host, pem)| Certificate {
+        host: host.clone(),
+        pem: pem.bytes().to_vec(),
+    });
+    Keys {
+        thumbprint: keys.thumbprint.clone(),
+        certificates: certificates.collect(),
+    }
+}
+
+/// `None` if this node needs no proxy.
+fn table(endpoints: &EndpointTable) -> Option<Table> {
+    let settings = endpoints.settings.as_ref()?.proxy.as_ref()?;
+    let ingress = endpoints.networks.values().find(|it| it.spec.ingress)?.id;
+    let routed = endpoints
+        .services
+        .values()
+        .filter(|it| !it.routing.routes.is_empty());
+    let mut services: BTreeMap<_, _> = routed.map(|it| (it.service, (it, vec![]))).collect();
+    for task in endpoints.tasks.values().filter(|task| task.serving) {
+        let attachments = task.attachments.iter().filter(|it| it.network == ingress);
+        let address = attachments
+            .flat_map(|it| &it.addresses)
+            .map(|it| it.addr())
+            .find(IpAddr::is_ipv4);
+        if let (Some((_, tasks)), Some(IpAddr::V4(address))) =
+            (services.get_mut(&task.service), address)
+        {
+            tasks.push(Backend {
+                address: address.into(),
+                task: task.task.to_string(),
+                node: task.node.to_string(),
+                is_candidate: task.is_candidate,
+            });
+        }
+    }
+    (!services.is_empty()).then(|| Table {
+        http_port: settings.http_port.into(),
+        https_port: settings.https_port.into(),
+        trusted_proxies: settings
+            .trusted_proxies
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
+        services: services
+            .into_values()
+            .map(|(it, tasks)| service(it, tasks))
+            .collect(),
+    })
+}
+
+fn service(service: &ServiceEndpoint, tasks: Vec<Backend>) -> RoutedService {
+    let routing = &service.routing;
+    let routes = routing.routes.iter().map(|route| proxy_client::Route {
+        host: route.host.clone(),
+        path: route.path.clone(),
+        port: route.port.into(),
+        tls: route.tls != Tls::Off,
+        acme: route.tls == Tls::Auto,
+        h2c: route.is_h2c,
+        strip: route.strips,
+        timeout_ms: route.timeout.as_millis().try_into().unwrap_or(u64::MAX),
+    });
+    let matches = routing.matches.iter().map(|it| proxy_client::Match {
+        is_cookie: it.is_cookie,
+        name: it.name.clone(),
+        value: it.value.clone(),
+    });
+    RoutedService {
+        id: service.service.to_string(),
+        name: service.name.clone(),
+        routes: routes.collect(),
+        hashes_source: service.affinity == Affinity::SourceIp,
+        trial: tasks.iter().any(|task| task.is_candidate).then(|| Trial {
+            share: service.candidate_share.max(routing.shadow_share).into(),
+            is_shadow: routing.shadow_share > 0,
+            matches: matches.collect(),
+        }),
+        tasks,
+    }
+}

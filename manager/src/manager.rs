@@ -123,7 +123,10 @@ impl Manager {
         this.spawn_leadership(parts.nodes, parts.internet);
         let counting = this.task_ends.clone().count(this.store.clone());
         this.tasks.spawn_endless("task counters", counting);
-        let remotes = this.bootstrap(bootstrap, &parts.advertise_addr).await; if remotes.is_err() { this.stop().await; }
+        let remotes = this.bootstrap(bootstrap, &parts.advertise_addr).await;
+        if remotes.is_err() {
+            this.stop().await;
+        }
         this.spawn_joining(joined_tx, parts.node_id, parts.advertise_addr, remotes?);
         Ok(this)
     }

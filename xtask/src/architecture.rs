@@ -117,8 +117,11 @@ const INTERNAL: &[(&str, &[&str])] = &[
             "swarm-fd-socket",
         ],
     ),
-("swarm-proxy-client", &["swarm-fd-socket", "swarm-failure"]),
-("swarm-proxy", &["swarm-proxy-client", "swarm-fd-socket", "swarm-failure"]),
+    ("swarm-proxy-client", &["swarm-fd-socket", "swarm-failure"]),
+    (
+        "swarm-proxy",
+        &["swarm-proxy-client", "swarm-fd-socket", "swarm-failure"],
+    ),
     // One crate for each side of a node; the others are shared ground.
     (
         "swarmd",

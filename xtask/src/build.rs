@@ -15,7 +15,8 @@ const PROGRAM_PACKAGES: [&str; 7] = [
     "swarmd",
     "swarmctl",
     "swarm-shim",
-    "swarm-datapath","swarm-proxy",
+    "swarm-datapath",
+    "swarm-proxy",
     "web-example",
     "swarm-harness",
 ];

@@ -20,7 +20,13 @@ use crate::packages;
 use tree::Layout;
 
 /// The packages and programs that a node needs.
-const PROGRAMS: [&str; 5] = ["swarmd", "swarmctl", "swarm-shim", "swarm-datapath", "swarm-proxy"];
+const PROGRAMS: [&str; 5] = [
+    "swarmd",
+    "swarmctl",
+    "swarm-shim",
+    "swarm-datapath",
+    "swarm-proxy",
+];
 
 /// Name of the Debian package and prefix of the archives. Debian has a package `swarm`.
 const NAME: &str = "swarmd";

@@ -40,16 +40,48 @@ const DEBIAN_KEYS: Tool = Tool {
     purpose: "verifies Docker's programs from Debian unstable",
 };
 
-const OPENSSL: Tool = Tool { program: "openssl", package: "openssl", purpose: "creates and verifies certificates" };
+const OPENSSL: Tool = Tool {
+    program: "openssl",
+    package: "openssl",
+    purpose: "creates and verifies certificates",
+};
 
-const CURL: Tool = Tool { program: "curl", package: "curl", purpose: "requests pages and metrics" };
+const CURL: Tool = Tool {
+    program: "curl",
+    package: "curl",
+    purpose: "requests pages and metrics",
+};
 
-const PEBBLE: Tool = Tool { program: "pebble", package: "pebble", purpose: "issues the certificates of routes" };
+const PEBBLE: Tool = Tool {
+    program: "pebble",
+    package: "pebble",
+    purpose: "issues the certificates of routes",
+};
 
-const CHROMIUM: Tool = Tool { program: "chromedriver", package: "chromium-driver", purpose: "opens pages in a browser" };
+const CHROMIUM: Tool = Tool {
+    program: "chromedriver",
+    package: "chromium-driver",
+    purpose: "opens pages in a browser",
+};
 
 /// The tools of `cargo xtask bench`.
-pub(crate) const BENCH: &[Tool] = &[IP, BUSYBOX, CRUN, DEBIAN_KEYS, OPENSSL, Tool { program: "wrk", package: "wrk", purpose: "loads proxies with HTTP/1.1" }, Tool { program: "h2load", package: "nghttp2-client", purpose: "loads proxies with HTTP/2" }];
+pub(crate) const BENCH: &[Tool] = &[
+    IP,
+    BUSYBOX,
+    CRUN,
+    DEBIAN_KEYS,
+    OPENSSL,
+    Tool {
+        program: "wrk",
+        package: "wrk",
+        purpose: "loads proxies with HTTP/1.1",
+    },
+    Tool {
+        program: "h2load",
+        package: "nghttp2-client",
+        purpose: "loads proxies with HTTP/2",
+    },
+];
 
 /// The tools of `cargo xtask record`.
 pub(crate) const RECORD: &[Tool] = &[IP, BUSYBOX, DEBIAN_KEYS];
@@ -102,7 +134,14 @@ pub(crate) const TEST: &[Tool] = &[
         package: "runc",
         purpose: "is compared with the container runtime",
     },
-    OPENSSL, PEBBLE, CHROMIUM, Tool { program: "certutil", package: "libnss3-tools", purpose: "makes the browser trust pebble" },
+    OPENSSL,
+    PEBBLE,
+    CHROMIUM,
+    Tool {
+        program: "certutil",
+        package: "libnss3-tools",
+        purpose: "makes the browser trust pebble",
+    },
     Tool {
         program: "dig",
         package: "bind9-dnsutils",
@@ -201,8 +240,12 @@ pub(crate) fn install(tools: &[Tool]) {
             .status()
             .is_ok_and(|status| status.success())
     };
-    let install = |packages: &[&str]| apt(&[&["install", "-y", "--no-install-recommends"], packages].concat());
-    if install(&packages) || (apt(&["update"]) && install(&packages)) { return; }
+    let install = |packages: &[&str]| {
+        apt(&[&["install", "-y", "--no-install-recommends"], packages].concat())
+    };
+    if install(&packages) || (apt(&["update"]) && install(&packages)) {
+        return;
+    }
     // Ubuntu's Chromium needs snapd, which must not keep the other packages from being installed.
     for package in packages.into_iter().filter(|it| !install(&[it])) {
         eprintln!("apt-get failed to install {package}");

@@ -100,7 +100,8 @@ fn react_to_failures(
     } else if verdict(view, trial) == Some(Verdict::Bad) {
         let (new, stable) = trial.requests.error_rates();
         let cause = format!(
-            "due to errors in {new:.1}% of {} requests to new tasks (stable: {stable:.1}%)",
+            "{} {new:.1}% of {} requests to new tasks (stable: {stable:.1}%)",
+            update::ERROR_RATE_CAUSE,
             trial.requests.candidate
         );
         update::fail_because(view, status, &cause, plan);

@@ -332,13 +332,21 @@ pub(crate) fn open(view: &ServiceContext<'_>, plan: &mut ServicePlan<'_>) {
     );
 }
 
+pub(crate) const ERROR_RATE_CAUSE: &str = "due to errors in";
+
 fn complete(view: &ServiceContext<'_>, status: &UpdateStatus, plan: &mut ServicePlan<'_>) {
     let (state, message) = if view.is_rolling_back() {
         (UpdateState::RollbackCompleted, "rollback completed")
     } else {
         (UpdateState::Completed, "update completed")
     };
-    let message = message.to_owned();
+    // Failed tasks stay visible, but nothing else shows an error rate.
+    let message = match status.message.split_once(ERROR_RATE_CAUSE) {
+        Some((_, rates)) if view.is_rolling_back() => {
+            format!("{message} {ERROR_RATE_CAUSE}{rates}")
+        }
+        _ => message.to_owned(),
+    };
     let status = UpdateStatus {
         state,
         completed_at: view.now,

@@ -144,7 +144,8 @@ fn view() -> Result<NetworkInputs> {
         settings: Some(NetworkSettings {
             index: 1,
             data_path_port: 4789,
-            proxy: None, gossip_keys: Vec::new(),
+            proxy: None,
+            gossip_keys: Vec::new(),
         }),
         networks: BTreeMap::from([(NetworkId::from_number(NETWORK), Arc::new(object))]),
         tasks,
@@ -176,7 +177,8 @@ fn others() -> Result<Others> {
             name: format!("s{number}"),
             mode: EndpointMode::Vip,
             affinity: Affinity::None,
-            candidate_share: 0,routing: types::endpoint_table::Routing::default(),
+            candidate_share: 0,
+            routing: types::endpoint_table::Routing::default(),
             ports: Vec::new(),
             virtual_ips: vec![VirtualIp {
                 network: NetworkId::from_number(NETWORK),

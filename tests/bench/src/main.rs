@@ -142,8 +142,12 @@ const MEASUREMENTS: &[Measurement] = &[
         peer: None,
         run: releases::all,
     },
-    Measurement { name: "routes", peer: Some(routes::load::with_peers), run: routes::all },
-Measurement {
+    Measurement {
+        name: "routes",
+        peer: Some(routes::load::with_peers),
+        run: routes::all,
+    },
+    Measurement {
         name: "events",
         peer: None,
         run: events::readers_and_job,

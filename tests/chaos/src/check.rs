@@ -85,7 +85,8 @@ fn progress(history: &History) -> Findings {
     });
     let requests = history.requests.iter().map(|request| {
         let name = match request.kind {
-            RequestKind::Page => "page request",RequestKind::Routed => "routed request",
+            RequestKind::Page => "page request",
+            RequestKind::Routed => "routed request",
             RequestKind::Write(_) => "database write",
         };
         (name, request.span, &request.outcome)
@@ -95,7 +96,8 @@ fn progress(history: &History) -> Findings {
         "update",
         "creation",
         "page request",
-"routed request",        "database write",
+        "routed request",
+        "database write",
     ];
     for (name, span, outcome) in calls.chain(requests) {
         if span.start >= history.healed && *outcome == Outcome::Done {

@@ -134,8 +134,8 @@ pub struct Request {
 pub enum RequestKind {
     /// Only needs the web service, which is start-first and has no data.
     Page,
-/// Like a page, but with HTTPS through the proxy of the node.
-Routed,
+    /// Like a page, but with HTTPS through the proxy of the node.
+    Routed,
     /// The web service passes this row to the database, which synchronizes it before it answers.
     Write(u64),
 }

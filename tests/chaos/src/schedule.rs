@@ -61,7 +61,7 @@ pub enum FaultKind {
     PauseDaemon,
     KillShim,
     PauseShim,
-/// Like the pause, it also hits the proxy.
+    /// Like the pause, it also hits the proxy.
     KillDataPath,
     PauseDataPath,
     KillContainer,

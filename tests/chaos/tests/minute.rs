@@ -7,7 +7,10 @@ const SEED: u64 = 37541;
 
 #[test]
 fn swarm_keeps_its_guarantees_in_a_minute_of_chaos() {
-    if !harness::has_namespaces() || !harness::has_package("nft", "nftables") || !e2e::authority::Authority::is_installed() {
+    if !harness::has_namespaces()
+        || !harness::has_package("nft", "nftables")
+        || !e2e::authority::Authority::is_installed()
+    {
         return;
     }
     if let Err(error) = harness::Programs::find() {

@@ -23,7 +23,9 @@ impl Authority {
     /// If not, prints why the test is skipped.
     #[must_use]
     pub fn is_installed() -> bool {
-        ["pebble", "openssl", "curl"].iter().all(|it| has_package(it, it))
+        ["pebble", "openssl", "curl"]
+            .iter()
+            .all(|it| has_package(it, it))
     }
 
     /// Starts both servers. DNS knows only these hosts, and gives them this address.
@@ -38,23 +40,38 @@ impl Authority {
             "httpPort": 80,
         }});
         std::fs::write(dir.join("pebble.json"), config.to_string())?;
-        let pebble = format!("PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -dnsserver {dns}:53");
-        let dns = format!("pebble-challtestsrv -dns01={dns}:53 -defaultIPv4= -defaultIPv6= -http01= -https01= -tlsalpn01=");
+        let pebble = format!(
+            "PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json -dnsserver {dns}:53"
+        );
+        let dns = format!(
+            "pebble-challtestsrv -dns01={dns}:53 -defaultIPv4= -defaultIPv6= -http01= -https01= -tlsalpn01="
+        );
         let authority = Self {
             pebble: lab.outside(|| Server::start(dir, "pebble", &pebble))?,
             _dns: lab.outside(|| Server::start(dir, "dns", &dns))?,
-            consent: format!("update --acme https://{own}:14000/dir --acme-root {}", certificate.display()),
+            consent: format!(
+                "update --acme https://{own}:14000/dir --acme-root {}",
+                certificate.display()
+            ),
             root: dir.join("root.crt"),
         };
-        curl(lab, &format!("-o root.crt https://{own}:15000/roots/0 https://{own}:14000/dir"))?;
-        hosts.iter().try_for_each(|host| Self::point(lab, host, address))?;
+        curl(
+            lab,
+            &format!("-o root.crt https://{own}:15000/roots/0 https://{own}:14000/dir"),
+        )?;
+        hosts
+            .iter()
+            .try_for_each(|host| Self::point(lab, host, address))?;
         Ok(authority)
     }
 
     /// Replaces the address of a host.
     pub fn point(lab: &Lab, host: &str, address: IpAddr) -> Result<()> {
         let record = json!({"host": host, "addresses": [address.to_string()]});
-        curl(lab, &format!("-d {record} 127.0.0.1:8055/clear-a 127.0.0.1:8055/add-a"))
+        curl(
+            lab,
+            &format!("-d {record} 127.0.0.1:8055/clear-a 127.0.0.1:8055/add-a"),
+        )
     }
 
     /// The number of times that pebble has logged a text.
@@ -71,7 +88,9 @@ impl Authority {
 
 fn curl(lab: &Lab, line: &str) -> Result<()> {
     let mut curl = Command::new("curl");
-    curl.current_dir(lab.dir()).args(words("-fsS --fail-early --noproxy * --cacert pebble.crt")).args(words(line));
+    curl.current_dir(lab.dir())
+        .args(words("-fsS --fail-early --noproxy * --cacert pebble.crt"))
+        .args(words(line));
     lab.outside(|| wait_for(line, || run(&mut curl).map(|_| Ok(()))))
 }
 

@@ -22,10 +22,14 @@ impl Browser {
     /// If not, prints why the test is skipped.
     #[must_use]
     pub fn is_installed() -> bool {
-// On Ubuntu, the program is a script that starts a snap, which cannot see the files of a lab.
-if std::fs::read_to_string("/usr/bin/chromedriver").is_ok_and(|it| it.contains("snap")) {
-harness::skip("needs a Chromium that is not a snap"); return false; }
-        has_package("chromedriver", "chromium-driver") && has_package("certutil", "libnss3-tools") && has_package("curl", "curl")
+        // On Ubuntu, the program is a script that starts a snap, which cannot see the files of a lab.
+        if std::fs::read_to_string("/usr/bin/chromedriver").is_ok_and(|it| it.contains("snap")) {
+            harness::skip("needs a Chromium that is not a snap");
+            return false;
+        }
+        has_package("chromedriver", "chromium-driver")
+            && has_package("certutil", "libnss3-tools")
+            && has_package("curl", "curl")
     }
 
     /// Starts a browser that also trusts `root`, and finds `*.example.com` at the first node.
@@ -34,35 +38,62 @@ harness::skip("needs a Chromium that is not a snap"); return false; }
         let trusted = home.join(".pki/nssdb");
         std::fs::create_dir_all(&trusted)?;
         if let Some(root) = root {
-            run(Command::new("certutil").current_dir(trusted).args(words("-A -d sql:. -t C,, -n root -i")).arg(root))?;
+            run(Command::new("certutil")
+                .current_dir(trusted)
+                .args(words("-A -d sql:. -t C,, -n root -i"))
+                .arg(root))?;
         }
         let hub = lab.namespaces().pop().context("a lab has a hub")?;
         let mut browser = Self {
             hub: Namespace::open(format!("/run/netns/{hub}"))?,
             session: String::new(),
-            _driver: lab.outside(|| Server::start(&home, "driver", "HOME=$PWD TMPDIR=$PWD chromedriver --port=9515"))?,
+            _driver: lab.outside(|| {
+                Server::start(
+                    &home,
+                    "driver",
+                    "HOME=$PWD TMPDIR=$PWD chromedriver --port=9515",
+                )
+            })?,
         };
-        wait_for("chromedriver", || browser.call("status", &Value::Null).map(Ok))?;
-        let hosts = format!("--host-resolver-rules=MAP *.example.com {}", lab.node(0).address());
+        wait_for("chromedriver", || {
+            browser.call("status", &Value::Null).map(Ok)
+        })?;
+        let hosts = format!(
+            "--host-resolver-rules=MAP *.example.com {}",
+            lab.node(0).address()
+        );
         let options = json!({"capabilities": {"alwaysMatch": {
             "goog:chromeOptions": {"args": ([words(OPTIONS), vec![&hosts]].concat())},
             "goog:loggingPrefs": {"browser": "WARNING"},
             "timeouts": {"script": TIMEOUT.as_secs() * 1000},
         }}});
         let session = browser.call("session", &options)?;
-        browser.session = format!("session/{}/", session["sessionId"].as_str().context("no session")?);
+        browser.session = format!(
+            "session/{}/",
+            session["sessionId"].as_str().context("no session")?
+        );
         Ok(browser)
     }
 
     /// Sends a command of WebDriver; without a body, as GET.
     pub fn call(&self, command: &str, body: &Value) -> Result<Value> {
         let mut curl = Command::new("curl");
-        curl.args(["-sS", "--noproxy", "*", &format!("127.0.0.1:9515/{}{command}", self.session)]);
+        curl.args([
+            "-sS",
+            "--noproxy",
+            "*",
+            &format!("127.0.0.1:9515/{}{command}", self.session),
+        ]);
         if !body.is_null() {
             curl.args(["-d", &body.to_string()]);
         }
-        let value = serde_json::from_str::<Value>(&self.hub.inside(|| run(&mut curl))?)?["value"].take();
-        ensure!(value["error"].is_null(), "{command} {body}: {}", value["message"]);
+        let value =
+            serde_json::from_str::<Value>(&self.hub.inside(|| run(&mut curl))?)?["value"].take();
+        ensure!(
+            value["error"].is_null(),
+            "{command} {body}: {}",
+            value["message"]
+        );
         Ok(value)
     }
 
@@ -72,11 +103,18 @@ harness::skip("needs a Chromium that is not a snap"); return false; }
 
     /// The value of an expression of JavaScript, or that of its promise.
     pub fn evaluate(&self, expression: &str) -> Result<Value> {
-        self.call("execute/sync", &json!({"script": format!("return {expression}"), "args": []}))
+        self.call(
+            "execute/sync",
+            &json!({"script": format!("return {expression}"), "args": []}),
+        )
     }
 
     /// The visible text of the page.
     pub fn text(&self) -> Result<String> {
-        Ok(self.evaluate("document.body.innerText")?.as_str().unwrap_or_default().to_owned())
+        Ok(self
+            .evaluate("document.body.innerText")?
+            .as_str()
+            .unwrap_or_default()
+            .to_owned())
     }
 }

@@ -30,8 +30,8 @@ pub enum Client {
     Prometheus,
     Testcontainers,
     Traefik,
-/// Not a client: a peer of the benchmarks.
-Caddy,
+    /// Not a client: a peer of the benchmarks.
+    Caddy,
 }
 
 /// A registry and the package there.
@@ -69,7 +69,7 @@ impl Client {
             Self::Prometheus => (CondaForge("prometheus=2.34.0"), "bin/prometheus"),
             Self::Testcontainers => (PyPi("testcontainers==4.15.0"), ""),
             Self::Caddy => (CondaForge("caddy=2.11.2"), "bin/caddy"),
-Self::Traefik => (CondaForge("traefik=3.7.1"), "bin/traefik"),
+            Self::Traefik => (CondaForge("traefik=3.7.1"), "bin/traefik"),
         }
     }
 

@@ -27,22 +27,35 @@ pub struct Site {
 impl Site {
     #[must_use]
     pub fn http(host: &str) -> Self {
-        Self { host: host.to_owned(), tls: None }
+        Self {
+            host: host.to_owned(),
+            tls: None,
+        }
     }
 
     /// Trusts only the certificate in this file.
     pub fn https(host: &str, root: &Path) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(root)?)?;
-        let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let mut config = ClientConfig::builder()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
         config.resumption = Resumption::disabled();
-        Ok(Self { tls: Some(Arc::new(config)), ..Self::http(host) })
+        Ok(Self {
+            tls: Some(Arc::new(config)),
+            ..Self::http(host)
+        })
     }
 
     /// Sends a request such as `GET /`, with headers such as `Cookie: a=1`.
     pub fn request(&self, node: IpAddr, call: &str, headers: &[&str]) -> Result<Response> {
-        let first = format!("{call} HTTP/1.1\r\nHost: {}\r\nConnection: close", self.host);
-        let request = [&[first.as_str()], headers, &["\r\n"]].concat().join("\r\n");
+        let first = format!(
+            "{call} HTTP/1.1\r\nHost: {}\r\nConnection: close",
+            self.host
+        );
+        let request = [&[first.as_str()], headers, &["\r\n"]]
+            .concat()
+            .join("\r\n");
         match self.tls {
             Some(_) => exchange(self.handshake(node)?, &request),
             None => exchange(connect(node, 80)?, &request),
@@ -52,7 +65,12 @@ impl Site {
     /// Returns the text of a successful response.
     pub fn get(&self, node: IpAddr, path: &str, headers: &[&str]) -> Result<String> {
         let response = self.request(node, &format!("GET {path}"), headers)?;
-        ensure!(response.status == 200, "{node}: {} {}", response.status, response.text());
+        ensure!(
+            response.status == 200,
+            "{node}: {} {}",
+            response.status,
+            response.text()
+        );
         Ok(response.text())
     }
 
@@ -66,7 +84,12 @@ impl Site {
 
     /// The verified certificate that a node presents.
     pub fn certificate(&self, node: IpAddr) -> Result<Vec<u8>> {
-        Ok(self.handshake(node)?.conn.peer_certificates().context("no certificate")?[0].to_vec())
+        Ok(self
+            .handshake(node)?
+            .conn
+            .peer_certificates()
+            .context("no certificate")?[0]
+            .to_vec())
     }
 
     fn handshake(&self, node: IpAddr) -> Result<StreamOwned<ClientConnection, TcpStream>> {

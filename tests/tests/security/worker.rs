@@ -200,8 +200,10 @@ async fn worker_receives_and_reports_only_its_own_tasks() {
                 | manager_message::Message::Heartbeat(_)
                 | manager_message::Message::Probe(_)
                 | manager_message::Message::CheckNetworks(_) => {}
-                manager_message::Message::RouteKeys(keys) => assert_eq!(keys, wire::RouteKeys::default()),
-manager_message::Message::Measure(_) => panic!("no service has autoscaling"),
+                manager_message::Message::RouteKeys(keys) => {
+                    assert_eq!(keys, wire::RouteKeys::default())
+                }
+                manager_message::Message::Measure(_) => panic!("no service has autoscaling"),
                 manager_message::Message::ImageSource(_)
                 | manager_message::Message::ImagePermission(_) => {
                     panic!("the node received an image of another node's task")

@@ -32,7 +32,8 @@ struct Request {
     body_bytes: u64,
     /// True if the client keeps the connection open.
     keep_alive: bool,
-websocket_key: Option<String>,}
+    websocket_key: Option<String>,
+}
 
 struct Response {
     status: &'static str,
@@ -56,7 +57,9 @@ pub(crate) fn serve(client: TcpStream, service: &Service) -> std::io::Result<Opt
             return Ok(None);
         };
         log(&format!("{} {}", from.ip().to_canonical(), request.line));
-if let Some(key) = &request.websocket_key { return crate::websocket::echo(reader, key).map(|()| None); }
+        if let Some(key) = &request.websocket_key {
+            return crate::websocket::echo(reader, key).map(|()| None);
+        }
         let received = std::io::copy(
             &mut Read::take(&mut reader, request.body_bytes),
             &mut std::io::sink(),
@@ -109,8 +112,9 @@ fn read(reader: &mut BufReader<TcpStream>) -> std::io::Result<Option<Request>> {
         if name.eq_ignore_ascii_case("content-length") {
             let length: u64 = value.parse().map_err(std::io::Error::other)?;
             request.body_bytes = length.min(BODY_BYTES_MAX);
-        } else if name.eq_ignore_ascii_case("sec-websocket-key") { request.websocket_key = Some(value.to_owned());
-} else if name.eq_ignore_ascii_case("connection") {
+        } else if name.eq_ignore_ascii_case("sec-websocket-key") {
+            request.websocket_key = Some(value.to_owned());
+        } else if name.eq_ignore_ascii_case("connection") {
             request.keep_alive &= !value.eq_ignore_ascii_case("close");
         }
         line.clear();
@@ -135,7 +139,11 @@ fn response(request: &Request, received: u64, from: SocketAddr, service: &Servic
         let Service { host, version, .. } = service;
         format!("hello from {host}, version {version}\n")
     };
-    if service.fault == "error" { response.status = "500 Internal Server Error"; } else if service.fault == "hang" { std::thread::sleep(Duration::from_millis(SLOW_MS_MAX)); } else if method == "PUT" {
+    if service.fault == "error" {
+        response.status = "500 Internal Server Error";
+    } else if service.fault == "hang" {
+        std::thread::sleep(Duration::from_millis(SLOW_MS_MAX));
+    } else if method == "PUT" {
         response.body = format!("received {received} bytes\n");
     } else if path == "/" {
         response.body = greeting();

@@ -33,7 +33,7 @@ struct Service {
     host: String,
     version: String,
     ready_file: Option<String>,
-fault: String,
+    fault: String,
     /// Number of open connections.
     clients: AtomicUsize,
     is_ending: AtomicBool,
@@ -72,7 +72,8 @@ fn main() -> std::io::Result<()> {
     let service = Arc::new(Service {
         host: env("NAME", &uname.nodename().to_string_lossy()),
         version: env("VERSION", "1"),
-        ready_file: std::env::var("READY_FILE").ok(),fault: env("FAULT", ""),
+        ready_file: std::env::var("READY_FILE").ok(),
+        fault: env("FAULT", ""),
         clients: AtomicUsize::new(0),
         is_ending: AtomicBool::new(false),
     });

@@ -29,7 +29,10 @@ pub(crate) async fn write(
     let mut tries = 0;
     loop {
         let request = Box::pin(request(connection, key, what, image)).await?;
-        match Box::pin(control.update_service(request)).await.map_err(Error::from) {
+        match Box::pin(control.update_service(request))
+            .await
+            .map_err(Error::from)
+        {
             Ok(response) => {
                 let response = response.into_inner();
                 for warning in response.warnings {

@@ -9,7 +9,10 @@ use store::{Action, Propose as _, Store};
 use types::certificate::{Failures, Issued, key_context};
 use types::route::{RequestCounts, RequestReport, RouteSettings};
 use types::service::labels::{AUTOSCALE, ROUTE};
-use types::{Certificate, CertificateId, Meta, Network, NetworkId, NetworkSpec, NodeId, SecretBytes, ServiceId, Timestamp, testing};
+use types::{
+    Certificate, CertificateId, Meta, Network, NetworkId, NetworkSpec, NodeId, SecretBytes,
+    ServiceId, Timestamp, testing,
+};
 
 use crate::loads::Loads;
 use crate::route_keys::SentRouteKeys;
@@ -21,21 +24,57 @@ async fn with_proxy_on(hostname: &str) -> Store {
     let (mut cluster, mut service) = (testing::cluster(), testing::service(1));
     cluster.content_key = SecretBytes::new(vec![7; 32]);
     cluster.spec.routes = Some(RouteSettings {
-        constraints: vec![format!("node.hostname=={hostname}").parse().unwrap()],
+        constraints: vec![format!("node.hostname=={hostname}").into()],
         ..RouteSettings::default()
     });
-    service.spec.labels = [(ROUTE.into(), HOST.into()), (AUTOSCALE.into(), "max=9,rps=1".into())].into();
-    let pem = StoreKey::try_from(&[7; 32][..]).unwrap().seal(&key_context(HOST), Plain::new(b"key".to_vec()));
+    service.spec.labels = [
+        (ROUTE.into(), HOST.into()),
+        (AUTOSCALE.into(), "max=9,rps=1".into()),
+    ]
+    .into();
+    let pem = StoreKey::try_from(&[7; 32][..])
+        .unwrap()
+        .seal(&key_context(HOST), Plain::new(b"key".to_vec()));
     let (meta, time) = (Meta::default(), Timestamp::default());
     let certificate = Certificate {
-        id: CertificateId::from_number(1), meta, host: HOST.to_owned(), directory: String::new(), addresses: [].into(),
-        issued: Some(Issued { pem: SecretBytes::new(pem.unwrap()), not_before: time, not_after: time, renew_at: time, ask_at: time, directory: String::new() }),
-        order: None, failures: Failures::default(),
+        id: CertificateId::from_number(1),
+        meta,
+        host: HOST.to_owned(),
+        directory: String::new(),
+        addresses: [].into(),
+        issued: Some(Issued {
+            pem: SecretBytes::new(pem.unwrap()),
+            not_before: time,
+            not_after: time,
+            renew_at: time,
+            ask_at: time,
+            directory: String::new(),
+        }),
+        order: None,
+        failures: Failures::default(),
     };
-    let ingress = Network { id: NetworkId::from_number(1), meta, spec: NetworkSpec { ingress: true, ..NetworkSpec::default() }, subnets: vec![] };
-    let objects = [cluster.into(), testing::node(1).into(), testing::node(2).into(), ingress.into(), service.into(), certificate.into()];
+    let ingress = Network {
+        id: NetworkId::from_number(1),
+        meta,
+        spec: NetworkSpec {
+            ingress: true,
+            ..NetworkSpec::default()
+        },
+        subnets: vec![],
+    };
+    let objects = [
+        cluster.into(),
+        testing::node(1).into(),
+        testing::node(2).into(),
+        ingress.into(),
+        service.into(),
+        certificate.into(),
+    ];
     let store = Store::new();
-    LocalProposer::new(store.clone()).propose(objects.map(Action::Create).into()).await.unwrap();
+    LocalProposer::new(store.clone())
+        .propose(objects.map(Action::Create).into())
+        .await
+        .unwrap();
     store
 }
 
@@ -43,11 +82,22 @@ async fn with_proxy_on(hostname: &str) -> Store {
 async fn only_nodes_with_a_proxy_receive_keys() {
     let (key, mut sent) = (OpenKey::generate().unwrap(), SentRouteKeys::default());
     let mut changes = async |proxy| {
-        let messages = sent.update(&with_proxy_on(proxy).await.state(), NodeId::from_number(1), Some(&key.seal_key()));
-        messages.into_iter().flat_map(|it| it.certificates).collect::<Vec<_>>()
+        let messages = sent.update(
+            &with_proxy_on(proxy).await.state(),
+            NodeId::from_number(1),
+            Some(&key.seal_key()),
+        );
+        messages
+            .into_iter()
+            .flat_map(|it| it.certificates)
+            .collect::<Vec<_>>()
     };
     assert_eq!(changes("n2").await, []);
-    assert_eq!(*key.open(&key_context(HOST), &changes("n1").await[0].1).unwrap(), b"key");
+    assert_eq!(
+        *key.open(&key_context(HOST), &changes("n1").await[0].1)
+            .unwrap(),
+        b"key"
+    );
     assert_eq!(changes("n1").await, []);
     assert_eq!(changes("n2").await, [(HOST.to_owned(), vec![])]);
 }
@@ -60,10 +110,23 @@ async fn only_requests_of_proxies_in_the_present_step_count() {
             service: ServiceId::from_number(1),
             counted_since: Timestamp::from_secs(since),
             elapsed: Duration::from_secs(1),
-            counts: RequestCounts { stable: 10, ..RequestCounts::default() },
+            counts: RequestCounts {
+                stable: 10,
+                ..RequestCounts::default()
+            },
         };
-        loads.add_requests(&state, NodeId::from_number(node), wire::RequestReports { reports: vec![(&report).into()] });
+        loads.add_requests(
+            &state,
+            NodeId::from_number(node),
+            wire::RequestReports {
+                reports: vec![(&report).into()],
+            },
+        );
     }
-    let sums: Vec<_> = loads.take_requests().iter().map(|(node, it)| (*node, it.counts.stable)).collect();
+    let sums: Vec<_> = loads
+        .take_requests()
+        .iter()
+        .map(|(node, it)| (*node, it.counts.stable))
+        .collect();
     assert_eq!(sums, [(NodeId::from_number(1), 20)]);
 }

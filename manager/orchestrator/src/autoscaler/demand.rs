@@ -136,8 +136,11 @@ mod tests {
                 settings.cooldown,
                 now,
             );
-            let target = Target {nanos: settings.nano_cpus, unit: "CPUs"};
-let decision = demand.decide(&settings, target, replicas, true, now);
+            let target = Target {
+                nanos: settings.nano_cpus,
+                unit: "CPUs",
+            };
+            let decision = demand.decide(&settings, target, replicas, true, now);
             if let Some((count, _)) = decision.and_then(|it| it.change) {
                 (replicas, changes) = (count, changes + 1);
             }

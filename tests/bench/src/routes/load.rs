@@ -17,7 +17,12 @@ use swarm_e2e::server::Server;
 use super::{HOST, RUNS, deploy, memory, p99};
 use crate::results::Results;
 
-const PROXIES: [(&str, u16); 4] = [("swarm-proxy", 443), ("caddy", 8441), ("traefik", 8442), ("nginx", 8443)];
+const PROXIES: [(&str, u16); 4] = [
+    ("swarm-proxy", 443),
+    ("caddy", 8441),
+    ("traefik", 8442),
+    ("nginx", 8443),
+];
 
 /// Loads a URL. Returns the requests per second, and the 99th percentile in ms.
 type Tool = fn(&Node, &str) -> Result<(f64, f64)>;
@@ -30,20 +35,31 @@ pub(crate) fn with_peers(programs: &Programs, results: &mut Results) -> Result<(
     let backend = format!("server {{ listen 9000; return 200 {}; }}", ".".repeat(1024));
     let backend = nginx(&lab, "backend", &backend)?;
     let _backend = task.within(|| Server::start(lab.dir(), "backend", &backend))?;
-    lab.node(0).try_run(&format!("service update -q --route-add {HOST}/kib,port=9000,tls=secret:shop web"))?;
+    lab.node(0).try_run(&format!(
+        "service update -q --route-add {HOST}/kib,port=9000,tls=secret:shop web"
+    ))?;
     let address = lab.node(0).address();
     lab.outside(|| wait_for("the backend", || site.get(address, "/kib", &[]).map(Ok)))?;
 
     let ingress = lab.node(0).ctl_json(&["network", "inspect", "ingress"])?;
-    let subnet = ingress[0]["IPAM"]["Config"][0]["Subnet"].as_str().context("no subnet")?;
+    let subnet = ingress[0]["IPAM"]["Config"][0]["Subnet"]
+        .as_str()
+        .context("no subnet")?;
     let mut peers = start_peers(&lab, task.address_in(subnet)?)?;
     let client = lab.add_node()?;
-    std::fs::write(lab.node(client).own_etc()?.join("hosts"), format!("{address} {HOST}\n"))?;
+    std::fs::write(
+        lab.node(client).own_etc()?.join("hosts"),
+        format!("{address} {HOST}\n"),
+    )?;
 
     let mut runs = BTreeMap::<_, Vec<f64>>::new();
     for (proxy, port) in PROXIES.repeat(RUNS) {
         lab.outside(|| wait_for(proxy, || Ok(Ok(TcpStream::connect((address, port))?))))?;
-        let mut add = |name: &str, unit, value| runs.entry((format!("{proxy}.{name}"), unit)).or_default().push(value);
+        let mut add = |name: &str, unit, value| {
+            runs.entry((format!("{proxy}.{name}"), unit))
+                .or_default()
+                .push(value)
+        };
         for (name, tool) in TOOLS {
             let (rate, p99) = tool(lab.node(client), &format!("https://{HOST}:{port}/kib"))?;
             add(name, "requests/s", rate);
@@ -66,15 +82,22 @@ pub(crate) fn with_peers(programs: &Programs, results: &mut Results) -> Result<(
 /// Writes the configuration of an nginx, and returns its command.
 fn nginx(lab: &Lab, name: &str, servers: &str) -> Result<String> {
     for package in Debian::open(&clients::directory()?.join("debian"))?.packages(&["nginx"])? {
-        run(Command::new("dpkg-deb").arg("-x").arg(package).arg(lab.dir().join(name)))?;
+        run(Command::new("dpkg-deb")
+            .arg("-x")
+            .arg(package)
+            .arg(lab.dir().join(name)))?;
     }
-    let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|it| format!("{it}_temp_path {name}/tmp;")).concat();
+    let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|it| format!("{it}_temp_path {name}/tmp;"))
+        .concat();
     let config = format!(
         "daemon off; pid {name}.pid; worker_processes auto; events {{}}
          http {{ access_log off; keepalive_requests 1000000; {paths} {servers} }}"
     );
     std::fs::write(lab.dir().join(format!("{name}.conf")), config)?;
-    Ok(format!("{name}/usr/sbin/nginx -e stderr -p $PWD -c {name}.conf"))
+    Ok(format!(
+        "{name}/usr/sbin/nginx -e stderr -p $PWD -c {name}.conf"
+    ))
 }
 
 /// They end with the node. Each keeps enough connections to the backend for all clients.
@@ -99,7 +122,10 @@ fn start_peers(lab: &Lab, task: IpAddr) -> Result<Child> {
     });
     std::fs::write(lab.dir().join("Caddyfile"), caddy)?;
     std::fs::write(lab.dir().join("routers.yaml"), traefik.to_string())?;
-    let install = |peer: Client| -> Result<PathBuf> { peer.install().with_context(|| format!("{peer:?} is missing")) };
+    let install = |peer: Client| -> Result<PathBuf> {
+        peer.install()
+            .with_context(|| format!("{peer:?} is missing"))
+    };
     let script = format!(
         "cd; {nginx} & {} run 2>caddy.log & {} --global.checknewversion=false --entrypoints.tls.address=:8442 \
          --providers.file.filename=routers.yaml --providers.file.watch=false & wait",
@@ -107,32 +133,66 @@ fn start_peers(lab: &Lab, task: IpAddr) -> Result<Child> {
         install(Client::Traefik)?.display(),
     );
     let mut shell = lab.node(0).command("env")?;
-    shell.args(["-i", &format!("HOME={}", lab.dir().display()), "sh", "-c", &script]);
+    shell.args([
+        "-i",
+        &format!("HOME={}", lab.dir().display()),
+        "sh",
+        "-c",
+        &script,
+    ]);
     Ok(shell.stdout(Stdio::null()).spawn()?)
 }
 
 /// The word at this distance from a marker.
 fn word<'a>(output: &'a str, marker: &str, distance: isize) -> Result<&'a str> {
     let words = words(output);
-    let index = words.iter().position(|it| *it == marker).and_then(|it| it.checked_add_signed(distance));
-    index.and_then(|it| words.get(it).copied()).with_context(|| format!("no {marker} in {output}"))
+    let index = words
+        .iter()
+        .position(|it| *it == marker)
+        .and_then(|it| it.checked_add_signed(distance));
+    index
+        .and_then(|it| words.get(it).copied())
+        .with_context(|| format!("no {marker} in {output}"))
 }
 
 /// HTTP/1.1 on 64 connections.
 fn wrk(client: &Node, url: &str) -> Result<(f64, f64)> {
-    let output = run(client.command("wrk")?.args(words("-t1 -c64 -d3s --latency")).arg(url))?;
-    ensure!(!output.contains("Non-2xx") && !output.contains("errors"), "{output}");
-    let p99 = types::duration::parse(word(&output, "99%", 1)?).ok().context("no duration")?;
-    Ok((word(&output, "Requests/sec:", 1)?.parse()?, p99.as_secs_f64() * 1e3))
+    let output = run(client
+        .command("wrk")?
+        .args(words("-t1 -c64 -d3s --latency"))
+        .arg(url))?;
+    ensure!(
+        !output.contains("Non-2xx") && !output.contains("errors"),
+        "{output}"
+    );
+    let p99 = types::duration::parse(word(&output, "99%", 1)?)
+        .ok()
+        .context("no duration")?;
+    Ok((
+        word(&output, "Requests/sec:", 1)?.parse()?,
+        p99.as_secs_f64() * 1e3,
+    ))
 }
 
 /// HTTP/2 on 8 connections with 8 streams each.
 fn h2load(client: &Node, url: &str) -> Result<(f64, f64)> {
     let log = client.dir().join("h2load.tsv");
     std::fs::write(&log, "")?;
-    let output = run(client.command("h2load")?.args(words("-c8 -m8 -D3 --log-file")).arg(&log).arg(url))?;
-    ensure!(output.contains("protocol: h2") && word(&output, "failed,", -1)? == "0", "{output}");
+    let output = run(client
+        .command("h2load")?
+        .args(words("-c8 -m8 -D3 --log-file"))
+        .arg(&log)
+        .arg(url))?;
+    ensure!(
+        output.contains("protocol: h2") && word(&output, "failed,", -1)? == "0",
+        "{output}"
+    );
     let log = std::fs::read_to_string(log)?;
-    let micros = log.lines().filter_map(|line| line.split('\t').nth(2)?.parse().ok());
-    Ok((word(&output, "req/s,", -1)?.parse()?, p99(micros.collect()) / 1e3))
+    let micros = log
+        .lines()
+        .filter_map(|line| line.split('\t').nth(2)?.parse().ok());
+    Ok((
+        word(&output, "req/s,", -1)?.parse()?,
+        p99(micros.collect()) / 1e3,
+    ))
 }

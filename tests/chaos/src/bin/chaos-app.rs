@@ -78,13 +78,16 @@ fn respond(mut client: TcpStream, handler: Handler) -> io::Result<()> {
     client.set_read_timeout(Some(STEP_MAX))?;
     let mut request = String::new();
     let mut reader = BufReader::new(&client);
-reader.read_line(&mut request)?;
-if request.starts_with("GET ") {
-    while reader.read_line(&mut request)? > 2 {}
-    let page = handler("page")?;
-    let head = format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", page.len());
-    return client.write_all((head + &page).as_bytes());
-}
+    reader.read_line(&mut request)?;
+    if request.starts_with("GET ") {
+        while reader.read_line(&mut request)? > 2 {}
+        let page = handler("page")?;
+        let head = format!(
+            "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
+            page.len()
+        );
+        return client.write_all((head + &page).as_bytes());
+    }
     let response = handler(request.trim_end());
     let response = response.unwrap_or_else(|error| format!("{}: {error}.", variable("TASK")));
     client.write_all(response.as_bytes())

@@ -16,12 +16,16 @@ pub(super) fn check(history: &History) -> Findings {
         if *outcome == Outcome::Done {
             continue;
         }
-        let (is_write, is_routed) = (matches!(kind, RequestKind::Write(_)), kind == RequestKind::Routed);
+        let (is_write, is_routed) = (
+            matches!(kind, RequestKind::Write(_)),
+            kind == RequestKind::Routed,
+        );
         let route = Route {
             history,
             node,
             is_write,
-is_routed,        };
+            is_routed,
+        };
         let spans = excuses.entry((node, is_write, is_routed));
         let spans = spans.or_insert_with(|| route.excuses());
         if !spans.iter().any(|span| span.overlaps(request.span)) {
@@ -36,7 +40,8 @@ is_routed,        };
 struct Route<'a> {
     history: &'a History,
     node: usize,
-    is_write: bool,is_routed: bool,
+    is_write: bool,
+    is_routed: bool,
 }
 
 impl Route<'_> {
@@ -122,7 +127,9 @@ impl Route<'_> {
                 is_down
             }
             // Only the network of the database is encrypted and needs DNS.
-            Effect::NoDataPath => self.is_write || (self.is_routed && fault.nodes.contains(&self.node)),
+            Effect::NoDataPath => {
+                self.is_write || (self.is_routed && fault.nodes.contains(&self.node))
+            }
             Effect::Lossy => true,
             Effect::Container => history.containers.iter().any(|container| {
                 fault.container.as_ref() == Some(&container.name) && self.needs(container)
@@ -184,7 +191,10 @@ mod tests {
             (Partition, 3, WRITE, 20, true),
             (KillDaemon, 4, PAGE, 11, false),
             (KillDaemon, 3, WRITE, 11, false),
-            (KillDataPath, 1, PAGE, 11, false),(KillDataPath, 1, RequestKind::Routed, 11, false),(KillDataPath, 4, RequestKind::Routed, 11, true),(KillDaemon, 4, RequestKind::Routed, 11, false),
+            (KillDataPath, 1, PAGE, 11, false),
+            (KillDataPath, 1, RequestKind::Routed, 11, false),
+            (KillDataPath, 4, RequestKind::Routed, 11, true),
+            (KillDaemon, 4, RequestKind::Routed, 11, false),
             (KillDataPath, 1, WRITE, 11, true),
             (PauseContainer, 1, PAGE, 20, true),
             (PauseContainer, 3, PAGE, 20, false),

@@ -40,7 +40,7 @@ pub(crate) fn healthy() -> History {
     call(&mut history, Call::Write(1), 91, 92, Outcome::Done);
     call(&mut history, Call::Read(Some(1)), 93, 94, Outcome::Done);
     call(&mut history, Call::Mark(1), 95, 96, Outcome::Done);
-request(&mut history, RequestKind::Routed, 0, 96, Outcome::Done);
+    request(&mut history, RequestKind::Routed, 0, 96, Outcome::Done);
     request(&mut history, RequestKind::Page, 0, 97, Outcome::Done);
     request(&mut history, RequestKind::Write(1), 0, 98, Outcome::Done);
     history.end.marks = [(0, [1].into()), (1, [1].into())].into();

@@ -104,8 +104,11 @@ pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
         );
         cluster.ctl_within(TIMEOUT, node, &run)?;
     }
-let routes = format!("{} --route-constraint node.platform.os==linux", cluster.authority.consent);
-cluster.retry(TIMEOUT, || cluster.ctl(0, &routes))?;
+    let routes = format!(
+        "{} --route-constraint node.platform.os==linux",
+        cluster.authority.consent
+    );
+    cluster.retry(TIMEOUT, || cluster.ctl(0, &routes))?;
     let network = "network create -d overlay --opt encrypted first";
     cluster.ctl_within(TIMEOUT, 0, network)?;
     let create = format!(

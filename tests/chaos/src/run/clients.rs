@@ -73,7 +73,11 @@ pub(super) fn wait_for_success(cluster: &Cluster) {
             kinds[kind] |= is_new(operation.span, &operation.outcome);
         }
         for request in &history.requests {
-            let kind = match request.kind { RequestKind::Page => 3, RequestKind::Routed => 4, RequestKind::Write(_) => 5 };
+            let kind = match request.kind {
+                RequestKind::Page => 3,
+                RequestKind::Routed => 4,
+                RequestKind::Write(_) => 5,
+            };
             kinds[kind] |= is_new(request.span, &request.outcome);
         }
         ensure!(!kinds.contains(&false), "a client has had no success");
@@ -90,19 +94,27 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
     if cluster.roles().absent.contains(&node) {
         return;
     }
-let (start, row) = (cluster.clock.now(), unique(node, turn));
-let (kind, response) = match turn % 3 {
-0 => (RequestKind::Write(row), request(cluster, node, &format!("write {row}"))),
-1 => (RequestKind::Page, request(cluster, node, "page")),
-_ => (RequestKind::Routed, cluster.site.get(cluster.addresses[node], "/", &[])),
-};
-let outcome = match response {
+    let (start, row) = (cluster.clock.now(), unique(node, turn));
+    let (kind, response) = match turn % 3 {
+        0 => (
+            RequestKind::Write(row),
+            request(cluster, node, &format!("write {row}")),
+        ),
+        1 => (RequestKind::Page, request(cluster, node, "page")),
+        _ => (
+            RequestKind::Routed,
+            cluster.site.get(cluster.addresses[node], "/", &[]),
+        ),
+    };
+    let outcome = match response {
         Ok(response) if response.starts_with("Candidate") => {
             cluster.history().candidate_answers.push((start, node));
             Outcome::Done
         }
         Ok(_) => Outcome::Done,
-        Err(error) if !matches!(kind, RequestKind::Write(_)) => Outcome::Failed(format!("{error:#}")),
+        Err(error) if !matches!(kind, RequestKind::Write(_)) => {
+            Outcome::Failed(format!("{error:#}"))
+        }
         Err(error) => Outcome::Unknown(format!("{error:#}")),
     };
     let span = Span::new(start, cluster.clock.now());

@@ -11,7 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuar
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use e2e::docker::http::Response;use e2e::authority::Authority;use e2e::site::Site;
+use e2e::authority::Authority;
+use e2e::docker::http::Response;
+use e2e::site::Site;
 use harness::{Lab, LabOptions, Namespace, Programs, words};
 use serde_json::Value;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -32,9 +34,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) struct Cluster {
     /// Dropped before the lab, which contains its socket.
-    pub(super) witness: Witness,pub(super) authority: Authority,
-/// The route of the web service.
-pub(super) site: Site,
+    pub(super) witness: Witness,
+    pub(super) authority: Authority,
+    /// The route of the web service.
+    pub(super) site: Site,
     /// Locked for writing only to switch a node on or off, so readers must not wait for daemons.
     lab: RwLock<Lab>,
     pub(super) hub: Namespace,
@@ -101,8 +104,11 @@ impl Cluster {
         // With frequent snapshots, managers that return also receive some.
         let init = ["--snapshot-interval", "200"];
         hub.inside(|| lab.form_swarm_with(MANAGERS, workers, &init))?;
-        let authority = Authority::start(&lab, &[HOST], lab.node(0).address())?;let clock = Clock::default();
-        Ok(Self {site: Site::https(HOST, &authority.root)?, authority,
+        let authority = Authority::start(&lab, &[HOST], lab.node(0).address())?;
+        let clock = Clock::default();
+        Ok(Self {
+            site: Site::https(HOST, &authority.root)?,
+            authority,
             witness: Witness::start(&lab.dir().join("witness"), clock.clone())?,
             hub,
             dir: lab.dir().to_owned(),

@@ -68,10 +68,14 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
         // The row 0 belongs to no client.
         let written = clients::request(cluster, node, "write 0");
         written.with_context(|| format!("a write through n{}", node + 1))?;
-let page = cluster.site.get(cluster.addresses[node], "/", &[]);
-page.with_context(|| format!("the route through n{}", node + 1))?; }
-let issued = cluster.authority.issued();
-ensure!(issued == 1, "the authority has issued {issued} certificates");
+        let page = cluster.site.get(cluster.addresses[node], "/", &[]);
+        page.with_context(|| format!("the route through n{}", node + 1))?;
+    }
+    let issued = cluster.authority.issued();
+    ensure!(
+        issued == 1,
+        "the authority has issued {issued} certificates"
+    );
     Ok(())
 }
 

@@ -261,7 +261,9 @@ impl ActiveFault {
 
     fn signal_data_paths(&mut self, cluster: &Cluster, signal: i32) {
         for node in std::mem::take(&mut self.fault.nodes) {
-            let pids = ["swarm-datapath", "swarm-proxy"].map(|name| cluster.lab().node(node).pids_of(name)); for pid in pids.into_iter().flatten().flatten() {
+            let pids = ["swarm-datapath", "swarm-proxy"]
+                .map(|name| cluster.lab().node(node).pids_of(name));
+            for pid in pids.into_iter().flatten().flatten() {
                 self.signal(cluster, node, pid, signal);
                 self.fault.nodes.push(node);
             }

@@ -112,10 +112,17 @@ impl<'l> Examples<'l> {
 fn check_application(examples: &Examples<'_>, name: &str) {
     match name {
         "wiki" => {
-let manager = format!("::{}:", examples.lab.node(0).address());
-let curl = ["--data", "Hello!", "-H", "Host: wiki.localhost", "--connect-to", &manager];
-examples.wait_page(&curl, 80, "/home", "Saved.");
-}
+            let manager = format!("::{}:", examples.lab.node(0).address());
+            let curl = [
+                "--data",
+                "Hello!",
+                "-H",
+                "Host: wiki.localhost",
+                "--connect-to",
+                &manager,
+            ];
+            examples.wait_page(&curl, 80, "/home", "Saved.");
+        }
         "voting" => examples.wait_page(&[], 8081, "/cats", "You voted for cats."),
         "reverse-proxy" => {
             for host in ["Host: blog.example", "Host: wiki.example"] {

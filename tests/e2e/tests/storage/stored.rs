@@ -266,12 +266,22 @@ fn locked_manager_continues(stored: &mut Stored) {
         Ok(compared.map_err(|error| format!("{error:#}")))
     })
     .unwrap();
-if let Ok(routes) = std::fs::read_to_string(stored.expected("routes")) {
-wait_for_text("the certificate", &routes, || stored.ctl(locked, "route ls --format {{.Route}}={{.Expires}}"));
-// The proxy only redirects if it can use the key.
-let request = || swarm_e2e::site::Site::http("shop.example.com").request([10, 97, 0, 4].into(), "GET /", &[]);
-wait_for_text("its key", "308", || Ok(stored.lab.outside(request)?.status.to_string()));
-}
+    if let Ok(routes) = std::fs::read_to_string(stored.expected("routes")) {
+        wait_for_text("the certificate", &routes, || {
+            stored.ctl(locked, "route ls --format {{.Route}}={{.Expires}}")
+        });
+        // The proxy only redirects if it can use the key.
+        let request = || {
+            swarm_e2e::site::Site::http("shop.example.com").request(
+                [10, 97, 0, 4].into(),
+                "GET /",
+                &[],
+            )
+        };
+        wait_for_text("its key", "308", || {
+            Ok(stored.lab.outside(request)?.status.to_string())
+        });
+    }
 }
 
 #[test]

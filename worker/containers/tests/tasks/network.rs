@@ -49,7 +49,8 @@ fn update_networks(machine: &Machine) {
     let settings = NetworkSettings {
         index: 1,
         data_path_port: 4789,
-        proxy: None, gossip_keys: vec![],
+        proxy: None,
+        gossip_keys: vec![],
     };
     let reach = EndpointTable {
         settings: Some(settings),

@@ -1,6 +1,6 @@
-//! What the connection of a client is doing, and when it has waited for too long.
+//! The activity of a client's connection, and its time limits.
 
-use crate::state::lock;
+use crate::lock::lock;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;

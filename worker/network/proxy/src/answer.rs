@@ -1,10 +1,10 @@
 //! Answers a request: with a refusal, a redirect, a challenge's solution or the response of a task.
 
 use crate::activity::OpenRequest;
-use crate::balancer::hash_address;
 use crate::body::{Download, Upload};
 use crate::exchange::Outgoing;
 use crate::forward::Forward;
+use crate::hash::hash_address;
 use crate::headers::{self, Origin};
 use crate::refusal::Refusal;
 use crate::routes::{Route, Routes};

@@ -1,10 +1,11 @@
 //! Selects a task of a service for each request.
 
+use crate::hash::mix;
 use crate::task::Task;
 use crate::trial::Decision;
 use proxy_client::RoutedService;
 use std::collections::HashMap;
-use std::net::IpAddr;
+
 use std::sync::Arc;
 
 /// The serving tasks of a service.
@@ -98,28 +99,6 @@ fn two_of<T>(all: &[T], random: u64) -> Option<[&T; 2]> {
 
 fn less_busy([first, second]: [&Arc<Task>; 2]) -> &Arc<Task> {
     std::cmp::min_by_key(first, second, |task| task.requests())
-}
-
-pub(crate) fn hash_address(address: IpAddr) -> u64 {
-    match address {
-        IpAddr::V4(address) => hash(&address.octets()),
-        IpAddr::V6(address) => hash(&address.octets()),
-    }
-}
-
-/// A hash on which all nodes and releases agree.
-pub(crate) fn hash(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .fold(1, |hash, &byte| mix(hash ^ u64::from(byte)))
-}
-
-/// One step of SplitMix64.
-fn mix(number: u64) -> u64 {
-    let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ (number >> 31)
 }
 
 #[cfg(test)]

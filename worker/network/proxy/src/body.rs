@@ -3,8 +3,8 @@
 use crate::activity::OpenRequest;
 use crate::headers;
 use crate::link::Link;
+use crate::lock::lock;
 use crate::refusal::Refusal;
-use crate::state::lock;
 use crate::task::Load;
 use bytes::Bytes;
 use http::Version;

@@ -1,7 +1,7 @@
 //! All connections of clients, and the limit on their number.
 
 use crate::activity::{Client, Verdict};
-use crate::state::lock;
+use crate::lock::lock;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

@@ -3,8 +3,9 @@
 use crate::body::{Download, Progress, Source, Stage, Upload};
 use crate::headers;
 use crate::link::Link;
+use crate::lock::lock;
 use crate::refusal::Refusal;
-use crate::state::{State, lock};
+use crate::state::State;
 use crate::task::{IDLE_TIMEOUT, Load, Task};
 use http::header::UPGRADE;
 use http::request::Parts;

@@ -5,7 +5,7 @@
 
 use crate::body::Upload;
 use crate::headers;
-use crate::state::lock;
+use crate::lock::lock;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};

@@ -139,7 +139,7 @@ impl Process {
     async fn serve(mut self, control: UnixListener) -> Result<()> {
         let mut daemon = timeout(START_TIMEOUT, next_daemon(&control)).await?;
         loop {
-            while self.obey(&mut daemon).await.is_ok() {}
+            while self.serve_daemon(&mut daemon).await.is_ok() {}
             drop(daemon);
             if self.state.is_retired.load(Relaxed) {
                 drop(control);
@@ -155,7 +155,7 @@ impl Process {
         }
     }
 
-    async fn obey(&mut self, daemon: &mut Channel) -> io::Result<()> {
+    async fn serve_daemon(&mut self, daemon: &mut Channel) -> io::Result<()> {
         let (request, sockets) = message::receive::<Request>(daemon, LARGE_BYTES_MAX).await?;
         let state = self.state;
         if let Some(keys) = request.keys {

@@ -1,13 +1,14 @@
-//! What all threads of the process share.
+//! The state that all threads of the process share.
 
 use crate::clients::Clients;
+use crate::lock::lock;
 use crate::routes::Routes;
 use crate::tls::Keyring;
 use arc_swap::ArcSwap;
 use proxy_client::message::{WARNING_CHARS_MAX, WARNINGS_MAX};
 use std::fmt;
+use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
@@ -74,24 +75,5 @@ impl State {
 
     pub(crate) fn take_warnings(&self) -> Vec<String> {
         std::mem::take(&mut lock(&self.warnings).texts)
-    }
-}
-
-/// Ignores poisoning: a panic in one connection must not spread to the others.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn warnings_have_a_limited_rate() {
-        let state = State::new(Clients::new(0));
-        for expected in [WARNINGS_MAX, 0] {
-            (0..100).for_each(|number| state.warn(format_args!("{number}")));
-            assert_eq!(state.take_warnings().len(), expected);
-        }
     }
 }

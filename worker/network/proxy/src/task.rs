@@ -1,8 +1,8 @@
 //! A task of a service: its load, its health and its idle connections.
 
-use crate::balancer::hash;
+use crate::hash::hash;
 use crate::link::Link;
-use crate::state::lock;
+use crate::lock::lock;
 use proxy_client::{Backend, Route};
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::Relaxed};

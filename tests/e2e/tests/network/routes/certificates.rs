@@ -13,27 +13,45 @@ const HOST: &str = "shop.example.com";
 
 fn leader(lab: &Lab) -> usize {
     wait_for("a leader with two followers", || {
-        let list = lab.node(0).try_run("node ls --format {{.Hostname}}:{{.Status}}:{{.ManagerStatus}}")?;
+        let list = lab
+            .node(0)
+            .try_run("node ls --format {{.Hostname}}:{{.Status}}:{{.ManagerStatus}}")?;
         let leads = |node: &Node| list.contains(&format!("{}:Ready:Leader", node.name()));
         let leader = lab.nodes().iter().position(leads);
-        Ok(leader.filter(|_| list.matches("Ready:Reachable").count() == 2).ok_or(list))
+        Ok(leader
+            .filter(|_| list.matches("Ready:Reachable").count() == 2)
+            .ok_or(list))
     })
     .unwrap()
 }
 
 #[test]
 fn leader_killed_at_each_phase_leaves_one_certificate_on_all_nodes() {
-    let Some(lab) = Authority::is_installed().then(|| swarm(3, 0)).flatten() else { return };
+    let Some(lab) = Authority::is_installed().then(|| swarm(3, 0)).flatten() else {
+        return;
+    };
     let authority = Authority::start(&lab, &[], lab.node(0).address()).unwrap();
     lab.node(0).run(&authority.consent);
-    lab.node(0).run(&format!("{CREATE} --name web {PLAIN} web:1"));
-    let phases = ["/order-plz", "/authZ/", "/chalZ/", "/finalize-order/", "/certZ/"];
+    lab.node(0)
+        .run(&format!("{CREATE} --name web {PLAIN} web:1"));
+    let phases = [
+        "/order-plz",
+        "/authZ/",
+        "/chalZ/",
+        "/finalize-order/",
+        "/certZ/",
+    ];
     for (number, phase) in phases.map(|it| format!("POST {it}")).iter().enumerate() {
         let (host, leader) = (format!("{number}.example.com"), lab.node(leader(&lab)));
         Authority::point(&lab, &host, lab.node(number % 3).address()).unwrap();
         let (before, start) = (authority.count(phase), Instant::now());
         std::thread::scope(|scope| {
-            scope.spawn(|| leader.finish(&format!("service update -d --route-add {host},port=8080 web"), ""));
+            scope.spawn(|| {
+                leader.finish(
+                    &format!("service update -d --route-add {host},port=8080 web"),
+                    "",
+                )
+            });
             while authority.count(phase) == before {
                 assert!(start.elapsed() < TIMEOUT, "no {phase}");
                 std::thread::sleep(Duration::from_millis(1));
@@ -44,14 +62,22 @@ fn leader_killed_at_each_phase_leaves_one_certificate_on_all_nodes() {
         let site = Site::https(&host, &authority.root).unwrap();
         site.wait(&lab, 0..3).unwrap();
         println!("{phase}: {:?}", start.elapsed());
-        let served = addresses(&lab).into_iter().map(|it| lab.outside(|| site.certificate(it)).unwrap());
-        assert_eq!((served.collect::<BTreeSet<_>>().len(), authority.issued()), (1, number + 1), "{phase}");
+        let served = addresses(&lab)
+            .into_iter()
+            .map(|it| lab.outside(|| site.certificate(it)).unwrap());
+        assert_eq!(
+            (served.collect::<BTreeSet<_>>().len(), authority.issued()),
+            (1, number + 1),
+            "{phase}"
+        );
     }
 }
 
 #[test]
 fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
-    let Some(mut lab) = Authority::is_installed().then(|| swarm(1, 0)).flatten() else { return };
+    let Some(mut lab) = Authority::is_installed().then(|| swarm(1, 0)).flatten() else {
+        return;
+    };
     let authority = Authority::start(&lab, &[HOST], lab.outside_addresses()[0]).unwrap();
     let (manager, dir) = (lab.node(0), lab.dir().display().to_string());
     let file = format!(
@@ -62,13 +88,21 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     manager.refuses(&deploy, "swarmctl update --acme");
     assert_eq!(authority.count("POST"), 0);
     manager.run(&authority.consent);
-    wait_output(manager, &format!("{deploy} --plan"), HOST);
+    wait_output(manager, &deploy.replace("deploy", "plan"), HOST);
     wait_output(manager, &deploy, "plaintext");
 
-    let status = || lab.outside(|| Site::http(HOST).request(manager.address(), "GET /", &[])).unwrap().status;
+    let status = || {
+        lab.outside(|| Site::http(HOST).request(manager.address(), "GET /", &[]))
+            .unwrap()
+            .status
+    };
     wait_output(manager, "route ls", "failed: ");
     wait_output(manager, "doctor", "point its records to 10.0.0.1");
-    wait_output(manager, "events --since 1h --until 0s", "service certificate");
+    wait_output(
+        manager,
+        "events --since 1h --until 0s",
+        "service certificate",
+    );
     assert_eq!(status(), 503);
     Authority::point(&lab, HOST, manager.address()).unwrap();
     manager.run(&format!("route retry {HOST}"));
@@ -84,24 +118,40 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
         site.wait(&lab, [0]).unwrap();
     }
     std::fs::write(format!("{dir}/key"), "a long passphrase").unwrap();
-    manager.run(&format!("backup --images --key-file {dir}/key {dir}/backup"));
+    manager.run(&format!(
+        "backup --images --key-file {dir}/key {dir}/backup"
+    ));
     lab.node_mut(0).power_off();
     let new = lab.add_node().unwrap();
     lab.node(new).start_daemon().unwrap();
-    lab.node(new).run(&format!("restore --advertise-addr {} --key-file {dir}/key {dir}/backup", lab.node(new).address()));
+    lab.node(new).run(&format!(
+        "restore --advertise-addr {} --key-file {dir}/key {dir}/backup",
+        lab.node(new).address()
+    ));
     site.wait(&lab, [new]).unwrap();
     assert_eq!((authority.count("POST"), authority.issued()), (requests, 1));
 }
 
 #[test]
 fn own_key_stays_in_memory_and_a_flood_disturbs_nobody() {
-    let Some(lab) = harness::has_package("openssl", "openssl").then(|| swarm(1, 1)).flatten() else { return };
+    let Some(lab) = harness::has_package("openssl", "openssl")
+        .then(|| swarm(1, 1))
+        .flatten()
+    else {
+        return;
+    };
     let (manager, dir) = (lab.node(0), lab.dir().display());
     let [old, new] = ["old", "new"].map(|name| {
-        Site::https(HOST, &self_signed(lab.dir(), name, "DNS:*.example.com").unwrap()).unwrap()
+        Site::https(
+            HOST,
+            &self_signed(lab.dir(), name, "DNS:*.example.com").unwrap(),
+        )
+        .unwrap()
     });
     manager.run(&format!("secret create own {dir}/old.pem"));
-    manager.run(&format!("{CREATE} --name web {PLAIN} --route *.example.com,port=8080,tls=secret:own web:1"));
+    manager.run(&format!(
+        "{CREATE} --name web {PLAIN} --route *.example.com,port=8080,tls=secret:own web:1"
+    ));
     old.wait(&lab, [0]).unwrap();
     let tasks = manager.run("service ps -q web");
     manager.run(&format!("secret update own {dir}/new.pem"));
@@ -109,21 +159,35 @@ fn own_key_stays_in_memory_and_a_flood_disturbs_nobody() {
     new.wait(&lab, 0..2).unwrap();
 
     let load = start_load(&lab, 2);
-    let floods: Vec<_> = (0..4).map(|_| {
-        let (site, at) = (new.clone(), lab.node(1).address());
-        lab.stay_outside(move || (0..short_or_long(300, 5000)).try_for_each(|_| site.certificate(at).map(drop)))
-    }).collect();
-    floods.into_iter().for_each(|flood| flood.join().unwrap().unwrap());
+    let floods: Vec<_> = (0..4)
+        .map(|_| {
+            let (site, at) = (new.clone(), lab.node(1).address());
+            lab.stay_outside(move || {
+                (0..short_or_long(300, 5000)).try_for_each(|_| site.certificate(at).map(drop))
+            })
+        })
+        .collect();
+    floods
+        .into_iter()
+        .for_each(|flood| flood.join().unwrap().unwrap());
     assert_eq!(load.stop().unwrap().lost, [""; 0]);
-    assert!(lab.nodes().iter().all(|it| !it.log_tail(1000).contains("lost=1")));
+    assert!(
+        lab.nodes()
+            .iter()
+            .all(|it| !it.log_tail(1000).contains("lost=1"))
+    );
     assert_eq!(manager.run("service ps -q web"), tasks);
 
     // A daemon that starts without a manager leaves the proxy its keys.
-    lab.nodes().iter().for_each(|node| node.stop_daemon(9).unwrap());
+    lab.nodes()
+        .iter()
+        .for_each(|node| node.stop_daemon(9).unwrap());
     lab.node(1).start_daemon().unwrap();
     new.wait(&lab, 0..2).unwrap();
     let key = std::fs::read_to_string(format!("{dir}/new.key")).unwrap();
     let mut search = Command::new("grep");
-    search.args(["-rlF", key.lines().nth(2).unwrap()]).args(lab.nodes().iter().map(Node::dir));
+    search
+        .args(["-rlF", key.lines().nth(2).unwrap()])
+        .args(lab.nodes().iter().map(Node::dir));
     assert_eq!(search.status().unwrap().code(), Some(1));
 }

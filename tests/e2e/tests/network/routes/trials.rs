@@ -15,18 +15,29 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
     let Some(lab) = swarm(1, 2) else { return };
     let (manager, site, nodes) = (lab.node(0), Site::http("service"), addresses(&lab));
     manager.run(ON_ALL_NODES);
-    manager.run(&format!("{CREATE} --name web {PLAIN} --update-match header:X-Beta=1 web:1"));
+    manager.run(&format!(
+        "{CREATE} --name web {PLAIN} --update-match header:X-Beta=1 web:1"
+    ));
     let is_new = |node: usize, header: &str| {
-        lab.outside(|| site.get(nodes[node % 3], "/", &[header])).unwrap().contains("version 2")
+        lab.outside(|| site.get(nodes[node % 3], "/", &[header]))
+            .unwrap()
+            .contains("version 2")
     };
-    let wait_new = |header| eventually(header, || Ok((0..3).all(|node| is_new(node, header)))).unwrap();
+    let wait_new =
+        |header| eventually(header, || Ok((0..3).all(|node| is_new(node, header)))).unwrap();
 
     let load = start_load(&lab, 3);
     for version in [3, 2] {
-        manager.run(&format!("service update -q --env-add VERSION={version} --update-steps shadow-50%,0% web"));
+        manager.run(&format!(
+            "service update -q --env-add VERSION={version} --update-steps shadow-50%,0% web"
+        ));
         let tasks = manager.run("service ps --filter desired-state=running web");
         let candidate = tasks.lines().find(|it| it.contains("candidate")).unwrap();
-        wait_output(manager, &format!("service logs --tail 1 {}", &candidate[..12]), "GET /whoami");
+        wait_output(
+            manager,
+            &format!("service logs --tail 1 {}", &candidate[..12]),
+            "GET /whoami",
+        );
     }
     manager.run("service promote web");
     wait_new("X-Beta: 1");
@@ -36,25 +47,44 @@ fn visitors_keep_their_side_on_all_nodes_and_never_see_a_shadow() {
 
     manager.run("service update -q --env-add VERSION=2 --update-steps 10%,50% web");
     wait_new("Cookie: swarm-trial=9");
-    let visitors: Vec<_> = (0..short_or_long(300, 1000)).map(|number| {
-        let response = lab.outside(|| site.request(nodes[number % 3], "GET /", &[])).unwrap();
-        let cookie = response.head.split([' ', ';']).find(|it| it.starts_with("swarm-trial=")).unwrap();
-        (number, format!("Cookie: {cookie}"), response.text().contains("version 2"))
-    }).collect();
+    let visitors: Vec<_> = (0..short_or_long(300, 1000))
+        .map(|number| {
+            let response = lab
+                .outside(|| site.request(nodes[number % 3], "GET /", &[]))
+                .unwrap();
+            let cookie = response
+                .head
+                .split([' ', ';'])
+                .find(|it| it.starts_with("swarm-trial="))
+                .unwrap();
+            (
+                number,
+                format!("Cookie: {cookie}"),
+                response.text().contains("version 2"),
+            )
+        })
+        .collect();
     for (number, cookie, was_new) in &visitors {
         assert_eq!(is_new(number + 1, cookie), *was_new, "{cookie}");
     }
     manager.run("service promote web");
     wait_new("Cookie: swarm-trial=49");
-    let moves = visitors.iter().map(|(number, cookie, was_new)| (*was_new, is_new(number + 2, cookie)));
-    assert_eq!(moves.collect::<BTreeSet<_>>(), [(false, false), (false, true), (true, true)].into());
+    let moves = visitors
+        .iter()
+        .map(|(number, cookie, was_new)| (*was_new, is_new(number + 2, cookie)));
+    assert_eq!(
+        moves.collect::<BTreeSet<_>>(),
+        [(false, false), (false, true), (true, true)].into()
+    );
 }
 
 #[test]
 fn only_errors_above_the_stable_rate_roll_back() {
     let Some(lab) = swarm(1, 0) else { return };
     let (manager, port) = (lab.node(0), [SocketAddr::new(lab.node(0).address(), 80)]);
-    manager.run(&format!("{CREATE} --name web {PLAIN} --update-failure-action rollback web:1"));
+    manager.run(&format!(
+        "{CREATE} --name web {PLAIN} --update-failure-action rollback web:1"
+    ));
     let trial = "service update -d --update-steps 50%:1s --update-max-error-rate 2%";
     manager.run(&format!("{trial} --env-add FAULT=error web"));
     wait_output(manager, INSPECT, "waiting for 100 requests");
@@ -73,7 +103,9 @@ fn only_errors_above_the_stable_rate_roll_back() {
 fn replicas_follow_the_requests() {
     let Some(lab) = swarm(1, 1) else { return };
     lab.node(0).run(ON_ALL_NODES);
-    lab.node(0).run(&format!("{CREATE} --name web {PLAIN} --autoscale max=3,rps=5,cooldown=0s web:1"));
+    lab.node(0).run(&format!(
+        "{CREATE} --name web {PLAIN} --autoscale max=3,rps=5,cooldown=0s web:1"
+    ));
     let load = start_load(&lab, 2);
     wait_output(lab.node(0), "route ls", "3/3");
     assert_eq!(load.stop().unwrap().lost, [""; 0]);
@@ -82,31 +114,58 @@ fn replicas_follow_the_requests() {
 
 #[test]
 fn chromium_uses_http2_and_keeps_its_websocket_and_side() {
-    let Some(lab) = (Authority::is_installed() && Browser::is_installed()).then(|| swarm(1, 0)).flatten() else { return };
+    let Some(lab) = (Authority::is_installed() && Browser::is_installed())
+        .then(|| swarm(1, 0))
+        .flatten()
+    else {
+        return;
+    };
     let (manager, hosts) = (lab.node(0), ["web.example.com", "chat.example.com"]);
     let authority = Authority::start(&lab, &hosts, manager.address()).unwrap();
     manager.run(&authority.consent);
     for (name, host) in ["web", "chat"].into_iter().zip(hosts) {
-        manager.run(&format!("{CREATE} --name {name} --route {host},port=8080 web:1"));
-        Site::https(host, &authority.root).unwrap().wait(&lab, [0]).unwrap();
+        manager.run(&format!(
+            "{CREATE} --name {name} --route {host},port=8080 web:1"
+        ));
+        Site::https(host, &authority.root)
+            .unwrap()
+            .wait(&lab, [0])
+            .unwrap();
     }
     let browser = Browser::start(&lab, Some(&authority.root)).unwrap();
     let evaluate = |expression: &str| browser.evaluate(expression).unwrap();
     browser.open("http://web.example.com/").unwrap();
     assert!(browser.text().unwrap().contains("version 1"));
-    assert_eq!(evaluate("performance.getEntriesByType('navigation')[0].nextHopProtocol"), "h2");
+    assert_eq!(
+        evaluate("performance.getEntriesByType('navigation')[0].nextHopProtocol"),
+        "h2"
+    );
 
-    evaluate("new Promise(done => (chat = new WebSocket('wss://chat.example.com')).onopen = () => done())");
+    evaluate(
+        "new Promise(done => (chat = new WebSocket('wss://chat.example.com')).onopen = () => done())",
+    );
     manager.run("service update -q --env-add VERSION=2 web");
     manager.run("service update -q --env-add VERSION=3 --update-steps 50% web");
-    assert_eq!(evaluate("new Promise(done => { chat.onmessage = it => done(it.data); chat.send('open') })"), "open");
+    assert_eq!(
+        evaluate(
+            "new Promise(done => { chat.onmessage = it => done(it.data); chat.send('open') })"
+        ),
+        "open"
+    );
 
     let visit = "fetch('/', {cache: 'no-store'}).then(it => it.text())";
     for version in ["version 3", "version 2"] {
         let page = wait_for(version, || {
-            browser.call("goog/cdp/execute", &serde_json::json!({"cmd": "Network.clearBrowserCookies", "params": {}}))?;
+            browser.call(
+                "goog/cdp/execute",
+                &serde_json::json!({"cmd": "Network.clearBrowserCookies", "params": {}}),
+            )?;
             let page = evaluate(visit).to_string();
-            Ok(if page.contains(version) { Ok(page) } else { Err(page) })
+            Ok(if page.contains(version) {
+                Ok(page)
+            } else {
+                Err(page)
+            })
         })
         .unwrap();
         for _ in 0..12 {

@@ -4,7 +4,7 @@ use prost::Message;
 use std::collections::HashMap;
 use std::fmt;
 
-/// What a proxy needs for HTTPS.
+/// The keys that a proxy needs for HTTPS.
 #[derive(Clone, PartialEq, Message)]
 pub struct Keys {
     /// Thumbprint of the ACME account; empty without one.

@@ -1,4 +1,4 @@
-//! The connection to one proxy process, and what it has been told.
+//! The connection to one proxy process, and what it has received.
 
 use crate::client::{Desired, WAIT_MAX};
 use crate::message::{
@@ -72,7 +72,7 @@ impl Process {
             wants_handover: true,
             ..Request::default()
         };
-        let (response, listeners) = self.ask(request, &[]).await?;
+        let (response, listeners) = self.request(request, &[]).await?;
         ports.adopt(listeners);
         self.sent.keys = response.keys.map(Arc::new);
         Ok(self.sent.keys.clone())
@@ -94,7 +94,7 @@ impl Process {
             ..Request::default()
         };
         Ok(self
-            .ask(request, &[])
+            .request(request, &[])
             .await?
             .0
             .status
@@ -114,7 +114,7 @@ impl Process {
                 ..Request::default()
             };
             let sockets: Vec<_> = ports.sockets.values().map(AsFd::as_fd).collect();
-            self.ask(request, &sockets).await?;
+            self.request(request, &sockets).await?;
             self.listeners = Some(wanted);
         }
         Ok(())
@@ -125,7 +125,7 @@ impl Process {
             retires: true,
             ..Request::default()
         };
-        self.ask(request, &[]).await.map(drop)
+        self.request(request, &[]).await.map(drop)
     }
 
     /// Kills the process and waits until its ports are free. If that is not permitted, retires it.
@@ -153,7 +153,7 @@ impl Process {
         }
     }
 
-    async fn ask(
+    async fn request(
         &mut self,
         request: Request,
         descriptors: &[BorrowedFd<'_>],

@@ -77,3 +77,17 @@ impl State {
         std::mem::take(&mut lock(&self.warnings).texts)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_have_a_limited_rate() {
+        let state = State::new(Clients::new(0));
+        for expected in [WARNINGS_MAX, 0] {
+            (0..100).for_each(|number| state.warn(format_args!("{number}")));
+            assert_eq!(state.take_warnings().len(), expected);
+        }
+    }
+}

@@ -189,7 +189,7 @@ mod tests {
             "5%:",
             "5%:10",
             "5%,",
-            "shadow-5%",
+            "shadow-101%",
             &many,
         ] {
             assert!(steps(text).is_err(), "{text}");

@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn clients_must_succeed_after_the_faults() {
         let failed = failed_checkers(|history| history.healed = history.finished);
-        assert_eq!(failed, ["progress"; 5]);
+        assert_eq!(failed, ["progress"; 6]);
     }
 
     #[test]

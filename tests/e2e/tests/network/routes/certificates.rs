@@ -119,7 +119,7 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     }
     std::fs::write(format!("{dir}/key"), "a long passphrase").unwrap();
     manager.run(&format!(
-        "backup --images --key-file {dir}/key {dir}/backup"
+        "backup --key-file {dir}/key {dir}/backup"
     ));
     lab.node_mut(0).power_off();
     let new = lab.add_node().unwrap();
@@ -128,7 +128,8 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
         "restore --advertise-addr {} --key-file {dir}/key {dir}/backup",
         lab.node(new).address()
     ));
-    site.wait(&lab, [new]).unwrap();
+    let served = || lab.outside(|| site.certificate(lab.node(new).address()));
+wait_for("the certificate", || served().map(Ok)).unwrap();
     assert_eq!((authority.count("POST"), authority.issued()), (requests, 1));
 }
 

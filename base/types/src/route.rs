@@ -84,7 +84,7 @@ pub fn host_and_path(text: &str) -> Result<(String, String), String> {
     let mut labels = host.strip_prefix("*.").unwrap_or(&host).split('.');
     if host.len() > HOST_BYTES_MAX || !labels.all(is_label) {
         return Err("a route starts with a host name such as shop.example.com or *.example.com, without scheme \
-                    and port; international names need their xn-- form".to_owned());
+                    and with its port as in HOST,port=8080; international names need their xn-- form".to_owned());
     }
     let path = path.strip_suffix('/').unwrap_or(path);
     let is_segment = |segment: &str| {

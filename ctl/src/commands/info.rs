@@ -40,6 +40,7 @@ struct ClusterSummary {
     replace_after: std::time::Duration,
     disconnect_grace: std::time::Duration,
     timeout_factor: u32,
+    routes: Option<types::route::RouteSettings>,
     trusted_keys: Vec<types::trust::TrustedKey>,
 }
 
@@ -130,6 +131,7 @@ async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
         ),
         disconnect_grace: std::time::Duration::from_nanos(grace),
         timeout_factor: cluster.timeout_factor.max(1),
+        routes: spec.routes.and_then(|it| it.try_into().ok()),
         trusted_keys: { spec.trusted_keys.into_iter() }
             .map(TryInto::try_into)
             .collect::<Result<_, _>>()?,
@@ -176,6 +178,7 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
             "  Task History Retention Limit: {}",
             summary.history_limit
         ));
+        lines.extend(summary.routes.iter().flat_map(super::route::settings));
         lines.push(" Raft:".to_owned());
         lines.push(format!("  Timeout Factor: {}", summary.timeout_factor));
         lines.push(" Dispatcher:".to_owned());

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use proto::control::{ListRoutesRequest, RetryCertificateRequest};
-use types::route::{RouteList, RouteStatus, Tls};
+use types::route::{RouteList, RouteSettings, RouteStatus, Tls};
 use types::{ServiceSpec, Timestamp};
 
 use crate::connection::connect::{Connection, Host};
@@ -136,10 +136,35 @@ pub(crate) async fn report(connection: &Connection, specs: &[ServiceSpec]) {
     }
 }
 
-fn warn_of_proxies(list: &RouteList) {
+pub(crate) fn warn_of_proxies(list: &RouteList) {
     for (node, finding) in super::doctor::routes::of_proxies(list) {
         output::note(format!("warning: {node}: {}", finding.problem));
     }
+}
+
+/// The lines of `swarmctl info`.
+pub(super) fn settings(settings: &RouteSettings) -> Vec<String> {
+    let [http, https] = settings.proxy.ports();
+    let mut lines = vec![" Routes:".to_owned(), format!("  Ports: {http},{https}")];
+    lines.extend(
+        Some(&settings.acme_directory)
+            .filter(|it| !it.is_empty())
+            .map(|it| format!("  Authority: {it}")),
+    );
+    lines.extend(
+        settings
+            .constraints
+            .iter()
+            .map(|it| format!("  Constraint: {it}")),
+    );
+    lines.extend(
+        settings
+            .proxy
+            .trusted_proxies
+            .iter()
+            .map(|it| format!("  Trusted Proxy: {it}")),
+    );
+    lines
 }
 
 /// The addresses of the nodes with a proxy.

@@ -33,7 +33,7 @@ const PROXIES_MAX: usize = 16;
 /// After so many failures, an order is given up even if the authority has not refused it.
 const FAILURES_PER_ORDER: u32 = 8;
 const ADDRESSES_MAX: usize = 16;
-const NO_ADDRESS: &str = "the host has no address in DNS";
+const NO_ADDRESS: &str = "the host has no address in DNS, or the manager's resolver fails";
 
 pub(crate) struct Job<'a> {
     issuer: &'a Issuer,
@@ -268,6 +268,17 @@ impl<'a> Job<'a> {
     async fn accept_challenges(&self, order: &mut Order) -> Result<(), Error> {
         // A proxy that stays behind may not be in DNS.
         drop(timeout(PROXIES_TIMEOUT, self.until_proxies_answer()).await);
+        if self
+            .issuer
+            .store
+            .state()
+            .routes_of_host(&self.certificate.host)
+            .all(|(it, _)| it.tls != types::route::Tls::Auto)
+        {
+            return Err(Error::Unavailable(
+                "the route was removed during the order".to_owned(),
+            ));
+        }
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
             let mut authorization = authorization?;

@@ -153,7 +153,7 @@ fn status(state: &State, route: &Route, view: &ServiceView) -> RouteStatus {
 /// Addresses of NAT and load balancers are unknown, unless the authority has reached a proxy through them.
 fn dns_problem(state: &State, host: &str, found: &BTreeSet<IpAddr>) -> Option<String> {
     let Some(first) = found.first() else {
-        return Some("the host has no address in DNS".to_owned());
+        return Some("the host has no address in DNS, or the manager's resolver fails".to_owned());
     };
     let validated = state
         .certificates()

@@ -33,7 +33,11 @@ pub(crate) fn of_proxies(list: &RouteList) -> Vec<OfNode> {
     };
     if list.proxies.is_empty() {
         let remedy = "change it with `swarmctl update --route-constraint`, or the labels of a node";
-        let finding = Finding::error("routes", "no node meets the constraint for proxies", remedy);
+        let finding = Finding::error(
+            "routes",
+            "no route is served, because no node meets the constraint for proxies",
+            remedy,
+        );
         return vec![(first.route.host.clone(), finding)];
     }
     let failing = list

@@ -127,7 +127,7 @@ pub(crate) struct Update {
     /// Remove a published port by its target port, such as 80 or 53/udp
     #[arg(long, value_name = "TARGET", value_parser = ports)]
     publish_rm: Vec<Vec<PublishedPort>>,
-    /// Add or update a route, such as shop.example.com/api,port=9000
+    /// Add or replace a route, such as shop.example.com/api,port=9000
     #[arg(long, value_name = "ROUTE")]
     route_add: Vec<Route>,
     /// Remove a route by its host and path

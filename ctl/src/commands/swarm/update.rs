@@ -11,6 +11,7 @@ use types::duration;
 use super::routes::RouteFlags;
 use super::trusted_keys::TrustedKeyFlags;
 use super::unlock_instructions;
+use crate::commands::route;
 use crate::connection::connect::{Connection, Host};
 use crate::error::{Error, STALE_RETRIES_MAX};
 use crate::flags::signing_keys;
@@ -141,6 +142,11 @@ impl Update {
                 .for_each(output::note);
         }
         output::line("Swarm updated.")?;
+        if spec.routes != stored.routes
+            && let Ok(list) = route::list(connection, false).await
+        {
+            route::warn_of_proxies(&list);
+        }
         if self.trusted_keys.is_used() {
             for key in &spec.trusted_keys {
                 output::line(format!("Trusted key {}", signing_keys::describe(key)))?;

@@ -185,6 +185,14 @@ fn proxy_runs_only_for_routes_and_keeps_services_apart() {
         Probe::of_service(&lab, 0, "web", 1).unwrap()[0].task,
         web.task
     );
+    wait_output(
+        manager,
+        "update --route-constraint node.labels.edge==true",
+        "no route is served",
+    );
+    manager.run("node update --label-add edge=true n1");
+    wait_output(manager, "info", "node.labels.edge==true");
+    Site::http("other").wait(&lab, [0]).unwrap();
     manager.run("service rm web api");
     eventually("the end of the proxy", || {
         Ok(manager.pids_of("swarm-proxy")?.is_empty()

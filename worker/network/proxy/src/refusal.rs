@@ -21,7 +21,7 @@ pub enum Refusal {
     Misdirected,
     #[error("the headers are too large")]
     LargeHeaders,
-    #[error("the service sent no valid response")]
+    #[error("the service does not listen on the port of this route, or sent no valid response")]
     NoResponse,
     #[error("the service has no running task")]
     NoTask,

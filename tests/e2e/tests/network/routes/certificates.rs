@@ -118,9 +118,7 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
         site.wait(&lab, [0]).unwrap();
     }
     std::fs::write(format!("{dir}/key"), "a long passphrase").unwrap();
-    manager.run(&format!(
-        "backup --key-file {dir}/key {dir}/backup"
-    ));
+    manager.run(&format!("backup --key-file {dir}/key {dir}/backup"));
     lab.node_mut(0).power_off();
     let new = lab.add_node().unwrap();
     lab.node(new).start_daemon().unwrap();
@@ -129,7 +127,7 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
         lab.node(new).address()
     ));
     let served = || lab.outside(|| site.certificate(lab.node(new).address()));
-wait_for("the certificate", || served().map(Ok)).unwrap();
+    wait_for("the certificate", || served().map(Ok)).unwrap();
     assert_eq!((authority.count("POST"), authority.issued()), (requests, 1));
 }
 

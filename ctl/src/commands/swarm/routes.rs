@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use crate::error::Error;
 use clap::Args;
 use ipnet::IpNet;
 use types::route::RouteSettings;
@@ -86,4 +87,19 @@ fn subnets(text: &str) -> Result<Vec<IpNet>, &'static str> {
     subnets
         .collect::<Result<_, _>>()
         .map_err(|_| "it must be an address or a subnet, such as 10.0.0.0/24")
+}
+
+/// Fails if the manager has ignored the settings, and prints new terms of service.
+pub(super) fn confirm(
+    old: Option<&RouteSettings>,
+    new: Option<proto::objects::RouteSettings>,
+) -> Result<(), Error> {
+    let problem = "this manager does not support routes: upgrade all managers first";
+    let terms = new
+        .ok_or_else(|| Error::Failed(problem.to_owned()))?
+        .acme_terms;
+    if !terms.is_empty() && old.is_none_or(|old| old.acme_terms != terms) {
+        crate::output::line(format!("Accepted the terms of service: {terms}"))?;
+    }
+    Ok(())
 }

@@ -107,22 +107,8 @@ impl Update {
             };
             let updated = control.update_cluster(request).await?.into_inner().cluster;
             let updated = updated.and_then(|it| it.spec).unwrap_or_default();
-            if spec.routes.is_some() && updated.routes.is_none() {
-                return Err(Error::Failed(
-                    "this manager does not support routes: upgrade all managers first".to_owned(),
-                ));
-            }
-            let terms = updated
-                .routes
-                .map(|it| it.acme_terms)
-                .filter(|it| !it.is_empty());
-            if let Some(terms) = terms.filter(|new| {
-                stored
-                    .routes
-                    .as_ref()
-                    .is_none_or(|old| old.acme_terms != *new)
-            }) {
-                output::line(format!("Accepted the terms of service: {terms}"))?;
+            if spec.routes.is_some() {
+                super::routes::confirm(stored.routes.as_ref(), updated.routes)?;
             }
             if self.replace_after.is_some() && updated.replace_after.is_none() {
                 let problem =

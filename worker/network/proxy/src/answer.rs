@@ -131,6 +131,7 @@ fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Resul
     let request = outgoing(request, route, &origin)?;
     let (decision, number) = draw(&routes, route, &request.head, peer);
     Ok(Plan::Forward(Forward {
+        candidate: None,
         state,
         route: Arc::clone(route),
         request,

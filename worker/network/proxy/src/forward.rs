@@ -33,6 +33,8 @@ pub(crate) struct Forward {
     /// Selects the task.
     pub(crate) number: u64,
     pub(crate) start: Instant,
+    /// The first one that was tried.
+    pub(crate) candidate: Option<Arc<Task>>,
 }
 
 impl Forward {
@@ -47,6 +49,9 @@ impl Forward {
                 self.count(side, refusal.status());
             }
             side = is_candidate;
+            if is_candidate {
+                self.candidate.get_or_insert_with(|| Arc::clone(&task));
+            }
             let loss = task.loss.notified();
             let result = tokio::select! {
                 biased;
@@ -113,6 +118,15 @@ impl Forward {
     }
 
     fn count(&self, is_candidate: bool, status: StatusCode) {
+        // The late failures of a withdrawn version must not end the trial of the next one.
+        if is_candidate
+            && self
+                .candidate
+                .as_ref()
+                .is_some_and(|task| task.is_removed())
+        {
+            return;
+        }
         self.route.counters[usize::from(is_candidate)].count(status, self.start.elapsed());
     }
 
@@ -144,6 +158,7 @@ impl Forward {
                 route: Arc::clone(&self.route),
                 request,
                 decision,
+                candidate: None,
                 ..*self
             };
             self.state.tracker.spawn(async move {

@@ -9,9 +9,9 @@ pub(crate) mod hints;
 use clap::{Parser, Subcommand};
 
 use crate::commands::{
-    backup, build, builder, client, compose, config, container, context, debug, docker_check,
-    doctor, events, image, info, inspect, job, manifest, network, node, port_forward, registry,
-    route, search, secret, service, stack, swarm, system, token, version, volume,
+    backup, build, builder, client, compose, config, container, context, dashboard, debug,
+    docker_check, doctor, events, image, info, inspect, job, manifest, network, node, port_forward,
+    registry, route, search, secret, service, stack, swarm, system, token, version, volume,
 };
 use crate::connection::connect::Host;
 use crate::connection::context::{ContextStore, DEFAULT};
@@ -173,6 +173,7 @@ enum Command {
     #[command(alias = "status")]
     Info(info::Info),
     Events(events::Events),
+    Dashboard(dashboard::Dashboard),
     Doctor(doctor::Doctor),
     DockerCheck(docker_check::DockerCheck),
     /// Look into the daemon of this node
@@ -233,6 +234,7 @@ impl Cli {
             Command::Logout(command) => command.run(),
             Command::Info(command) => command.run(host).await,
             Command::Events(command) => command.run(host).await,
+            Command::Dashboard(command) => Box::pin(command.run(host)).await,
             Command::Doctor(command) => command.run(host).await,
             Command::DockerCheck(command) => command.run().await,
             Command::Debug { command } => command.run(host).await,

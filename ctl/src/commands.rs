@@ -12,6 +12,7 @@ pub(crate) mod container;
 pub(crate) mod content;
 pub(crate) mod context;
 pub(crate) mod cp;
+pub(crate) mod dashboard;
 pub(crate) mod debug;
 pub(crate) mod diff;
 pub(crate) mod docker_check;

@@ -5,8 +5,6 @@
 pub(crate) mod archive;
 pub(crate) mod change_plan;
 pub(crate) mod format;
-pub(crate) mod human;
-pub(crate) mod natural;
 pub(crate) mod object;
 pub(crate) mod table;
 pub(crate) mod task_list;
@@ -14,6 +12,7 @@ pub(crate) mod task_list;
 use std::fmt::Display;
 use std::io::{self, BufRead as _, IsTerminal as _, Write};
 
+pub(crate) use syntax::{human, natural};
 use types::escape;
 
 use crate::error::Error;

@@ -194,8 +194,13 @@ const INTERNAL: &[(&str, &[&str])] = &[
             "swarm-signature",
             "swarm-syntax",
             "swarm-compose",
+            "swarm-dashboard",
             "swarm-selection",
         ],
+    ),
+    (
+        "swarm-dashboard",
+        &["swarm-types", "swarm-proto", "swarm-syntax"],
     ),
 ];
 

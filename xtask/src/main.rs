@@ -66,7 +66,7 @@ Usage: cargo xtask COMMAND
                     --explore      Compare both engines with random options and calls
                     --seed=N       First seed of --explore [default: 1]
                     --seconds=N    Duration of --explore [default: 60]
-  recording       Render the demo as docs/demo.svg for the README
+  recording       Render the demo as docs/demo.svg and docs/dashboard.png for the README
   fuzz            Run the fuzz targets with libFuzzer; needs cargo-fuzz
                     TARGET         Only run this target
                     --seconds N    Time per target [default: 60]";

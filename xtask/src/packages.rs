@@ -64,12 +64,17 @@ const CHROMIUM: Tool = Tool {
     purpose: "opens pages in a browser",
 };
 
+/// The tools of `cargo xtask recording`.
+pub(crate) const RECORDING: &[Tool] = &[IP, CURL, CHROMIUM];
+
 /// The tools of `cargo xtask bench`.
 pub(crate) const BENCH: &[Tool] = &[
     IP,
     BUSYBOX,
     CRUN,
     DEBIAN_KEYS,
+    CURL,
+    CHROMIUM,
     OPENSSL,
     Tool {
         program: "wrk",

@@ -8,8 +8,9 @@ use anyhow::{Context, Result, bail};
 
 use crate::{build, packages};
 
-/// Output file, relative to the workspace root.
+/// Output files, relative to the workspace root.
 const FILE: &str = "docs/demo.svg";
+const SCREENSHOT: &str = "docs/dashboard.png";
 /// Visible lines of the terminal.
 const ROWS: usize = 30;
 /// Longer lines are cut.
@@ -24,9 +25,11 @@ const STEP_SECONDS: f64 = 3.0;
 /// Runs the demo and writes the recording.
 pub(crate) fn run() -> Result<()> {
     packages::require_root("recording")?;
-    packages::install(packages::DEMO);
+    packages::install(packages::RECORDING);
     let programs = build::programs()?;
     let mut demo = Command::new(programs.join("demo"))
+        .arg("--screenshot")
+        .arg(build::root().join(SCREENSHOT))
         .stdout(Stdio::piped())
         .spawn()
         .context("failed to start the demo")?;
@@ -44,7 +47,7 @@ pub(crate) fn run() -> Result<()> {
     let path = build::root().join(FILE);
     std::fs::write(&path, render(&lines))
         .with_context(|| format!("failed to write {}", path.display()))?;
-    println!("\nWritten to {FILE}.");
+    println!("\nWritten to {FILE} and {SCREENSHOT}.");
     Ok(())
 }
 

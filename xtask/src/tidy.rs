@@ -16,7 +16,7 @@ const FILE_LINES_MAX: usize = 600;
 const FILE_BYTES_MAX: u64 = 2_000_000;
 
 /// Maximum number of words in all documents, without the generated pages.
-const WORDS_MAX: usize = 31_600;
+const WORDS_MAX: usize = 32_000;
 
 /// File names that do not describe their content.
 const GENERIC_NAMES: [&str; 4] = ["utils.rs", "helpers.rs", "common.rs", "misc.rs"];

@@ -27,7 +27,7 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "Diagnostic Commands",
-        "debug docker-check doctor events inspect version",
+        "dashboard debug docker-check doctor events inspect version",
     ),
 ];
 

@@ -88,7 +88,7 @@ impl RestartFlags {
 }
 
 /// Names of the services that use a secret or config.
-async fn users(connection: &Connection, id: ContentId) -> Result<Vec<String>, Error> {
+pub(crate) async fn users(connection: &Connection, id: ContentId) -> Result<Vec<String>, Error> {
     let mut control = connection.control();
     let list = control.list_services(ListServicesRequest::default());
     let mut names = vec![];

@@ -1,8 +1,8 @@
 //! `swarmctl doctor`: finds problems of machines, nodes, their connections, and services.
 
-mod cluster;
+pub(crate) mod cluster;
 mod images;
-mod node;
+pub(crate) mod node;
 pub(crate) mod routes;
 mod services;
 mod volumes;
@@ -52,7 +52,7 @@ pub(crate) struct Doctor {
 }
 
 /// A finding and the node or service to which it belongs.
-type OfNode = (String, Finding);
+pub(crate) type OfNode = (String, Finding);
 
 impl Doctor {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {

@@ -120,7 +120,7 @@ fn rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> 
     rows.collect()
 }
 
-fn summary(view: &DeploymentView, is_service: bool) -> String {
+pub(crate) fn summary(view: &DeploymentView, is_service: bool) -> String {
     let objects = &view.changes.objects;
     match (view.restores, objects.first()) {
         _ if view.is_automatic => "automatic rollback".to_owned(),

@@ -1,6 +1,6 @@
 //! `swarmctl job`: services that run to completion.
 
-mod ls;
+pub(crate) mod ls;
 mod run;
 
 use clap::Subcommand;

@@ -9,7 +9,7 @@ mod promote;
 mod ps;
 mod rm;
 mod update;
-mod update_spec;
+pub(crate) mod update_spec;
 
 use clap::Subcommand;
 

@@ -20,10 +20,10 @@ pub(crate) mod release;
 mod resources;
 mod rm;
 mod rollback;
-mod scale;
+pub(crate) mod scale;
 mod schedule;
 mod update;
-mod update_spec;
+pub(crate) mod update_spec;
 pub(crate) mod wait;
 
 use clap::Subcommand;

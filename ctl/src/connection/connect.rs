@@ -25,7 +25,7 @@ use tonic::{Request, Status};
 use types::feature_level::MACHINE_REQUESTS_LEVEL;
 
 use crate::connection::context::{self, Document};
-use crate::connection::daemon_address::DaemonAddress;
+use crate::connection::daemon_address::{DaemonAddress, HOST_DEFAULT};
 use crate::connection::stale::ControlChannel;
 use crate::error::Error;
 
@@ -101,6 +101,26 @@ impl Host {
     /// The node of [`Self::with_node`].
     pub(crate) fn selected_node(&self) -> Option<&str> {
         self.node.as_deref()
+    }
+
+    /// The flag that selects it, with its value.
+    pub(crate) fn flag(&self) -> (&'static str, &str) {
+        match &self.transport {
+            Transport::Socket(host) if host == HOST_DEFAULT => ("--context", context::DEFAULT),
+            Transport::Socket(host) => ("-H", host),
+            Transport::Context(document) => ("--context", &document.name),
+        }
+    }
+
+    /// Whether its certificate only permits reading.
+    pub(crate) fn is_reader(&self) -> Result<bool, Error> {
+        let Transport::Context(document) = &self.transport else {
+            return Ok(false);
+        };
+        Ok(document
+            .endpoint
+            .credential()?
+            .is_some_and(|it| it.identity().role == types::access::ClientRole::Reader))
     }
 
     /// The address of the daemon. `None` for remote managers.
@@ -264,6 +284,14 @@ impl Connection {
         };
         ControlClient::with_interceptor(channel, Traced)
             .max_decoding_message_size(RESPONSE_BYTES_MAX)
+    }
+
+    /// The same connection, on which managers answer without asking the others.
+    pub(crate) fn with_stale(self) -> Self {
+        Self {
+            permits_stale: true,
+            ..self
+        }
     }
 
     /// True if the server is a remote manager.

@@ -42,7 +42,9 @@ impl Service<Request<Body>> for ControlChannel {
             let age = response.headers().get(proto::AGE_KEY);
             if let Some(age) = age.and_then(|age| age.to_str().ok()?.parse().ok()) {
                 static ONCE: Once = Once::new();
-                ONCE.call_once(|| output::note(warning(Duration::from_millis(age))));
+                ONCE.call_once(|| {
+                    output::note(format!("warning: {}", warning(Duration::from_millis(age))))
+                });
             }
             Ok(response)
         }
@@ -50,7 +52,7 @@ impl Service<Request<Body>> for ControlChannel {
     }
 }
 
-fn warning(age: Duration) -> String {
+pub(crate) fn warning(age: Duration) -> String {
     let cause = match age.is_zero() {
         true => "the leader does not respond".to_owned(),
         false => {
@@ -58,5 +60,5 @@ fn warning(age: Duration) -> String {
             format!("this manager has had no leader for {time}")
         }
     };
-    format!("warning: the data can be old, because {cause}")
+    format!("the data can be old, because {cause}")
 }

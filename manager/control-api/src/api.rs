@@ -131,6 +131,11 @@ impl ControlApi {
         }
     }
 
+    /// The version of the last change of any object.
+    pub fn state_version(&self) -> types::Version {
+        self.state().version()
+    }
+
     pub(crate) fn state(&self) -> Arc<State> {
         self.store.state()
     }

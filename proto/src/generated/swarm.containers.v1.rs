@@ -237,6 +237,20 @@ pub struct WatchStatisticsRequest {
 pub struct WatchStatisticsResponse {
     #[prost(message, repeated, tag = "1")]
     pub containers: ::prost::alloc::vec::Vec<ContainerStatistics>,
+    /// By service ID, if the request selects all containers and the node has a proxy.
+    #[prost(btree_map = "string, message", tag = "2")]
+    pub requests: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        RoutedRequests,
+    >,
+}
+/// Counted since the start of the proxy. Errors have the status 5xx, or no response.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoutedRequests {
+    #[prost(uint64, tag = "1")]
+    pub total: u64,
+    #[prost(uint64, tag = "2")]
+    pub errors: u64,
 }
 /// Counters since the start of the container.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -5,6 +5,9 @@ pub struct GetClusterRequest {}
 pub struct GetClusterResponse {
     #[prost(message, optional, tag = "1")]
     pub cluster: ::core::option::Option<ClusterView>,
+    /// Grows with each change of any object, so that clients need not repeat their lists.
+    #[prost(uint64, tag = "2")]
+    pub state_version: u64,
 }
 /// The cluster without private keys. Includes the join tokens if the caller may read them.
 #[derive(Clone, PartialEq, ::prost::Message)]

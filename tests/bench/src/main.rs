@@ -14,6 +14,7 @@ mod build;
 mod buildkit;
 mod client;
 mod crun;
+mod dashboard;
 mod docker;
 mod events;
 mod exec;
@@ -35,6 +36,7 @@ mod run;
 mod scale;
 mod scrape;
 mod sessions;
+mod simulated;
 mod stacks;
 mod start;
 mod tasks;
@@ -146,6 +148,11 @@ const MEASUREMENTS: &[Measurement] = &[
         name: "routes",
         peer: Some(routes::load::with_peers),
         run: routes::all,
+    },
+    Measurement {
+        name: "dashboard",
+        peer: None,
+        run: dashboard::all,
     },
     Measurement {
         name: "events",

@@ -8,7 +8,7 @@ use anyhow::Result;
 use harness::{Lab, has_package, run, wait_for, words};
 use serde_json::json;
 
-use crate::server::Server;
+use harness::server::Server;
 
 pub struct Authority {
     pebble: Server,

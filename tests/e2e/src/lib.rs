@@ -2,7 +2,6 @@
 
 pub mod applications;
 pub mod authority;
-pub mod browser;
 pub mod calls;
 pub mod clients;
 pub mod docker;
@@ -11,7 +10,6 @@ pub mod dockerd;
 pub mod load;
 pub mod pages;
 pub mod released;
-pub mod server;
 pub mod site;
 
 use std::fmt::Write as _;

@@ -3,7 +3,9 @@
 //! The demo, the benchmarks and the end-to-end tests use it. Everything that a [`Lab`] creates
 //! (processes, namespaces, cgroups, files) is removed when it is dropped, also after a panic.
 
+pub mod browser;
 pub mod cases;
+pub mod dashboard;
 pub mod debian;
 pub mod demo;
 pub mod developer_day;
@@ -20,6 +22,7 @@ pub mod probe;
 pub mod programs;
 pub mod registry;
 pub mod relay;
+pub mod server;
 
 pub use host::HostOptions;
 pub use lab::{Lab, LabOptions};

@@ -1,5 +1,6 @@
 //! Requests to the containers of this node.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -148,15 +149,16 @@ impl Rpc for ContainersService {
             &self.streams.connections,
             |responses| async move {
                 if query.interval.is_zero() {
-                    return Ok(Some(statistics(first)));
+                    return Ok(Some(statistics(first, api.routed_requests(&query).await)));
                 }
                 let mut ticks = interval(query.period());
                 ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
                 loop {
                     ticks.tick().await;
                     let latest = api.measure(&query).await.map_err(status::of)?;
+                    let latest = statistics(latest, api.routed_requests(&query).await);
                     // Without a client, this task ends.
-                    drop(responses.send(Ok(statistics(latest))).await);
+                    drop(responses.send(Ok(latest)).await);
                 }
             },
         )))
@@ -268,7 +270,10 @@ fn log_line(line: types::logs::LogLine) -> LogLine {
     }
 }
 
-fn statistics(containers: Vec<Usage>) -> wire::WatchStatisticsResponse {
+fn statistics(
+    containers: Vec<Usage>,
+    requests: BTreeMap<types::ServiceId, (u64, u64)>,
+) -> wire::WatchStatisticsResponse {
     let containers = containers
         .into_iter()
         .map(|usage| wire::ContainerStatistics {
@@ -299,5 +304,9 @@ fn statistics(containers: Vec<Usage>) -> wire::WatchStatisticsResponse {
         });
     wire::WatchStatisticsResponse {
         containers: containers.collect(),
+        requests: requests
+            .into_iter()
+            .map(|(id, (total, errors))| (id.to_string(), wire::RoutedRequests { total, errors }))
+            .collect(),
     }
 }

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::control::{ListNodesRequest, NodeView, VerifyNetworksRequest};
+use proto::control::{ListNodesRequest, VerifyNetworksRequest};
 use types::host_check::{BlockedPath, Finding};
 use types::network_check::NodeCheck;
 use types::node::NodeState;
-use types::{Node, NodeId};
+use types::route::RouteList;
+use types::{Node, NodeId, Task, Timestamp};
 
 use super::OfNode;
+use crate::commands::route;
 use crate::connection::connect::Connection;
 use crate::error::Error;
 
@@ -18,34 +20,96 @@ const CLOCK_OFFSET_MAX_MS: i64 = 5_000;
 
 /// Returns the number of nodes and the problems.
 pub(super) async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
+    let (checks, nodes) = verify(connection).await?;
+    let mut found = findings(&checks, &nodes);
+    found.extend(
+        of_work(
+            connection,
+            &nodes,
+            None,
+            &route::list(connection, true).await?,
+        )
+        .await?,
+    );
+    Ok((nodes.len(), found))
+}
+
+/// The problems that the store shows, which is cheap, and open to readers.
+pub(crate) async fn of_store(
+    connection: &Connection,
+    nodes: &[(Node, bool)],
+    tasks: &[Task],
+    routes: &RouteList,
+) -> Result<Vec<OfNode>, Error> {
+    let lost = nodes
+        .iter()
+        .filter(|(it, _)| matches!(it.status.state, NodeState::Down | NodeState::Disconnected));
+    let lost = lost.map(|(node, _)| {
+        let problem = format!("the node is {}: {}", node.status.state, node.status.message);
+        (
+            node.hostname(),
+            Finding::error(
+                "node",
+                problem.trim_end_matches(": "),
+                remedy(Some(node.status.state)),
+            ),
+        )
+    });
+    Ok(lost
+        .chain(findings(&[], nodes))
+        .chain(of_work(connection, nodes, Some(tasks), routes).await?)
+        .collect())
+}
+
+/// The problems that [`of_store`] lacks: those of machines, their connections, and DNS.
+pub(crate) async fn of_machines(connection: &Connection) -> Result<Vec<OfNode>, Error> {
+    let (mut checks, nodes) = verify(connection).await?;
+    checks.retain(|it| it.problem.is_empty());
+    let (mut found, stored) = (findings(&checks, &nodes), findings(&[], &nodes));
+    found.retain(|it| !stored.contains(it));
+    let of_routes =
+        super::routes::findings(&route::list(connection, true).await?, Timestamp::now());
+    found.extend(of_routes.into_iter().filter(|(_, it)| it.check == "dns"));
+    Ok(found)
+}
+
+async fn of_work(
+    connection: &Connection,
+    nodes: &[(Node, bool)],
+    tasks: Option<&[Task]>,
+    routes: &RouteList,
+) -> Result<Vec<OfNode>, Error> {
+    let nodes: Vec<Node> = nodes.iter().map(|(node, _)| node.clone()).collect();
+    let mut found = Box::pin(super::services::check(connection, &nodes, tasks)).await?;
+    found.extend(super::routes::findings(routes, Timestamp::now()));
+    Ok(found)
+}
+
+/// Lets all nodes check themselves. Also returns each node, and whether the managers reach it.
+async fn verify(connection: &Connection) -> Result<(Vec<NodeCheck>, Vec<(Node, bool)>), Error> {
     let request = VerifyNetworksRequest {
         with_hosts: true,
         ..VerifyNetworksRequest::default()
     };
     let mut control = connection.control();
     let checks = control.verify_networks(request).await?.into_inner().nodes;
-    let checks = checks.into_iter().map(NodeCheck::try_from);
-    let checks: Vec<NodeCheck> = checks.collect::<Result<_, _>>()?;
-    let views = control
+    let checks = checks
+        .into_iter()
+        .map(NodeCheck::try_from)
+        .collect::<Result<_, _>>()?;
+    let mut nodes = vec![];
+    for view in control
         .list_nodes(ListNodesRequest::default())
         .await?
-        .into_inner();
-    let mut nodes = vec![];
-    for NodeView {
-        node,
-        leader,
-        reachable,
-    } in views.nodes
+        .into_inner()
+        .nodes
     {
-        let node = Node::try_from(node.unwrap_or_default())?;
-        nodes.push((node, leader || reachable));
+        nodes.push((
+            Node::try_from(view.node.unwrap_or_default())?,
+            view.leader || view.reachable,
+        ));
     }
-    let mut found = findings(&checks, &nodes);
-    let nodes: Vec<Node> = nodes.into_iter().map(|(node, _)| node).collect();
-    found.extend(Box::pin(super::services::check(connection, &nodes)).await?);
-    let routes = crate::commands::route::list(connection, true).await?;
-    found.extend(super::routes::findings(&routes, types::Timestamp::now()));
-    Ok((nodes.len(), found))
+    Ok((checks, nodes))
 }
 
 fn findings(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {

@@ -12,7 +12,7 @@ use crate::commands::version::RELEASE;
 /// Time limit for connecting to a manager.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) fn check(status: &GetStatusResponse) -> Vec<Finding> {
+pub(crate) fn check(status: &GetStatusResponse) -> Vec<Finding> {
     // A machine can be checked before it joins a swarm, and its disk is checked with the machine.
     let is_shown = |it: &Finding| status.state() != State::Inactive && it.check != "disk";
     let problems = status.problems.iter().cloned().map(Finding::from);

@@ -15,7 +15,12 @@ use crate::error::Error;
 use crate::output::natural;
 
 /// Returns the problems of each service under its name, and those of volumes under that of their node.
-pub(super) async fn check(connection: &Connection, nodes: &[Node]) -> Result<Vec<OfNode>, Error> {
+/// `known` has all tasks, if the caller has read them.
+pub(super) async fn check(
+    connection: &Connection,
+    nodes: &[Node],
+    known: Option<&[Task]>,
+) -> Result<Vec<OfNode>, Error> {
     let mut control = connection.control();
     let list = control
         .list_services(ListServicesRequest::default())
@@ -27,7 +32,7 @@ pub(super) async fn check(connection: &Connection, nodes: &[Node]) -> Result<Vec
         let of_tasks = match &view.job {
             Some(job) => failed_job(&service, job),
             None if view.running_tasks < view.desired_tasks => {
-                let tasks = tasks(&mut control, &service).await?;
+                let tasks = tasks(&mut control, &service, known).await?;
                 tasks.map(|tasks| missing_tasks(&service, counts, &tasks))
             }
             None => None,
@@ -38,7 +43,7 @@ pub(super) async fn check(connection: &Connection, nodes: &[Node]) -> Result<Vec
             .chain(ignored_share(&service, nodes));
         findings.extend(own.map(|finding| (service.spec.name.clone(), finding)));
         if volumes::has_volumes(&service)
-            && let Some(tasks) = tasks(&mut control, &service).await?
+            && let Some(tasks) = tasks(&mut control, &service, known).await?
         {
             let service = service.clone();
             users.push(volumes::User { service, tasks });
@@ -55,7 +60,19 @@ pub(super) async fn check(connection: &Connection, nodes: &[Node]) -> Result<Vec
 }
 
 /// The tasks of a service; `None` if it was removed in the meantime.
-async fn tasks(control: &mut Control, service: &Service) -> Result<Option<Vec<Task>>, Error> {
+async fn tasks(
+    control: &mut Control,
+    service: &Service,
+    known: Option<&[Task]>,
+) -> Result<Option<Vec<Task>>, Error> {
+    if let Some(all) = known {
+        return Ok(Some(
+            all.iter()
+                .filter(|it| it.service_id == service.id)
+                .cloned()
+                .collect(),
+        ));
+    }
     let request = ListTasksRequest {
         services: vec![service.id.to_string()],
         ..ListTasksRequest::default()

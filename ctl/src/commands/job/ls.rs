@@ -76,13 +76,13 @@ fn rows(views: Vec<ServiceView>, now: Timestamp) -> Result<Vec<Row>, Error> {
     Ok(rows.collect())
 }
 
-fn schedule(service: &Service) -> String {
+pub(crate) fn schedule(service: &Service) -> String {
     let schedule = service.spec.schedule.as_ref();
     let text = schedule.map(|it| format!("{} {}", it.expression.trim(), it.timezone));
     text.unwrap_or_default().trim_end().to_owned()
 }
 
-fn status(service: &Service, job: &JobView, completed: u64) -> String {
+pub(crate) fn status(service: &Service, job: &JobView, completed: u64) -> String {
     let completed = match service.spec.mode {
         ServiceMode::ReplicatedJob {
             total_completions, ..

@@ -43,7 +43,7 @@ pub(crate) async fn change(
 }
 
 /// Returns what [`change`] would do.
-pub(super) async fn plan(
+pub(crate) async fn plan(
     connection: &Connection,
     key: &str,
     change: impl Fn(&mut NodeSpec) -> Result<(), Error>,

@@ -69,7 +69,7 @@ impl Scale {
     }
 }
 
-fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
+pub(crate) fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
     super::release::check_scalable(spec)?;
     match &mut spec.mode {
         ServiceMode::Replicated { replicas } => {

@@ -1,49 +1,24 @@
 //! Processor time of a leader with 1,000 services and 1,000 nodes, without and with autoscaling.
-//!
-//! All are complete daemons in this process, with TLS on the loopback interface and simulated containers. The names
-//! of the threads separate the leader from the workers.
-
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use proto::control::{ListServicesRequest, UpdateServiceRequest};
-use rustix::process::{Resource, getrlimit, setrlimit};
-use swarm_tests::cluster::{Cluster, Machine, eventually};
-use types::NodeRole;
+
+use swarm_tests::cluster::{Machine, eventually};
+
 use types::service::labels::AUTOSCALE;
 
 use crate::results::Results;
+use crate::simulated::{SimulatedSwarm, percentages};
 
 const COUNT: usize = 1000;
 const REPLICAS: u64 = 3;
-const WORKER_THREADS: &str = "workers";
-/// All nodes have one address, from which a manager accepts 25 joins per second.
-const JOIN_PAUSE: Duration = Duration::from_millis(50);
-const PERIOD: Duration = Duration::from_secs(10);
 
 pub(super) fn cost(results: &mut Results) -> Result<()> {
-    let mut files = getrlimit(Resource::Nofile);
-    files.current = files.maximum;
-    setrlimit(Resource::Nofile, files)?;
-    let runtime = |name: &str| {
-        let mut builder = tokio::runtime::Builder::new_multi_thread();
-        // A thread that ends takes its time with it.
-        builder
-            .thread_name(name)
-            .thread_keep_alive(Duration::from_hours(1))
-            .enable_all()
-            .build()
-    };
-    let (own, workers) = (runtime("leader")?, runtime(WORKER_THREADS)?);
-    let mut cluster = own.block_on(Cluster::new().managers(1).start())?;
+    let swarm = SimulatedSwarm::start(COUNT)?;
+    let SimulatedSwarm {
+        cluster, workers, ..
+    } = &swarm;
     workers.block_on(async {
-        for number in 1..COUNT {
-            tokio::time::sleep(JOIN_PAUSE).await;
-            cluster
-                .join(&format!("w{number}"), NodeRole::Worker)
-                .await?;
-        }
-        cluster.ready(COUNT).await?;
         for number in 0..COUNT {
             cluster.machines[0]
                 .create_service(&format!("s{number}"), REPLICAS)
@@ -114,35 +89,4 @@ async fn settled(leader: &Machine) -> Result<()> {
         Ok(())
     })
     .await
-}
-
-/// The leader's use of a core in three periods, after one to settle.
-fn percentages() -> Result<Vec<f64>> {
-    std::thread::sleep(PERIOD);
-    let period = |_| {
-        let (start, before) = (Instant::now(), leader_time()?);
-        std::thread::sleep(PERIOD);
-        Ok(leader_time()?
-            .saturating_sub(before)
-            .div_duration_f64(start.elapsed())
-            * 100.0)
-    };
-    (0..3).map(period).collect()
-}
-
-fn leader_time() -> Result<Duration> {
-    let mut sum = Duration::ZERO;
-    for thread in std::fs::read_dir("/proc/self/task")?.flatten() {
-        let read = |file: &str| std::fs::read_to_string(thread.path().join(file));
-        if read("comm").is_ok_and(|name| name.trim() != WORKER_THREADS) {
-            sum += Duration::from_nanos(
-                read("schedstat")?
-                    .split(' ')
-                    .next()
-                    .unwrap_or_default()
-                    .parse()?,
-            );
-        }
-    }
-    Ok(sum)
 }

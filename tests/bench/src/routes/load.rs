@@ -9,10 +9,10 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use harness::debian::Debian;
+use harness::server::Server;
 use harness::{Lab, Node, Probe, Programs, run, wait_for, words};
 use serde_json::json;
 use swarm_e2e::clients::{self, Client};
-use swarm_e2e::server::Server;
 
 use super::{HOST, RUNS, deploy, memory, p99};
 use crate::results::Results;
@@ -155,11 +155,11 @@ fn word<'a>(output: &'a str, marker: &str, distance: isize) -> Result<&'a str> {
         .with_context(|| format!("no {marker} in {output}"))
 }
 
-/// HTTP/1.1 on 64 connections.
+/// HTTP/1.1 on 48 connections. With 64, wrk itself stalls while the kernel enlarges its table of descriptors.
 fn wrk(client: &Node, url: &str) -> Result<(f64, f64)> {
     let output = run(client
         .command("wrk")?
-        .args(words("-t1 -c64 -d3s --latency"))
+        .args(words("-t1 -c48 -d3s --latency"))
         .arg(url))?;
     ensure!(
         !output.contains("Non-2xx") && !output.contains("errors"),

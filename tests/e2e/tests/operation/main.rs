@@ -2,6 +2,7 @@
 
 mod attach;
 mod compose;
+mod dashboard;
 mod debug;
 mod demo;
 mod docker_commands;

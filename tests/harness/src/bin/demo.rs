@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
+use swarm_harness::browser::Browser;
+use swarm_harness::dashboard::Dashboard;
 use swarm_harness::demo::{Demo, Reporter};
 use swarm_harness::{Lab, LabOptions, Programs};
 
@@ -27,11 +29,12 @@ impl Reporter for Printer {
 
 fn main() -> Result<()> {
     let mut keep = false;
-    let mut image = None;
+    let (mut image, mut screenshot) = (None, None);
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         match arg.as_str() {
             "--keep" => keep = true,
+            "--screenshot" => screenshot = args.next(),
             "--image" => image = Some(PathBuf::from(args.next().context("--image needs a file")?)),
             _ => bail!("unknown option {arg:?}: valid options are --image FILE and --keep"),
         }
@@ -46,6 +49,8 @@ fn main() -> Result<()> {
         start: Instant::now(),
     };
     let result = Demo::new(&mut lab, &mut printer, image).run();
+    let result =
+        result.and_then(|()| screenshot.map_or(Ok(()), |it| photograph(&mut lab, it.as_ref())));
     if keep {
         print_instructions(&lab);
     }
@@ -57,6 +62,20 @@ fn main() -> Result<()> {
     Ok(())
 }
 
+/// Takes a picture of the dashboard after the loss of a worker.
+fn photograph(lab: &mut Lab, file: &Path) -> Result<()> {
+    let browser = Browser::start(lab, None)?;
+    browser.emulate(1200, 660, "light")?;
+    let _dashboard = Dashboard::of_client(lab, &browser, "demo", "operator")?;
+    browser.wait_text("DNS: checked")?;
+    lab.node_mut(4).power_off();
+    browser.wait_text("the node is down")?;
+    browser.wait(
+        "!document.querySelector('.tiles .busy') && !/of [0-9]+ tasks run/.test(main.innerText)",
+    )?;
+    browser.screenshot(file)
+}
+
 fn print_instructions(lab: &Lab) {
     println!("\nThe swarm is still running. To use it:");
     println!(
@@ -64,6 +83,7 @@ fn print_instructions(lab: &Lab) {
         lab.node(0).socket().display()
     );
     println!("    {} node ls", lab.programs().swarmctl.display());
+    println!("    {} dashboard", lab.programs().swarmctl.display());
     println!(
         "The socket and the log of each node are in {}.",
         lab.dir().display()

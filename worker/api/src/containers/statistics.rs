@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use background::blocking;
+use executor::NodeNetworks as _;
 use runtime::{ContainerStatistics, Limits};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use types::Timestamp;
+use types::{ServiceId, Timestamp};
 
 use super::Containers;
 use super::lookup::NodeContainer;
@@ -99,6 +100,24 @@ pub struct Usage {
 }
 
 impl Containers {
+    /// The requests through the proxy of this node, and the failed ones among them, if the query selects everything.
+    pub async fn routed_requests(
+        &self,
+        query: &StatisticsQuery,
+    ) -> BTreeMap<ServiceId, (u64, u64)> {
+        let mut sums = BTreeMap::<_, (u64, u64)>::new();
+        if let Some(parts) = self.parts.as_ref().filter(|_| query.keys.is_empty())
+            && let Some(proxy) = parts.networks.proxy_statistics().await
+        {
+            for route in proxy.routes {
+                let (total, errors) = sums.entry(route.service).or_default();
+                *total += route.responses.iter().sum::<u64>();
+                *errors += route.responses[4];
+            }
+        }
+        sums
+    }
+
     /// The first measurement of a client. Each of its keys must select a running container.
     pub async fn measure_first(&self, query: &StatisticsQuery) -> Result<Vec<Usage>, Error> {
         let (keys, tasks_only) = (&query.keys, query.tasks_only);

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use harness::browser::Browser;
 use harness::short_or_long;
 use swarm_e2e::authority::Authority;
-use swarm_e2e::browser::Browser;
 
 use super::*;
 
@@ -100,6 +100,31 @@ fn only_errors_above_the_stable_rate_roll_back() {
 }
 
 #[test]
+fn late_failures_of_a_withdrawn_shadow_do_not_count_against_the_next_trial() {
+    let Some(lab) = swarm(1, 0) else { return };
+    let manager = lab.node(0);
+    manager.run(&format!(
+        "{CREATE} --name web {PLAIN} --stop-grace-period 3s --update-max-error-rate 2% web:1"
+    ));
+    manager.run("service update -q --env-add FAULT=hang --update-steps shadow-100% web");
+    let load = start_load(&lab, 1);
+    wait_responses(&load);
+    load.stop().unwrap();
+    manager.run("service update -q --env-add FAULT=error --update-steps 50% web");
+    eventually("the end of the shadow", || {
+        Ok(manager.pids_of("web")?.len() == 2)
+    })
+    .unwrap();
+    for _ in 0..100 {
+        let response = lab.outside(|| {
+            Site::http("service").request(manager.address(), "GET /", &["Cookie: swarm-trial=0"])
+        });
+        assert_eq!(response.unwrap().status, 500);
+    }
+    wait_output(manager, INSPECT, "of 100 requests");
+}
+
+#[test]
 fn replicas_follow_the_requests() {
     let Some(lab) = swarm(1, 1) else { return };
     lab.node(0).run(ON_ALL_NODES);
@@ -156,10 +181,7 @@ fn chromium_uses_http2_and_keeps_its_websocket_and_side() {
     let visit = "fetch('/', {cache: 'no-store'}).then(it => it.text())";
     for version in ["version 3", "version 2"] {
         let page = wait_for(version, || {
-            browser.call(
-                "goog/cdp/execute",
-                &serde_json::json!({"cmd": "Network.clearBrowserCookies", "params": {}}),
-            )?;
+            browser.devtools("Network.clearBrowserCookies", &serde_json::json!({}))?;
             let page = evaluate(visit).to_string();
             Ok(if page.contains(version) {
                 Ok(page)

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 /// Compares sequences of digits as numbers, and everything else by character.
-pub(crate) fn order(mut a: &str, mut b: &str) -> Ordering {
+pub fn order(mut a: &str, mut b: &str) -> Ordering {
     loop {
         let (digits_a, rest_a) = leading_digits(a);
         let (digits_b, rest_b) = leading_digits(b);

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
+use crate::{Lab, Namespace, TIMEOUT, has_package, run, wait_for, words};
 use anyhow::{Context, Result, ensure};
-use harness::{Lab, Namespace, TIMEOUT, has_package, run, wait_for, words};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 
 use crate::server::Server;
@@ -24,7 +25,7 @@ impl Browser {
     pub fn is_installed() -> bool {
         // On Ubuntu, the program is a script that starts a snap, which cannot see the files of a lab.
         if std::fs::read_to_string("/usr/bin/chromedriver").is_ok_and(|it| it.contains("snap")) {
-            harness::skip("needs a Chromium that is not a snap");
+            crate::skip("needs a Chromium that is not a snap");
             return false;
         }
         has_package("chromedriver", "chromium-driver")
@@ -107,6 +108,83 @@ impl Browser {
             "execute/sync",
             &json!({"script": format!("return {expression}"), "args": []}),
         )
+    }
+
+    /// Waits until an expression is true.
+    pub fn wait(&self, condition: &str) -> Result<()> {
+        wait_for(condition, || {
+            match self.evaluate(&format!("!!({condition})"))? == true {
+                true => Ok(Ok(())),
+                false => self.text().map(Err),
+            }
+        })
+    }
+
+    pub fn wait_text(&self, text: &str) -> Result<()> {
+        self.wait(&format!(
+            "document.body.innerText.includes({})",
+            json!(text)
+        ))
+    }
+
+    /// Waits for the element with a CSS selector, and clicks it.
+    pub fn click(&self, selector: &str) -> Result<()> {
+        self.operate(selector, "click", &json!({}))
+    }
+
+    /// Replaces the text of a field.
+    pub fn enter(&self, selector: &str, text: &str) -> Result<()> {
+        self.operate(selector, "clear", &json!({}))?;
+        self.operate(selector, "value", &json!({ "text": text }))
+    }
+
+    fn operate(&self, selector: &str, command: &str, body: &Value) -> Result<()> {
+        wait_for(selector, || {
+            let element = self.call(
+                "element",
+                &json!({"using": "css selector", "value": selector}),
+            )?;
+            let id = element
+                .as_object()
+                .and_then(|it| it.values().next()?.as_str())
+                .context("no element")?;
+            self.call(&format!("element/{id}/{command}"), body)
+                .map(|_| Ok(()))
+        })
+    }
+
+    /// The errors and warnings in the console since the last call.
+    pub fn console(&self) -> Result<Value> {
+        self.call("se/log", &json!({"type": "browser"}))
+    }
+
+    /// Sends a command of the DevTools protocol.
+    pub fn devtools(&self, command: &str, parameters: &Value) -> Result<Value> {
+        self.call(
+            "goog/cdp/execute",
+            &json!({"cmd": command, "params": parameters}),
+        )
+    }
+
+    /// Sets the size of the page in pixels, and the colors: `light` or `dark`.
+    pub fn emulate(&self, width: u32, height: u32, colors: &str) -> Result<()> {
+        let size =
+            json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
+        self.devtools("Emulation.setDeviceMetricsOverride", &size)?;
+        self.devtools(
+            "Emulation.setEmulatedMedia",
+            &json!({"features": [{"name": "prefers-color-scheme", "value": colors}]}),
+        )
+        .map(drop)
+    }
+
+    /// Writes a PNG file.
+    pub fn screenshot(&self, file: &Path) -> Result<()> {
+        let image = self.call("screenshot", &Value::Null)?;
+        Ok(std::fs::write(
+            file,
+            BASE64_STANDARD.decode(image.as_str().unwrap_or_default())?,
+        )?)
     }
 
     /// The visible text of the page.

@@ -1,10 +1,10 @@
 //! Human-friendly durations and sizes, in Docker's format.
 
-pub(crate) use syntax::duration::{go_duration, rounded as duration};
+pub use crate::duration::{go_duration, rounded as duration};
 use types::Timestamp;
 
 /// Time since `then`. Empty if `then` is not set.
-pub(crate) fn ago(now: Timestamp, then: Timestamp) -> String {
+pub fn ago(now: Timestamp, then: Timestamp) -> String {
     if then.is_set() {
         format!("{} ago", duration(now.since(then)))
     } else {
@@ -13,13 +13,13 @@ pub(crate) fn ago(now: Timestamp, then: Timestamp) -> String {
 }
 
 /// A size in decimal units with three digits: `1.23MB`.
-pub(crate) fn size(bytes: u64) -> String {
+pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
     scaled(bytes, 1000.0, 3, &UNITS)
 }
 
 /// A size in binary units with four digits: `1.234GiB`.
-pub(crate) fn memory(bytes: u64) -> String {
+pub fn memory(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
     scaled(bytes, 1024.0, 4, &UNITS)
 }

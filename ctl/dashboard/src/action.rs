@@ -1,0 +1,225 @@
+//! The changes that users can make, and their commands.
+
+use crate::address::parameter;
+use crate::snapshot::Snapshot;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verb {
+    Scale,
+    Restart,
+    Promote,
+    RollBack,
+    RollBackStack,
+    Drain,
+    Activate,
+    RunJob,
+    CreateSecret,
+    UpdateSecret,
+    CreateConfig,
+    UpdateConfig,
+}
+
+/// Each verb with its key in requests, its label, and its command.
+const VERBS: [(Verb, &str, &str, &str); 12] = [
+    (Verb::Scale, "scale", "Scale", "service scale"),
+    (
+        Verb::Restart,
+        "restart",
+        "Restart",
+        "service update --force",
+    ),
+    (Verb::Promote, "promote", "Promote", "service promote"),
+    (Verb::RollBack, "rollback", "Roll back", "service rollback"),
+    (
+        Verb::RollBackStack,
+        "stack-rollback",
+        "Roll back",
+        "stack rollback",
+    ),
+    (
+        Verb::Drain,
+        "drain",
+        "Drain",
+        "node update --availability drain",
+    ),
+    (
+        Verb::Activate,
+        "activate",
+        "Activate",
+        "node update --availability active",
+    ),
+    (Verb::RunJob, "run", "Run", "job run"),
+    (
+        Verb::CreateSecret,
+        "secret-create",
+        "New secret",
+        "secret create",
+    ),
+    (
+        Verb::UpdateSecret,
+        "secret-update",
+        "Update",
+        "secret update",
+    ),
+    (
+        Verb::CreateConfig,
+        "config-create",
+        "New config",
+        "config create",
+    ),
+    (
+        Verb::UpdateConfig,
+        "config-update",
+        "Update",
+        "config update",
+    ),
+];
+
+impl Verb {
+    pub(crate) fn of(query: &str) -> Result<Self, String> {
+        let key = parameter(query, "verb");
+        let found = VERBS.iter().find(|it| it.1 == key).map(|it| it.0);
+        found.ok_or_else(|| {
+            format!(
+                "invalid verb {key:?}: use one of {}",
+                VERBS.map(|it| it.1).join(", ")
+            )
+        })
+    }
+
+    pub(crate) fn key(self) -> &'static str {
+        VERBS[self as usize].1
+    }
+
+    pub(crate) fn label(self) -> &'static str {
+        VERBS[self as usize].2
+    }
+
+    pub(crate) fn creates(self) -> bool {
+        matches!(self, Self::CreateSecret | Self::CreateConfig)
+    }
+
+    pub(crate) fn has_content(self) -> bool {
+        self.creates() || matches!(self, Self::UpdateSecret | Self::UpdateConfig)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Action {
+    pub verb: Verb,
+    pub name: String,
+    /// The replicas, or the deployment to which a rollback returns.
+    pub number: Option<u64>,
+}
+
+impl Action {
+    pub(crate) fn parse(query: &str) -> Result<Self, String> {
+        let (verb, name) = (Verb::of(query)?, parameter(query, "name").trim().to_owned());
+        let number = match parameter(query, "number").trim() {
+            "" if verb != Verb::Scale => None,
+            text => Some(
+                syntax::count(text)
+                    .map_err(|problem| format!("invalid number {text:?}: {problem}"))?,
+            ),
+        };
+        match name.is_empty() {
+            true => Err("a name is required".to_owned()),
+            false => Ok(Self { verb, name, number }),
+        }
+    }
+
+    pub(crate) fn query(&self) -> String {
+        let number = self.number.map(|it| it.to_string()).unwrap_or_default();
+        let pairs = [
+            ("verb", self.verb.key()),
+            ("name", &self.name),
+            ("number", &number),
+        ];
+        form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(pairs)
+            .finish()
+    }
+
+    /// The arguments of `swarmctl` that do the same.
+    pub(crate) fn command(&self) -> String {
+        let (start, name) = (VERBS[self.verb as usize].3, quote(&self.name));
+        match (self.verb, self.number) {
+            (Verb::Scale, Some(number)) => format!("{start} {name}={number}"),
+            (Verb::RollBack | Verb::RollBackStack, Some(number)) => {
+                format!("{start} --to {number} {name}")
+            }
+            (verb, _) if verb.has_content() => format!("{start} {name} FILE"),
+            _ => format!("{start} {name}"),
+        }
+    }
+
+    /// Differs once the action would mean something else: a second rollback restores the bad version.
+    pub(crate) fn basis(&self, swarm: &Snapshot) -> String {
+        let services = swarm.services.iter().filter(|it| match self.verb {
+            Verb::RollBack | Verb::Promote => it.name() == self.name,
+            Verb::RollBackStack => it.stack() == Some(&self.name),
+            _ => false,
+        });
+        let marks = services.map(|it| {
+            let step = it
+                .service
+                .trial
+                .filter(|_| self.verb == Verb::Promote)
+                .map_or(0, |it| it.passed_steps);
+            format!("{}.{step}", it.service.present_deployment().number)
+        });
+        marks.collect::<Vec<_>>().join("-")
+    }
+}
+
+/// Quotes a word for a shell, if it needs that.
+#[must_use]
+pub fn quote(word: &str) -> String {
+    match !word.is_empty()
+        && word
+            .bytes()
+            .all(|it| it.is_ascii_alphanumeric() || b"-_./:@".contains(&it))
+    {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_action_survives_its_query() {
+        for (verb, ..) in VERBS {
+            let action = Action {
+                verb,
+                name: "a&b=ü".to_owned(),
+                number: Some(2),
+            };
+            assert_eq!(Action::parse(&action.query()), Ok(action));
+        }
+    }
+
+    #[test]
+    fn queries_become_commands_or_errors() {
+        for (query, expected) in [
+            ("verb=scale&name=web&number=0", "service scale web=0"),
+            (
+                "verb=rollback&name=web&number=2",
+                "service rollback --to 2 web",
+            ),
+            (
+                "verb=secret-create&name=a';b",
+                r"secret create 'a'\'';b' FILE",
+            ),
+            ("verb=scale&name=web", "invalid number \"\""),
+            ("verb=scale&name=web&number=-1", "invalid number \"-1\""),
+            ("verb=drain", "a name is required"),
+            ("", "invalid verb"),
+        ] {
+            let text = Action::parse(query).map_or_else(|error| error, |it| it.command());
+            assert!(text.starts_with(expected), "{query}: {text}");
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The pages and their addresses.
+
+use types::NodeId;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Page {
+    Overview,
+    Stacks,
+    Stack(String, Tab),
+    Services,
+    Service(String, Tab),
+    Jobs,
+    Nodes,
+    Node(NodeId),
+    Containers,
+    /// One of the daemon's machine.
+    Container(String),
+    Routes,
+    Volumes,
+    Contents,
+    Events,
+    Audit,
+    Search,
+    Missing,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tab {
+    Tasks,
+    Logs,
+    History,
+}
+
+impl Page {
+    pub(crate) fn parse(path: &str) -> Self {
+        let decoded: Vec<_> = path
+            .split_terminator('/')
+            .map(|it| parameter(&format!("={it}"), ""))
+            .collect();
+        let segments: Vec<_> = decoded.iter().map(String::as_str).collect();
+        let (segments, tab) = match segments[..] {
+            [_, _, "logs"] => (&segments[..2], Tab::Logs),
+            [_, _, "history"] => (&segments[..2], Tab::History),
+            _ => (&segments[..], Tab::Tasks),
+        };
+        match *segments {
+            [] => Self::Overview,
+            ["stacks"] => Self::Stacks,
+            ["stacks", name] => Self::Stack(name.to_owned(), tab),
+            ["services"] => Self::Services,
+            ["services", name] => Self::Service(name.to_owned(), tab),
+            ["jobs"] => Self::Jobs,
+            ["nodes"] => Self::Nodes,
+            ["nodes", id] => id.parse().map_or(Self::Missing, Self::Node),
+            ["containers"] => Self::Containers,
+            ["containers", name] => Self::Container(name.to_owned()),
+            ["routes"] => Self::Routes,
+            ["volumes"] => Self::Volumes,
+            ["secrets"] => Self::Contents,
+            ["events"] => Self::Events,
+            ["audit"] => Self::Audit,
+            ["search"] => Self::Search,
+            _ => Self::Missing,
+        }
+    }
+}
+
+/// The relative address of an object.
+pub(crate) fn of(kind: &str, name: &str) -> String {
+    format!(
+        "{kind}/{}",
+        form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>()
+    )
+}
+
+/// Empty if it is missing.
+pub(crate) fn parameter(query: &str, name: &str) -> String {
+    let found = form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == name);
+    found.unwrap_or_default().1.into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_label_names_a_stack() {
+        for name in ["shop", "logs", "a/b?c#d", "a b+&=%ü"] {
+            assert_eq!(
+                Page::parse(&of("stacks", name)),
+                Page::Stack(name.to_owned(), Tab::Tasks)
+            );
+        }
+    }
+}

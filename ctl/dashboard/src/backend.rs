@@ -1,0 +1,53 @@
+//! The calls that the dashboard needs. Errors are messages for the user.
+
+use std::time::Duration;
+
+use futures::future::LocalBoxFuture;
+use futures::stream::LocalBoxStream;
+use proto::containers::WatchStatisticsResponse;
+use proto::control::list_deployments_request::Of;
+use proto::logs::{LogLine, LogOptions};
+use types::{ChangePlan, Event, NodeId};
+
+use crate::action::Action;
+use crate::snapshot::{Deployment, Findings, Machine, Snapshot};
+
+pub type Call<'a, T> = LocalBoxFuture<'a, Result<T, String>>;
+pub type Feed<T> = LocalBoxStream<'static, Result<T, String>>;
+
+/// A connection with the role of the user. Without a node, a call concerns the machine of the daemon.
+pub trait Backend {
+    /// A cheap call that shows changes. It connects again after a failure.
+    fn pulse(&self) -> Call<'_, Pulse>;
+    fn snapshot(&self) -> Call<'_, Snapshot>;
+    /// The checks of `doctor` that make all nodes work.
+    fn examine(&self) -> Call<'_, Findings>;
+    fn machine(&self, node: Option<NodeId>) -> Call<'_, Machine>;
+    /// Oldest first.
+    fn history(&self, of: Of) -> Call<'_, Vec<Deployment>>;
+    fn statistics(
+        &self,
+        node: Option<NodeId>,
+        period: Duration,
+    ) -> Call<'_, Feed<WatchStatisticsResponse>>;
+    fn logs(&self, source: LogSource, options: LogOptions) -> Call<'_, Feed<Vec<LogLine>>>;
+    /// Those of the last day, and all that follow.
+    fn events(&self, is_audit: bool) -> Call<'_, Feed<Vec<Event>>>;
+    fn plan(&self, action: Action) -> Call<'_, ChangePlan>;
+    /// `content` is that of a secret or config.
+    fn apply(&self, action: Action, content: Vec<u8>) -> Call<'_, ()>;
+}
+
+#[derive(Default)]
+pub struct Pulse {
+    /// Differs after each change of the swarm; 0 if the daemon has none.
+    pub version: u64,
+    /// Why the data can be old.
+    pub warning: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub enum LogSource {
+    Services(Vec<String>),
+    Container(String),
+}

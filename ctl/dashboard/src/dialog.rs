@@ -1,0 +1,90 @@
+//! The form that shows the plan and the command of an action, before the user confirms it.
+
+use maud::{Markup, html};
+use types::ChangePlan;
+use types::change_plan::TaskEffect;
+
+use crate::action::{Action, Verb};
+use crate::address::parameter;
+use crate::parts::{Tone, badge, command, differences, prose, table};
+use crate::snapshot::Snapshot;
+
+/// The fields for content have no name, so only the confirmation sends it.
+pub(crate) fn form(
+    swarm: &Snapshot,
+    verb: Verb,
+    query: &str,
+    planned: &Result<(ChangePlan, Action), String>,
+) -> Markup {
+    let (name, number) = (parameter(query, "name"), parameter(query, "number"));
+    let node = name.parse().ok().and_then(|id| swarm.nodes.get(&id));
+    let confirmed = planned
+        .as_ref()
+        .ok()
+        .map(|(_, it)| format!("{}&basis={}", it.query(), it.basis(swarm)));
+    html! {
+        form autocomplete="off" {
+            h2 #action {
+                (verb.label()) " "
+                @if let Some(it) = node { (it.node.hostname()) } @else if !verb.creates() { (name) }
+            }
+            input type="hidden" name="verb" value=(verb.key());
+            @if verb.creates() {
+                label { "Name" input name="name" required autofocus; }
+            } @else {
+                input type="hidden" name="name" value=(name);
+            }
+            @if verb == Verb::Scale {
+                label { "Replicas" input type="number" name="number" min="0" value=(number) required autofocus; }
+            } @else {
+                input type="hidden" name="number" value=(number);
+            }
+            @if verb.has_content() {
+                @let is_secret = matches!(verb, Verb::CreateSecret | Verb::UpdateSecret);
+                label { "Content" textarea.masked[is_secret] rows="4" spellcheck="false" {} }
+                label { "or a file" input type="file"; }
+            }
+            div {
+                @match planned {
+                    Ok((changes, action)) => {
+                        h3 { "Plan" } (plan(changes))
+                        h3 { "Command" } (command(swarm, &action.command()))
+                    }
+                    Err(problem) => { @if !name.is_empty() { p.error { (prose(problem)) } } }
+                }
+            }
+            p.error #failure role="alert" {}
+            footer {
+                button type="button" data-close autofocus[!verb.has_content()] { "Cancel" }
+                button.primary #confirm disabled[confirmed.is_none()] value=[confirmed] { "Confirm" }
+            }
+        }
+    }
+}
+
+fn plan(plan: &ChangePlan) -> Markup {
+    let count = |effect| plan.tasks.iter().filter(|it| it.effect == effect).count();
+    let tasks = table(
+        &["Task", "Effect", "Node"],
+        plan.tasks.iter().take(50),
+        |task| {
+            let effect = match task.effect {
+                TaskEffect::Start => badge(Tone::Good, "starts"),
+                TaskEffect::Stop => badge(Tone::Quiet, "stops"),
+                TaskEffect::Wait => badge(Tone::Warning, "waits"),
+            };
+            html! { tr { td { (task.name) } td { (effect) } td.wide { (task.node) " " (task.reason) } } }
+        },
+    );
+    html! {
+        (differences(&plan.objects))
+        @for warning in &plan.warnings { p { (prose(warning)) } }
+        @if let Some(tasks) = tasks {
+            p {
+                "Tasks: " (count(TaskEffect::Start)) " start, " (count(TaskEffect::Stop)) " stop, "
+                (count(TaskEffect::Wait)) " wait, " (plan.kept_tasks) " continue."
+            }
+            (tasks)
+        }
+    }
+}

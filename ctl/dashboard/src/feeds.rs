@@ -1,0 +1,215 @@
+//! The data that a page needs beyond the snapshot. All of it is bounded.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use futures::TryStreamExt as _;
+use proto::control::list_deployments_request::Of;
+use proto::logs::{LogLine, LogOptions};
+use tokio::time::sleep;
+use types::{Event, NodeId, Timestamp};
+
+use crate::backend::LogSource;
+use crate::meter::{self, Meter};
+use crate::snapshot::{Deployment, Machine};
+use crate::source::{RETRY_PAUSE, Source, limited};
+
+pub(crate) const LINES_MAX: usize = 300;
+const LINE_BYTES_MAX: usize = 2000;
+
+/// Each list of another node needs a connection to it.
+const OTHER_MACHINE_PERIOD: Duration = Duration::from_secs(15);
+const OWN_MACHINE_PERIOD: Duration = Duration::from_millis(700);
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Need {
+    Statistics(Option<NodeId>),
+    Machine(Option<NodeId>),
+    /// With a number that differs after each change.
+    History(Of, u64),
+    Logs(LogSource),
+    Events {
+        is_audit: bool,
+    },
+    Examination,
+}
+
+#[derive(Default)]
+pub(crate) struct Feeds {
+    /// In lower case.
+    pub(crate) filter: String,
+    /// The number of earlier lines to read from each task.
+    pub(crate) tail: u64,
+    pub(crate) meter: Meter,
+    pub(crate) machines: BTreeMap<Option<NodeId>, Machine>,
+    pub(crate) history: Option<Vec<Deployment>>,
+    /// Oldest first, each with a number of its own.
+    pub(crate) lines: VecDeque<(u64, LogLine)>,
+    line_count: u64,
+    pub(crate) events: VecDeque<Event>,
+    pub(crate) problems: Vec<(Need, String)>,
+    pub(crate) has_changed: bool,
+}
+
+impl Feeds {
+    pub(crate) fn new(filter: &str) -> Self {
+        Self {
+            filter: filter.trim().to_lowercase(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn matches<'a>(&self, texts: impl IntoIterator<Item = &'a str>) -> bool {
+        self.filter.is_empty()
+            || texts
+                .into_iter()
+                .any(|it| it.to_lowercase().contains(&self.filter))
+    }
+
+    fn add_lines(&mut self, lines: Vec<LogLine>) {
+        for mut line in lines {
+            if !self.matches([&*String::from_utf8_lossy(&line.line)]) {
+                continue;
+            }
+            if line.line.len() > LINE_BYTES_MAX {
+                line.line = [&line.line[..LINE_BYTES_MAX], "…".as_bytes()].concat();
+            }
+            self.line_count += 1;
+            let index = self
+                .lines
+                .partition_point(|(_, it)| it.timestamp <= line.timestamp);
+            self.lines.insert(index, (self.line_count, line));
+            if self.lines.len() > LINES_MAX {
+                self.lines.pop_front();
+            }
+        }
+    }
+
+    fn add_events(&mut self, events: Vec<Event>) {
+        for event in events {
+            let words = [&event.kind.to_string(), &event.action, &event.id];
+            if self.matches(
+                words
+                    .into_iter()
+                    .chain(event.attributes.values())
+                    .map(String::as_str),
+            ) {
+                self.events.push_front(event);
+                self.events.truncate(LINES_MAX);
+            }
+        }
+    }
+
+    /// Notes the success of a feed.
+    pub(crate) fn changed(&mut self, need: &Need) -> &mut Self {
+        self.problems.retain(|(it, _)| it != need);
+        self.has_changed = true;
+        self
+    }
+}
+
+impl Need {
+    /// Never returns.
+    pub(crate) async fn supply(self, source: &Source, feeds: &RefCell<Feeds>) {
+        let mut retry_pause = RETRY_PAUSE;
+        loop {
+            match self.read(source, feeds).await {
+                Ok(pause) => sleep(pause).await,
+                Err(problem) => {
+                    feeds
+                        .borrow_mut()
+                        .changed(&self)
+                        .problems
+                        .push((self.clone(), problem));
+                    sleep(retry_pause).await;
+                    retry_pause = OTHER_MACHINE_PERIOD.min(2 * retry_pause);
+                }
+            }
+        }
+    }
+
+    /// Returns the time until it is due again.
+    async fn read(&self, source: &Source, feeds: &RefCell<Feeds>) -> Result<Duration, String> {
+        let backend = &source.backend;
+        let changed = || std::cell::RefMut::map(feeds.borrow_mut(), |it| it.changed(self));
+        match self {
+            Self::Statistics(node) => {
+                let mut feed = limited(backend.statistics(*node, meter::PERIOD)).await?;
+                while let Some(counters) = limited(Box::pin(feed.try_next())).await? {
+                    changed().meter.add(*node, counters, Timestamp::now());
+                }
+            }
+            Self::Machine(node) => {
+                let machine = limited(backend.machine(*node)).await?;
+                changed().machines.insert(*node, machine);
+                return Ok(node.map_or(OWN_MACHINE_PERIOD, |_| OTHER_MACHINE_PERIOD));
+            }
+            Self::History(of, _) => {
+                let history = limited(backend.history(of.clone())).await?;
+                changed().history = Some(history);
+            }
+            Self::Logs(of) => {
+                let since = feeds
+                    .borrow()
+                    .lines
+                    .back()
+                    .map_or(0, |(_, it)| it.timestamp.saturating_add(1));
+                let options = LogOptions {
+                    follow: true,
+                    tail: Some(feeds.borrow().tail),
+                    since,
+                    ..LogOptions::default()
+                };
+                let mut feed = limited(backend.logs(of.clone(), options)).await?;
+                changed();
+                while let Some(lines) = feed.try_next().await? {
+                    changed().add_lines(lines);
+                    tokio::task::yield_now().await;
+                }
+            }
+            Self::Events { is_audit } => {
+                let mut feed = limited(backend.events(*is_audit)).await?;
+                changed().events.clear();
+                while let Some(events) = feed.try_next().await? {
+                    changed().add_events(events);
+                }
+            }
+            Self::Examination => {
+                source.wants_examination.notify_one();
+                // It is in the audit log, so an open page does not repeat it.
+                std::future::pending::<()>().await;
+            }
+        }
+        Ok(RETRY_PAUSE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flood_of_lines_leaves_the_newest_that_match() {
+        let mut feeds = Feeds::new(" Error ");
+        let line = |timestamp: u64| LogLine {
+            timestamp,
+            line: ["ERROR", "fine"][timestamp as usize % 2].repeat(500).into(),
+            ..LogLine::default()
+        };
+        feeds.add_lines((0..2000).rev().map(line).collect());
+        assert!(
+            feeds
+                .lines
+                .iter()
+                .map(|it| it.1.timestamp)
+                .eq((1400..2000).step_by(2))
+        );
+        assert!(
+            feeds
+                .lines
+                .iter()
+                .all(|it| it.1.line.ends_with("…".as_bytes()))
+        );
+    }
+}

@@ -1,0 +1,27 @@
+//! The web pages of `swarmctl dashboard`.
+//!
+//! A [`Backend`] makes all calls, so this crate has no rules of the swarm. Pages are pure functions of a
+//! [`Snapshot`] and of their own feeds, such as logs. Each open page has a stream of server-sent events with
+//! its newest HTML, which a script merges into the document. Everything runs in the caller's task.
+
+mod access;
+mod action;
+mod address;
+mod backend;
+mod dialog;
+mod feeds;
+mod live;
+mod meter;
+mod pages;
+mod parts;
+mod server;
+mod snapshot;
+mod source;
+mod view;
+
+pub use action::{Action, Verb, quote};
+pub use backend::{Backend, Call, Feed, LogSource, Pulse};
+pub use server::Server;
+pub use snapshot::{
+    Deployment, Findings, Job, Machine, NodeView, RouteView, ServiceView, Snapshot,
+};

@@ -1,0 +1,205 @@
+//! Turns the counters of nodes into rates, and keeps their course since a page was opened.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use proto::containers::WatchStatisticsResponse;
+use types::{NodeId, Timestamp};
+
+pub(crate) const PERIOD: Duration = Duration::from_secs(2);
+
+/// A node without a measurement for this time is not counted.
+const AGE_MAX: Duration = Duration::from_secs(7);
+
+/// Beyond this, neighbors are merged.
+const POINTS_MAX: usize = 300;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Load {
+    pub(crate) cpus: f64,
+    pub(crate) bytes: f64,
+    /// Per second.
+    pub(crate) requests: f64,
+    pub(crate) errors: f64,
+}
+
+impl Load {
+    fn zip(self, other: Self, combine: fn(f64, f64) -> f64) -> Self {
+        Self {
+            cpus: combine(self.cpus, other.cpus),
+            bytes: combine(self.bytes, other.bytes),
+            requests: combine(self.requests, other.requests),
+            errors: combine(self.errors, other.errors),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Meter {
+    nodes: HashMap<Option<NodeId>, Reading>,
+    /// Each point has the peaks of its period.
+    pub(crate) course: Vec<(Timestamp, Load)>,
+    merges: u32,
+    samples: u64,
+    pub(crate) latest: Option<Load>,
+}
+
+struct Reading {
+    at: Timestamp,
+    counters: WatchStatisticsResponse,
+    /// By name of the container, or ID of the routed service. They need two measurements.
+    rates: Option<Vec<(String, Load)>>,
+}
+
+impl Meter {
+    pub(crate) fn add(
+        &mut self,
+        node: Option<NodeId>,
+        counters: WatchStatisticsResponse,
+        at: Timestamp,
+    ) {
+        let rates = self
+            .nodes
+            .get(&node)
+            .map(|old| rates(&old.counters, &counters, at.since(old.at).max(PERIOD)));
+        self.nodes.insert(
+            node,
+            Reading {
+                at,
+                counters,
+                rates,
+            },
+        );
+    }
+
+    pub(crate) fn of_node(&self, node: NodeId) -> Option<Load> {
+        Some(sum(self.nodes.get(&Some(node))?.rates.as_ref()?.iter()))
+    }
+
+    /// Adds the sum of the selected containers and services to the course.
+    pub(crate) fn sample(&mut self, selects: impl Fn(&str) -> bool, now: Timestamp) {
+        self.nodes.retain(|_, it| now.since(it.at) < AGE_MAX);
+        let mut rates = self
+            .nodes
+            .values()
+            .filter_map(|it| it.rates.as_ref())
+            .peekable();
+        self.latest = rates
+            .peek()
+            .is_some()
+            .then(|| sum(rates.flatten().filter(|it| selects(&it.0))));
+        let Some(load) = self.latest else { return };
+        match self
+            .course
+            .last_mut()
+            .filter(|_| !self.samples.is_multiple_of(1 << self.merges))
+        {
+            Some((_, peak)) => *peak = peak.zip(load, f64::max),
+            None => self.course.push((now, load)),
+        }
+        self.samples += 1;
+        if self.course.len() == POINTS_MAX {
+            self.course = self
+                .course
+                .chunks(2)
+                .map(|it| (it[0].0, it[0].1.zip(it[1].1, f64::max)))
+                .collect();
+            self.merges += 1;
+        }
+    }
+}
+
+fn sum<'a>(rates: impl Iterator<Item = &'a (String, Load)>) -> Load {
+    rates.fold(Load::default(), |sum, (_, load)| {
+        sum.zip(*load, |a, b| a + b)
+    })
+}
+
+fn rates(
+    old: &WatchStatisticsResponse,
+    new: &WatchStatisticsResponse,
+    elapsed: Duration,
+) -> Vec<(String, Load)> {
+    let before: HashMap<_, _> = old.containers.iter().map(|it| (&it.id, it)).collect();
+    let containers = new.containers.iter().map(|new| {
+        let old = before.get(&new.id).unwrap_or(&new);
+        let cpus = new.cpu_nanos.saturating_sub(old.cpu_nanos) as f64
+            / new.time.saturating_sub(old.time).max(1) as f64;
+        (
+            new.name.trim_start_matches('/').to_owned(),
+            Load {
+                cpus,
+                bytes: new.memory_bytes as f64,
+                ..Load::default()
+            },
+        )
+    });
+    let services = new.requests.iter().map(|(id, new)| {
+        let old = old.requests.get(id).unwrap_or(new);
+        let rate = |new: u64, old| new.saturating_sub(old) as f64 / elapsed.as_secs_f64();
+        (
+            id.clone(),
+            Load {
+                requests: rate(new.total, old.total),
+                errors: rate(new.errors, old.errors),
+                ..Load::default()
+            },
+        )
+    });
+    containers.chain(services).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::containers::{ContainerStatistics, RoutedRequests};
+
+    use super::*;
+
+    #[test]
+    fn day_of_measurements_keeps_start_and_peak_in_few_points() {
+        let mut meter = Meter::default();
+        for second in (0..86_400).step_by(2) {
+            let now = Timestamp::from_secs(second);
+            let container = |name: &str| ContainerStatistics {
+                id: name.into(),
+                name: name.into(),
+                time: now.0,
+                cpu_nanos: now.0 / 2,
+                memory_bytes: u64::from(second == 5000),
+                ..ContainerStatistics::default()
+            };
+            let requests = [(
+                "service".into(),
+                RoutedRequests {
+                    total: 10 * second,
+                    errors: second,
+                },
+            )]
+            .into();
+            meter.add(
+                None,
+                WatchStatisticsResponse {
+                    containers: ["web", "db"].map(container).into(),
+                    requests,
+                },
+                now,
+            );
+            meter.sample(|name| name != "db", now);
+        }
+        assert_eq!(
+            meter.course[0],
+            (
+                Timestamp::from_secs(2),
+                Load {
+                    cpus: 0.5,
+                    bytes: 0.0,
+                    requests: 10.0,
+                    errors: 1.0
+                }
+            )
+        );
+        assert!(meter.course.len() < POINTS_MAX && meter.course.iter().any(|it| it.1.bytes > 0.0));
+        meter.sample(|_| true, Timestamp::from_secs(90_000));
+        assert_eq!(meter.latest, None);
+    }
+}

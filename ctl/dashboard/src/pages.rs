@@ -1,0 +1,252 @@
+//! The frame of all pages, and the selection of their content.
+
+mod charts;
+mod details;
+mod lists;
+mod machine;
+mod overview;
+mod states;
+mod streams;
+
+use maud::{DOCTYPE, Markup, html};
+
+use crate::action::Verb;
+use crate::address::Page;
+use crate::parts::{button, command, prose, section};
+use crate::view::View;
+
+/// Address and title of each entry of the menu, and whether it needs a swarm.
+const MENU: [(&str, &str, bool); 11] = [
+    (".", "Overview", false),
+    ("stacks", "Stacks", true),
+    ("services", "Services", true),
+    ("jobs", "Jobs", true),
+    ("routes", "Routes", true),
+    ("nodes", "Nodes", true),
+    ("containers", "Containers", false),
+    ("volumes", "Volumes", false),
+    ("secrets", "Secrets and configs", true),
+    ("events", "Events", false),
+    ("audit", "Audit", false),
+];
+
+pub(crate) fn document(view: &View<'_>, base: &str) -> Markup {
+    let searched = (*view.page == Page::Search).then_some(&view.feeds.filter);
+    html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (title(view)) " · swarm" }
+                base href=(base);
+                link rel="icon" href="icon.svg";
+                link rel="stylesheet" href="style.css";
+                script type="module" src="script.js" {}
+            }
+            body {
+                a #skip href="#main" { "Skip to the content" }
+                header #top {
+                    a.brand href="." { img src="icon.svg" alt="" width="24" height="24"; "swarm" }
+                    form action="search" role="search" {
+                        input #search type="search" name="q" value=[searched] data-filter[searched.is_some()]
+                            placeholder="Search (press /)" aria-label="Search" autocomplete="off";
+                    }
+                    span.context { (view.swarm.name) @if view.swarm.is_reader { " · read-only" } }
+                }
+                p.banner #offline role="alert" {}
+                #live { (live(view)) }
+                dialog aria-labelledby="action" {}
+                p #toast role="status" {}
+            }
+        }
+    }
+}
+
+/// The part that changes.
+pub(crate) fn live(view: &View<'_>) -> Markup {
+    let entries = MENU.iter().filter(|(address, _, needs_swarm)| {
+        (view.swarm.is_swarm() || !needs_swarm) && !(view.swarm.is_reader && *address == "audit")
+    });
+    html! {
+        nav #menu aria-label="Pages" {
+            @for (address, title, _) in entries {
+                a href=(address) aria-current=[(*title == entry(view.page)).then_some("page")] { (title) }
+            }
+        }
+        main #main tabindex="-1" {
+            p.banner role="alert" { @if let Some(banner) = &view.banner { (prose(banner)) } }
+            div {
+                @if let Some((_, problem)) = view.feeds.problems.first().filter(|_| view.banner.is_none()) {
+                    p.note { "This page is incomplete: " (prose(problem)) }
+                }
+            }
+            (content(view).unwrap_or_else(|| missing(view)))
+        }
+    }
+}
+
+fn entry(page: &Page) -> &'static str {
+    match page {
+        Page::Overview => "Overview",
+        Page::Stacks | Page::Stack(..) => "Stacks",
+        Page::Services | Page::Service(..) => "Services",
+        Page::Jobs => "Jobs",
+        Page::Nodes | Page::Node(_) => "Nodes",
+        Page::Containers | Page::Container(_) => "Containers",
+        Page::Routes => "Routes",
+        Page::Volumes => "Volumes",
+        Page::Contents => "Secrets and configs",
+        Page::Events => "Events",
+        Page::Audit => "Audit",
+        Page::Search => "Search",
+        Page::Missing => "Not found",
+    }
+}
+
+fn title(view: &View<'_>) -> String {
+    match view.page {
+        Page::Stack(name, _) | Page::Service(name, _) | Page::Container(name) => name.clone(),
+        Page::Node(id) => view
+            .swarm
+            .nodes
+            .get(id)
+            .map_or_else(|| id.to_string(), |it| it.node.hostname()),
+        page => entry(page).to_owned(),
+    }
+}
+
+fn missing(view: &View<'_>) -> Markup {
+    html! {
+        header { h1 { (title(view)) } }
+        .empty { p { "There is nothing at this address. It may have been removed." } a href="." { "Overview" } }
+    }
+}
+
+fn content(view: &View<'_>) -> Option<Markup> {
+    let (table, hint, example) = match view.page {
+        Page::Overview => return Some(overview::page(view)),
+        Page::Stack(name, tab) => return details::stack(view, name, *tab),
+        Page::Service(name, tab) => {
+            return Some(details::service(view, view.swarm.service(name)?, *tab));
+        }
+        Page::Node(id) => return Some(details::node(view, view.swarm.nodes.get(id)?)),
+        Page::Container(name) => return machine::container(view, name),
+        Page::Missing => return None,
+        Page::Stacks => (
+            lists::stacks(view),
+            "A stack is an application from a compose file.",
+            "stack deploy -c compose.yaml shop",
+        ),
+        Page::Services => (
+            lists::services(view),
+            "A service keeps its containers running.",
+            "service create --name web --replicas 3 nginx",
+        ),
+        Page::Jobs => (
+            lists::jobs(view),
+            "A job runs to its end, once or on a schedule.",
+            "service create --mode replicated-job --schedule '0 3 * * *' IMAGE",
+        ),
+        Page::Routes => (
+            lists::routes(view),
+            "A route gives a service a host name and HTTPS.",
+            "service update --route-add shop.example.com web",
+        ),
+        Page::Nodes => (
+            lists::nodes(view),
+            "Only managers know the nodes of a swarm.",
+            "init",
+        ),
+        Page::Containers => (
+            containers(view),
+            "Containers of all nodes appear here.",
+            "run -d --name web nginx",
+        ),
+        Page::Volumes => (
+            machine::volumes(view),
+            "A volume keeps data beyond its container.",
+            "volume create data",
+        ),
+        Page::Contents => (
+            sections([
+                ("Secrets", lists::secrets(view)),
+                ("Configs", lists::configs(view)),
+            ]),
+            "Secrets and configs are files for the tasks of a service.",
+            "secret create password FILE",
+        ),
+        Page::Audit if view.swarm.is_reader => (None, "The audit log needs the role operator.", ""),
+        Page::Events | Page::Audit => (
+            streams::events(view),
+            "Entries of the last day appear here.",
+            "",
+        ),
+        Page::Search => (
+            search(view),
+            "Search for a name, ID, image, host or label.",
+            "",
+        ),
+    };
+    Some(list(view, table, hint, example))
+}
+
+fn list(view: &View<'_>, table: Option<Markup>, hint: &str, example: &str) -> Markup {
+    html! {
+        header {
+            h1 { (entry(view.page)) }
+            @if *view.page != Page::Search { (streams::filter(view)) }
+            @if *view.page == Page::Contents {
+                @for verb in [Verb::CreateSecret, Verb::CreateConfig] { (button(view.swarm, verb, "", None)) }
+            }
+        }
+        @if let Some(table) = table {
+            (table)
+        } @else if view.feeds.filter.is_empty() {
+            .empty { h2 { "Nothing here yet" } p { (hint) } @if !example.is_empty() { (command(view.swarm, example)) } }
+        } @else {
+            .empty { p { "Nothing matches “" (view.feeds.filter) "”." } }
+        }
+        @if matches!(view.page, Page::Containers | Page::Search) && view.is_large() {
+            p.note { "In a swarm of this size, containers without a service are on the pages of their nodes." }
+        }
+    }
+}
+
+fn containers(view: &View<'_>) -> Option<Markup> {
+    sections([
+        ("Tasks", lists::tasks(view)),
+        (
+            if view.swarm.is_swarm() {
+                "Without a service"
+            } else {
+                "On this machine"
+            },
+            machine::containers(view),
+        ),
+    ])
+}
+
+fn sections<const N: usize>(all: [(&str, Option<Markup>); N]) -> Option<Markup> {
+    all.iter()
+        .any(|it| it.1.is_some())
+        .then(|| html! { @for (title, table) in all { (section(title, table)) } })
+}
+
+fn search(view: &View<'_>) -> Option<Markup> {
+    if view.feeds.filter.is_empty() {
+        return None;
+    }
+    sections([
+        ("Stacks", lists::stacks(view)),
+        ("Services", lists::services(view)),
+        ("Jobs", lists::jobs(view)),
+        ("Nodes", lists::nodes(view)),
+        ("Routes", lists::routes(view)),
+        ("Networks", lists::networks(view)),
+        ("Volumes", machine::volumes(view)),
+        ("Secrets", lists::secrets(view)),
+        ("Configs", lists::configs(view)),
+        ("Containers", machine::containers(view)),
+        ("Tasks", lists::tasks(view)),
+    ])
+}

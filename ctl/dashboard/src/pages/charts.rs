@@ -1,0 +1,58 @@
+//! Charts of the load since the page was opened.
+
+use maud::{Markup, html};
+use syntax::human;
+
+use crate::meter::Load;
+use crate::parts::clock;
+use crate::view::View;
+
+pub(super) fn all(view: &View<'_>, has_requests: bool) -> Markup {
+    html! {
+        .charts {
+            (chart(view, "Processor", |it| it.cpus, 0.05, |it| format!("{it:.2} CPUs")))
+            (chart(view, "Memory", |it| it.bytes, 1e6, |it| human::memory(it as u64)))
+            @if has_requests {
+                (chart(view, "Requests", |it| it.requests, 1.0, |it| format!("{it:.1}/s")))
+                (chart(view, "Errors (5xx)", |it| it.errors, 1.0, |it| format!("{it:.1}/s")))
+            }
+        }
+    }
+}
+
+/// `top_min` keeps noise small.
+fn chart(
+    view: &View<'_>,
+    title: &str,
+    value: fn(&Load) -> f64,
+    top_min: f64,
+    text: fn(f64) -> String,
+) -> Markup {
+    let meter = &view.feeds.meter;
+    let peak = meter
+        .course
+        .iter()
+        .map(|it| value(&it.1))
+        .fold(0.0, f64::max);
+    let [start, end] =
+        [meter.course.first(), meter.course.last()].map(|it| it.map(|it| it.0).unwrap_or_default());
+    let points = meter.course.iter().map(|(at, load)| {
+        format!(
+            "{:.1},{:.1} ",
+            300.0 * at.since(start).div_duration_f64(end.since(start)),
+            59.0 - 52.0 * value(load) / peak.max(top_min)
+        )
+    });
+    let points: String = points.collect();
+    html! {
+        figure.card {
+            figcaption { span.note { (title) } b { (meter.latest.map_or("–".to_owned(), |it| text(value(&it)))) } }
+            svg viewBox="0 0 300 60" preserveAspectRatio="none" aria-hidden="true" {
+                @if start < end { polygon points={ (points) "300,60 0,60" } {} polyline points=(points) {} }
+            }
+            p.note {
+                @if start.is_set() { "Peak " (text(peak)) " since " (clock(start)) } @else { "No measurement yet" }
+            }
+        }
+    }
+}

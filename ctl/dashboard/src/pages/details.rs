@@ -1,0 +1,198 @@
+//! The pages of one stack, service or node.
+
+use maud::{Markup, html};
+use syntax::human;
+use types::deployment::Outcome;
+use types::node::Availability;
+
+use super::overview::findings;
+use super::{charts, lists, machine, states, streams};
+use crate::action::Verb;
+use crate::address::{self, Tab};
+use crate::parts::{
+    Tone, ago, badge, button, differences, facts, image, labels, link, prose, section,
+};
+use crate::snapshot::{NodeView, ServiceView};
+use crate::view::{NODES_MAX, View};
+
+pub(super) fn stack(view: &View<'_>, name: &str, tab: Tab) -> Option<Markup> {
+    let services =
+        html! { (section("Services", lists::services(view))) (section("Jobs", lists::jobs(view))) };
+    view.services().first()?;
+    Some(html! {
+        header { h1 { (name) } (button(view.swarm, Verb::RollBackStack, name, None)) }
+        (tabs(view, ("stacks", name, Verb::RollBackStack), tab, &services))
+    })
+}
+
+pub(super) fn service(view: &View<'_>, it: &ServiceView, tab: Tab) -> Markup {
+    let (service, spec) = (&it.service, &it.service.spec);
+    let button = |verb, number| button(view.swarm, verb, it.name(), number);
+    let ended = service
+        .update_status
+        .as_ref()
+        .filter(|_| states::update(it).is_none());
+    let details = facts(&[
+        ("Image", image(&spec.task.container.image.to_string())),
+        ("Mode", html! { (spec.mode.as_str()) }),
+        (
+            "Stack",
+            it.stack().map(|it| link("stacks", it)).unwrap_or_default(),
+        ),
+        ("Reached at", html! { (lists::endpoints(it)) }),
+        (
+            "Schedule",
+            html! { @if let Some(job) = &it.job { (job.schedule) } },
+        ),
+        (
+            "Autoscaling",
+            html! { @if let Some(it) = &service.scaling { (it.reason) } },
+        ),
+        (
+            "Last update",
+            html! { @if let Some(it) = ended { (it.message) } },
+        ),
+    ]);
+    html! {
+        header {
+            h1 { (it.name()) (states::service(it)) }
+            @if it.job.is_some() {
+                (button(Verb::RunJob, None))
+            } @else {
+                @if spec.mode.replicas().is_some() { (button(Verb::Scale, spec.mode.replicas())) }
+                (button(Verb::Restart, None))
+            }
+            @if service.previous_spec.is_some() { (button(Verb::RollBack, None)) }
+        }
+        (details)
+        (tabs(view, ("services", it.name(), Verb::RollBack), tab, &Markup::default()))
+        (section("Labels", (tab == Tab::Tasks && !spec.labels.is_empty()).then(|| labels(&spec.labels))))
+    }
+}
+
+fn tabs(
+    view: &View<'_>,
+    (kind, name, rollback): (&str, &str, Verb),
+    tab: Tab,
+    above_tasks: &Markup,
+) -> Markup {
+    let (services, nodes) = (view.services(), view.measured_nodes().len());
+    let tabs = [
+        (Tab::Tasks, "", "Tasks"),
+        (Tab::Logs, "/logs", "Logs"),
+        (Tab::History, "/history", "History"),
+    ];
+    html! {
+        (findings(view, |name| services.iter().any(|it| it.name() == name)))
+        div { @for service in &services { (progress(view, service).unwrap_or_default()) } }
+        nav.tabs aria-label="Views" {
+            @for (own, path, title) in tabs {
+                a href={ (address::of(kind, name)) (path) } aria-current=[(own == tab).then_some("page")] { (title) }
+            }
+        }
+        @match tab {
+            Tab::Logs => (streams::logs(view)),
+            Tab::History => (history(view, name, rollback)),
+            Tab::Tasks => {
+                (charts::all(view, services.iter().any(|it| it.service.spec.has_routes())))
+                p.note { @if nodes > NODES_MAX { "The charts cover " (NODES_MAX) " of " (nodes) " nodes." } }
+                (above_tasks)
+                (section("Tasks", lists::tasks(view)))
+            }
+        }
+    }
+}
+
+/// An update or trial that has not ended.
+fn progress(view: &View<'_>, it: &ServiceView) -> Option<Markup> {
+    let (state, service) = (states::update(it)?, &it.service);
+    let status = service.update_status.as_ref()?;
+    Some(html! {
+        .card.progress {
+            .line {
+                (link("services", it.name())) (state) span.note { (prose(&status.message)) }
+                @if service.open_trial().is_some() { (button(view.swarm, Verb::Promote, it.name(), None)) }
+            }
+            @if let Some(trial) = service.open_trial() {
+                label {
+                    "Traffic: " b { (trial.share) " % candidates" } ", " (100_u8.saturating_sub(trial.share)) " % stable"
+                    progress max="100" value=(trial.share) {}
+                }
+                p.list {
+                    @for (index, step) in service.spec.update_steps().iter().enumerate() {
+                        @let tone = match index.cmp(&trial.passed_steps.into()) {
+                            std::cmp::Ordering::Less => Tone::Good,
+                            std::cmp::Ordering::Equal => Tone::Busy,
+                            std::cmp::Ordering::Greater => Tone::Quiet,
+                        };
+                        span.badge.(tone) {
+                            @if step.shadow > 0 { "shadow " } (step.share.max(step.shadow)) " %"
+                            @if let Some(time) = step.duration { " for " (human::duration(time).to_lowercase()) }
+                        }
+                    }
+                }
+            } @else {
+                label { (it.updated) " of " (it.desired) " tasks are updated" progress max=(it.desired) value=(it.updated) {} }
+            }
+        }
+    })
+}
+
+fn history(view: &View<'_>, name: &str, rollback: Verb) -> Markup {
+    html! {
+        @for (age, deployment) in view.feeds.history.iter().flatten().rev().enumerate() {
+            @let it = &deployment.view;
+            details.card #{ "deployment" (it.number) } open[age == 0] {
+                summary.line {
+                    b { "#" (it.number) }
+                    @match it.outcome {
+                        Outcome::Succeeded => (badge(Tone::Good, "succeeded")),
+                        Outcome::Failed => (badge(Tone::Bad, "failed")),
+                        Outcome::Unfinished if age == 0 => (badge(Tone::Busy, "in progress")),
+                        Outcome::Unfinished => (badge(Tone::Quiet, "unfinished")),
+                    }
+                    span { (deployment.summary) } span.note { (it.user) } (ago(view.now, it.created_at))
+                }
+                @for warning in &it.changes.warnings { p.note { (warning) } }
+                (differences(&it.changes.objects))
+                @if age > 0 { (button(view.swarm, rollback, name, Some(it.number))) }
+            }
+        }
+    }
+}
+
+pub(super) fn node(view: &View<'_>, it: &NodeView) -> Markup {
+    let (node, name) = (&it.node, it.node.hostname());
+    let machine = node.description.clone().unwrap_or_default();
+    let button = |verb| button(view.swarm, verb, &node.id.to_string(), None);
+    let details = facts(&[
+        ("Role", html! { (states::role(it)) }),
+        (
+            "Address",
+            html! { @if let Some(address) = node.status.addr { (address) } },
+        ),
+        (
+            "CPUs",
+            html! { (types::cpus::decimal(machine.resources.nano_cpus)) },
+        ),
+        (
+            "Memory",
+            html! { (human::memory(machine.resources.memory_bytes)) },
+        ),
+        ("Version", html! { (machine.engine_version) }),
+        ("ID", html! { (node.id) }),
+        ("Labels", labels(&node.spec.labels)),
+    ]);
+    html! {
+        header {
+            h1 { (name) (states::node(it)) }
+            @if node.spec.availability != Availability::Active { (button(Verb::Activate)) }
+            @if node.spec.availability != Availability::Drain { (button(Verb::Drain)) }
+        }
+        (details)
+        (findings(view, |it| it == name))
+        (charts::all(view, it.has_proxy && !view.swarm.routes.is_empty()))
+        (section("Tasks", lists::tasks(view)))
+        (section("Containers without a service", machine::containers(view)))
+    }
+}

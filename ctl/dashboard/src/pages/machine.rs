@@ -1,0 +1,150 @@
+//! Containers without a service, and volumes.
+
+use std::collections::{BTreeSet, HashMap};
+
+use maud::{Markup, html};
+use proto::local::{Container, State};
+use types::Timestamp;
+use types::volume::can_name;
+
+use super::{charts, states, streams};
+use crate::parts::{Tone, ago, badge, facts, image, labels, link, node_link, shell, table};
+use crate::view::View;
+
+fn state(container: &Container) -> Markup {
+    match (container.state(), container.health.as_str()) {
+        (State::Running, "unhealthy") => badge(Tone::Bad, "unhealthy"),
+        (State::Running, "starting") => badge(Tone::Busy, "starting"),
+        (State::Running, _) => badge(Tone::Good, "running"),
+        (State::Exited, _) if container.exit_code == 0 => badge(Tone::Quiet, "exited"),
+        (State::Exited | State::Dead, _) => {
+            badge(Tone::Bad, &format!("exited with {}", container.exit_code))
+        }
+        (State::Restarting, _) => badge(Tone::Warning, "restarting"),
+        (State::Created, _) => badge(Tone::Quiet, "created"),
+        (State::Paused, _) => badge(Tone::Quiet, "paused"),
+        (State::Removing, _) => badge(Tone::Quiet, "removing"),
+    }
+}
+
+fn ports(container: &Container) -> String {
+    let published = container.ports.iter().filter(|it| it.published_port > 0);
+    let ports: BTreeSet<_> = published
+        .map(|it| format!("{} → {}", it.published_port, it.target_port))
+        .collect();
+    Vec::from_iter(ports).join(", ")
+}
+
+pub(super) fn containers(view: &View<'_>) -> Option<Markup> {
+    let swarm = view.swarm;
+    let all = view
+        .feeds
+        .machines
+        .iter()
+        .flat_map(|(node, it)| it.containers.iter().map(|it| (*node, it)));
+    let all = all.filter(|(_, it)| {
+        !(it.is_task && swarm.is_swarm()) && view.shows(&[&it.name, &it.id, &it.image], &it.labels)
+    });
+    let columns = [
+        "Name",
+        "State",
+        if swarm.is_swarm() { "Node" } else { "" },
+        "Image",
+        "Ports",
+        "Created",
+        "",
+    ];
+    table(&columns, all, |(node, it)| {
+        html! { tr {
+            td { @if node.is_none() { (link("containers", &it.name)) } @else { b { (it.name) } } }
+            td { (state(it)) }
+            td { (node_link(node.or(swarm.own_node).and_then(|id| swarm.nodes.get(&id)))) }
+            td { (image(&it.image)) }
+            td.wide { (ports(it)) }
+            td { (ago(view.now, Timestamp(it.created))) }
+            td.end { @if node.is_none() && it.state() == State::Running { (shell(swarm, &it.name)) } }
+        } }
+    })
+}
+
+pub(super) fn container(view: &View<'_>, name: &str) -> Option<Markup> {
+    let Some(machine) = view.feeds.machines.get(&None) else {
+        return Some(html! { header { h1 { (name) } } });
+    };
+    let it = machine.containers.iter().find(|it| it.name == name)?;
+    let details = facts(&[
+        ("Image", image(&it.image)),
+        ("Command", html! { (it.command.join(" ")) }),
+        ("Ports", html! { (ports(it)) }),
+        ("Networks", html! { (it.networks.join(", ")) }),
+        ("Mounts", html! { (it.mounts.join(", ")) }),
+        ("Labels", labels(&it.labels)),
+    ]);
+    Some(html! {
+        header { h1 { (name) (state(it)) } (shell(view.swarm, name)) }
+        (details)
+        (charts::all(view, false))
+        h2 { "Logs" }
+        (streams::logs(view))
+    })
+}
+
+pub(super) fn volumes(view: &View<'_>) -> Option<Markup> {
+    if !view.swarm.is_swarm() {
+        let volumes = view
+            .feeds
+            .machines
+            .get(&None)?
+            .volumes
+            .iter()
+            .filter(|it| view.shows(&[&it.name], &it.labels));
+        return table(&["Name", "Driver", "Used by", "Created"], volumes, |it| {
+            html! { tr {
+                td { b { (it.name) } }
+                td { (it.driver) }
+                td.wide { (it.tasks.join(", ")) }
+                td { (ago(view.now, Timestamp(it.created_at))) }
+            } }
+        });
+    }
+    let mut mounts = HashMap::<_, Vec<_>>::new();
+    for task in view
+        .swarm
+        .tasks
+        .iter()
+        .filter(|it| !it.status.state.is_terminal())
+    {
+        mounts.entry(task.node_id).or_default().extend(
+            task.spec
+                .container
+                .mounts
+                .iter()
+                .map(|it| (&it.source, &task.service_name)),
+        );
+    }
+    let nodes = view.swarm.nodes_by_name().into_iter();
+    let volumes = nodes.flat_map(|node| {
+        node.node
+            .description
+            .iter()
+            .flat_map(|it| &it.volumes)
+            .map(move |it| (node, it))
+    });
+    table(
+        &["Name", "Node", "Data", "Services"],
+        volumes.filter(|(_, it)| view.feeds.matches([&*it.name])),
+        |(node, volume)| {
+            let mounts = mounts.get(&Some(node.node.id)).into_iter().flatten();
+            let users: BTreeSet<_> = mounts
+                .filter(|it| can_name(it.0, &volume.name))
+                .map(|it| it.1)
+                .collect();
+            html! { tr {
+                td { b { (volume.name) } }
+                td { (node_link(Some(node))) @if !node.is_ready() { " " (states::node(node)) } }
+                td { @if volume.is_shared { "shared" } @else { "only on this node" } }
+                td.wide.list { @for name in users { (link("services", name)) } }
+            } }
+        },
+    )
+}

@@ -1,0 +1,203 @@
+//! The problems of the swarm, and its nodes with their tasks.
+
+use std::collections::HashMap;
+
+use maud::{Markup, html};
+use syntax::human;
+use types::Task;
+use types::host_check::Finding;
+
+use super::{charts, machine, states};
+use crate::parts::{Tone, badge, command, count, link, node_link, prose, section};
+use crate::snapshot::NodeView;
+use crate::view::View;
+
+const FINDINGS_MAX: usize = 20;
+const CARDS_MAX: usize = 300;
+const TILES_MAX: usize = 100;
+
+/// More tiles on a node have no names.
+const NAMED_TILES_MAX: usize = 24;
+
+pub(super) fn page(view: &View<'_>) -> Markup {
+    let swarm = view.swarm;
+    if !swarm.is_swarm() {
+        return html! {
+            header { h1 { "This machine" } }
+            (findings(view, |_| true))
+            (charts::all(view, false))
+            (section("Containers", machine::containers(view)))
+            .empty {
+                p { "Only a manager shows services and nodes. Connect to one, or create a swarm:" }
+                (command(swarm, "init"))
+            }
+        };
+    }
+    let mut tasks = HashMap::<_, Vec<_>>::new();
+    for task in swarm
+        .tasks
+        .iter()
+        .filter(|it| !it.status.state.is_terminal())
+    {
+        tasks.entry(task.node_id).or_default().push(task);
+    }
+    let mut nodes = swarm.nodes_by_name();
+    nodes.sort_by_key(|it| view.is_large() && it.is_ready());
+    html! {
+        header {
+            h1 { "Overview" }
+            p.note #totals {
+                (nodes.iter().filter(|it| it.is_ready()).count()) " of " (count(nodes.len(), "node")) " ready · "
+                (count(swarm.services.len(), "service")) " · "
+                (count(swarm.tasks.iter().filter(|it| swarm.runs(it)).count(), "task")) " running"
+            }
+        }
+        (findings(view, |_| true))
+        (verdict(view))
+        div {
+            @for service in &swarm.services {
+                @if let Some(state) = states::update(service) { p.card.line { (link("services", service.name())) (state) } }
+            }
+        }
+        (section("Waiting for a node", tasks.get(&None).map(|it| tiles(view, it))))
+        h2 { "Nodes" }
+        .nodes.large[view.is_large()] {
+            @for node in nodes.iter().take(CARDS_MAX) {
+                (card(view, node, tasks.get(&Some(node.node.id)).map_or(&[], Vec::as_slice)))
+            }
+        }
+        @if nodes.len() > CARDS_MAX { p.note { (nodes.len() - CARDS_MAX) " more are not shown. The search finds them." } }
+    }
+}
+
+fn all_findings<'a>(view: &View<'a>) -> impl Iterator<Item = &'a (String, Finding)> {
+    view.swarm
+        .findings
+        .iter()
+        .chain(view.examination.into_iter().flat_map(|it| &it.1).flatten())
+}
+
+/// The problems of the objects with the selected names, errors first.
+pub(super) fn findings(view: &View<'_>, selects: impl Fn(&str) -> bool) -> Markup {
+    let mut found: Vec<_> = all_findings(view).filter(|it| selects(&it.0)).collect();
+    found.sort_by_key(|(_, it)| (!it.is_error, &it.check, &it.problem));
+    let groups: Vec<_> = found.chunk_by(|a, b| a.1 == b.1).collect();
+    html! {
+        section aria-label="Problems" {
+            @for group in groups.iter().take(FINDINGS_MAX) {
+                @let finding = &group[0].1;
+                .card.finding {
+                    @if finding.is_error { (badge(Tone::Bad, "error")) } @else { (badge(Tone::Warning, "warning")) }
+                    div {
+                        p {
+                            @for (index, (name, _)) in group.iter().enumerate() { @if index > 0 { ", " } (subject(view, name)) }
+                            ": " (finding.problem)
+                        }
+                        p.note.sentence { (prose(&finding.remedy)) }
+                    }
+                }
+            }
+            @if groups.len() > FINDINGS_MAX { p.note { code { "swarmctl doctor" } " lists all " (found.len()) " problems." } }
+        }
+    }
+}
+
+fn subject(view: &View<'_>, name: &str) -> Markup {
+    match view
+        .swarm
+        .nodes
+        .values()
+        .find(|it| it.node.hostname() == name)
+    {
+        None if view.swarm.service(name).is_some() => link("services", name),
+        None => html! { b { (name) } },
+        node => node_link(node),
+    }
+}
+
+/// States which checks the problems come from.
+fn verdict(view: &View<'_>) -> Markup {
+    let is_fine = all_findings(view).next().is_none() && view.banner.is_none();
+    html! {
+        .line.card[is_fine] {
+            span { @if is_fine { (badge(Tone::Good, "No problems found")) } }
+            span.note {
+                "Machines, ports and DNS: "
+                @match view.examination {
+                    None if view.swarm.is_reader || view.is_large() => "not checked",
+                    None => "checking…",
+                    Some((at, Ok(_))) => { "checked " (human::ago(view.now, *at).to_lowercase()) }
+                    Some((_, Err(error))) => (error),
+                }
+            }
+            @if !view.swarm.is_reader { button.small data-examine { "Check now" } }
+        }
+    }
+}
+
+fn card(view: &View<'_>, node: &NodeView, tasks: &[&Task]) -> Markup {
+    let size = node
+        .node
+        .description
+        .as_ref()
+        .map(|it| it.resources.clone())
+        .unwrap_or_default();
+    let reserved = || tasks.iter().map(|it| &it.spec.resources.reservations);
+    let (kind, load) = match view.is_large() {
+        true => (
+            " reserved",
+            Some([
+                reserved().map(|it| it.nano_cpus as f64).sum(),
+                reserved().map(|it| it.memory_bytes as f64).sum(),
+            ]),
+        ),
+        false => (
+            "",
+            view.feeds
+                .meter
+                .of_node(node.node.id)
+                .map(|it| [it.cpus * 1e9, it.bytes]),
+        ),
+    };
+    let load = load.filter(|_| node.is_ready());
+    let [cpu, bytes] = load.unwrap_or_default();
+    let cpu = 100.0 * cpu.abs() / size.nano_cpus.max(1) as f64;
+    let meters = [
+        ("CPU", cpu, format!("{cpu:.0} %")),
+        (
+            "Memory",
+            100.0 * bytes / size.memory_bytes.max(1) as f64,
+            human::memory(bytes as u64),
+        ),
+    ];
+    html! {
+        article.card.down[!node.is_ready()] #(node.node.id) {
+            header { h3 { (node_link(Some(node))) } span.note { (states::role(node)) } (states::node(node)) }
+            @for (name, percent, text) in meters {
+                label.load {
+                    span { (name) (kind) }
+                    progress max="100" value=(percent.ceil()) {}
+                    span { @if load.is_some() { (text) } @else { "–" } }
+                }
+            }
+            (tiles(view, tasks))
+        }
+    }
+}
+
+/// The keyboard reaches tasks through the page of their node.
+fn tiles(view: &View<'_>, tasks: &[&Task]) -> Markup {
+    let has_names = !view.is_large() && tasks.len() <= NAMED_TILES_MAX;
+    html! {
+        .tiles {
+            @for task in tasks.iter().take(TILES_MAX) {
+                @let ((tone, state), name) = (states::task(view.swarm, task), states::task_name(task));
+                a.(tone) href={ "services/" (task.service_name) } title={ (name) ": " (state) } tabindex="-1" {
+                    @if has_names { (name) @if tone != Tone::Good { " " (state) } }
+                }
+            }
+            @if tasks.len() > TILES_MAX { span.note { "+" (tasks.len() - TILES_MAX) } }
+            @if tasks.is_empty() { span.note { "No tasks" } }
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The states of objects as words with a tone.
+
+use maud::{Markup, html};
+use types::node::{Availability, NodeState};
+use types::trial::Side;
+use types::update::UpdateState;
+use types::{Task, TaskState};
+
+use crate::parts::{Tone, badge};
+use crate::snapshot::{NodeView, ServiceView, Snapshot};
+
+pub(super) fn task(swarm: &Snapshot, task: &Task) -> (Tone, String) {
+    let tone = match task.status.state {
+        _ if swarm.is_lost(task) => return (Tone::Bad, "lost".to_owned()),
+        TaskState::Running if task.desired_state >= TaskState::Shutdown => {
+            return (Tone::Quiet, "stopping".to_owned());
+        }
+        TaskState::Running => Tone::Good,
+        TaskState::Failed | TaskState::Rejected => Tone::Bad,
+        state if state.is_terminal() => Tone::Quiet,
+        _ if task.status.err.is_empty() => Tone::Busy,
+        _ => Tone::Warning,
+    };
+    (tone, task.status.state.to_string())
+}
+
+/// Without the ID of the node, which names a task of a global service.
+pub(super) fn task_name(task: &Task) -> String {
+    if task.slot == 0 {
+        task.service_name.clone()
+    } else {
+        task.name()
+    }
+}
+
+pub(super) fn is_candidate(swarm: &Snapshot, task: &Task) -> bool {
+    swarm.service(&task.service_name).is_some_and(|it| {
+        it.service.open_trial().is_some() && it.service.side(task) == Side::Candidate
+    })
+}
+
+pub(super) fn node(view: &NodeView) -> Markup {
+    let (state, availability) = (view.node.status.state, view.node.spec.availability);
+    let tone = match state {
+        NodeState::Ready => Tone::Good,
+        NodeState::Down => Tone::Bad,
+        NodeState::Unknown | NodeState::Disconnected => Tone::Warning,
+    };
+    html! {
+        (badge(tone, &state.to_string()))
+        @if availability != Availability::Active { " " (badge(Tone::Quiet, &availability.to_string())) }
+    }
+}
+
+pub(super) fn role(view: &NodeView) -> String {
+    if view.is_leader {
+        "leader".to_owned()
+    } else {
+        view.node.role.to_string()
+    }
+}
+
+pub(super) fn replicas(running: u64, desired: u64) -> Markup {
+    let tone = match running {
+        _ if desired == 0 => Tone::Quiet,
+        0 => Tone::Bad,
+        _ if running < desired => Tone::Warning,
+        _ => Tone::Good,
+    };
+    badge(tone, &format!("{running} of {desired}"))
+}
+
+pub(super) fn service(view: &ServiceView) -> Markup {
+    match &view.job {
+        Some(job) if job.runs.active_runs > 0 => badge(Tone::Busy, &job.status),
+        Some(job) if job.runs.has_failed => badge(Tone::Bad, &job.status),
+        Some(job) if view.service.awaits_first_run() => badge(Tone::Quiet, &job.status),
+        Some(job) => badge(Tone::Good, &job.status),
+        None => replicas(view.running, view.desired),
+    }
+}
+
+/// `None` unless an update has not ended.
+pub(super) fn update(view: &ServiceView) -> Option<Markup> {
+    Some(match view.service.update_status.as_ref()?.state {
+        UpdateState::Completed | UpdateState::RollbackCompleted => return None,
+        UpdateState::Paused | UpdateState::RollbackPaused => badge(Tone::Bad, "update paused"),
+        UpdateState::RollbackStarted => badge(Tone::Busy, "rolling back"),
+        UpdateState::Updating => badge(
+            Tone::Busy,
+            view.service
+                .trial_position()
+                .as_deref()
+                .unwrap_or("updating"),
+        ),
+    })
+}

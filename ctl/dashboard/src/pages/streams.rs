@@ -1,0 +1,99 @@
+//! Logs and events, which follow their source.
+
+use std::collections::HashMap;
+
+use maud::{Markup, html};
+use types::{EventKind, TaskId, Timestamp};
+
+use super::states;
+use crate::feeds::LINES_MAX;
+use crate::parts::{clock, table};
+use crate::view::View;
+
+const EVENTS_MAX: usize = 200;
+
+pub(super) fn filter(view: &View<'_>) -> Markup {
+    html! { input #filter type="search" data-filter value=(view.feeds.filter) placeholder="Filter" aria-label="Filter"; }
+}
+
+pub(super) fn logs(view: &View<'_>) -> Markup {
+    let tasks: HashMap<_, _> = view.tasks().into_iter().map(|it| (it.id, it)).collect();
+    html! {
+        .line {
+            (filter(view))
+            span.note { "The last " (LINES_MAX) " lines that match. Scroll up to pause." }
+        }
+        #log tabindex="0" aria-label="Log" {
+            @for (number, line) in &view.feeds.lines {
+                p #{ "line" (number) } {
+                    (clock(Timestamp(line.timestamp)))
+                    @if let Some(task) = line.task_id.parse::<TaskId>().ok().and_then(|id| tasks.get(&id)) {
+                        b { (states::task_name(task)) @if let Some(it) = view.swarm.node_of(task) { "@" (it.node.hostname()) } }
+                    }
+                    (without_colors(&String::from_utf8_lossy(&line.line)))
+                }
+            }
+            @if view.feeds.lines.is_empty() { p.note { "No lines yet." } }
+        }
+    }
+}
+
+fn without_colors(line: &str) -> String {
+    // Afterwards, each escape character starts a color.
+    let line = types::escape::colored_line(line);
+    let mut parts = line.split('\x1b');
+    parts
+        .next()
+        .into_iter()
+        .chain(parts.filter_map(|it| Some(it.split_once('m')?.1)))
+        .collect()
+}
+
+pub(super) fn events(view: &View<'_>) -> Option<Markup> {
+    let is_audit = view.feeds.events.front()?.kind == EventKind::Audit;
+    let columns = [
+        "Time",
+        if is_audit { "User" } else { "Type" },
+        "Action",
+        "Object",
+        "Details",
+    ];
+    table(
+        &columns,
+        view.feeds.events.iter().take(EVENTS_MAX),
+        |event| {
+            let is_detail =
+                |key: &str| !matches!(key, "name" | "user") && !key.starts_with("com.docker.");
+            html! { tr #(event.index) {
+                td { (clock(event.time)) }
+                td { @if is_audit { (event.attribute("user")) } @else { (event.kind) } }
+                td { b.clipped { (event.action) } }
+                td { span.clipped title=(event.id) { (short(event.attributes.get("name").unwrap_or(&event.id))) } }
+                td.wide.list {
+                    @for (key, value) in event.attributes.iter().filter(|it| is_detail(it.0)) {
+                        span { span.note { (key) " " } (short(value)) }
+                    }
+                }
+            } }
+        },
+    )
+}
+
+/// Drops the digest of an image, and most of the ID of a container.
+fn short(value: &str) -> &str {
+    match value.len() == 64 && value.bytes().all(|it| it.is_ascii_hexdigit()) {
+        true => &value[..12],
+        false => value.split("@sha256:").next().unwrap_or_default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn colors_are_dropped_and_other_sequences_shown() {
+        assert_eq!(
+            super::without_colors("m\x1b[31mred\x1b[0m\x1b[2J\r"),
+            r"mred\u001b[2J"
+        );
+    }
+}

@@ -1,0 +1,162 @@
+//! The elements of which pages consist.
+
+use maud::{Markup, Render, html};
+use syntax::human;
+use types::change_plan::{ObjectEffect, ObjectPlan};
+use types::{Labels, Timestamp};
+
+use crate::action::{Action, Verb};
+use crate::address;
+use crate::snapshot::{NodeView, Snapshot};
+
+const ROWS_MAX: usize = 200;
+
+/// The kind of a state. The style sheet gives each a symbol and a color.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tone {
+    Good,
+    Busy,
+    Warning,
+    Bad,
+    Quiet,
+}
+
+impl Render for Tone {
+    fn render_to(&self, class: &mut String) {
+        class.push_str(["good", "busy", "warning", "bad", "quiet"][*self as usize]);
+    }
+}
+
+pub(crate) fn badge(tone: Tone, text: &str) -> Markup {
+    html! { span.badge.(tone) { (text) } }
+}
+
+pub(crate) fn link(kind: &str, name: &str) -> Markup {
+    html! { a href=(address::of(kind, name)) { (name) } }
+}
+
+pub(crate) fn node_link(node: Option<&NodeView>) -> Markup {
+    html! { @if let Some(it) = node { a href={ "nodes/" (it.node.id) } { (it.node.hostname()) } } }
+}
+
+pub(crate) fn ago(now: Timestamp, then: Timestamp) -> Markup {
+    html! { time title=(then) { (human::ago(now, then)) } }
+}
+
+/// A time of day, which the script changes to the user's time zone.
+pub(crate) fn clock(at: Timestamp) -> Markup {
+    html! { time datetime=(at) {} }
+}
+
+pub(crate) fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// An image without its digest.
+pub(crate) fn image(image: &str) -> Markup {
+    html! { span title=(image) { (image.split('@').next().unwrap_or_default()) } }
+}
+
+/// A message whose commands are in backticks.
+pub(crate) fn prose(text: &str) -> Markup {
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (part) }
+        }
+    }
+}
+
+/// Readers see nothing.
+pub(crate) fn button(swarm: &Snapshot, verb: Verb, name: &str, number: Option<u64>) -> Markup {
+    let action = Action {
+        verb,
+        name: name.to_owned(),
+        number,
+    };
+    html! {
+        @if !swarm.is_reader {
+            button.primary[verb == Verb::Promote] data-plan=(action.query()) { (verb.label()) }
+        }
+    }
+}
+
+pub(crate) fn command(swarm: &Snapshot, arguments: &str) -> Markup {
+    let line = format!("{} {arguments}", swarm.program);
+    html! {
+        .command {
+            code { (line) }
+            @if !swarm.is_reader { button.small type="button" data-copy=(line) { "Copy" } }
+        }
+    }
+}
+
+pub(crate) fn shell(swarm: &Snapshot, container: &str) -> Markup {
+    let line = format!(
+        "{} exec -it {} sh",
+        swarm.program,
+        crate::action::quote(container)
+    );
+    html! { @if !swarm.is_reader { button.small data-copy=(line) title=(line) { "Copy exec" } } }
+}
+
+/// `None` without items. Long lists are cut.
+pub(crate) fn table<T>(
+    columns: &[&str],
+    items: impl IntoIterator<Item = T>,
+    row: impl Fn(T) -> Markup,
+) -> Option<Markup> {
+    let mut items = items.into_iter().fuse();
+    let rows: Vec<_> = items.by_ref().take(ROWS_MAX).map(row).collect();
+    (!rows.is_empty()).then(|| frame(columns, &rows, items.count()))
+}
+
+fn frame(columns: &[&str], rows: &[Markup], more: usize) -> Markup {
+    html! {
+        .table tabindex="0" {
+            table {
+                thead { tr { @for column in columns { th scope="col" { (column) } } } }
+                tbody { @for row in rows { (row) } }
+            }
+        }
+        @if more > 0 { p.note { (more) " more are not shown. The search finds them." } }
+    }
+}
+
+pub(crate) fn section(title: &str, content: Option<Markup>) -> Markup {
+    html! { section { @if let Some(content) = content { h2 { (title) } (content) } } }
+}
+
+/// Omits empty values.
+pub(crate) fn facts(facts: &[(&str, Markup)]) -> Markup {
+    html! {
+        dl.facts {
+            @for (name, value) in facts { @if !value.0.is_empty() { div { dt { (name) } dd { (value) } } } }
+        }
+    }
+}
+
+pub(crate) fn labels(labels: &Labels) -> Markup {
+    html! { @for (key, value) in labels { code.label { (key) "=" (value) } " " } }
+}
+
+pub(crate) fn differences(objects: &[ObjectPlan]) -> Markup {
+    html! {
+        @for object in objects {
+            .diff {
+                p {
+                    (object.kind) " " b { (object.name) } ": "
+                    @match object.effect {
+                        ObjectEffect::Keep => "unchanged",
+                        ObjectEffect::Create => "created",
+                        ObjectEffect::Update => "updated",
+                        ObjectEffect::Remove => "removed",
+                    }
+                }
+                @for change in &object.fields {
+                    @if let Some(old) = &change.old { del { "− " (change.field) ": " (old) } }
+                    @if let Some(new) = &change.new { ins { "+ " (change.field) ": " (new) } }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! HTTP on a loopback port.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::{self, FuturesUnordered, LocalBoxStream};
+use http::response::Builder;
+use http::{Method, Request};
+use http_body_util::{BodyExt as _, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use maud::Markup;
+use tokio::net::TcpListener;
+use tokio::sync::{oneshot, watch};
+use types::escape;
+
+use crate::access::{Access, Verdict};
+use crate::action::{Action, Verb};
+use crate::address::{Page, parameter};
+use crate::backend::Backend;
+use crate::feeds::Feeds;
+use crate::source::{RETRY_PAUSE, Source, limited};
+use crate::{dialog, live, pages};
+
+const CONNECTIONS_MAX: usize = 256;
+const HEADERS_MAX: Duration = Duration::from_secs(10);
+
+/// Above the limit of the cluster, which then reports the error.
+const CONTENT_BYTES_MAX: usize = 2 << 20;
+
+/// Browsers open six connections to a server. Beyond this, the oldest page pauses until it is used again.
+const STREAMS_MAX: usize = 4;
+
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+    form-action 'self'; base-uri 'self'; frame-ancestors 'none'";
+
+type Response = http::Result<
+    http::Response<StreamBody<LocalBoxStream<'static, Result<Frame<Bytes>, Infallible>>>>,
+>;
+
+pub struct Server {
+    listener: TcpListener,
+    access: Access,
+    source: Rc<Source>,
+    /// Each stream ends with its sender. Oldest first.
+    streams: RefCell<VecDeque<oneshot::Sender<()>>>,
+}
+
+impl Server {
+    /// Reads the swarm once, and listens. Port 0 selects a free one.
+    pub async fn bind(port: u16, backend: Box<dyn Backend>) -> Result<Self, String> {
+        let failed = |error| format!("cannot listen on 127.0.0.1:{port}: {error}");
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+            .await
+            .map_err(failed)?;
+        Ok(Self {
+            access: listener
+                .local_addr()
+                .and_then(|it| Access::new(it.port()))
+                .map_err(failed)?,
+            listener,
+            source: Rc::new(Source::new(backend).await?),
+            streams: RefCell::default(),
+        })
+    }
+
+    /// The address with the token.
+    pub fn url(&self) -> String {
+        self.access.url()
+    }
+
+    /// Never returns.
+    pub fn run(&self) -> futures::future::LocalBoxFuture<'_, ()> {
+        Box::pin(async { tokio::join!(self.source.run(), self.accept()).0 })
+    }
+
+    async fn accept(&self) {
+        let (mut connections, mut http) = (FuturesUnordered::new(), http1::Builder::new());
+        http.timer(TokioTimer::new())
+            .header_read_timeout(HEADERS_MAX);
+        loop {
+            let accepted = tokio::select! {
+                accepted = self.listener.accept(), if connections.len() < CONNECTIONS_MAX => accepted,
+                Some(_) = connections.next() => continue,
+            };
+            match accepted.and_then(|(stream, _)| stream.set_nodelay(true).map(|()| stream)) {
+                Ok(stream) => connections.push(
+                    http.serve_connection(TokioIo::new(stream), service_fn(|it| self.respond(it))),
+                ),
+                Err(_) => tokio::time::sleep(RETRY_PAUSE / 20).await,
+            }
+        }
+    }
+
+    async fn respond(&self, request: Request<Incoming>) -> Response {
+        let (request, body) = request.into_parts();
+        let (query, base) = (request.uri.query().unwrap_or_default(), &self.access.base);
+        let path = match self
+            .access
+            .check(&request.method, &request.uri, &request.headers)
+        {
+            Verdict::Permitted(path) => path,
+            Verdict::Refused(reason) => return text(403, reason),
+            Verdict::Login => {
+                // After a link from elsewhere, a redirect would be requested without the strict cookie.
+                let head = match request
+                    .headers
+                    .get("sec-fetch-site")
+                    .is_some_and(|it| it != "none")
+                {
+                    true => head(200, "text/html").header("refresh", format!("0; url={base}")),
+                    false => head(303, "text/html").header("location", base),
+                };
+                return whole(
+                    head.header("set-cookie", self.access.cookie()),
+                    "<link rel=icon href=\"".to_owned() + base + "icon.svg\">",
+                );
+            }
+        };
+        match (&request.method, path) {
+            (&Method::GET, "style.css") => {
+                whole(head(200, "text/css"), include_str!("../assets/style.css"))
+            }
+            (&Method::GET, "script.js") => whole(
+                head(200, "text/javascript"),
+                include_str!("../assets/script.js"),
+            ),
+            (&Method::GET, "icon.svg") => whole(
+                head(200, "image/svg+xml"),
+                include_str!("../assets/icon.svg"),
+            ),
+            (&Method::GET, _) => match path.strip_prefix("live/") {
+                Some(path) => self.stream(Page::parse(path), parameter(query, "q")),
+                None => {
+                    let (page, filter) = (Page::parse(path), parameter(query, "q"));
+                    let state = self.source.subscribe().await.borrow().clone();
+                    let document =
+                        live::with_view(&self.source, &state, &page, &Feeds::new(&filter), |it| {
+                            pages::document(it, base)
+                        });
+                    html(if page == Page::Missing { 404 } else { 200 }, &document)
+                }
+            },
+            (&Method::POST, "plan" | "apply" | "examine") => self
+                .act(path, query, body)
+                .await
+                .unwrap_or_else(|error| text(400, &error)),
+            _ => text(405, "Pages need GET, and actions POST."),
+        }
+    }
+
+    async fn act(&self, path: &str, query: &str, body: Incoming) -> Result<Response, String> {
+        let (swarm, backend) = (
+            self.source.subscribe().await.borrow().swarm.clone(),
+            &self.source.backend,
+        );
+        match path {
+            "examine" => self.source.examine().await,
+            "plan" => {
+                let planned = async {
+                    let action = Action::parse(query)?;
+                    Ok((limited(backend.plan(action.clone())).await?, action))
+                };
+                return Ok(html(
+                    200,
+                    &dialog::form(&swarm, Verb::of(query)?, query, &planned.await),
+                ));
+            }
+            _ => {
+                let action = Action::parse(query)?;
+                if action.basis(&swarm) != parameter(query, "basis") {
+                    return Err(format!(
+                        "{} has changed since this plan: cancel, and look again",
+                        action.name
+                    ));
+                }
+                let content = Limited::new(body, CONTENT_BYTES_MAX).collect().await;
+                let content = content.map_err(|_| {
+                    format!("the content is incomplete, or exceeds {CONTENT_BYTES_MAX} bytes")
+                })?;
+                limited(backend.apply(action, content.to_bytes().into())).await?;
+            }
+        }
+        Ok(text(200, "Done"))
+    }
+
+    fn stream(&self, page: Page, filter: String) -> Response {
+        let (mut streams, (place, displaced)) = (self.streams.borrow_mut(), oneshot::channel());
+        streams.retain(|it| !it.is_closed());
+        streams.push_back(place);
+        if streams.len() > STREAMS_MAX {
+            streams.pop_front();
+        }
+        let (source, (sender, updates)) = (self.source.clone(), watch::channel(String::new()));
+        let updates = stream::unfold(updates, |mut updates| async {
+            updates.changed().await.ok()?;
+            let line = serde_json::Value::from(escape::text(&updates.borrow_and_update()));
+            Some((format!("retry: 1000\ndata: {line}\n\n"), updates))
+        });
+        let running = async move {
+            tokio::select! {
+                () = live::run(&source, page, &filter, sender) => {}
+                _ = displaced => {}
+            }
+        };
+        let events = updates
+            .take_until(running)
+            .chain(stream::iter(["event: pause\ndata:\n\n".to_owned()]));
+        head(200, "text/event-stream").body(StreamBody::new(
+            events.map(|it| Ok(Frame::data(it.into()))).boxed_local(),
+        ))
+    }
+}
+
+fn head(status: u16, kind: &str) -> Builder {
+    Builder::new()
+        .status(status)
+        .header("content-type", format!("{kind}; charset=utf-8"))
+        .header("content-security-policy", POLICY)
+        .header("x-content-type-options", "nosniff")
+        .header("referrer-policy", "same-origin")
+        .header("cache-control", "no-store")
+}
+
+fn whole(head: Builder, body: impl Into<Bytes>) -> Response {
+    head.body(StreamBody::new(
+        stream::iter([Ok(Frame::data(body.into()))]).boxed_local(),
+    ))
+}
+
+fn text(status: u16, text: &str) -> Response {
+    whole(head(status, "text/plain"), escape::text(text).into_owned())
+}
+
+/// Templates escape markup, and this escapes control characters and marks of the reading direction.
+fn html(status: u16, markup: &Markup) -> Response {
+    whole(
+        head(status, "text/html"),
+        escape::text(&markup.0).into_owned(),
+    )
+}

@@ -1,0 +1,145 @@
+//! The state of a swarm as the pages show it.
+
+use std::collections::BTreeMap;
+
+use syntax::natural;
+use types::deployment::DeploymentView;
+use types::host_check::Finding;
+use types::node::NodeState;
+use types::route::RouteStatus;
+use types::stack::STACK_LABEL;
+use types::{Config, Node, NodeId, Secret, Service, Task, TaskState};
+
+/// Problems, each with the name of its node, service or host.
+pub type Findings = Vec<(String, Finding)>;
+
+/// It has no nodes unless the daemon is a manager.
+#[derive(Default)]
+pub struct Snapshot {
+    /// The context or socket, for the header.
+    pub name: String,
+    /// The start of commands that reach the same daemon.
+    pub program: String,
+    pub is_reader: bool,
+    /// The node of the daemon, unless the user is remote.
+    pub own_node: Option<NodeId>,
+    pub nodes: BTreeMap<NodeId, NodeView>,
+    pub services: Vec<ServiceView>,
+    pub tasks: Vec<Task>,
+    pub secrets: Vec<Secret>,
+    pub configs: Vec<Config>,
+    pub networks: Vec<types::Network>,
+    pub routes: Vec<RouteView>,
+    /// The addresses for DNS.
+    pub proxies: String,
+    pub findings: Findings,
+}
+
+pub struct NodeView {
+    pub node: Node,
+    pub is_leader: bool,
+    pub has_proxy: bool,
+}
+
+pub struct ServiceView {
+    pub service: Service,
+    pub running: u64,
+    pub desired: u64,
+    /// Running tasks with the present spec, during an update.
+    pub updated: u64,
+    pub job: Option<Job>,
+}
+
+/// The columns of `job ls`.
+pub struct Job {
+    pub schedule: String,
+    pub status: String,
+    pub runs: proto::control::JobView,
+}
+
+pub struct RouteView {
+    pub status: RouteStatus,
+    pub certificate: String,
+}
+
+pub struct Deployment {
+    pub view: DeploymentView,
+    pub summary: String,
+}
+
+/// The objects that only their machine knows.
+#[derive(Default)]
+pub struct Machine {
+    pub containers: Vec<proto::local::Container>,
+    pub volumes: Vec<proto::daemon::Volume>,
+}
+
+impl ServiceView {
+    pub(crate) fn name(&self) -> &str {
+        &self.service.spec.name
+    }
+
+    pub(crate) fn stack(&self) -> Option<&str> {
+        self.service
+            .spec
+            .labels
+            .get(STACK_LABEL)
+            .map(String::as_str)
+    }
+}
+
+impl NodeView {
+    pub(crate) fn is_ready(&self) -> bool {
+        self.node.status.state == NodeState::Ready
+    }
+}
+
+impl Snapshot {
+    /// Orders by name, and tasks that have ended last.
+    pub(crate) fn sort(&mut self) {
+        self.services
+            .sort_by(|a, b| natural::order(a.name(), b.name()));
+        self.secrets
+            .sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
+        self.configs
+            .sort_by(|a, b| natural::order(&a.spec.name, &b.spec.name));
+        self.tasks.sort_by_cached_key(|it| {
+            (
+                it.status.state.is_terminal(),
+                it.service_name.clone(),
+                it.slot,
+                std::cmp::Reverse(it.meta.created_at),
+            )
+        });
+    }
+
+    pub(crate) fn is_swarm(&self) -> bool {
+        !self.nodes.is_empty()
+    }
+
+    pub(crate) fn service(&self, name: &str) -> Option<&ServiceView> {
+        self.services.iter().find(|it| it.name() == name)
+    }
+
+    pub(crate) fn node_of(&self, task: &Task) -> Option<&NodeView> {
+        self.nodes.get(&task.node_id?)
+    }
+
+    pub(crate) fn nodes_by_name(&self) -> Vec<&NodeView> {
+        let mut nodes: Vec<_> = self.nodes.values().collect();
+        nodes.sort_by(|a, b| natural::order(&a.node.hostname(), &b.node.hostname()));
+        nodes
+    }
+
+    /// Whether its last status is all that is known, because its node is down.
+    pub(crate) fn is_lost(&self, task: &Task) -> bool {
+        !task.status.state.is_terminal()
+            && self
+                .node_of(task)
+                .is_some_and(|it| it.node.status.state == NodeState::Down)
+    }
+
+    pub(crate) fn runs(&self, task: &Task) -> bool {
+        task.status.state == TaskState::Running && !self.is_lost(task)
+    }
+}

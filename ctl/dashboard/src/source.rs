@@ -1,0 +1,153 @@
+//! Keeps one snapshot up to date for all open pages. Without any, it makes no call.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+use types::Timestamp;
+
+use crate::backend::{Backend, Call};
+use crate::snapshot::{Findings, Snapshot};
+
+const PULSE_PERIOD: Duration = Duration::from_millis(300);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const EXAMINATION_PERIOD: Duration = Duration::from_mins(5);
+const CALL_MAX: Duration = Duration::from_secs(30);
+
+/// Some facts, such as a late certificate, change no version.
+const SNAPSHOT_AGE_MAX: Duration = Duration::from_mins(1);
+
+/// Time without a response after which data counts as old.
+const SILENCE_MAX: Duration = Duration::from_secs(4);
+
+pub(crate) struct Source {
+    pub(crate) backend: Box<dyn Backend>,
+    state: watch::Sender<State>,
+    is_wanted: Notify,
+    pub(crate) wants_examination: Notify,
+    /// The last check of the machines.
+    pub(crate) examination: RefCell<Option<Examination>>,
+}
+
+pub(crate) type Examination = (Timestamp, Result<Findings, String>);
+
+#[derive(Clone, Default)]
+pub(crate) struct State {
+    pub(crate) swarm: Rc<Snapshot>,
+    confirmed_at: Timestamp,
+    problem: Option<String>,
+}
+
+impl State {
+    /// Why the snapshot can be old.
+    pub(crate) fn banner(&self, now: Timestamp) -> Option<String> {
+        let age = now.since(self.confirmed_at);
+        match self.problem.as_deref() {
+            problem if age < SILENCE_MAX => problem.map(str::to_owned),
+            problem => Some(format!(
+                "{}. Last update: {}.",
+                problem.unwrap_or("The daemon does not respond"),
+                syntax::human::ago(now, self.confirmed_at).to_lowercase()
+            )),
+        }
+    }
+}
+
+/// Adds a time limit.
+pub(crate) async fn limited<T>(call: Call<'_, T>) -> Result<T, String> {
+    timeout(CALL_MAX, call)
+        .await
+        .unwrap_or_else(|_| Err(format!("no response within {CALL_MAX:?}")))
+}
+
+impl Source {
+    pub(crate) async fn new(backend: Box<dyn Backend>) -> Result<Self, String> {
+        let source = Self {
+            backend,
+            state: watch::Sender::default(),
+            is_wanted: Notify::new(),
+            wants_examination: Notify::new(),
+            examination: RefCell::default(),
+        };
+        source.refresh(&mut None).await?;
+        Ok(source)
+    }
+
+    /// Briefly waits for a fresh state. It stays up to date while the receiver exists.
+    pub(crate) async fn subscribe(&self) -> watch::Receiver<State> {
+        let mut receiver = self.state.subscribe();
+        self.is_wanted.notify_one();
+        drop(timeout(RETRY_PAUSE, receiver.changed()).await);
+        receiver
+    }
+
+    /// Never returns.
+    pub(crate) async fn run(&self) {
+        tokio::join!(self.follow(), self.examine_on_request());
+    }
+
+    /// It continues if the user opens another page meanwhile.
+    async fn examine_on_request(&self) {
+        loop {
+            self.wants_examination.notified().await;
+            let last = self.examination.borrow().as_ref().map(|it| it.0);
+            if last.is_none_or(|at| Timestamp::now().since(at) > EXAMINATION_PERIOD) {
+                self.examine().await;
+            }
+        }
+    }
+
+    async fn follow(&self) {
+        let mut known = None;
+        loop {
+            while self.state.is_closed() {
+                self.is_wanted.notified().await;
+            }
+            let start = Instant::now();
+            let pause = match self.refresh(&mut known).await {
+                // A large swarm that keeps changing must not keep its manager busy.
+                Ok(()) => start.elapsed().clamp(PULSE_PERIOD, RETRY_PAUSE),
+                Err(error) => {
+                    known = None;
+                    self.state.send_modify(|state| {
+                        state.problem = Some(format!("The connection is lost: {error}"))
+                    });
+                    RETRY_PAUSE
+                }
+            };
+            tokio::select! {
+                () = sleep(pause) => {}
+                () = self.is_wanted.notified() => {}
+            }
+        }
+    }
+
+    /// `known` has the version and the time of the last snapshot.
+    async fn refresh(&self, known: &mut Option<(u64, Instant)>) -> Result<(), String> {
+        let pulse = limited(self.backend.pulse()).await?;
+        let age_max = if pulse.version == 0 {
+            RETRY_PAUSE
+        } else {
+            SNAPSHOT_AGE_MAX
+        };
+        let mut swarm = self.state.borrow().swarm.clone();
+        if known.is_none_or(|(version, at)| version != pulse.version || at.elapsed() > age_max) {
+            let mut new = limited(self.backend.snapshot()).await?;
+            new.sort();
+            (swarm, *known) = (Rc::new(new), Some((pulse.version, Instant::now())));
+        }
+        self.state.send_replace(State {
+            swarm,
+            confirmed_at: Timestamp::now(),
+            problem: pulse.warning,
+        });
+        Ok(())
+    }
+
+    pub(crate) async fn examine(&self) {
+        let findings = limited(self.backend.examine()).await;
+        self.examination.replace(Some((Timestamp::now(), findings)));
+    }
+}

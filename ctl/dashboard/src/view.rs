@@ -1,0 +1,170 @@
+//! The input of a page, and the feeds that it needs.
+
+use std::collections::{BTreeSet, HashSet};
+
+use proto::control::list_deployments_request::Of;
+use types::{Labels, NodeId, Task, Timestamp};
+
+use crate::address::{Page, Tab};
+use crate::backend::LogSource;
+use crate::feeds::{Feeds, Need};
+use crate::snapshot::{ServiceView, Snapshot};
+use crate::source::Examination;
+
+/// Most nodes that a page contacts. All open pages together stay below the 128 requests of a connection.
+pub(crate) const NODES_MAX: usize = 25;
+
+pub(crate) struct View<'a> {
+    pub(crate) page: &'a Page,
+    pub(crate) swarm: &'a Snapshot,
+    pub(crate) feeds: &'a Feeds,
+    pub(crate) examination: Option<&'a Examination>,
+    pub(crate) banner: Option<String>,
+    pub(crate) now: Timestamp,
+}
+
+impl<'a> View<'a> {
+    /// Whether the filter selects an object with these texts and labels.
+    pub(crate) fn shows(&self, texts: &[&str], labels: &Labels) -> bool {
+        self.feeds.matches(texts.iter().copied())
+            || labels
+                .iter()
+                .any(|(key, value)| self.feeds.matches([&*format!("{key}={value}")]))
+    }
+
+    pub(crate) fn services(&self) -> Vec<&'a ServiceView> {
+        let services = self.swarm.services.iter().filter(|it| match self.page {
+            Page::Service(name, _) => it.name() == name,
+            Page::Stack(name, _) => it.stack() == Some(name),
+            _ => true,
+        });
+        services.collect()
+    }
+
+    pub(crate) fn tasks(&self) -> Vec<&'a Task> {
+        let services: HashSet<_> = self.services().iter().map(|it| it.service.id).collect();
+        let tasks = self.swarm.tasks.iter().filter(|it| match self.page {
+            Page::Node(id) => it.node_id == Some(*id),
+            Page::Containers => !it.status.state.is_terminal(),
+            _ => services.contains(&it.service_id),
+        });
+        tasks.collect()
+    }
+
+    /// The keys of the meter that its charts add up; `None` for all.
+    pub(crate) fn measured(&self) -> Option<HashSet<String>> {
+        match self.page {
+            Page::Container(name) => Some([name.clone()].into()),
+            Page::Service(..) | Page::Stack(..) => {
+                let services = self
+                    .services()
+                    .into_iter()
+                    .map(|it| it.service.id.to_string());
+                Some(
+                    self.tasks()
+                        .into_iter()
+                        .map(Task::container_name)
+                        .chain(services)
+                        .collect(),
+                )
+            }
+            _ => None,
+        }
+    }
+
+    /// The nodes with its proxies and tasks, in this order.
+    pub(crate) fn measured_nodes(&self) -> Vec<NodeId> {
+        let is_routed = self
+            .services()
+            .iter()
+            .any(|it| it.service.spec.has_routes());
+        let busy: BTreeSet<_> = self
+            .tasks()
+            .iter()
+            .filter(|it| self.swarm.runs(it))
+            .filter_map(|it| it.node_id)
+            .collect();
+        let ready = self.swarm.nodes.values().filter(|it| it.is_ready());
+        let mut nodes: Vec<_> = ready
+            .filter(|it| (is_routed && it.has_proxy) || busy.contains(&it.node.id))
+            .collect();
+        nodes.sort_by_key(|it| !it.has_proxy);
+        nodes.iter().map(|it| it.node.id).collect()
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        self.swarm.nodes.len() > NODES_MAX
+    }
+
+    pub(crate) fn needs(&self) -> Vec<Need> {
+        let swarm = self.swarm;
+        let ready = swarm
+            .nodes
+            .values()
+            .filter(|it| it.is_ready())
+            .map(|it| Some(it.node.id));
+        let machine = |node: Option<NodeId>| Need::Machine(node.filter(|_| node != swarm.own_node));
+        let history = |of| {
+            vec![Need::History(
+                of,
+                self.services()
+                    .iter()
+                    .map(|it| it.service.meta.version.index)
+                    .sum(),
+            )]
+        };
+        let mut needs = match self.page {
+            Page::Events | Page::Audit => vec![Need::Events {
+                is_audit: *self.page == Page::Audit,
+            }],
+            Page::Container(name) => vec![
+                Need::Machine(None),
+                Need::Statistics(None),
+                Need::Logs(LogSource::Container(format!("/{name}"))),
+            ],
+            Page::Overview if !swarm.is_swarm() => {
+                vec![Need::Machine(None), Need::Statistics(None)]
+            }
+            _ if !swarm.is_swarm() => vec![Need::Machine(None)],
+            Page::Overview if !self.is_large() => ready
+                .map(Need::Statistics)
+                .chain([Need::Examination])
+                .collect(),
+            Page::Containers | Page::Search => ready
+                .filter(|it| !self.is_large() || *it == swarm.own_node)
+                .map(machine)
+                .collect(),
+            Page::Node(id) => ready
+                .filter(|it| *it == Some(*id))
+                .flat_map(|it| [Need::Statistics(it), machine(it)])
+                .collect(),
+            _ if self.services().is_empty() => vec![],
+            Page::Service(name, Tab::History) => history(Of::Service(name.clone())),
+            Page::Stack(name, Tab::History) => history(Of::Stack(name.clone())),
+            Page::Service(_, Tab::Logs) | Page::Stack(_, Tab::Logs) => {
+                vec![Need::Logs(LogSource::Services(
+                    self.services()
+                        .iter()
+                        .map(|it| it.service.id.to_string())
+                        .collect(),
+                ))]
+            }
+            Page::Service(..) | Page::Stack(..) => self
+                .measured_nodes()
+                .into_iter()
+                .take(NODES_MAX)
+                .map(|it| Need::Statistics(Some(it)))
+                .collect(),
+            _ => vec![],
+        };
+        // Each refusal would be in the audit log.
+        needs.retain(|it| {
+            !swarm.is_reader
+                || !matches!(
+                    it,
+                    Need::Machine(_) | Need::Examination | Need::Events { is_audit: true }
+                )
+        });
+        needs
+    }
+}

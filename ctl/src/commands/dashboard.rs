@@ -1,0 +1,82 @@
+//! `swarmctl dashboard`
+
+mod actions;
+mod backend;
+mod snapshot;
+
+use std::io::Write as _;
+use std::process::Stdio;
+
+use clap::Args;
+use tempfile::NamedTempFile;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output;
+
+/// Show the swarm in a web browser
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl dashboard
+  swarmctl -H ssh://root@10.0.0.1 dashboard
+  swarmctl dashboard --no-open --port 8000      On a server, for `ssh -L 8000:localhost:8000`
+
+The pages are served on 127.0.0.1 until the command ends. Anyone on this machine who knows the
+printed address has your role.")]
+pub(crate) struct Dashboard {
+    /// Port on 127.0.0.1 [default: a free one]
+    #[arg(short, long)]
+    port: Option<u16>,
+    /// Only print the address
+    #[arg(long)]
+    no_open: bool,
+}
+
+impl Dashboard {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let backend = Box::new(backend::Client::connect(host).await?);
+        let server = dashboard::Server::bind(self.port.unwrap_or(0), backend)
+            .await
+            .map_err(Error::Failed)?;
+        let (mut interrupt, mut terminate) = (
+            signal(SignalKind::interrupt())?,
+            signal(SignalKind::terminate())?,
+        );
+        output::line(server.url())?;
+        let redirect = (!self.no_open).then(|| open(&server.url())).flatten();
+        output::note(match redirect {
+            Some(_) => "Opening this address in your browser. Ctrl-C ends the dashboard.",
+            None => "Open this address in a browser on this machine. Ctrl-C ends the dashboard.",
+        });
+        tokio::select! {
+            () = server.run() => {}
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+        Ok(())
+    }
+}
+
+/// All users see the arguments of a browser, so it receives a private file that leads to the address.
+fn open(url: &str) -> Option<NamedTempFile> {
+    let variable = |name| std::env::var_os(name).filter(|it| !it.is_empty());
+    let desktop = variable("DISPLAY")
+        .or(variable("WAYLAND_DISPLAY"))
+        .map(|_| "xdg-open".into());
+    let mut browser = tokio::process::Command::new(variable("BROWSER").or(desktop)?);
+    let mut file = NamedTempFile::with_suffix(".html").ok()?;
+    write!(
+        file,
+        "<!doctype html><meta http-equiv=refresh content='0; url={url}'>"
+    )
+    .ok()?;
+    // In a group of its own, it survives Ctrl-C.
+    browser
+        .arg(file.path())
+        .process_group(0)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    browser.spawn().ok().map(|_| file)
+}

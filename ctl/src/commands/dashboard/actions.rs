@@ -1,0 +1,258 @@
+//! Plans and applies the actions of the dashboard, with the requests of their commands.
+
+use dashboard::{Action, Verb};
+use proto::control::plan_service_request::Change;
+use proto::control::promote_request::Of;
+use proto::control::{
+    CreateConfigRequest, CreateSecretRequest, PlanServiceRequest, PromoteRequest,
+    RollbackStackRequest, RunJobRequest,
+};
+use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
+use types::node::Availability;
+use types::secret::ContentSpec;
+use types::service::ServiceMode;
+use types::{ChangePlan, ConfigId, NodeSpec, SecretId, Service, ServiceSpec, Timestamp};
+
+use crate::commands::content::commands::ContentKind;
+use crate::commands::registry::ImageFlags;
+use crate::commands::service::scale::set_replicas;
+use crate::commands::service::update_spec::{self, SpecUpdate};
+use crate::commands::{content, node, secret};
+use crate::connection::connect::Connection;
+use crate::error::Error;
+
+pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<ChangePlan, Error> {
+    let (mut control, name) = (connection.control(), &action.name);
+    let plan = match action.verb {
+        Verb::Scale | Verb::Restart | Verb::RollBack => {
+            let change = |spec: &mut _| change_service(action, spec);
+            let update = Box::pin(update_spec::request(
+                connection,
+                name,
+                &spec_update(action, &change),
+                ImageFlags::default(),
+            ))
+            .await?;
+            Box::pin(control.plan_service(PlanServiceRequest {
+                change: Some(Change::Update(update)),
+            }))
+            .await?
+            .into_inner()
+            .plan
+        }
+        Verb::RollBackStack => {
+            control
+                .rollback_stack(stack_rollback(action, true))
+                .await?
+                .into_inner()
+                .plan
+        }
+        Verb::Drain | Verb::Activate => {
+            node::update_spec::plan(connection, name, |spec| change_node(action, spec)).await?
+        }
+        Verb::Promote => return promotion(&update_spec::read(connection, name).await?),
+        Verb::RunJob => {
+            let spec = update_spec::read(connection, name).await?.spec;
+            let tasks = match spec.mode {
+                ServiceMode::ReplicatedJob {
+                    max_concurrent,
+                    total_completions,
+                } => format!("{total_completions} in total, {max_concurrent} at a time"),
+                _ => "one on each suitable node".to_owned(),
+            };
+            return Ok(described("run of job", name, "Tasks", None, tasks));
+        }
+        Verb::CreateSecret => {
+            return Ok(described("secret", name, "Version", None, "1".to_owned()));
+        }
+        Verb::CreateConfig => {
+            return Ok(described("config", name, "Version", None, "1".to_owned()));
+        }
+        Verb::UpdateSecret => return next_version::<SecretId>(connection, name).await,
+        Verb::UpdateConfig => return next_version::<ConfigId>(connection, name).await,
+    };
+    Ok(plan.unwrap_or_default().try_into()?)
+}
+
+pub(super) async fn apply(
+    connection: &Connection,
+    action: &Action,
+    data: Vec<u8>,
+) -> Result<(), Error> {
+    let (mut control, name) = (connection.control(), &action.name);
+    let spec = ContentSpec {
+        name: name.clone(),
+        ..ContentSpec::default()
+    };
+    match action.verb {
+        Verb::Scale | Verb::Restart | Verb::RollBack => {
+            let change = |spec: &mut _| change_service(action, spec);
+            Box::pin(update_spec::write(
+                connection,
+                name,
+                &spec_update(action, &change),
+                ImageFlags::default(),
+            ))
+            .await?;
+        }
+        Verb::RollBackStack => {
+            control
+                .rollback_stack(stack_rollback(action, false))
+                .await?;
+        }
+        Verb::Drain | Verb::Activate => {
+            node::update_spec::change(connection, name, |spec| change_node(action, spec)).await?;
+        }
+        Verb::Promote => {
+            control
+                .promote(PromoteRequest {
+                    of: Some(Of::Service(name.clone())),
+                    all: false,
+                })
+                .await?;
+        }
+        Verb::RunJob => {
+            control.run_job(RunJobRequest { key: name.clone() }).await?;
+        }
+        Verb::CreateSecret => {
+            let sealed = secret::seal(connection, name, Some(data)).await?;
+            control
+                .create_secret(CreateSecretRequest {
+                    spec: Some((&spec).into()),
+                    sealed,
+                })
+                .await?;
+        }
+        Verb::CreateConfig => {
+            control
+                .create_config(CreateConfigRequest {
+                    spec: Some((&spec).into()),
+                    data,
+                })
+                .await?;
+        }
+        Verb::UpdateSecret => add_version::<SecretId>(connection, name, data).await?,
+        Verb::UpdateConfig => add_version::<ConfigId>(connection, name, data).await?,
+    }
+    Ok(())
+}
+
+fn spec_update<'a>(
+    action: &Action,
+    change: &'a dyn Fn(&mut ServiceSpec) -> Result<(), Error>,
+) -> SpecUpdate<'a> {
+    match action.verb {
+        Verb::RollBack => action
+            .number
+            .map_or(SpecUpdate::Previous, SpecUpdate::Deployment),
+        _ => SpecUpdate::Change(change),
+    }
+}
+
+fn change_service(action: &Action, spec: &mut ServiceSpec) -> Result<(), Error> {
+    match (action.verb, action.number) {
+        (Verb::Scale, Some(replicas)) => set_replicas(spec, replicas)?,
+        _ => std::sync::Arc::make_mut(&mut spec.task).force_update += 1,
+    }
+    Ok(())
+}
+
+fn change_node(action: &Action, spec: &mut NodeSpec) -> Result<(), Error> {
+    spec.availability = if action.verb == Verb::Drain {
+        Availability::Drain
+    } else {
+        Availability::Active
+    };
+    Ok(())
+}
+
+fn stack_rollback(action: &Action, dry_run: bool) -> RollbackStackRequest {
+    RollbackStackRequest {
+        name: action.name.clone(),
+        dry_run,
+        to: action.number,
+    }
+}
+
+/// The plan of a request for which managers have none.
+fn described(kind: &str, name: &str, field: &str, old: Option<String>, new: String) -> ChangePlan {
+    let object = ObjectPlan {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        effect: if old.is_some() {
+            ObjectEffect::Update
+        } else {
+            ObjectEffect::Create
+        },
+        fields: vec![FieldChange {
+            field: field.to_owned(),
+            old,
+            new: Some(new),
+        }],
+    };
+    ChangePlan {
+        objects: vec![object],
+        ..ChangePlan::default()
+    }
+}
+
+fn promotion(service: &Service) -> Result<ChangePlan, Error> {
+    let (name, steps) = (&service.spec.name, service.spec.update_steps());
+    let next = service
+        .promoted(false, Timestamp::now())
+        .and_then(|it| it.trial);
+    let next = next.ok_or_else(|| {
+        Error::Failed(format!("service {name} has not reached a step of a trial"))
+    })?;
+    let passed = usize::from(next.passed_steps);
+    let new = steps
+        .get(passed)
+        .map_or("passed; all other tasks are updated".to_owned(), |step| {
+            format!(
+                "step {}/{}: {}{}%",
+                passed + 1,
+                steps.len(),
+                if step.shadow > 0 { "shadow-" } else { "" },
+                step.share.max(step.shadow)
+            )
+        });
+    Ok(described(
+        "service",
+        name,
+        "Trial",
+        service.trial_position(),
+        new,
+    ))
+}
+
+async fn next_version<Id: ContentKind>(
+    connection: &Connection,
+    name: &str,
+) -> Result<ChangePlan, Error> {
+    let found = Id::get(connection, name).await?;
+    let mut plan = described(
+        Id::COMMAND,
+        &found.spec.name,
+        "Version",
+        Some(found.newest().to_string()),
+        (found.newest() + 1).to_string(),
+    );
+    plan.warnings.push(
+        match &content::users(connection, found.id.into()).await?[..] {
+            [] => "No task restarts.".to_owned(),
+            names => format!("This will restart the tasks of: {}.", names.join(", ")),
+        },
+    );
+    Ok(plan)
+}
+
+async fn add_version<Id: ContentKind>(
+    connection: &Connection,
+    name: &str,
+    data: Vec<u8>,
+) -> Result<(), Error> {
+    let found = Id::get(connection, name).await?;
+    Id::update(connection, &found, Some(data), None)
+        .await
+        .map(drop)
+}

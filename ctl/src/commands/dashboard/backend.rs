@@ -1,0 +1,248 @@
+//! The calls of the dashboard, over the connection of the user.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use dashboard::{
+    Action, Backend, Call, Deployment, Feed, Findings, LogSource, Machine, Pulse, Snapshot,
+};
+use futures::{StreamExt as _, TryFutureExt as _};
+use proto::containers::{ReadLogsRequest, WatchStatisticsRequest, WatchStatisticsResponse};
+use proto::control::list_deployments_request::Of;
+use proto::control::{GetClusterRequest, ServiceLogsRequest};
+use proto::convert::decode_event;
+use proto::daemon::ListVolumesRequest;
+use proto::events::WatchRequest;
+use proto::local::ListRequest;
+use proto::logs::{LogLine, LogOptions};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::{Code, Response, Streaming};
+use types::{ChangePlan, Event, NodeId, Timestamp};
+
+use super::{actions, snapshot};
+use crate::commands::{doctor, history};
+use crate::connection::connect::{Connection, Host};
+use crate::connection::stale;
+use crate::error::Error;
+
+/// A connection without a response for this time is replaced.
+const PULSE_MAX: Duration = Duration::from_secs(10);
+const DAY_NANOS: u64 = 24 * 3600 * 1_000_000_000;
+
+pub(super) struct Client {
+    host: Host,
+    connection: RefCell<Connection>,
+    /// Ends the streams of a connection that is replaced: a silent peer never would.
+    streams: RefCell<DropGuard>,
+    is_broken: Cell<bool>,
+    is_manager: Cell<bool>,
+}
+
+impl Client {
+    pub(super) async fn connect(host: &Host) -> Result<Self, Error> {
+        Ok(Self {
+            host: host.clone(),
+            connection: host.connect().await?.into(),
+            streams: CancellationToken::new().drop_guard().into(),
+            is_broken: false.into(),
+            is_manager: false.into(),
+        })
+    }
+
+    fn call<'a, T>(
+        &'a self,
+        call: impl AsyncFnOnce(Connection) -> Result<T, Error> + 'a,
+    ) -> Call<'a, T> {
+        let connection = self.connection.borrow().clone();
+        Box::pin(async move { call(connection).await }.map_err(|error| error.to_string()))
+    }
+
+    fn feed<M: 'static, T: 'static>(
+        &self,
+        response: Response<Streaming<M>>,
+        item: fn(M) -> T,
+    ) -> Feed<T> {
+        let items = response
+            .into_inner()
+            .map(move |it| it.map(item).map_err(|it| Error::from(it).to_string()));
+        items
+            .take_until(self.streams.borrow().token().clone().cancelled_owned())
+            .boxed_local()
+    }
+}
+
+impl Backend for Client {
+    fn pulse(&self) -> Call<'_, Pulse> {
+        self.call(async |mut connection| {
+            if self.is_broken.replace(true) {
+                connection = self.host.connect().await?;
+                self.connection.replace(connection.clone());
+                self.streams.replace(CancellationToken::new().drop_guard());
+            }
+            let response = tokio::time::timeout(
+                PULSE_MAX,
+                connection.control().get_cluster(GetClusterRequest {}),
+            )
+            .await;
+            let response = match response
+                .map_err(|_| Error::Connect("the daemon does not respond".to_owned()))?
+            {
+                Err(status)
+                    if status.code() == Code::FailedPrecondition && !connection.is_remote() =>
+                {
+                    None
+                }
+                response => Some(response?),
+            };
+            self.is_broken.set(false);
+            self.is_manager.set(response.is_some());
+            let age = response.as_ref().and_then(|it| {
+                it.metadata()
+                    .get(proto::AGE_KEY)?
+                    .to_str()
+                    .ok()?
+                    .parse()
+                    .ok()
+            });
+            Ok(Pulse {
+                version: response.map_or(0, |it| it.get_ref().state_version),
+                warning: age.map(|it| stale::warning(Duration::from_millis(it))),
+            })
+        })
+    }
+
+    fn snapshot(&self) -> Call<'_, Snapshot> {
+        // The pulse has just asked the quorum.
+        self.call(async |connection| {
+            Box::pin(snapshot::read(
+                &self.host,
+                &connection.with_stale(),
+                self.is_manager.get(),
+            ))
+            .await
+        })
+    }
+
+    fn examine(&self) -> Call<'_, Findings> {
+        self.call(async |connection| doctor::cluster::of_machines(&connection).await)
+    }
+
+    fn machine(&self, node: Option<NodeId>) -> Call<'_, Machine> {
+        self.call(async move |mut connection| {
+            let mut machine = Machine::default();
+            if let Some(node) = node {
+                connection.check_reaches_nodes().await?;
+                connection = connection.on_node(&node.to_string());
+            } else if !self.is_manager.get() {
+                machine.volumes = connection
+                    .volumes()?
+                    .list(ListVolumesRequest::default())
+                    .await?
+                    .into_inner()
+                    .volumes;
+            }
+            let request = ListRequest {
+                all: true,
+                ..ListRequest::default()
+            };
+            machine.containers = connection
+                .local_containers()?
+                .list(request)
+                .await?
+                .into_inner()
+                .containers;
+            Ok(machine)
+        })
+    }
+
+    fn history(&self, of: Of) -> Call<'_, Vec<Deployment>> {
+        self.call(async move |connection| {
+            let is_service = matches!(of, Of::Service(_));
+            let views = history::deployments(&connection, of).await?.into_iter();
+            Ok(views
+                .map(|view| Deployment {
+                    summary: history::summary(&view, is_service),
+                    view,
+                })
+                .collect())
+        })
+    }
+
+    fn statistics(
+        &self,
+        node: Option<NodeId>,
+        period: Duration,
+    ) -> Call<'_, Feed<WatchStatisticsResponse>> {
+        self.call(async move |connection| {
+            let mut client = match node {
+                Some(node) => connection.containers_of(&node.to_string())?,
+                None => connection.containers_here(),
+            };
+            let request = WatchStatisticsRequest {
+                containers: vec![],
+                interval: period.as_nanos().try_into().unwrap_or(u64::MAX),
+            };
+            Ok(self.feed(client.watch_statistics(request).await?, |it| it))
+        })
+    }
+
+    fn logs(&self, source: LogSource, options: LogOptions) -> Call<'_, Feed<Vec<LogLine>>> {
+        let options = Some(options);
+        self.call(async move |connection| {
+            Ok(match source {
+                LogSource::Services(keys) => self.feed(
+                    connection
+                        .control()
+                        .service_logs(ServiceLogsRequest { keys, options })
+                        .await?,
+                    |it| it.lines,
+                ),
+                LogSource::Container(key) => self.feed(
+                    connection
+                        .container(&key)?
+                        .read_logs(ReadLogsRequest { options })
+                        .await?,
+                    |it| it.lines,
+                ),
+            })
+        })
+    }
+
+    fn events(&self, is_audit: bool) -> Call<'_, Feed<Vec<Event>>> {
+        self.call(async move |connection| {
+            let request = WatchRequest {
+                since: Timestamp::now().0.saturating_sub(DAY_NANOS),
+                ..WatchRequest::default()
+            };
+            let batches = match is_audit {
+                true => {
+                    connection
+                        .events()
+                        .watch_audit(WatchRequest {
+                            filters: vec!["type=audit".to_owned()],
+                            ..request
+                        })
+                        .await?
+                }
+                false => connection.events().watch(request).await?,
+            };
+            Ok(self.feed(batches, |batch| {
+                batch
+                    .events
+                    .iter()
+                    .filter_map(|it| decode_event(it).ok())
+                    .collect()
+            }))
+        })
+    }
+
+    fn plan(&self, action: Action) -> Call<'_, ChangePlan> {
+        self.call(async move |connection| Box::pin(actions::plan(&connection, &action)).await)
+    }
+
+    fn apply(&self, action: Action, content: Vec<u8>) -> Call<'_, ()> {
+        self.call(async move |connection| {
+            Box::pin(actions::apply(&connection, &action, content)).await
+        })
+    }
+}

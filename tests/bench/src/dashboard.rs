@@ -1,0 +1,119 @@
+//! The dashboard in Chromium: with 200 nodes and 5,000 tasks, and with a flood of log lines.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use harness::browser::Browser;
+use harness::dashboard::Dashboard;
+use harness::image::ImageRecipe;
+use harness::{Lab, Programs, words};
+use serde_json::json;
+
+use crate::results::Results;
+use crate::simulated::{SimulatedSwarm, percentages};
+
+const RUNS: u64 = 5;
+
+/// Resolves after the next frame has been drawn.
+const DRAWN: &str = "new Promise(done => requestAnimationFrame(() => setTimeout(done)))";
+
+pub(crate) fn all(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = crate::swarm(programs, 1, 0)?;
+    let browser = Browser::start(&lab, None)?;
+    browser.emulate(1600, 1000, "light")?;
+    lab.outside(|| large_swarm(&lab, &browser, results))?;
+    flood(&lab, &browser, results)
+}
+
+fn large_swarm(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()> {
+    let swarm = SimulatedSwarm::start(200)?;
+    let manager = &swarm.cluster.machines[0];
+    for number in 0..100 {
+        swarm
+            .workers
+            .block_on(manager.create_service(&format!("s{number}"), 50))?;
+    }
+    let dashboard = Dashboard::of_socket(lab, browser, &manager.options().socket)?;
+    let shows = |tasks: u64| {
+        browser.evaluate(&format!(
+            "(async () => {{ do await {DRAWN}; while (document.querySelectorAll('.tiles .good').length != {tasks}) }})()"
+        ))
+    };
+    shows(5000)?;
+    let (mut loads, mut changes) = (vec![], vec![]);
+    for run in 1..=RUNS {
+        // The change makes the dashboard read the whole swarm for the next page.
+        browser.open("about:blank")?;
+        std::thread::sleep(Duration::from_secs(1));
+        swarm.workers.block_on(manager.scale("s1", 50 + run))?;
+        let start = Instant::now();
+        browser.open(&dashboard.base)?;
+        browser.evaluate(DRAWN)?;
+        loads.push(start.elapsed().as_secs_f64());
+        // Each run meets another phase of its requests.
+        std::thread::sleep(Duration::from_millis(1000 + 60 * run));
+        let start = Instant::now();
+        swarm.workers.block_on(manager.scale("s0", 50 + run))?;
+        shows(5000 + 2 * run)?;
+        changes.push(start.elapsed().as_secs_f64());
+    }
+    results.add("dashboard.overview", "s", loads);
+    results.add("dashboard.change", "s", changes);
+    results.add("dashboard.manager_open", "%", percentages()?);
+    drop(dashboard);
+    results.add("dashboard.manager_closed", "%", percentages()?);
+    results.difference("dashboard.manager_open", "dashboard.manager_closed");
+    Ok(())
+}
+
+fn flood(lab: &Lab, browser: &Browser, results: &mut Results) -> Result<()> {
+    lab.load_image(&ImageRecipe::busybox())?;
+    let script = "n=0; while /bin/busybox seq $n $((n + 5999)); do n=$((n + 6000)); /bin/busybox sleep 0.1; done";
+    let create =
+        words("service create -q --name flood --no-resolve-image busybox:1 /bin/busybox sh -c");
+    lab.node(0).ctl(&[&create[..], &[script]].concat())?;
+    let dashboard = Dashboard::of_socket(lab, browser, &lab.node(0).socket())?;
+    dashboard.open("services/flood/logs")?;
+    browser.wait("log.children.length > 1")?;
+    let number = |expression: &str| browser.evaluate(expression)?.as_f64().context("no number");
+    let longest_frame = |seconds: u32| {
+        number(&format!(
+            "(async () => {{
+               let longest = 0;
+               for (let end = Date.now() + {seconds}000, last; (last = Date.now()) < end; ) {{
+                 await {DRAWN};
+                 longest = Math.max(longest, Date.now() - last);
+               }}
+               return longest;
+             }})()"
+        ))
+    };
+    // Includes those that have left the document, but are still held.
+    let nodes = || {
+        browser.devtools("HeapProfiler.collectGarbage", &json!({}))?;
+        browser.devtools("Memory.getDOMCounters", &json!({}))?["nodes"]
+            .as_f64()
+            .context("no count")
+    };
+    let fewest_nodes =
+        || (0..RUNS).try_fold(f64::MAX, |fewest, _| nodes().map(|it| it.min(fewest)));
+    let last_line = || number("+log.lastChild.lastChild.data");
+    longest_frame(5)?;
+    let (before, first, start) = (fewest_nodes()?, last_line()?, Instant::now());
+    results.add(
+        "dashboard.flood.longest_frame",
+        "ms",
+        vec![longest_frame(30)?],
+    );
+    results.add(
+        "dashboard.flood.lines",
+        "lines/s",
+        vec![(last_line()? - first) / start.elapsed().as_secs_f64()],
+    );
+    results.add(
+        "dashboard.flood.growth",
+        "%",
+        vec![100.0 * (fewest_nodes()? / before - 1.0)],
+    );
+    Ok(())
+}

@@ -1,0 +1,345 @@
+//! The dashboard in Chromium. `SWARM_SCREENSHOTS=DIRECTORY` keeps pictures of its pages.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::process::Command;
+
+use harness::browser::Browser;
+use harness::dashboard::Dashboard;
+use harness::image::ImageRecipe;
+use harness::{Lab, Node, eventually, run, words};
+use serde_json::json;
+
+const MARKUP: &str = "<img/src=x/onerror=alert(1)>";
+
+const STACK: &str = "
+services:
+  web:
+    image: web:1
+    environment: [NAME=MARKUP]
+    stop_grace_period: 0s
+    deploy:
+      replicas: 2
+      labels: {note: MARKUP, swarm.route: 'shop.localhost,port=8080,tls=off'}
+      restart_policy: {delay: 0s}
+      update_config: {parallelism: 0, monitor: 1ms}
+      rollback_config: {parallelism: 0, monitor: 1ms}
+  db:
+    image: web:1
+    volumes: ['data:/data']
+    configs: [settings]
+    deploy: {placement: {constraints: [node.role==manager]}}
+volumes: {data: {}}
+configs: {settings: {content: a}}
+";
+
+/// A manager and a worker with a stack and a job.
+fn shop() -> Option<(Lab, Browser)> {
+    let mut lab = (Browser::is_installed() && harness::has_containers()).then(swarm_e2e::lab)??;
+    lab.form_swarm(1, 1).unwrap();
+    lab.load_example("1").unwrap();
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    let (manager, file) = (lab.node(0), lab.dir().join("shop.yaml"));
+    std::fs::write(&file, STACK.replace("MARKUP", MARKUP)).unwrap();
+    manager.run(&format!(
+        "stack deploy -q --wait --resolve-image never -c {} shop",
+        file.display()
+    ));
+    manager.run("service create -d --name backup --mode replicated-job --schedule @yearly --no-resolve-image busybox:1 /bin/busybox true");
+    let browser = Browser::start(&lab, None).unwrap();
+    Some((lab, browser))
+}
+
+/// Waits for a text, and checks that the page has no error and fits a phone.
+#[track_caller]
+fn inspect(browser: &Browser, name: &str, text: &str) {
+    browser.wait_text(text).unwrap();
+    for (width, colors) in [(390, "dark"), (1280, "light")] {
+        browser.emulate(width, 800, colors).unwrap();
+        if let Ok(dir) = std::env::var("SWARM_SCREENSHOTS") {
+            browser
+                .screenshot(format!("{dir}/{colors}-{}.png", name.replace('/', "-")).as_ref())
+                .unwrap();
+        }
+        let fits = "document.documentElement.scrollWidth <= innerWidth && !document.querySelector('main img')";
+        assert_eq!(browser.evaluate(fits).unwrap(), true, "{name} at {width}");
+    }
+    assert_eq!(browser.console().unwrap(), json!([]), "{name}");
+}
+
+#[test]
+fn every_page_follows_the_swarm_and_shows_markup_as_text() {
+    let Some((mut lab, browser)) = shop() else {
+        return;
+    };
+    lab.node(1).run("run -d --name solo web:1");
+    let dashboard = Dashboard::of_socket(&lab, &browser, &lab.node(0).socket()).unwrap();
+    let worker = format!(
+        "nodes/{}",
+        lab.node(0).run("node inspect -f {{.ID}} n2").trim()
+    );
+    for (path, text) in [
+        ("", "iB"),
+        ("stacks", "3 of 3"),
+        ("stacks/shop", "shop_db.1"),
+        ("stacks/shop/logs", "shop_db.1@n1"),
+        ("stacks/shop/history", "+shop_web"),
+        ("services", "shop.localhost"),
+        ("services/shop_web", MARKUP),
+        ("services/shop_web/logs", MARKUP),
+        ("services/shop_web/history", "image web:1"),
+        ("services/gone", "may have been removed"),
+        ("jobs", "@yearly"),
+        ("routes", "10.0.0.1 (n1)"),
+        ("nodes", "leader"),
+        (&worker, "solo"),
+        ("containers", "solo"),
+        ("volumes", "shop_db"),
+        ("secrets", "shop_settings"),
+        ("events", "solo"),
+        ("audit", "user 0"),
+        ("search?q=SHOP", "shop_default"),
+    ] {
+        dashboard.open(path).unwrap();
+        inspect(&browser, path, text);
+    }
+
+    dashboard.open("services/shop_web").unwrap();
+    let request = |path| {
+        lab.outside(|| {
+            swarm_e2e::site::Site::http("shop.localhost").get(lab.node(0).address(), path, &[])
+        })
+    };
+    let charts = "[...document.querySelectorAll('figure p')].filter(it => parseFloat(it.innerText.slice(5)) > 0).length";
+    eventually("processor, memory and requests", || {
+        Ok(request("/busy/50").is_ok() && browser.evaluate(charts)? == 3)
+    })
+    .unwrap();
+    inspect(&browser, "charts", "Requests");
+    browser.click("[href$=logs]").unwrap();
+    browser.wait_text("GET /busy").unwrap();
+    browser.enter("#filter", "WHOAMI").unwrap();
+    request("/whoami").unwrap();
+    browser
+        .wait("log.children.length == 1 && log.innerText.includes('GET /whoami')")
+        .unwrap();
+
+    dashboard.open("").unwrap();
+    lab.node_mut(1).power_off();
+    browser.wait("document.querySelector('.down .tiles .bad') && document.querySelectorAll('.tiles .good').length == 3").unwrap();
+    inspect(&browser, "lost-node", "that the machine is on");
+    lab.node(0).stop_daemon(9).unwrap();
+    inspect(&browser, "lost-daemon", "The connection is lost");
+    lab.node(0).start_daemon().unwrap();
+    browser
+        .wait("!document.querySelector('.banner:not(:empty)') && totals")
+        .unwrap();
+    drop(dashboard);
+    browser.wait_text("this page is old").unwrap();
+}
+
+/// A verb, the fields to fill in, and a text of its plan.
+type Form<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a str);
+
+fn plan(browser: &Browser, (verb, fields, text): Form<'_>) {
+    browser
+        .click(&format!("[data-plan^='verb={verb}&']"))
+        .unwrap();
+    for (field, text) in fields {
+        browser.enter(&format!("dialog {field}"), text).unwrap();
+    }
+    browser.wait_text("swarmctl --context ada").unwrap();
+    inspect(browser, verb, text);
+}
+
+/// The command prints the effect only after the confirmation.
+fn act(browser: &Browser, manager: &Node, form: Form<'_>, (line, effect): (&str, &str)) {
+    plan(browser, form);
+    assert!(
+        !manager.finish(line, "").output.contains(effect),
+        "{form:?}"
+    );
+    browser.click("#confirm:enabled").unwrap();
+    browser
+        .wait("!document.querySelector('dialog form')")
+        .unwrap();
+    eventually(effect, || Ok(manager.try_run(line)?.contains(effect))).unwrap();
+}
+
+#[test]
+fn each_action_shows_its_plan_and_has_its_effect() {
+    let Some((lab, browser)) = shop() else { return };
+    let (manager, dashboard) = (
+        lab.node(0),
+        Dashboard::of_client(&lab, &browser, "ada", "operator").unwrap(),
+    );
+    let act =
+        |verb, fields: &[_], text, effect| act(&browser, manager, (verb, fields, text), effect);
+    let web = "service inspect shop_web";
+    dashboard.open("services/shop_web").unwrap();
+    act(
+        "scale",
+        &[("[type=number]", "3")],
+        "1 start, 0 stop",
+        (web, "\"Replicas\": 3"),
+    );
+    act(
+        "restart",
+        &[],
+        "service update --force shop_web",
+        (web, "\"ForceUpdate\": 1"),
+    );
+    browser.wait_text("update completed").unwrap();
+    manager.run("service update -q --env-add VERSION=2 --update-steps 10%,50% shop_web");
+    inspect(&browser, "trial", "10 % candidates, 90 % stable");
+    act("promote", &[], "+ Trial: step 2/2: 50%", (web, "step 2/2"));
+    act("rollback", &[], "VERSION", (web, "rollback_"));
+
+    plan(&browser, ("rollback", &[], "VERSION"));
+    manager.run("service update -d --label-add changed=meanwhile shop_web");
+    browser.click("#confirm").unwrap();
+    browser.wait_text("has changed since this plan").unwrap();
+    browser.console().unwrap();
+
+    let file = lab.dir().join("shop.yaml");
+    std::fs::write(&file, STACK).unwrap();
+    manager.run(&format!(
+        "stack deploy --resolve-image never -c {} shop",
+        file.display()
+    ));
+    dashboard.open("stacks/shop").unwrap();
+    act(
+        "stack-rollback",
+        &[],
+        MARKUP,
+        ("stack history shop", "rollback to"),
+    );
+    dashboard.open("nodes?q=10.0.0.3").unwrap();
+    browser.click("td a").unwrap();
+    let node = "node inspect -f {{.Spec.Availability}} n2";
+    act("drain", &[], "Drain n2", (node, "drain"));
+    act("activate", &[], "--availability active", (node, "active"));
+    dashboard.open("audit?q=UpdateNode").unwrap();
+    browser.wait_text("client ada").unwrap();
+
+    act_on_jobs_and_contents(&browser, manager, &dashboard);
+    reader_cannot_act(&lab, &browser);
+}
+
+fn act_on_jobs_and_contents(browser: &Browser, manager: &Node, dashboard: &Dashboard<'_>) {
+    let act =
+        |verb, fields: &[_], text, effect| act(browser, manager, (verb, fields, text), effect);
+    dashboard.open("jobs").unwrap();
+    act("run", &[], "job run backup", ("job ls", "completed"));
+    dashboard.open("secrets").unwrap();
+    let (name, content) = (("[name=name]", "a"), ("textarea", "hidden\nü"));
+    act(
+        "secret-create",
+        &[content, name],
+        "secret create a FILE",
+        ("secret ls --format {{.Name}}", "a"),
+    );
+    act(
+        "secret-update",
+        &[("textarea", "other ü")],
+        "+ Version: 2",
+        ("secret ls --format {{.Version}}", "2"),
+    );
+    act(
+        "config-update",
+        &[content],
+        "tasks of: shop_db",
+        ("config inspect --pretty shop_settings", "hidden\nü"),
+    );
+    act(
+        "config-create",
+        &[name, content],
+        "config create a FILE",
+        ("config inspect --pretty a", "hidden\nü"),
+    );
+    assert_eq!(
+        browser
+            .evaluate("document.body.innerHTML.includes('ü')")
+            .unwrap(),
+        false
+    );
+}
+
+fn reader_cannot_act(lab: &Lab, browser: &Browser) {
+    let reader = Dashboard::of_client(lab, browser, "bob", "reader").unwrap();
+    for path in [
+        "",
+        "services/shop_web",
+        "stacks/shop",
+        "jobs",
+        "secrets",
+        "containers",
+        "audit",
+    ] {
+        reader.open(path).unwrap();
+        assert_eq!(
+            browser
+                .evaluate("document.querySelectorAll('button').length")
+                .unwrap(),
+            0,
+            "{path}"
+        );
+    }
+    let refusal = browser
+        .evaluate("fetch('apply?verb=drain&name=n2', {method: 'POST'}).then(it => it.text())")
+        .unwrap();
+    assert!(
+        refusal.to_string().contains("reader may not")
+            && !lab.node(0).run("node ls").contains("Drain"),
+        "{refusal}"
+    );
+}
+
+#[test]
+fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
+    let Some(mut lab) = Browser::is_installed().then(swarm_e2e::lab).flatten() else {
+        return;
+    };
+    lab.add_node().unwrap();
+    lab.node(0).start_daemon().unwrap();
+    lab.load_example("1").unwrap();
+    let browser = Browser::start(&lab, None).unwrap();
+    let dashboard = Dashboard::of_socket(&lab, &browser, &lab.node(0).socket()).unwrap();
+    lab.node(0).run(&format!(
+        "run -d --name solo -p 80:8080 --label note={MARKUP} web:1"
+    ));
+    inspect(&browser, "machine", "80 → 8080");
+    browser.click("td a").unwrap();
+    inspect(&browser, "container", "listens on 8080");
+    dashboard.open("volumes").unwrap();
+    inspect(&browser, "empty", "volume create");
+
+    let (base, (origin, token)) = (
+        &dashboard.base,
+        dashboard.url.split_once("/?token=").unwrap(),
+    );
+    let cookie = format!("-b swarm-dashboard={token}");
+    for (request, status) in [
+        (format!("{cookie} {base}"), "200"),
+        (base.clone(), "403"),
+        (format!("{base}live/"), "403"),
+        (format!("{origin}/?token=0{token}"), "403"),
+        (format!("{cookie} -H Host:example.com {base}"), "403"),
+        (
+            format!("{cookie} -X POST -H Origin:{origin} {base}examine"),
+            "200",
+        ),
+        (
+            format!("{cookie} -X POST -H Origin:http://127.0.0.1:1 {base}examine"),
+            "403",
+        ),
+        (format!("{cookie} -X POST {base}examine"), "403"),
+        (format!("{cookie} {base}apply?verb=drain&name=n1"), "404"),
+    ] {
+        let mut curl = Command::new("curl");
+        curl.args(words("-s --noproxy * -o /dev/null -w %{http_code}"))
+            .args(words(&request));
+        assert_eq!(lab.outside(|| run(&mut curl)).unwrap(), status, "{request}");
+    }
+    let inline = "(document.body.append(Object.assign(document.createElement('script'), {text: 'ran = 1'})), 'ran' in window)";
+    assert_eq!(browser.evaluate(inline).unwrap(), false);
+}

@@ -155,9 +155,10 @@ impl Need {
                     .lines
                     .back()
                     .map_or(0, |(_, it)| it.timestamp.saturating_add(1));
+                let tail = Some(feeds.borrow().tail);
                 let options = LogOptions {
                     follow: true,
-                    tail: Some(feeds.borrow().tail),
+                    tail,
                     since,
                     ..LogOptions::default()
                 };

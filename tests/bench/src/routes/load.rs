@@ -155,21 +155,32 @@ fn word<'a>(output: &'a str, marker: &str, distance: isize) -> Result<&'a str> {
         .with_context(|| format!("no {marker} in {output}"))
 }
 
-/// HTTP/1.1 on 48 connections. With 64, wrk itself stalls while the kernel enlarges its table of descriptors.
+/// HTTP/1.1 on 64 connections. For the latency, each waits before its first request, because wrk would count the
+/// time of its own handshakes. That script would limit the rate.
 fn wrk(client: &Node, url: &str) -> Result<(f64, f64)> {
-    let output = run(client
-        .command("wrk")?
-        .args(words("-t1 -c48 -d3s --latency"))
-        .arg(url))?;
-    ensure!(
-        !output.contains("Non-2xx") && !output.contains("errors"),
-        "{output}"
-    );
-    let p99 = types::duration::parse(word(&output, "99%", 1)?)
+    let script = client.dir().join("wait.lua");
+    std::fs::write(
+        &script,
+        "n = 0 function delay() n = n + 1 return n <= 64 and 400 or 0 end",
+    )?;
+    let load = |options: &str| {
+        let output = run(client
+            .command("wrk")?
+            .args(words("-t1 -c64 -d2s"))
+            .args(words(options))
+            .arg(url))?;
+        ensure!(
+            !output.contains("Non-2xx") && !output.contains("errors"),
+            "{output}"
+        );
+        Ok(output)
+    };
+    let latencies = load(&format!("--latency -s {}", script.display()))?;
+    let p99 = types::duration::parse(word(&latencies, "99%", 1)?)
         .ok()
         .context("no duration")?;
     Ok((
-        word(&output, "Requests/sec:", 1)?.parse()?,
+        word(&load("")?, "Requests/sec:", 1)?.parse()?,
         p99.as_secs_f64() * 1e3,
     ))
 }

@@ -64,8 +64,10 @@ fn main() -> Result<()> {
 
 /// Takes a picture of the dashboard after the loss of a worker.
 fn photograph(lab: &mut Lab, file: &Path) -> Result<()> {
+    // It has one task on each node.
+    lab.node(0).try_run("service scale -q web=4")?;
     let browser = Browser::start(lab, None)?;
-    browser.emulate(1200, 660, "light")?;
+    browser.emulate(1280, 820, "light")?;
     let _dashboard = Dashboard::of_client(lab, &browser, "demo", "operator")?;
     browser.wait_text("DNS: checked")?;
     lab.node_mut(4).power_off();

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, stream};
-use types::logs::{LogBatch, LogOptions, LogStreamName, TaskLogLine};
+use types::logs::{LogBatch, LogLine, LogOptions, LogStreamName, TaskLogLine};
 use types::{Labels, Timestamp};
 
 use crate::Error;
@@ -79,6 +79,21 @@ impl Format {
         (version >= TYPED).then_some(kind)
     }
 
+    pub(crate) fn lines(self, lines: Vec<LogLine>) -> Bytes {
+        // With the header of its frame, and its line break.
+        let mut output = BytesMut::with_capacity(lines.iter().map(|it| it.text.len() + 9).sum());
+        for line in lines {
+            self.write(
+                &mut output,
+                (stream_of(&line), line.timestamp),
+                || line.details,
+                &line.text,
+                line.is_partial,
+            );
+        }
+        output.freeze()
+    }
+
     /// Adds a line with what the client has requested.
     pub(crate) fn write(
         self,
@@ -103,6 +118,13 @@ impl Format {
         }
         let end: &[u8] = if is_partial { b"" } else { b"\n" };
         frames::write(output, stream, &[prefix.as_bytes(), text, end], self.framed);
+    }
+}
+
+fn stream_of(line: &LogLine) -> Stream {
+    match line.stream {
+        LogStreamName::Stdout => Stream::Stdout,
+        LogStreamName::Stderr => Stream::Stderr,
     }
 }
 
@@ -177,10 +199,7 @@ fn lines(format: Format, batch: LogBatch, incomplete: &mut Vec<String>) -> Bytes
         line,
     } in batch.lines
     {
-        let stream = match line.stream {
-            LogStreamName::Stdout => Stream::Stdout,
-            LogStreamName::Stderr => Stream::Stderr,
-        };
+        let stream = stream_of(&line);
         let details = || {
             let mut details = line.details.clone();
             details.extend([

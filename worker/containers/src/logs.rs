@@ -19,7 +19,7 @@ const BATCH_LINES_MAX: usize = 256;
 /// Maximum size of a batch in bytes, except for a single longer line.
 const BATCH_BYTES_MAX: usize = 32 << 10;
 /// Number of batches that are read at once: switching to a blocking thread costs as much as reading one.
-const BATCHES_READ_MAX: usize = 8;
+const BATCHES_READ_MAX: usize = 16;
 /// Maximum length of a line. Longer ones are sent in parts, because a program may never end its line. Must
 /// be below half the credit of a log reader.
 const LINE_BYTES_MAX: usize = 64 << 10;

@@ -47,6 +47,7 @@ mod output;
 mod reader;
 mod record;
 mod sender;
+mod tail;
 mod tls;
 mod writer;
 

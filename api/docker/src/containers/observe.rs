@@ -72,6 +72,23 @@ pub(super) async fn log_parts(
     options: LogOptions,
     format: Format,
 ) -> Result<BoxStream<'static, Bytes>, Error> {
+    // The router would encode and decode each line. It ends the readers that follow when the daemon stops.
+    if target.local.is_some() && !options.follow {
+        let batches = target
+            .containers()
+            .logs(target.id.as_str(), options)
+            .await?;
+        return Ok(batches
+            .map(move |batch| match batch {
+                Ok(lines) => format.lines(lines),
+                Err(error) => frames::frame(
+                    frames::Stream::Error,
+                    error.to_string().as_bytes(),
+                    format.framed,
+                ),
+            })
+            .boxed());
+    }
     let request = target.request(ReadLogsRequest {
         options: Some(options.into()),
     });

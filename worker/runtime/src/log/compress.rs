@@ -17,6 +17,8 @@ use std::path::Path;
 /// Name of the file that is being written.
 const UNFINISHED: &str = "unfinished.gz";
 
+const BUFFER_BYTES: usize = 64 << 10;
+
 /// Compresses files in a process of its own, one at a time. While a container writes faster, files
 /// remain as they are.
 #[derive(Debug, Default)]
@@ -103,7 +105,7 @@ pub(super) enum LogFile {
 impl LogFile {
     pub(super) fn open(dir: &Path, number: u64) -> io::Result<Self> {
         match File::open(dir.join(file_name(number))) {
-            Ok(file) => Ok(Self::Plain(BufReader::new(file))),
+            Ok(file) => Ok(Self::Plain(BufReader::with_capacity(BUFFER_BYTES, file))),
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 File::open(dir.join(compressed_name(number))).map(Self::compressed)
             }

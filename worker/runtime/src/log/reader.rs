@@ -2,7 +2,7 @@
 
 use super::compress::LogFile;
 use super::record::{HEADER_BYTES, Header, LineEnd, Record, Stream};
-use super::{MAGIC, file_numbers};
+use super::{MAGIC, file_numbers, tail};
 use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -68,7 +68,16 @@ impl Reader {
         match start {
             Start::Oldest => Ok(from(oldest)),
             Start::At(position) => Ok(from(position)),
-            Start::Tail(lines) => Ok(from(from(oldest).tail(lines)?)),
+            Start::Tail(lines) => {
+                let mut distance = tail::DISTANCE_MIN;
+                while let Some((file, offset)) = tail::before_end(dir, distance) {
+                    if let (position, true) = from(Position { file, offset }).tail(lines)? {
+                        return Ok(from(position));
+                    }
+                    distance *= 8;
+                }
+                Ok(from(from(oldest).tail(lines)?.0))
+            }
         }
     }
 
@@ -216,15 +225,14 @@ impl Reader {
         }
     }
 
-    /// Position before the last `lines` complete lines. Reads all headers, which is fast for some
-    /// megabytes of logs.
-    fn tail(mut self, lines: usize) -> io::Result<Position> {
+    /// Position before the last `lines` complete lines, and whether it has read any before them.
+    fn tail(mut self, lines: usize) -> io::Result<(Position, bool)> {
         let mut starts = VecDeque::with_capacity(lines.min(4096) + 1);
-        let mut at_line_start = true;
+        let (mut at_line_start, mut has_more) = (true, lines == 0);
         loop {
             let before = self.position;
             let Some(record) = self.next()? else {
-                return Ok(starts.front().copied().unwrap_or(self.position));
+                return Ok((starts.front().copied().unwrap_or(self.position), has_more));
             };
             if at_line_start && lines > 0 {
                 // A change of file between two records advances the position, but not past a
@@ -240,6 +248,7 @@ impl Reader {
                 starts.push_back(start);
                 if starts.len() > lines {
                     starts.pop_front();
+                    has_more = true;
                 }
             }
             at_line_start = record.end != LineEnd::Continued;

@@ -383,3 +383,36 @@ fn compressed_files_are_read_like_others() {
     assert!(compress(dir.path(), complete[0]).is_err());
     assert!(!first.exists() && *latest > complete[0]);
 }
+
+#[test]
+fn tail_starts_near_the_end_also_if_output_looks_like_records() {
+    let mut forged = Records::default();
+    for _ in 0..40 {
+        forged.add(0, Stream::Notice, LineEnd::Newline, &[b"forged"]);
+    }
+    for file_bytes_max in [1 << 30, 700_000, 50_000] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut writer = new_writer(dir.path(), file_bytes_max, 1000);
+        for number in 0..2000 {
+            let mut records = Records::default();
+            records.add(
+                number,
+                Stream::Stdout,
+                LineEnd::Continued,
+                &[forged.as_bytes()],
+            );
+            writer.write(number, records.as_bytes());
+            write_lines(&mut writer, number..number + 1);
+        }
+        assert!(tail::before_end(dir.path(), tail::DISTANCE_MIN).unwrap() > (1, 1 << 20));
+        drop(compress(dir.path(), 2));
+        let all = read_all(dir.path(), Start::Oldest, 0);
+        for lines in [0, 1, 600, 1999, 2000, 5000].into_iter().chain(45..75) {
+            let found = read_all(dir.path(), Start::Tail(lines), 0);
+            assert!(
+                found == all[all.len().saturating_sub(2 * lines)..],
+                "{lines} of {file_bytes_max}"
+            );
+        }
+    }
+}

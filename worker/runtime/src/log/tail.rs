@@ -1,0 +1,59 @@
+//! Finds a record near the end of a log, without reading what precedes it.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use super::record::{HEADER_BYTES, TEXT_BYTES_MAX, first};
+use super::{MAGIC, compressed_name, file_name, file_numbers};
+
+const RECORD_BYTES_MAX: usize = HEADER_BYTES + TEXT_BYTES_MAX;
+
+/// Number of bytes that one search reads.
+const SEARCH_BYTES: usize = 4 * RECORD_BYTES_MAX;
+pub(super) const DISTANCE_MIN: u64 = SEARCH_BYTES as u64;
+
+/// File and offset of a record about `distance` bytes before the end. `None` if the log is shorter.
+pub(super) fn before_end(dir: &Path, mut distance: u64) -> Option<(u64, u64)> {
+    for number in file_numbers(dir).ok()?.into_iter().rev() {
+        let plain = File::open(dir.join(file_name(number)));
+        let size = plain
+            .as_ref()
+            .map_or_else(
+                |_| dir.join(compressed_name(number)).metadata(),
+                File::metadata,
+            )
+            .ok()?
+            .len();
+        if size > distance {
+            let offset = plain.ok().and_then(|file| {
+                record_after(&file, size.checked_sub(distance.max(DISTANCE_MIN))?)
+            });
+            return Some((number, offset.unwrap_or(0)));
+        }
+        distance -= size;
+    }
+    None
+}
+
+/// Output can look like a header. But one of the candidates within the length of a record is real, and a real
+/// header leads to the next one, so the last candidate that remains is real.
+fn record_after(file: &File, offset: u64) -> Option<u64> {
+    let (mut magic, mut bytes) = ([0; MAGIC.len()], vec![0; SEARCH_BYTES]);
+    file.read_exact_at(&mut magic, 0)
+        .ok()
+        .filter(|()| magic == *MAGIC)?;
+    file.read_exact_at(&mut bytes, offset).ok()?;
+    let next = |at: usize| Some(at + HEADER_BYTES + first(&bytes[at..])?.1.len());
+    let mut candidates: BTreeSet<usize> = (0..RECORD_BYTES_MAX).filter_map(next).collect();
+    loop {
+        let at = candidates
+            .pop_first()
+            .filter(|at| at + RECORD_BYTES_MAX <= SEARCH_BYTES)?;
+        if candidates.is_empty() {
+            return Some(offset + at as u64);
+        }
+        candidates.extend(next(at));
+    }
+}

@@ -157,6 +157,16 @@ impl Cgroup {
         }
     }
 
+    /// Adds the calling process, which has one thread, unless it was created in the cgroup. Since Linux 6.0, this
+    /// avoids the waiting of [`Self::admit`].
+    pub(crate) fn enter(&self) -> Result<()> {
+        let mut members = self
+            .members
+            .iter()
+            .filter(|_| matches!(self.version, Version::V1));
+        members.try_for_each(|member| member.write("tasks", 0, Step::EnterCgroup))
+    }
+
     /// Adds a process, unless it was created in the cgroup.
     ///
     /// With version 1 this can take the kernel some milliseconds of waiting, in which the process

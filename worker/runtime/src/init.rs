@@ -13,7 +13,7 @@ mod privilege;
 pub(crate) use environment::hostname;
 
 use crate::apparmor;
-use crate::cgroup::Hierarchies;
+use crate::cgroup::{Cgroup, Hierarchies};
 use crate::container_root::{ContainerRoot, Leaf};
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::rootfs::{self, Rootfs};
@@ -62,6 +62,7 @@ pub(crate) struct Init<'a> {
     pub(crate) config: &'a ShimConfig,
     pub(crate) private: &'a ContainerSecrets,
     pub(crate) hierarchies: &'a Hierarchies,
+    pub(crate) cgroup: &'a Cgroup,
     /// File systems of volumes, mounted by the shim.
     pub(crate) file_systems: &'a [OwnedFd],
     /// The user namespace, if the container has its own.
@@ -95,6 +96,7 @@ impl Init<'_> {
     }
 
     fn become_program(&self) -> Result<std::convert::Infallible> {
+        self.cgroup.enter()?;
         let spec = &self.config.spec;
         if let Some(namespace) = self.user_namespace {
             namespace.own_new_files()?;
@@ -136,7 +138,6 @@ impl Init<'_> {
             spec,
             environment::complete(spec, &self.private.env, &hostname, &user.home),
         )?;
-        wait_for(&self.channel, ADMITTED)?;
         if !spec.shares_cgroups {
             privilege::new_cgroup_namespace()?;
         }

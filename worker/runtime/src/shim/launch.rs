@@ -4,7 +4,7 @@ use crate::cgroup::{Cgroup, Hierarchies};
 use crate::control::PROTOCOL;
 use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::files::lock_files;
-use crate::init::{self, ADMITTED, Init, MESSAGE_BYTES_MAX, Message};
+use crate::init::{self, Init, MESSAGE_BYTES_MAX, Message};
 use crate::quota;
 use crate::rootfs;
 use crate::secrets::ContainerSecrets;
@@ -122,6 +122,7 @@ fn launch_in(
         Forked::Child => Init {
             config,
             private,
+            cgroup,
             hierarchies,
             file_systems: &file_systems,
             user_namespace: user_namespace.as_ref(),
@@ -134,18 +135,7 @@ fn launch_in(
         Forked::Parent(pid) => pid,
     };
     drop((theirs, their_stdin, stdout.1, stderr.1, user_namespace));
-    // Meanwhile the process builds its file system, and waits for a message before it resolves
-    // paths of the container.
-    let published = cgroup
-        .admit(pid)
-        .and_then(|()| {
-            rustix::io::write(&channel, &[ADMITTED])
-                .during(Step::EnterCgroup, pid)
-                .map(drop)
-        })
-        .or_else(|fault| first_fault(&channel, fault))
-        .and_then(|()| wait_ready(&channel, pid))
-        .and_then(|terminal| Ok((terminal, publish(pid)?)));
+    let published = wait_ready(&channel, pid).and_then(|terminal| Ok((terminal, publish(pid)?)));
     match published {
         Ok((terminal, listener)) => Ok(Parts {
             pid,
@@ -198,14 +188,6 @@ fn clone_in(
         enter(Path::new("/proc/self/ns/pid"))?;
     }
     Ok(forked)
-}
-
-/// Adding a process that has failed returns an error, but its own error is more informative.
-fn first_fault(channel: &OwnedFd, fault: RuntimeError) -> Result<()> {
-    match read_available_message(channel) {
-        Some(Ok(Some(Message::Failed(earlier)))) => Err(earlier),
-        _ => Err(fault),
-    }
 }
 
 /// Waits until the init process is ready. Returns the terminal, if the container has one.

@@ -55,8 +55,17 @@ impl Published {
             let is_same = known.len() == running.len()
                 && running.iter().all(|one| known.get(&one.task) == Some(*one));
             if !is_same {
-                let running = running.iter();
-                *known = Arc::new(running.map(|one| (one.task, (*one).clone())).collect());
+                let mut before = std::mem::take(Arc::make_mut(known));
+                let entry = |one: &&Sandbox| {
+                    (
+                        one.task,
+                        before
+                            .remove(&one.task)
+                            .filter(|it| it == *one)
+                            .unwrap_or_else(|| (*one).clone()),
+                    )
+                };
+                *known = Arc::new(running.iter().map(entry).collect());
             }
             !is_same
         });

@@ -261,7 +261,7 @@ impl Reconciler {
     }
 
     /// Blocks plaintext of encrypted networks.
-    fn block_plaintext(&mut self, view: &NetworkInputs, running: &[Record]) {
+    fn block_plaintext(&mut self, view: &NetworkInputs, running: &[Arc<Record>]) {
         let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
         let networks = encrypted_networks(self.inputs(view, &sandboxes));
         let encryption = &mut self.filter.encryption;
@@ -273,7 +273,7 @@ impl Reconciler {
     fn protect(
         &mut self,
         view: &NetworkInputs,
-        running: &[Record],
+        running: &[Arc<Record>],
         links: &KernelState,
     ) -> KernelState {
         let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
@@ -307,7 +307,7 @@ impl Reconciler {
     }
 
     /// Publishes tunnels, services and ports after the links have changed.
-    fn publish(&mut self, view: &Arc<NetworkInputs>, running: &[Record]) {
+    fn publish(&mut self, view: &Arc<NetworkInputs>, running: &[Arc<Record>]) {
         let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
         self.published.set_sandboxes(&sandboxes);
         let tunnels = tunnel_desired(self.inputs(view, &sandboxes));
@@ -379,7 +379,7 @@ impl Reconciler {
     fn apply(
         &mut self,
         changes: &[Change],
-        running: &[Record],
+        running: &[Arc<Record>],
     ) -> Result<Vec<FailedChange>, Error> {
         if changes.is_empty() {
             return Ok(Vec::new());

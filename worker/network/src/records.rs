@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use files::{FileError, failed_to};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -67,7 +68,7 @@ impl Process {
 #[derive(Debug)]
 pub(crate) struct Records {
     dir: PathBuf,
-    all: BTreeMap<TaskId, Record>,
+    all: BTreeMap<TaskId, Arc<Record>>,
     /// Descriptors of the containers' init processes, unless they had ended before.
     processes: BTreeMap<TaskId, OwnedFd>,
     pub(crate) subnets: LocalSubnets,
@@ -86,14 +87,14 @@ impl Records {
             let path = entry.map_err(failed())?.path();
             match read::<Record>(&path) {
                 Some(record) => {
-                    all.insert(record.sandbox.task, record);
+                    all.insert(record.sandbox.task, Arc::new(record));
                 }
                 // Incomplete, or of another release: the executor removes its container.
                 None => std::fs::remove_file(&path).map_err(failed_to("remove", &path))?,
             }
         }
         let subnets = read(&dir.join("subnets.json")).unwrap_or_default();
-        let processes = all.values().filter_map(open_process).collect();
+        let processes = all.values().filter_map(|it| open_process(it)).collect();
         Ok(Self {
             dir,
             all,
@@ -102,7 +103,7 @@ impl Records {
         })
     }
 
-    pub(crate) fn all(&self) -> &BTreeMap<TaskId, Record> {
+    pub(crate) fn all(&self) -> &BTreeMap<TaskId, Arc<Record>> {
         &self.all
     }
 
@@ -114,12 +115,12 @@ impl Records {
             self.processes.remove(&task);
             self.processes.extend(open_process(&record));
         }
-        self.all.insert(task, record);
+        self.all.insert(task, Arc::new(record));
         Ok(())
     }
 
     /// The records of running containers.
-    pub(crate) fn running(&self) -> Vec<Record> {
+    pub(crate) fn running(&self) -> Vec<Arc<Record>> {
         let processes = self.processes.values();
         let mut processes: Vec<PollFd<'_>> = processes
             .map(|process| PollFd::new(process, PollFlags::IN))

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nft::{Frontend, Port};
@@ -57,7 +58,7 @@ impl RelayedPorts {
     /// passes failures to `report`.
     pub(crate) fn update(
         &mut self,
-        running: &[Record],
+        running: &[Arc<Record>],
         reserved: &ReservedPorts,
         mut report: impl FnMut(String),
     ) -> BTreeSet<Frontend> {

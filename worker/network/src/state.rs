@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use nft::source_guard::PortPolicy;
@@ -19,44 +20,64 @@ pub(crate) const PREFIX: &str = "sw-";
 
 /// The name of a link, at most 15 bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct LinkName(String);
+#[serde(from = "String", into = "String")]
+pub struct LinkName {
+    /// The first bytes of the text. Each start of a container copies and compares the names of all others.
+    order: u128,
+    text: Arc<str>,
+}
+
+impl From<String> for LinkName {
+    fn from(text: String) -> Self {
+        let bytes = std::array::from_fn(|index| text.as_bytes().get(index).copied().unwrap_or(0));
+        Self {
+            order: u128::from_be_bytes(bytes),
+            text: text.into(),
+        }
+    }
+}
+
+impl From<LinkName> for String {
+    fn from(name: LinkName) -> Self {
+        name.as_str().to_owned()
+    }
+}
 
 impl LinkName {
     /// The outbound bridge, Docker's `docker_gwbridge`.
     #[must_use]
     pub fn outbound() -> Self {
-        Self(format!("{PREFIX}out"))
+        Self::from(format!("{PREFIX}out"))
     }
 
     /// The bridge of the ingress network.
     #[must_use]
     pub fn ingress() -> Self {
-        Self(format!("{PREFIX}in"))
+        Self::from(format!("{PREFIX}in"))
     }
 
     /// The bridge of another overlay network. The machine has no address on it.
     #[must_use]
     pub fn overlay(network: NetworkId) -> Self {
-        Self(format!("{PREFIX}o{}", tail(network.as_str())))
+        Self::from(format!("{PREFIX}o{}", tail(network.as_str())))
     }
 
     /// The bridge of a node-local network.
     #[must_use]
     pub fn bridge(network: NetworkId) -> Self {
-        Self(format!("{PREFIX}b{}", tail(network.as_str())))
+        Self::from(format!("{PREFIX}b{}", tail(network.as_str())))
     }
 
     /// VXLAN device of a subnet, over IPv4 or IPv6.
     #[must_use]
     pub fn tunnel(vni: u32, is_ipv6: bool) -> Self {
-        Self(format!("{PREFIX}{}{vni}", if is_ipv6 { 'y' } else { 'x' }))
+        Self::from(format!("{PREFIX}{}{vni}", if is_ipv6 { 'y' } else { 'x' }))
     }
 
     /// TAP device of a subnet of an encrypted network.
     #[must_use]
     pub fn encrypted(vni: u32) -> Self {
-        Self(format!("{PREFIX}t{vni}"))
+        Self::from(format!("{PREFIX}t{vni}"))
     }
 
     /// Host side of a task's interface with this number.
@@ -64,33 +85,33 @@ impl LinkName {
     pub fn port(task: TaskId, number: usize) -> Self {
         // One character: a task with more than 36 networks would share names.
         let digit = char::from_digit(number as u32 % 36, 36).unwrap_or('z');
-        Self(format!("{PREFIX}{digit}{}", tail(task.as_str())))
+        Self::from(format!("{PREFIX}{digit}{}", tail(task.as_str())))
     }
 
     /// The name of an existing link.
     #[must_use]
     pub fn existing(name: &str) -> Self {
-        Self(name.to_owned())
+        Self::from(name.to_owned())
     }
 
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// The network identifier in the name of a TAP device.
     pub(crate) fn encrypted_vni(&self) -> Option<u32> {
-        let number = self.0.strip_prefix(PREFIX)?.strip_prefix('t')?;
+        let number = self.text.strip_prefix(PREFIX)?.strip_prefix('t')?;
         number.parse().ok()
     }
 
     /// Whether it is a bridge of this node, not of an overlay network.
     fn is_local_bridge(&self) -> bool {
-        *self == Self::outbound() || self.0.starts_with("sw-b") || !self.is_ours()
+        *self == Self::outbound() || self.text.starts_with("sw-b") || !self.is_ours()
     }
 
     /// Whether it has our prefix. Of our links, only bridges that users have named lack it.
     pub(crate) fn is_ours(&self) -> bool {
-        self.0.starts_with(PREFIX)
+        self.text.starts_with(PREFIX)
     }
 }
 
@@ -101,13 +122,13 @@ fn tail(id: &str) -> &str {
 
 impl fmt::Display for LinkName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
+        f.pad(&self.text)
     }
 }
 
 impl fmt::Debug for LinkName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }
 

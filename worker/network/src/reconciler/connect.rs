@@ -44,7 +44,13 @@ impl Reconciler {
         request: &NetworkRequest,
     ) -> Result<AttachmentChange, Error> {
         self.take_view();
-        let Some(before) = self.reservations.records.all().get(&task).cloned() else {
+        let Some(before) = self
+            .reservations
+            .records
+            .all()
+            .get(&task)
+            .map(|it| Record::clone(it))
+        else {
             return Ok(AttachmentChange::Unknown);
         };
         self.check_bridge_names(request)?;

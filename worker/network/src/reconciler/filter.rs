@@ -141,12 +141,13 @@ impl Filters {
     pub(super) fn update_node(
         &mut self,
         view: &Arc<NetworkInputs>,
-        running: &[Record],
+        running: &[Arc<Record>],
         subnets: &LocalSubnets,
         journal: &mut Journal,
     ) {
         let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
-        let lives = |task: &TaskId| sandboxes.iter().any(|sandbox| sandbox.task == *task);
+        let living: BTreeSet<_> = sandboxes.iter().map(|sandbox| sandbox.task).collect();
+        let lives = |task: &TaskId| living.contains(task);
         self.sandboxes.retain(|task, _| lives(task));
         let balance = self.balance(view);
         let ended = self.publishers.extract_if(.., |task, _| !lives(task));
@@ -242,7 +243,7 @@ impl Filters {
         &mut self,
         (view, bridges): (&NetworkInputs, NodeBridges),
         mut ports: Services,
-        running: &[Record],
+        running: &[Arc<Record>],
         journal: &mut Journal,
     ) -> Result<(), nft::Error> {
         // A recreated bridge has lost the parameter.

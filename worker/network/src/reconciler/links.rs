@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
+use std::sync::Arc;
 
 use netlink_packet_route::link::{
     InfoData, InfoIpVlan, InfoKind, InfoMacVlan, IpVlanMode, MacVlanMode,
@@ -49,7 +50,7 @@ impl Links {
     pub(super) fn apply(
         &mut self,
         changes: &[Change],
-        running: &[Record],
+        running: &[Arc<Record>],
     ) -> Result<Vec<FailedChange>, Error> {
         let made: BTreeSet<&LinkName> = changes
             .iter()

@@ -44,7 +44,7 @@ impl Reservations {
 
     /// Records the container of a task before any object is created for it.
     pub(super) fn note_process(&mut self, task: TaskId, pid: u32) -> Result<Record, Error> {
-        let record = self.records.all().get(&task).cloned();
+        let record = self.records.all().get(&task).map(|it| Record::clone(it));
         let record = record.ok_or(Error::NotReserved(task))?;
         let process = Process::of(pid).ok_or(Error::Gone(task))?;
         if record.process == Some(process) {
@@ -62,7 +62,7 @@ impl Reservations {
     pub(super) fn processes(&self) -> Vec<(Sandbox, u32)> {
         let running = self.records.running().into_iter();
         running
-            .filter_map(|record| Some((record.sandbox, record.process?.pid)))
+            .filter_map(|record| Some((record.sandbox.clone(), record.process?.pid)))
             .collect()
     }
 

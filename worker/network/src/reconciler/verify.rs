@@ -85,7 +85,7 @@ impl Reconciler {
     fn pass_links(
         &mut self,
         view: &Arc<NetworkInputs>,
-        running: &[Record],
+        running: &[Arc<Record>],
         mut observed: Observed,
     ) -> Result<Passed, Error> {
         let expected = self.assumed.take();
@@ -141,7 +141,7 @@ impl Reconciler {
     }
 
     /// Checks every container and restores missing objects.
-    fn repair_containers(&mut self, running: &[Record], passed: &mut Passed) {
+    fn repair_containers(&mut self, running: &[Arc<Record>], passed: &mut Passed) {
         for record in running {
             let task = record.sandbox.task;
             match self.missing_objects(record) {
@@ -234,7 +234,10 @@ fn found(change: &Change, networks: &BTreeMap<LinkName, NetworkId>) -> Differenc
 }
 
 /// Network of each link.
-fn networks_of_links(view: &NetworkInputs, running: &[Record]) -> BTreeMap<LinkName, NetworkId> {
+fn networks_of_links(
+    view: &NetworkInputs,
+    running: &[Arc<Record>],
+) -> BTreeMap<LinkName, NetworkId> {
     let mut links = BTreeMap::new();
     for network in view.endpoints.networks.values() {
         if network.spec.driver != NetworkDriver::Overlay {
@@ -256,7 +259,7 @@ fn networks_of_links(view: &NetworkInputs, running: &[Record]) -> BTreeMap<LinkN
 }
 
 /// Tasks whose interfaces are recreated by these changes.
-fn recreated(changes: &[Change], running: &[Record]) -> Vec<TaskId> {
+fn recreated(changes: &[Change], running: &[Arc<Record>]) -> Vec<TaskId> {
     let is_made = |port: &LinkName| {
         changes
             .iter()

@@ -30,6 +30,8 @@ const UNNEEDED: CapabilitySet = CapabilitySet::LINUX_IMMUTABLE
     .union(CapabilitySet::BLOCK_SUSPEND)
     .union(CapabilitySet::AUDIT_READ);
 
+const DESCRIPTORS_PREPARED: i32 = 4096;
+
 const OOM_SCORE_FILE: &str = "/proc/self/oom_score_adj";
 /// From -1000 (never killed) to 1000 (first): after containers and before shims, as the systemd unit
 /// has it.
@@ -66,7 +68,13 @@ fn raise_open_files() -> rustix::io::Result<()> {
         current: maximum,
         maximum,
     };
-    setrlimit(Resource::Nofile, limit)
+    setrlimit(Resource::Nofile, limit)?;
+    // With several threads, each growth of the kernel's table of descriptors stops them for up to 100 ms.
+    drop(rustix::io::fcntl_dupfd_cloexec(
+        std::io::stderr(),
+        DESCRIPTORS_PREPARED - 1,
+    ));
+    Ok(())
 }
 
 /// A container that takes all memory is killed, not the daemon. Containers have scores of their own.

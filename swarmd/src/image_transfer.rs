@@ -133,6 +133,7 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
         connections: Connections::new(registry.clone())
             .with_manager_max(PER_MANAGER_MAX + CONTAINER_REQUESTS_MAX),
         is_manager: Arc::new(|_| false),
+        is_bulk: true,
     };
     let caller = |mut request: tonic::Request<()>| {
         let node = transport::authorize::node(&request)?.node_id;
@@ -142,6 +143,7 @@ async fn serve(tls: Tls, services: Services, stop: CancellationToken) -> Result<
     let rules = crate::authorize::RULES.iter().copied();
     let router = Server::builder()
         .max_concurrent_streams(Some(STREAMS_MAX))
+        .max_frame_size(transport::tls::BULK_BYTES)
         .layer(Authorize::new(rules, tls.clone(), registry)?)
         .add_routes(add_services(Routes::default(), &services.containers))
         .add_service(ImageTransferServer::with_interceptor(

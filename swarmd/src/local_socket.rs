@@ -89,6 +89,7 @@ pub(crate) fn serve(
     let layer = Gate::new(policy, &environment.events.audit);
     let router = Server::builder()
         .initial_connection_window_size(UNREAD_BYTES_MAX)
+        .max_frame_size(transport::tls::BULK_BYTES)
         .layer(layer)
         .add_routes(add_services(Routes::default(), &environment.containers))
         .add_service(DaemonServer::new(DaemonService {

@@ -361,6 +361,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     }
     let mut watchdog = JoinSet::new();
     watchdog.spawn(daemon.feed_watchdog());
+    watchdog.spawn(memory::release_when_idle());
     let stopped = tokio::select! {
         _ = terminate.recv() => {
             tracing::info!("received SIGTERM, stopping");

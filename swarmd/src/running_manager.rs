@@ -201,6 +201,7 @@ impl RunningManager {
             ))
             .add_service(events.into_service());
         let admission = AcceptPolicy {
+            is_bulk: false,
             connections: connections.clone(),
             is_manager: self.managers_addresses(),
         };

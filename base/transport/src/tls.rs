@@ -26,7 +26,8 @@ mod server;
 mod socket;
 
 pub use client::{
-    CONNECT_TIMEOUT, DialOptions, ExpectRole, bootstrap_channel, client_channel, pinned_channel,
+    BULK_BYTES, CONNECT_TIMEOUT, DialOptions, ExpectRole, bootstrap_channel, client_channel,
+    pinned_channel,
 };
 pub use connection::{ConnInfo, TlsConn};
 pub(crate) use connections::ConnectionGuard;

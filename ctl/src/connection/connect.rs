@@ -460,7 +460,9 @@ where
         }
     };
     let endpoint = Endpoint::from_static("http://swarmd");
-    let endpoint = endpoint.initial_connection_window_size(UNREAD_BYTES_MAX);
+    let endpoint = endpoint
+        .initial_connection_window_size(UNREAD_BYTES_MAX)
+        .max_frame_size(transport::tls::BULK_BYTES);
     let connector = tower::service_fn(connect);
     endpoint.connect_with_connector(connector).await
 }

@@ -97,6 +97,7 @@ impl Listener {
             issue: Arc::new(issue),
         };
         let admission = AcceptPolicy {
+            is_bulk: false,
             connections: manager.connections.clone(),
             is_manager: Arc::new(|_| false),
         };

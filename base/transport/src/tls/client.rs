@@ -24,7 +24,7 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Size of the read buffer and of the largest HTTP/2 frame of a bulk connection. Without the buffer, TLS reads
 /// 4 KiB at a time.
-const BULK_BYTES: u32 = 128 << 10;
+pub const BULK_BYTES: u32 = 128 << 10;
 
 type Stream = TlsStream<BufReader<TcpStream>>;
 

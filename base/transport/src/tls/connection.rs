@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use identity::{Error, PeerCertificate, key_digest};
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::server::TlsStream;
@@ -32,12 +33,12 @@ impl ConnInfo {
 }
 
 /// A TLS connection after its handshake.
-pub type TlsConn = Connection<TlsStream<TcpStream>, ConnInfo>;
+pub type TlsConn = Connection<TlsStream<BufReader<TcpStream>>, ConnInfo>;
 
 impl TlsConn {
     /// Parses the certificate, which rustls has verified, once per connection.
     pub(super) fn new(
-        stream: TlsStream<TcpStream>,
+        stream: TlsStream<BufReader<TcpStream>>,
         remote_addr: SocketAddr,
         connections: &Connections,
     ) -> Result<Self, Error> {

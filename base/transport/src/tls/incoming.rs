@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
+use tokio::io::BufReader;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
@@ -46,6 +47,8 @@ const EXPIRE_PERIOD: Duration = Duration::from_secs(1);
 /// Cluster state that a listener needs to accept connections.
 #[derive(Clone)]
 pub struct AcceptPolicy {
+    /// Whether requests are large, so that memory is spent on fewer system calls.
+    pub is_bulk: bool,
     /// List of open connections.
     pub connections: Connections,
     /// Returns true for addresses of managers, whose connections have priority.
@@ -152,6 +155,13 @@ impl<T: ServerTls> AcceptLoop<T> {
             self.abort_oldest(|_| true);
         }
         let (tls, connections) = (self.tls.clone(), self.admission.connections.clone());
+        // Reads bypass a buffer that is smaller than they are.
+        let capacity = if self.admission.is_bulk {
+            super::BULK_BYTES
+        } else {
+            1
+        };
+        let stream = BufReader::with_capacity(capacity as usize, stream);
         let handle = self.handshakes.spawn(async move {
             let done = handshake(stream, remote_addr, &tls, &connections).await;
             done.map_err(|error| (remote_addr, error))
@@ -183,13 +193,14 @@ impl<T: ServerTls> AcceptLoop<T> {
 }
 
 async fn handshake(
-    stream: TcpStream,
+    stream: BufReader<TcpStream>,
     remote_addr: SocketAddr,
     tls: &impl ServerTls,
     connections: &Connections,
 ) -> Result<TlsConn, Error> {
     let addr = remote_addr.to_string();
-    let acceptor = match socket::tune(&stream).and_then(|()| stream.local_addr()) {
+    let acceptor = match socket::tune(stream.get_ref()).and_then(|()| stream.get_ref().local_addr())
+    {
         Ok(local) => tls.acceptor_at(local.ip().to_canonical())?,
         Err(source) => return Err(Error::Connect { addr, source }),
     };
@@ -199,7 +210,7 @@ async fn handshake(
         Ok(Err((source, stream))) => {
             // The result of the graceful shutdown does not matter, because the handshake has
             // already failed.
-            let _ = timeout(CLOSE_TIMEOUT, close_gracefully(stream)).await;
+            let _ = timeout(CLOSE_TIMEOUT, close_gracefully(stream.into_inner())).await;
             Err(Error::Handshake { addr, source })
         }
         Err(_) => Err(Error::Timeout {

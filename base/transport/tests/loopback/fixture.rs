@@ -160,6 +160,7 @@ impl Running {
 /// Accepts all connections, without priority for managers.
 pub(crate) fn admission(connections: Connections) -> AcceptPolicy {
     AcceptPolicy {
+        is_bulk: false,
         connections,
         is_manager: Arc::new(|_| false),
     }

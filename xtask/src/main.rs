@@ -56,7 +56,8 @@ Usage: cargo xtask COMMAND
                     aarch64        Build for 64-bit ARM; needs `rustup target add
                                    aarch64-unknown-linux-gnu`
   bench           Measure speed and memory
-                    NAME...        Only run these measurements
+                    NAME...        Run these measurements instead of the main ones
+                    --all          Run all measurements
                     --peer         Measure Docker Swarm in the same run
                     --rounds=N     Repeat each measurement, alternating with Docker's
   record          Run the scenarios of tests/conformance on Docker's engine and keep its answers

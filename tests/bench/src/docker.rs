@@ -1,14 +1,13 @@
-//! Docker's API: cheap calls, large lists, the CLI, logs, and clients that wait for their services.
+//! Docker's API: cheap calls, large lists, and clients that wait for their services.
 
 pub(crate) mod connection;
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
-use harness::image::ImageRecipe;
-use harness::{Node, Programs, busybox};
+use anyhow::Result;
+
+use harness::{Node, Programs};
 use serde_json::json;
-use swarm_e2e::docker::Docker;
 
 use crate::client::{Client, spec};
 use crate::memory::daemon_mib;
@@ -26,7 +25,7 @@ const TASKS_OF_SERVICE: u64 = 3;
 const WAITING: u32 = 200;
 const POLL_PERIOD: Duration = Duration::from_millis(200);
 const POLLS: u32 = 50;
-const LOG_LINES: u64 = 4_000_000;
+
 /// Waiting time until the daemon is idle.
 const SETTLE: Duration = Duration::from_secs(3);
 
@@ -36,19 +35,11 @@ pub(crate) fn api(programs: &Programs, results: &mut Results) -> Result<()> {
     pings_and_memory(node, results)?;
     services(node, results)?;
     waiting(node, results)?;
-    tasks(node, results)?;
-    drop(lab);
-
-    let lab = swarm(programs, 1, 0)?;
-    lab.load_image(&ImageRecipe::busybox())?;
-    let docker = Docker::new(lab.node(0)).context("the docker CLI is missing")?;
-    let run = ["run", "--rm", "busybox:1", busybox::PROGRAM, "true"];
-    results.add("docker.run", "ms", times(|| docker.run(&run))?);
-    logs(lab.node(0), &docker, results)
+    tasks(node, results)
 }
 
 /// The duration of each round in milliseconds.
-fn times<T>(mut work: impl FnMut() -> Result<T>) -> Result<Vec<f64>> {
+pub(crate) fn times<T>(mut work: impl FnMut() -> Result<T>) -> Result<Vec<f64>> {
     let round = |_| {
         let start = Instant::now();
         work()?;
@@ -169,36 +160,5 @@ fn tasks(node: &Node, results: &mut Results) -> Result<()> {
     std::thread::sleep(SETTLE);
     let (mut http, few) = (Connection::new(node)?, tasks_of("few"));
     results.add("docker.tasks_of_service", "ms", times(|| http.get(&few))?);
-    Ok(())
-}
-
-/// Reads a log of half a gigabyte in lines of 128 bytes.
-fn logs(node: &Node, docker: &Docker, results: &mut Results) -> Result<()> {
-    docker.sh(&format!(
-        "docker run -d --name writer --log-driver local --log-opt max-size=1g busybox:1 \
-            {} sh -c 'yes {} | head -n {LOG_LINES}'; docker wait writer",
-        busybox::PROGRAM,
-        "x".repeat(127)
-    ))?;
-    let before = daemon_mib(node)?;
-    let (mut rates, mut peak) = (vec![], before);
-    for _ in 0..3 {
-        let (bytes, time) = std::thread::scope(|scope| {
-            let reader = scope.spawn(|| {
-                let start = Instant::now();
-                let bytes = Connection::new(node)?.get("/containers/writer/logs?stdout=1")?;
-                anyhow::Ok((bytes, start.elapsed()))
-            });
-            while !reader.is_finished() {
-                peak = peak.max(daemon_mib(node)?);
-                std::thread::sleep(Duration::from_millis(50));
-            }
-            reader.join().expect("the reader does not panic")
-        })?;
-        ensure!(bytes >= LOG_LINES * 128, "only {bytes} bytes arrived");
-        rates.push((LOG_LINES * 128) as f64 / 1e6 / time.as_secs_f64());
-    }
-    results.add("docker.logs", "MB/s", rates);
-    results.add("docker.logs_memory", "MiB", vec![peak - before]);
     Ok(())
 }

@@ -1,12 +1,12 @@
-//! Processor time of the daemon for many readers of events, and the time of a job with many short tasks.
+//! Processor time of the daemon for many readers of events.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use harness::image::ImageRecipe;
-use harness::{Node, Programs, busybox};
+
+use harness::{Node, Programs};
 use proto::control::{CreateConfigRequest, RemoveConfigRequest};
 use proto::events::events_client::EventsClient;
 use proto::events::{WatchRequest, WatchResponse};
@@ -22,10 +22,7 @@ const READERS: usize = 1000;
 const CHANGES_PER_SECOND: u64 = 100;
 /// Duration of each measurement.
 const TIME: Duration = Duration::from_secs(20);
-const TASKS: &str = "1000";
-const PARALLEL_TASKS: &str = "20";
-
-pub(crate) fn readers_and_job(programs: &Programs, results: &mut Results) -> Result<()> {
+pub(crate) fn many_readers(programs: &Programs, results: &mut Results) -> Result<()> {
     // Each reader has its own connection. The daemon inherits the limit.
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let current = maximum;
@@ -39,28 +36,6 @@ pub(crate) fn readers_and_job(programs: &Programs, results: &mut Results) -> Res
     let cost = runtime.block_on(readers(node))?;
     results.add("events.readers1000", "percent_of_a_core", vec![cost]);
 
-    lab.load_image(&ImageRecipe::busybox())?;
-    let start = Instant::now();
-    node.ctl(&[
-        "service",
-        "create",
-        "--quiet",
-        "--name",
-        "job",
-        "--mode",
-        "replicated-job",
-        "--replicas",
-        TASKS,
-        "--max-concurrent",
-        PARALLEL_TASKS,
-        "--restart-condition",
-        "none",
-        "busybox:1",
-        busybox::PROGRAM,
-        "true",
-    ])?;
-    let seconds = start.elapsed().as_secs_f64();
-    results.add("job1000.completed", "s", vec![seconds]);
     Ok(())
 }
 

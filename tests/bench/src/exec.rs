@@ -31,11 +31,8 @@ const TRUE: [&str; 4] = ["exec", "web.1", busybox::PROGRAM, "true"];
 const CAT: [&str; 5] = ["exec", "-i", "web.1", busybox::PROGRAM, "cat"];
 
 pub(crate) fn commands(programs: &Programs, results: &mut Results) -> Result<()> {
-    let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
-    lab.form_swarm(3, 0)?;
-    lab.load_image(&ImageRecipe::busybox())?;
+    let lab = with_container(programs)?;
     let (other, node) = (lab.node(1), lab.node(2));
-    node.ctl(&CREATE.split_ascii_whitespace().collect::<Vec<_>>())?;
     let dir = tempfile::tempdir()?;
     let mut crun = crun_container(dir.path())?;
     let (mut local, mut routed, mut theirs) = (vec![], vec![], vec![]);
@@ -49,8 +46,18 @@ pub(crate) fn commands(programs: &Programs, results: &mut Results) -> Result<()>
     results.add("exec.routed", "ms", routed);
     results.add("exec.crun", "ms", theirs);
     results.difference("exec.local", "exec.crun");
-    idle(node, results)?;
-    copy(other, node, results)
+    idle(node, results)
+}
+
+/// Three managers, of which the last has a task.
+fn with_container(programs: &Programs) -> Result<Lab> {
+    let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
+    lab.form_swarm(3, 0)?;
+    lab.load_image(&ImageRecipe::busybox())?;
+
+    lab.node(2)
+        .ctl(&CREATE.split_ascii_whitespace().collect::<Vec<_>>())?;
+    Ok(lab)
 }
 
 fn millis(work: impl FnOnce() -> Result<()>) -> Result<f64> {
@@ -98,7 +105,9 @@ fn idle(node: &Node, results: &mut Results) -> Result<()> {
 }
 
 /// Measures copies to a container on another node, and the additional memory of both daemons.
-fn copy(from: &Node, to: &Node, results: &mut Results) -> Result<()> {
+pub(crate) fn copy(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = with_container(programs)?;
+    let (from, to) = (lab.node(1), lab.node(2));
     // In memory, so that disks have no influence.
     let bytes = u64::from(FILE_MB) * 1_000_000;
     let dir = tempfile::tempdir_in("/dev/shm")?;

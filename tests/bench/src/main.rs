@@ -13,6 +13,8 @@ mod balancer;
 mod build;
 mod buildkit;
 mod client;
+mod commands;
+mod comparisons;
 mod crun;
 mod dashboard;
 mod docker;
@@ -157,7 +159,7 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement {
         name: "events",
         peer: None,
-        run: events::readers_and_job,
+        run: events::many_readers,
     },
     Measurement {
         name: "docker",
@@ -172,7 +174,32 @@ const MEASUREMENTS: &[Measurement] = &[
     Measurement {
         name: "throughput",
         peer: Some(peer::throughput),
-        run: throughput::between_nodes,
+        run: throughput::overlay,
+    },
+    Measurement {
+        name: "encrypted",
+        peer: None,
+        run: throughput::encrypted,
+    },
+    Measurement {
+        name: "job",
+        peer: None,
+        run: tasks::job,
+    },
+    Measurement {
+        name: "crowd",
+        peer: None,
+        run: tasks::crowd,
+    },
+    Measurement {
+        name: "cp",
+        peer: None,
+        run: exec::copy,
+    },
+    Measurement {
+        name: "commands",
+        peer: Some(commands::peer),
+        run: commands::own,
     },
     Measurement {
         name: "endpoint",
@@ -265,6 +292,7 @@ fn main() -> Result<()> {
     for word in std::env::args().skip(1) {
         match word.as_str() {
             "--peer" => peer = true,
+            "--all" => names.extend(MEASUREMENTS.iter().map(|it| it.name.to_owned())),
             flag if flag.starts_with(ROUNDS) => {
                 let number = flag[ROUNDS.len()..].parse::<NonZeroUsize>();
                 rounds = number.context("--rounds must be a number from 1")?.get();
@@ -273,17 +301,20 @@ fn main() -> Result<()> {
             other => {
                 let known: Vec<&str> = MEASUREMENTS.iter().map(|m| m.name).collect();
                 bail!(
-                    "unknown measurement {other:?}: known are {}, --peer and --rounds=N",
+                    "unknown measurement {other:?}: known are {}, --all, --peer and --rounds=N",
                     known.join(", ")
                 );
             }
         }
     }
+    if names.is_empty() {
+        names.extend(comparisons::MEASUREMENTS.split(' ').map(str::to_owned));
+    }
     let programs = Programs::find()?;
     let mut results = Results::default();
     let mut broken = Vec::new();
     for measurement in MEASUREMENTS.iter().flat_map(|it| vec![it; rounds]) {
-        if !names.is_empty() && !names.iter().any(|name| name == measurement.name) {
+        if !names.iter().any(|name| name == measurement.name) {
             continue;
         }
         eprintln!("# {}", measurement.name);

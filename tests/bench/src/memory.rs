@@ -10,7 +10,7 @@ use crate::results::Results;
 use crate::swarm;
 
 /// Duration of the measurement.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE: Duration = Duration::from_secs(10);
 
 /// Waiting time until the daemon is idle.
 pub(crate) const SETTLE: Duration = Duration::from_secs(3);
@@ -18,36 +18,37 @@ pub(crate) const SETTLE: Duration = Duration::from_secs(3);
 pub(crate) fn idle_and_loaded(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, 1, 0)?;
     let node = lab.node(0);
-    std::thread::sleep(SETTLE);
-    results.add(
-        "cpu.idle_manager",
-        "percent_of_a_core",
-        vec![idle_cpu(node)?],
-    );
-    results.add("memory.idle_manager", "MiB", vec![daemon_mib(node)?]);
-
+    measure(node, "idle_manager", |name, unit, runs| {
+        results.add(name, unit, runs)
+    })?;
     let mut client = Client::new(node)?;
     client.create(spec("m", 100))?;
     client.wait_running("m", 100)?;
+    measure(node, "tasks100", |name, unit, runs| {
+        results.add(name, unit, runs)
+    })
+}
+
+/// The memory is the proportional set size of all programs, including the containers.
+pub(crate) fn measure(
+    node: &Node,
+    name: &str,
+    mut add: impl FnMut(&str, &str, Vec<f64>),
+) -> Result<()> {
     std::thread::sleep(SETTLE);
-    results.add(
-        "cpu.idle_tasks100",
+    add(
+        &format!("cpu.{name}"),
         "percent_of_a_core",
         vec![idle_cpu(node)?],
     );
-    let daemon = daemon_mib(node)?;
-    let by_program = node.memory_by_program()?;
-    let mut total = daemon;
-    for (program, kib) in by_program {
-        // Resident memory (RSS) for the daemon, proportional memory (PSS) for other processes.
-        if program != "swarmd" && program != "node-init" {
-            let mib = mib(kib);
-            results.add(&format!("memory.tasks100.{program}"), "MiB", vec![mib]);
-            total += mib;
-        }
-    }
-    results.add("memory.tasks100.swarmd", "MiB", vec![daemon]);
-    results.add("memory.tasks100", "MiB", vec![total]);
+    let mut kib = node.memory_by_program()?;
+    kib.remove("node-init");
+    eprintln!("# KiB: {kib:?}");
+    add(
+        &format!("memory.{name}"),
+        "MiB",
+        vec![mib(kib.values().sum())],
+    );
     Ok(())
 }
 

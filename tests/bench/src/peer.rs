@@ -13,7 +13,7 @@ use serde_json::Value;
 use self::swarm::{call, get, list, run_service, running_tasks, spec, wait};
 use crate::docker::connection::Connection;
 use crate::failures::{TRY_MAX, WAYS};
-use crate::memory::{SETTLE, idle_cpu, mib};
+
 use crate::results::Results;
 use crate::writes::SERVICES;
 
@@ -191,22 +191,14 @@ pub(crate) fn service_list(programs: &Programs, results: &mut Results) -> Result
 pub(crate) fn memory(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm::create(programs, 1, 0)?;
     let node = lab.node(0);
-    let mut measure = |cpu: &str, memory: &str| {
-        std::thread::sleep(SETTLE);
-        results.add_peer(cpu, "percent_of_a_core", vec![idle_cpu(node)?]);
-        // Resident memory for the daemons and proportional memory for other processes, as for swarmd.
-        let mut kib = node.memory_by_program()?;
-        kib.remove("node-init");
-        for daemon in ["dockerd", "containerd"] {
-            let pid = *node.pids_of(daemon)?.first().context(daemon)?;
-            kib.insert(daemon.to_owned(), node.memory_kib(pid)?);
-        }
-        results.add_peer(memory, "MiB", vec![mib(kib.values().sum())]);
-        anyhow::Ok(())
+    let mut measure = |name| {
+        crate::memory::measure(node, name, |name, unit, runs| {
+            results.add_peer(name, unit, runs)
+        })
     };
-    measure("cpu.idle_manager", "memory.idle_manager")?;
+    measure("idle_manager")?;
     run_service(node, &spec("m", 100))?;
-    measure("cpu.idle_tasks100", "memory.tasks100")
+    measure("tasks100")
 }
 
 pub(crate) fn throughput(programs: &Programs, results: &mut Results) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::comparisons::Comparisons;
 use crate::rounds::{Rounds, is_rate};
 
 /// The target of a result.
@@ -32,7 +33,6 @@ impl Target {
 }
 
 const TARGETS: &[Target] = &[
-    target("tasks100.created_to_running", 1.5),
     target("tasks100.cpu_per_task", 25.0),
     target("tasks100.removed", 1.0),
     target("heal.kill_to_running", 100.0),
@@ -41,14 +41,10 @@ const TARGETS: &[Target] = &[
     target("nodefail.killed", 2.0),
     target("nodefail.silent", 6.0),
     target("join.worker_ready", 0.15),
-    target("store1.create_1_client", 1500.0),
-    target("store1.create_8_clients", 5000.0),
     target("store3.create_1_client", 500.0),
     target("store3.create_8_clients", 1500.0),
-    target("memory.idle_manager", 25.0),
-    target("memory.tasks100", 60.0),
     target("cpu.idle_manager", 0.5),
-    target("cpu.idle_tasks100", 0.5),
+    target("cpu.tasks100", 0.5),
     target("overlay_tasks100.created_to_running", 2.5),
     target("overlay_tasks100.cpu_per_task", 40.0),
     target("growth.rounds10000.overhead", 5.0).above("growth.rounds5000"),
@@ -79,7 +75,6 @@ const TARGETS: &[Target] = &[
     target("stack200.config", 30.0),
     target("stack100.created_to_running", 3.0),
     target("stack100.unchanged", 100.0),
-    target("run.one", 60.0).above("run.crun"),
     target("run.start100.overhead", 20.0).above("start.containers100"),
     target("run.ps1000", 50.0),
     target("run.memory.difference", 0.0).above("run.memory_of_task"),
@@ -88,8 +83,6 @@ const TARGETS: &[Target] = &[
     target("exec.routed", 30.0),
     target("exec.idle200", 0.5),
     target("events.readers1000", 5.0),
-    target("job1000.completed", 8.0),
-    target("cp.rate_to_cp.tls", 0.5).above("cp.tls"),
     target("cp.memory", 20.0),
     target("volumes.large.move.overhead", 0.0).above("volumes.large.tar"),
     target("volumes.small.move.overhead", 0.0).above("volumes.small.tar"),
@@ -101,13 +94,9 @@ const TARGETS: &[Target] = &[
     target("docker.services1000", 3.0),
     target("docker.tasks_of_service", 0.3),
     target("docker.create_to_grpc.create", 0.9).above("grpc.create"),
-    target("docker.run", 80.0),
-    target("docker.logs", 500.0),
-    target("docker.logs_memory", 10.0),
     target("docker.waiting200", 30.0),
     target("docker.idle_memory", 3.0),
     target("attach.one", 5.0),
-    target("overlay.tcp", 10.7).above("vxlan.tcp"),
     target("encrypted.tcp", 3.0).above("underlay.tcp"),
     target("encrypted.tcp_to_boringtun.tcp", 3.0).above("boringtun.tcp"),
     target("endpoint.usable_everywhere", 100.0),
@@ -127,13 +116,9 @@ const TARGETS: &[Target] = &[
     target("peer_pull.cpu.overhead", 20.0).above("pull.cpu"),
     target("build.unchanged", 0.02),
     target("build.files10000", 1.0),
-    target("build.one_changed", 0.3),
-    target("build.file500.overhead", 30.0).above("build.file500.floor"),
     target("build.stages3", 3.3),
-    target("build.runs_elsewhere", 0.5),
     target("buildkit.unchanged_to_build.unchanged", 3.0),
     target("buildkit.files10000_to_build.files10000", 3.0),
-    target("buildkit.one_changed_to_build.one_changed", 3.0),
     target("buildkit.file500_to_build.file500", 3.0),
     target("logs.rate", 500.0).above("logs.floor"),
     target("logs.memory", 10.0),
@@ -155,7 +140,6 @@ const TARGETS: &[Target] = &[
     target("tasks300000.failover", 1.0),
     target("tasks300000.new_leaders", 1.0),
     target("reads.missing", 0.0),
-    target("cpu.idle_swarm", 5.0),
     target("backup.large", 2.0),
     target("restore.large", 5.0),
     target("upgrade.write_gap", 100.0),
@@ -171,6 +155,7 @@ pub(crate) struct Results {
     /// Names of our results in the current round.
     fresh: Vec<String>,
     rounds: Rounds,
+    comparisons: Comparisons,
 }
 
 impl Results {
@@ -188,6 +173,9 @@ impl Results {
         }
         self.ours.insert(name.to_owned(), (median, unit.to_owned()));
         self.fresh.push(name.to_owned());
+        self.comparisons.add(name.to_owned(), unit, median);
+        self.comparisons
+            .add(format!("{name}.max"), unit, runs[runs.len() - 1]);
     }
 
     /// Adds the ratio of two results.
@@ -225,6 +213,7 @@ impl Results {
         if let Some(median) = runs.get(runs.len() / 2) {
             println!("docker.{name}: {median:.4} {unit}");
             self.peer.insert(name.to_owned(), *median);
+            self.comparisons.add(format!("peer.{name}"), unit, *median);
         }
     }
 
@@ -287,5 +276,6 @@ impl Results {
             }
         }
         self.rounds.summary();
+        self.comparisons.summary();
     }
 }

@@ -38,7 +38,6 @@ pub(crate) fn containers(programs: &Programs, results: &mut Results) -> Result<(
     lab.node(0).start_daemon()?;
     lab.load_image(&ImageRecipe::busybox())?;
     let node = lab.node(0);
-    one_by_one(node, results)?;
     start::many_alone(programs, results)?;
     let local = Local::new(node)?;
     at_once(&local, results)?;
@@ -46,7 +45,7 @@ pub(crate) fn containers(programs: &Programs, results: &mut Results) -> Result<(
     memory(node, results)
 }
 
-fn one_by_one(node: &Node, results: &mut Results) -> Result<()> {
+pub(crate) fn one_by_one(node: &Node, results: &mut Results) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let image = dir.path().join("image");
     busybox::unpack(&image).context("busybox-static is not installed")?;

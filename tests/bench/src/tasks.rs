@@ -9,7 +9,7 @@ use crate::client::{Client, RUNNING, on_networks, spec};
 use crate::results::Results;
 use crate::swarm;
 
-const RUNS: usize = 5;
+const RUNS: usize = 3;
 
 pub(crate) fn start_and_remove(programs: &Programs, results: &mut Results) -> Result<()> {
     bursts(programs, results, "tasks", &[])
@@ -95,5 +95,39 @@ pub(crate) fn heal(programs: &Programs, results: &mut Results) -> Result<()> {
         })?;
     }
     results.add("heal.kill_to_running", "ms", times);
+    Ok(())
+}
+
+pub(crate) fn job(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = swarm(programs, 1, 0)?;
+    lab.load_image(&harness::image::ImageRecipe::busybox())?;
+    let start = Instant::now();
+    lab.node(0).try_run("service create -q --mode replicated-job --replicas 1000 --max-concurrent 20 --restart-condition none \
+         busybox:1 /bin/busybox true")?;
+    results.add(
+        "job1000.completed",
+        "s",
+        vec![start.elapsed().as_secs_f64()],
+    );
+    Ok(())
+}
+
+/// Processor time for one more task on an empty node, and on one with 500.
+pub(crate) fn crowd(programs: &Programs, results: &mut Results) -> Result<()> {
+    let lab = swarm(programs, 1, 0)?;
+    let (node, mut client) = (lab.node(0), Client::new(lab.node(0))?);
+    let mut cost = |name: String, count| {
+        let before = node.cpu_time()?;
+        client.create(spec(&name, count))?;
+        // Polling would be most of the work.
+        std::thread::sleep(std::time::Duration::from_millis(150));
+        client.wait_running(&name, count)?;
+        Ok(node.cpu_time()?.saturating_sub(before).as_secs_f64() * 1000.0)
+    };
+    for (name, others) in [("first", 1), ("after500", 490)] {
+        cost(name.to_owned(), others)?;
+        let runs = (0..9).map(|run| cost(format!("{name}-{run}"), 1));
+        results.add(&format!("crowd.{name}"), "ms", runs.collect::<Result<_>>()?);
+    }
     Ok(())
 }

@@ -16,7 +16,7 @@ use crate::transfer::throughput;
 
 /// Number and duration of runs.
 const RUNS: usize = 3;
-const RUN: Duration = Duration::from_secs(3);
+const RUN: Duration = Duration::from_secs(1);
 
 /// Subnets of manually created networks. They do not overlap with those of the lab.
 const VXLAN_SUBNET: &str = "10.97.1";
@@ -25,37 +25,53 @@ const BORINGTUN_SUBNET: &str = "10.97.2";
 /// The version of the boringtun library that the daemon uses.
 const BORINGTUN_CLI: &str = "boringtun-cli@0.7.1";
 
-pub(crate) fn between_nodes(programs: &Programs, results: &mut Results) -> Result<()> {
+/// The plain device is on machines without a daemon, whose rules would slow it down too.
+pub(crate) fn overlay(programs: &Programs, results: &mut Results) -> Result<()> {
+    let (lab, mut bare) = (
+        swarm(programs, 1, 1)?,
+        Lab::new(harness::LabOptions::new(programs.clone()))?,
+    );
+    bare.add_node()?;
+    bare.add_node()?;
+    let ((ends, address), by_hand) = (tasks(&lab, "")?, VxlanByHand::new(&bare)?);
+    let (mut ours, mut floor) = (vec![], vec![]);
+    for _ in 0..2 {
+        ours.extend(rates(ends.each_ref(), address)?);
+        floor.extend(rates(by_hand.ends.each_ref(), by_hand.address()?)?);
+    }
+    results.add("overlay.tcp", "Gbit/s", ours);
+    results.add("vxlan.tcp", "Gbit/s", floor);
+    Ok(())
+}
+
+/// The namespaces of a task on each node of a network with these options, and the address of the second.
+fn tasks(lab: &Lab, options: &str) -> Result<([Namespace; 2], IpAddr)> {
+    lab.node(0)
+        .try_run(&format!("network create -d overlay {options} net"))?;
+    lab.node(0)
+        .try_run("service create -d --name web --mode global --network net web:1")?;
+    let probes = Probe::of_service(lab, 0, "web", 2)?;
+    let address = probes[1]
+        .addresses()?
+        .first()
+        .context("a task has an address")?
+        .1;
+    Ok((
+        [
+            Namespace::of_process(probes[0].pid)?,
+            Namespace::of_process(probes[1].pid)?,
+        ],
+        address,
+    ))
+}
+
+pub(crate) fn encrypted(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm(programs, 1, 1)?;
     let nodes = [0, 1].map(|index| lab.node(index).net());
     measure(results, "underlay.tcp", nodes, lab.node(1).address())?;
 
-    let by_hand = VxlanByHand::new(&lab)?;
-    let ends = by_hand.ends.each_ref();
-    measure(results, "vxlan.tcp", ends, by_hand.address()?)?;
-    drop(by_hand);
-
-    for (name, options) in [("overlay", ""), ("encrypted", "--opt encrypted")] {
-        let create = format!("network create -d overlay {options} {name}");
-        let create: Vec<&str> = create.split_whitespace().collect();
-        lab.node(0).ctl(&create)?;
-        let create =
-            format!("service create -d --name {name} --mode global --network {name} web:1");
-        let create: Vec<&str> = create.split_whitespace().collect();
-        lab.node(0).ctl(&create)?;
-        let mut probes = Probe::of_service(&lab, 0, name, 2)?;
-        probes.sort_by_key(|probe| probe.node);
-        let address = probes[1].addresses()?;
-        let (_, address, _) = address.first().context("a task has an address")?;
-        let ends = [
-            Namespace::of_process(probes[0].pid)?,
-            Namespace::of_process(probes[1].pid)?,
-        ];
-        let ends = ends.each_ref();
-        measure(results, &format!("{name}.tcp"), ends, *address)?;
-        lab.node(0).ctl(&["service", "rm", name])?;
-    }
-
+    let (ends, address) = tasks(&lab, "--opt encrypted")?;
+    measure(results, "encrypted.tcp", ends.each_ref(), address)?;
     let addresses = [0, 1].map(|index| lab.node(index).address());
     match boringtun_program().and_then(|program| Boringtun::new(&program, nodes, addresses)) {
         Ok(tunnel) => {
@@ -65,7 +81,6 @@ pub(crate) fn between_nodes(programs: &Programs, results: &mut Results) -> Resul
         }
         Err(error) => eprintln!("# boringtun's own device is not measured: {error:#}"),
     }
-    results.ratio("overlay.tcp", "vxlan.tcp");
     results.ratio("encrypted.tcp", "boringtun.tcp");
     Ok(())
 }

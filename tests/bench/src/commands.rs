@@ -1,0 +1,75 @@
+//! `run` and `logs` on one machine, with the same calls for both engines.
+
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use harness::{Lab, LabOptions, Node, Programs, busybox};
+use swarm_e2e::docker::Docker;
+use swarm_e2e::dockerd;
+
+use crate::docker::connection::Connection;
+use crate::docker::times;
+use crate::results::Results;
+
+const LINE_BYTES: u64 = 128;
+const TAILS: u32 = 50;
+
+pub(crate) fn own(programs: &Programs, results: &mut Results) -> Result<()> {
+    let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
+    lab.add_node()?;
+    lab.node(0).start_daemon()?;
+    measure(lab.node(0), |name, unit, runs| {
+        results.add(name, unit, runs)
+    })?;
+    crate::run::one_by_one(lab.node(0), results)
+}
+
+pub(crate) fn peer(programs: &Programs, results: &mut Results) -> Result<()> {
+    let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
+    lab.add_node()?;
+    dockerd::start(lab.node(0), &[])?;
+    let version = swarm_e2e::docker::http::request(lab.node(0), "GET /version", "")?.json()?;
+    eprintln!("# Docker {}", version["Version"]);
+    measure(lab.node(0), |name, unit, runs| {
+        results.add_peer(name, unit, runs)
+    })
+}
+
+fn measure(node: &Node, mut add: impl FnMut(&str, &str, Vec<f64>)) -> Result<()> {
+    let mut files = tar::Builder::new(vec![]);
+    files.append_path_with_name(busybox::PROGRAM, "bin/busybox")?;
+    dockerd::import(node, "busybox:1", &files.into_inner()?, &[])?;
+    let docker = Docker::new(node).context("the docker CLI is missing")?;
+    add(
+        "docker.run",
+        "ms",
+        times(|| docker.run(&["run", "--rm", "busybox:1", busybox::PROGRAM, "true"]))?,
+    );
+    let mut connection = Connection::new(node)?;
+    for megabytes in [1, 100] {
+        // By default, swarmd would not keep that much.
+        docker.sh(&format!("docker run -d --name log{megabytes} --log-opt max-size=1g busybox:1 /bin/busybox sh -c \
+             'yes {} | head -n {}'; docker wait log{megabytes}", "x".repeat(LINE_BYTES as usize - 1), megabytes * 1_000_000 / LINE_BYTES))?;
+        let mut tail = || {
+            let before = node.cpu_time()?;
+            for _ in 0..TAILS {
+                connection.get(&format!("/containers/log{megabytes}/logs?stdout=1&tail=10"))?;
+            }
+            Ok((node.cpu_time()?.saturating_sub(before) / TAILS).as_secs_f64() * 1000.0)
+        };
+        add(
+            &format!("logs.tail_of_{megabytes}mb"),
+            "ms",
+            (0..5).map(|_| tail()).collect::<Result<_>>()?,
+        );
+    }
+    let start = Instant::now();
+    let bytes = connection.get("/containers/log100/logs?stdout=1")?;
+    ensure!(bytes >= 100_000_000, "only {bytes} bytes arrived");
+    add(
+        "docker.logs",
+        "MB/s",
+        vec![100.0 / start.elapsed().as_secs_f64()],
+    );
+    Ok(())
+}

@@ -1,10 +1,11 @@
 //! Copies files to an image.
 
+mod content;
 pub(crate) mod unpack;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 
 use archive::{Descriptors, Entry, Ids, Kind, ModifiedAt, Node, Replaced, Tree};
@@ -15,13 +16,15 @@ use types::Timestamp;
 
 use crate::error::Error;
 use crate::mode::FileMode;
-use crate::selection::{Selected, copied_xattrs, exclusions, is_excluded, select, walk};
+use crate::selection::{Selected, copied_xattrs, exclusions, select};
 use crate::step::CopyStep;
 
 /// Mode of directories that no source has.
 const DIRECTORY_MODE: u32 = 0o755;
 /// Mode of files from documents.
 const DOCUMENT_MODE: u32 = 0o644;
+/// Size up to which a file is copied through a buffer: a copy in the kernel needs more system calls.
+const SMALL_BYTES: usize = 32 << 10;
 
 /// Writes the content of a new file.
 type Write<'a> = dyn Fn(&mut File) -> io::Result<()> + 'a;
@@ -115,6 +118,16 @@ pub(crate) fn flattens(step: &CopyStep, source: &LayerMount) -> bool {
     !step.keeps_parents && selected.any(|one| source.open(&one.path, flags).is_ok())
 }
 
+/// Copies the content of a file that has this size.
+fn copy_bytes(mut source: &File, size: i64, target: &mut File) -> io::Result<()> {
+    let Ok(size @ ..=SMALL_BYTES) = usize::try_from(size) else {
+        return io::copy(&mut source, target).map(drop);
+    };
+    let mut content = vec![0; size];
+    source.read_exact(&mut content)?;
+    target.write_all(&content)
+}
+
 impl<'a> Copier<'a> {
     fn new(
         target: &'a LayerMount,
@@ -205,36 +218,6 @@ impl<'a> Copier<'a> {
             }
         }
         Ok(path)
-    }
-
-    /// Copies everything in a directory.
-    fn content(&mut self, directory: &Node, destination: &str) -> Result<(), Error> {
-        let existing = self.target.open(destination, OFlags::PATH);
-        if let Ok(existing) = existing
-            && !Node::new(existing).is_ok_and(|node| node.is_directory())
-        {
-            return Err(Error::Refused(format!(
-                "cannot copy to non-directory: {destination}"
-            )));
-        }
-        self.directory(destination)?;
-        let excluded = std::mem::take(&mut self.excluded);
-        let mut result = Ok(());
-        let walked = walk(directory, &mut |path, node| {
-            if is_excluded(&excluded, path, node)? {
-                return Ok(false);
-            }
-            let path = [destination.as_bytes(), b"/", path].concat();
-            result = self.entry(node, &path);
-            match result {
-                Ok(()) => Ok(true),
-                // The other result has the reason.
-                Err(_) => Err(io::ErrorKind::Interrupted.into()),
-            }
-        });
-        self.excluded = excluded;
-        result?;
-        walked.map_err(|error| Error::file("read", destination.as_ref(), error))
     }
 
     /// Copies something that is not a directory, with the directories above it.
@@ -371,7 +354,7 @@ impl<'a> Copier<'a> {
                 self.linked.insert(path.to_vec(), inode);
             }
         }
-        let mut file = match kind {
+        let file = match kind {
             Kind::File => Some(node.open_file(&self.descriptors).map_err(failed)?),
             _ => None,
         };
@@ -393,10 +376,9 @@ impl<'a> Copier<'a> {
             },
             xattrs,
         };
-        match &mut file {
+        match &file {
             Some(source) => {
-                let source = std::cell::RefCell::new(source);
-                let write = |file: &mut File| io::copy(&mut **source.borrow_mut(), file).map(drop);
+                let write = |file: &mut File| copy_bytes(source, stat.st_size, file);
                 self.create(entry, Some(&write))
             }
             None => self.create(entry, None),

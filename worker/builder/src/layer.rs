@@ -69,6 +69,10 @@ impl Completion {
             let reason = format!("a file lies more than {DEPTH_MAX} directories deep");
             return Err(io::Error::new(io::ErrorKind::InvalidFilename, reason));
         }
+        // Nothing below such a new directory is removed or gets another time.
+        if base.is_none() && self.epoch.is_none() && !self.mount_points.contains(path) {
+            return Ok(());
+        }
         for name in upper.names()? {
             let node = Node::at(upper, name.as_slice())?;
             let old = base.and_then(|base| Node::at(base, name.as_slice()).ok());
@@ -151,6 +155,11 @@ mod tests {
 
     #[test]
     fn mount_points_do_not_stay_in_the_layer() {
+        assert_eq!(time_after_completion(Some(1_000)), 1_000);
+        assert!(time_after_completion(None) > 1_000);
+    }
+
+    fn time_after_completion(epoch: Option<i64>) -> i64 {
         let dir = tempfile::tempdir().unwrap();
         let (upper, base) = (dir.path().join("upper"), dir.path().join("base"));
         for path in [
@@ -166,7 +175,7 @@ mod tests {
             std::fs::write(dir.path().join(path), "").unwrap();
         }
         let completion = Completion {
-            epoch: Some(1_000),
+            epoch,
             ..Completion::default()
         };
         let completion = completion.without_mounts(["/run/secrets/a"]);
@@ -178,6 +187,6 @@ mod tests {
         };
         assert_eq!(names(&upper), ["own"]);
         let file = upper.join("own/file").metadata().unwrap();
-        assert_eq!(std::os::unix::fs::MetadataExt::mtime(&file), 1_000);
+        std::os::unix::fs::MetadataExt::mtime(&file)
     }
 }

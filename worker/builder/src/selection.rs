@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::sync::Arc;
 
 use archive::{Descriptors, Node};
 use dockerfile::{Ignore, PathPattern, is_pattern};
@@ -167,7 +168,7 @@ fn below(
 }
 
 /// Receives the path of a file below the start. Returns whether a directory is entered.
-pub(crate) type Visit<'a> = dyn FnMut(&[u8], &Node) -> io::Result<bool> + 'a;
+pub(crate) type Visit<'a> = dyn FnMut(&[u8], &Arc<Node>) -> io::Result<bool> + 'a;
 
 /// Visits everything below a directory in a fixed order, directories before their files. Follows no links.
 pub(crate) fn walk(directory: &Node, visit: &mut Visit<'_>) -> io::Result<()> {
@@ -182,7 +183,7 @@ pub(crate) fn walk(directory: &Node, visit: &mut Visit<'_>) -> io::Result<()> {
             return Err(io::Error::new(io::ErrorKind::InvalidFilename, reason));
         }
         for name in directory.names()? {
-            let node = Node::at(directory, name.as_slice())?;
+            let node = Arc::new(Node::at(directory, name.as_slice())?);
             let length = path.len();
             if length > 0 {
                 path.push(b'/');

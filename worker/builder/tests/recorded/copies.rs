@@ -98,6 +98,33 @@ async fn hard_links_of_the_context_stay_until_a_name_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn large_directories_are_copied_completely_and_share_no_files() {
+    let Some(node) = Node::new() else { return };
+    let script = "mkdir -p d/a d/b; seq 20000 >d/large; touch d/empty
+        for n in $(seq 300); do echo $n >d/a/$n; echo b$n >d/b/$n; done
+        find d | xargs touch -d @1000";
+    let text = "FROM busybox
+        COPY --chown=7:8 --chmod=750 d /d
+        RUN --mount=source=d,target=/source diff -r /source /d
+        RUN find /d -type f | xargs stat -c '%u:%g %a %Y %h' | uniq -c && stat -c %Y /d/a /d/b";
+    assert_eq!(
+        printed(&node, script, text).await,
+        "602 7:8 750 1000 1 1000 1000"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_file_of_a_large_directory_can_fail_the_copy() {
+    let Some(node) = Node::new() else { return };
+    let client = client(&node, "touch $(seq 100 400)");
+    for name in [100, 250, 400] {
+        let text = format!("FROM scratch\nWORKDIR /{name}\nCOPY . /");
+        let error = node.build(request(&text), &client).await.unwrap_err();
+        assert!(error.contains("cannot overwrite a directory"), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn archives_follow_links_to_directories_and_replace_other_files() {
     let Some(node) = Node::new() else { return };
     let script = "mkdir link file; echo 1 >link/f; echo 2 >file/f; echo 3 >directory

@@ -11,7 +11,7 @@ use std::io::{self, BufWriter, ErrorKind, Read as _, Seek as _, SeekFrom, Write}
 use std::os::fd::AsFd;
 
 use oci::printable;
-use rustix::fs::{Dir, FileType, Stat, readlinkat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, openat, readlinkat, statat};
 use rustix::io::Errno;
 use tar::EntryType;
 
@@ -67,7 +67,7 @@ impl<W: Write> Packer<W> {
     }
 
     /// Writes the archive of a layer, whose files have the format of overlayfs. `is_opaque` is true if
-    /// it hides those below it.
+    /// it hides those below it. No program may change the files meanwhile.
     pub fn layer(mut self, files: &Node, is_opaque: bool) -> io::Result<W> {
         self.is_layer = true;
         if is_opaque {
@@ -135,6 +135,11 @@ impl<W: Write> Packer<W> {
         directory: &Node,
         depth: usize,
     ) -> io::Result<()> {
+        if self.is_layer
+            && let Some((stat, file)) = open_plain(directory, name)
+        {
+            return self.file(path, &stat, file);
+        }
         let node = match Node::at(directory, name) {
             Err(error) if is_gone(&error) => return Ok(()),
             node => node.map_err(|e| at(path, e))?,
@@ -284,6 +289,18 @@ impl<W: Write> Packer<W> {
             .into_inner()
             .map_err(io::IntoInnerError::into_error)
     }
+}
+
+/// Opens a regular file that has a single name. This is faster than a [`Node`], but only safe where no program
+/// can replace the file by a device.
+fn open_plain(directory: &Node, name: &[u8]) -> Option<(Stat, File)> {
+    let stat = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+    if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile || stat.st_nlink != 1 {
+        return None;
+    }
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NOATIME | OFlags::CLOEXEC;
+    let file = openat(directory, name, flags, Mode::empty()).ok()?;
+    Some((stat, file.into()))
 }
 
 /// The path of a file in a directory of the archive.

@@ -40,11 +40,14 @@ impl Digest {
 
     /// The 64 hexadecimal digits without prefix.
     pub fn hex(&self) -> String {
-        use fmt::Write as _;
-        self.0.iter().fold(String::new(), |mut text, byte| {
-            write!(text, "{byte:02x}").expect("a String takes any text");
-            text
-        })
+        // Builds need this for each file, and formatting is much slower.
+        let mut text = String::with_capacity(2 * self.0.len());
+        for byte in self.0 {
+            for digit in [byte >> 4, byte & 0xf] {
+                text.push(b"0123456789abcdef"[usize::from(digit)].into());
+            }
+        }
+        text
     }
 
     /// Parses 64 lowercase hexadecimal digits.

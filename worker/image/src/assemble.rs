@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -260,9 +261,8 @@ impl StoreDir {
     }
 }
 
-/// Determines everything about a layer without writing its archive.
-fn describe(files: &Path) -> io::Result<(LayerRecord, Digest)> {
-    let (digest, archive_bytes) = pack(files, false, io::sink())?;
+/// The total size of the files of a layer, and the number of its entries.
+fn measure(files: &Path) -> io::Result<(u64, u64)> {
     let (mut bytes, mut entries) = (0, 0);
     let mut directories = vec![files.to_owned()];
     while let Some(directory) = directories.pop() {
@@ -277,6 +277,19 @@ fn describe(files: &Path) -> io::Result<(LayerRecord, Digest)> {
             }
         }
     }
+    Ok((bytes, entries))
+}
+
+/// Determines everything about a layer without writing its archive.
+fn describe(files: &Path) -> io::Result<(LayerRecord, Digest)> {
+    let ((digest, archive_bytes), (bytes, entries)) = std::thread::scope(|scope| {
+        let measuring = std::thread::Builder::new().spawn_scoped(scope, || measure(files))?;
+        let packed = pack(files, false, io::sink())?;
+        let measured = measuring
+            .join()
+            .unwrap_or_else(|panic| resume_unwind(panic))?;
+        io::Result::Ok((packed, measured))
+    })?;
     let archive = ArchiveRecord {
         digest,
         bytes: archive_bytes,

@@ -22,8 +22,9 @@ use crate::connection::connect::{Builds, Connection};
 use crate::error::Error;
 use crate::output;
 
-/// Size of the files in a message in bytes, well below the default message limit of 4 MiB.
-const CONTENT_BYTES_MAX: usize = 1 << 20;
+/// Size of the files in a message in bytes. Larger messages do not stay in the processor's cache, and the daemon
+/// maps new memory for each.
+const CONTENT_BYTES_MAX: usize = 120 << 10;
 /// Number of files in a part of a listing.
 const LISTED_FILES_MAX: usize = 2000;
 
@@ -244,14 +245,15 @@ struct Parts {
 impl Parts {
     fn add(&mut self, file: u32, mut content: impl Read) -> std::io::Result<()> {
         loop {
-            let mut data = Vec::new();
             let wanted = CONTENT_BYTES_MAX - self.bytes;
+            let mut data = Vec::with_capacity(wanted);
             // A full part can be followed by an empty one.
             let is_last = content
                 .by_ref()
                 .take(wanted as u64)
                 .read_to_end(&mut data)?
                 < wanted;
+            data.shrink_to_fit();
             self.bytes += data.len();
             self.parts.push(wire::Part {
                 file,

@@ -1,14 +1,15 @@
 //! Image builds, from the start of the command to its end.
 
 use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::path::Path;
+use std::io::{self, BufReader, Read as _};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use harness::image::ImageRecipe;
 use harness::{Lab, LabOptions, Programs, TIMEOUT, run};
+use sha2::{Digest as _, Sha256};
 
 use crate::images::seconds;
 use crate::results::Results;
@@ -16,6 +17,8 @@ use crate::results::Results;
 const RUNS: usize = 3;
 /// Runs of the build without a change, which is short.
 const UNCHANGED_RUNS: usize = 15;
+/// Runs on another node, of which the slowest counts.
+const ELSEWHERE_RUNS: usize = 10;
 const SMALL_FILES: usize = 10_000;
 const FILES_PER_DIRECTORY: usize = 100;
 const SMALL_BYTES: u64 = 1 << 10;
@@ -49,100 +52,95 @@ pub(crate) fn images(programs: &Programs, results: &mut Results) -> Result<()> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
     lab.form_swarm(1, 1)?;
     lab.load_image(&ImageRecipe::busybox())?;
-    let build = || Ok(lab.node(0).ctl_command(&["build"]));
-    measure("build", lab.dir(), &build, results)?;
-    results.add("build.file500.floor", "s", read_and_write(lab.dir())?);
+    let command = || Ok(lab.node(0).ctl_command(&["build"]));
+    let large = measure("build", lab.dir(), &command, results)?;
+    results.add("build.file500.floor", "s", repeat(RUNS, || hash(&large))?);
     results.overhead("build.file500", "build.file500.floor");
+    let stages = build(command()?, &context(lab.dir(), THREE_STAGES)?)?;
+    results.add("build.stages3", "s", vec![stages]);
     results.add("build.runs_elsewhere", "s", runs_elsewhere(&lab)?);
     Ok(())
 }
 
-/// Measures a command with the flags of `docker build`. It has the image `busybox:1`.
+/// Measures a command with the flags of `docker build`. It has the image `busybox:1`. Returns the large file.
 pub(crate) fn measure(
     name: &str,
     dir: &Path,
     command: &dyn Fn() -> Result<Command>,
     results: &mut Results,
-) -> Result<()> {
-    let build = |context: &Path| {
-        let mut command = command()?;
-        command.args(["--quiet", "--tag", "bench:1"]).arg(context);
-        seconds(|| run(&mut command).map(drop))
-    };
-    // Each has another path and other files, so nothing is in a cache.
-    let context = |dockerfile: &str, data_bytes: u64| -> Result<tempfile::TempDir> {
-        let context = tempfile::tempdir_in(dir)?;
-        fs::write(context.path().join("Dockerfile"), dockerfile)?;
-        write_random(&context.path().join("data"), data_bytes)?;
-        Ok(context)
-    };
+) -> Result<PathBuf> {
+    let build = |context: &Path| build(command()?, context);
     let mut add = |result: &str, runs| results.add(&format!("{name}.{result}"), "s", runs);
 
-    let unchanged = context(THREE_STEPS, SMALL_BYTES)?;
-    build(unchanged.path())?;
-    add(
-        "unchanged",
-        repeat(UNCHANGED_RUNS, || build(unchanged.path()))?,
-    );
+    let unchanged = context(dir, THREE_STEPS)?;
+    build(&unchanged)?;
+    add("unchanged", repeat(UNCHANGED_RUNS, || build(&unchanged))?);
 
-    let mut changed = Vec::new();
-    let first = repeat(RUNS, || {
-        let context = context(COPY_ALL, SMALL_BYTES)?;
-        for number in 1..SMALL_FILES {
-            let dir = context
-                .path()
-                .join((number / FILES_PER_DIRECTORY).to_string());
-            fs::create_dir_all(&dir)?;
-            write_random(&dir.join(number.to_string()), SMALL_BYTES)?;
-        }
-        let first = build(context.path())?;
-        write_random(&context.path().join("data"), SMALL_BYTES)?;
-        changed.push(build(context.path())?);
-        Ok(first)
+    let many = context(dir, COPY_ALL)?;
+    for number in 1..SMALL_FILES {
+        let dir = many.join((number / FILES_PER_DIRECTORY).to_string());
+        fs::create_dir_all(&dir)?;
+        write_random(&dir.join(number.to_string()), SMALL_BYTES)?;
+    }
+    add("files10000", vec![build(&many)?]);
+    let changed = repeat(RUNS, || {
+        write_random(&many.join("data"), SMALL_BYTES)?;
+        build(&many)
     });
-    add("files10000", first?);
-    add("one_changed", changed);
-    add(
-        "file500",
-        repeat(RUNS, || build(context(COPY_ALL, LARGE_BYTES)?.path()))?,
-    );
-    add(
-        "stages3",
-        repeat(RUNS, || build(context(THREE_STAGES, SMALL_BYTES)?.path()))?,
-    );
-    Ok(())
+    add("one_changed", changed?);
+
+    let mut large = dir.join("large");
+    write_random(&large, LARGE_BYTES)?;
+    let times = repeat(RUNS, || {
+        // With another path and start, it is a new file for every cache.
+        let context = context(dir, COPY_ALL)?;
+        fs::rename(&large, context.join("data"))?;
+        large = context.join("data");
+        write_random(&large, SMALL_BYTES)?;
+        build(&context)
+    });
+    add("file500", times?);
+    Ok(large)
 }
 
-/// Times for a copy of the large file through a buffer.
-fn read_and_write(dir: &Path) -> Result<Vec<f64>> {
-    let (from, to) = (dir.join("large"), dir.join("copy"));
-    write_random(&from, LARGE_BYTES)?;
-    repeat(RUNS, || {
-        let time = seconds(|| {
-            let (mut from, mut to) = (File::open(&from)?, File::create(&to)?);
-            // `io::copy` would let the kernel copy, or share the blocks.
-            let mut buffer = vec![0; 1 << 20];
-            loop {
-                match from.read(&mut buffer)? {
-                    0 => return Ok(()),
-                    length => to.write_all(&buffer[..length])?,
-                }
-            }
-        });
-        fs::remove_file(&to)?;
-        time
+/// A context with another path and other files than all before, so that nothing is in a cache.
+fn context(dir: &Path, dockerfile: &str) -> Result<PathBuf> {
+    let context = tempfile::tempdir_in(dir)?.keep();
+    fs::write(context.join("Dockerfile"), dockerfile)?;
+    write_random(&context.join("data"), SMALL_BYTES)?;
+    Ok(context)
+}
+
+/// Time for a build. It starts when the disk has written the context and the previous build.
+fn build(mut command: Command, context: &Path) -> Result<f64> {
+    rustix::fs::syncfs(File::open(context)?)?;
+    command.args(["--quiet", "--tag", "bench:1"]).arg(context);
+    seconds(|| run(&mut command).map(drop))
+}
+
+/// Time for one pass of SHA-256 over a file.
+fn hash(path: &Path) -> Result<f64> {
+    let (file, mut hasher) = (File::open(path)?, Sha256::new());
+    rustix::fs::syncfs(&file)?;
+    seconds(|| {
+        io::copy(&mut BufReader::with_capacity(128 << 10, &file), &mut hasher)?;
+        std::hint::black_box(hasher.finalize_reset());
+        Ok(())
     })
 }
 
 /// Times from the end of a build until its image answers on another node, which has all but one layer.
 fn runs_elsewhere(lab: &Lab) -> Result<Vec<f64>> {
     let (manager, worker, context) = (lab.node(0), lab.node(1), lab.dir().join("web"));
+    // The manager asks the registry first. The lab refuses its DNS queries with ICMP, but by default only six
+    // in a row: further runs would measure the time limit for a silent registry.
+    lab.outside(|| Ok(fs::write("/proc/sys/net/ipv4/icmp_ratemask", "0")?))?;
     fs::create_dir(&context)?;
     fs::copy(&lab.programs().web, context.join("web"))?;
     let dockerfile = "FROM scratch\nCOPY web /\nCOPY data /\nCMD [\"/web\"]\n";
     fs::write(context.join("Dockerfile"), dockerfile)?;
     let mut port = 8000;
-    let mut times = repeat(RUNS + 1, || {
+    let mut times = repeat(ELSEWHERE_RUNS + 1, || {
         port += 1;
         write_random(&context.join("data"), CHANGE_BYTES)?;
         manager.ctl(&["build", "--tag", "web:1", &context.to_string_lossy()])?;
@@ -167,8 +165,14 @@ fn repeat(runs: usize, mut run: impl FnMut() -> Result<f64>) -> Result<Vec<f64>>
     (0..runs).map(|_| run()).collect()
 }
 
+/// Overwrites the start of a file, which is created if missing.
 fn write_random(path: &Path, bytes: u64) -> Result<()> {
     let mut random = File::open("/dev/urandom")?.take(bytes);
-    io::copy(&mut random, &mut File::create(path)?)?;
+    let mut file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(path)?;
+    io::copy(&mut random, &mut file)?;
     Ok(())
 }

@@ -22,8 +22,7 @@ use crate::connection::connect::{Builds, Connection};
 use crate::error::Error;
 use crate::output;
 
-/// Size of the files in a message in bytes. Larger messages do not stay in the processor's cache, and the daemon
-/// maps new memory for each.
+/// Size of the files in a message in bytes. Larger messages do not stay in the processor's cache.
 const CONTENT_BYTES_MAX: usize = 120 << 10;
 /// Number of files in a part of a listing.
 const LISTED_FILES_MAX: usize = 2000;

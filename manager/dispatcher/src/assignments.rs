@@ -49,12 +49,13 @@ impl Assignments {
         self.sent.get(&task).map(Arc::as_ref)
     }
 
-    /// Returns the changes for these tasks; `None` if there are none.
+    /// Returns the changes for these tasks; `None` if there are none, and no endpoints to send with them.
     pub(crate) fn incremental(
         &mut self,
         state: &State,
         dirty: &BTreeSet<TaskId>,
         contents: Difference,
+        has_endpoints: bool,
     ) -> Option<wire::Assignments> {
         // Dependencies are added before their tasks and removed after them.
         let mut changes = contents.updates;
@@ -77,7 +78,7 @@ impl Assignments {
             }
         }
         changes.extend(contents.removals);
-        (!changes.is_empty()).then(|| self.set(Kind::Incremental, state, changes))
+        (has_endpoints || !changes.is_empty()).then(|| self.set(Kind::Incremental, state, changes))
     }
 
     fn set(

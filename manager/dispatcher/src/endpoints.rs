@@ -8,18 +8,21 @@
 mod audit;
 mod derive;
 mod dirty;
+mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::dispatcher::AssignmentChange;
 use proto::dispatcher::assignment_change::Change;
-use proto::fingerprint;
 use store::State;
 use types::{NetworkId, NodeId, ServiceId, TaskId};
 
 pub(crate) use audit::Stale;
 pub(crate) use derive::{interest, is_peer};
 pub(crate) use dirty::{DirtyRecord, concerns};
+pub(crate) use records::SharedRecords;
+
+use self::records::Record;
+use crate::outgoing::EncodedChange;
 
 /// Records to derive again.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -59,13 +62,14 @@ impl SentEndpoints {
         state: &State,
         node: NodeId,
         on: BTreeSet<NetworkId>,
-    ) -> Vec<AssignmentChange> {
+        shared: &mut SharedRecords,
+    ) -> Vec<EncodedChange> {
         *self = Self::default();
         let dirty = DirtyEndpoints {
             settings: true,
             ..DirtyEndpoints::default()
         };
-        self.incremental(state, node, on, dirty)
+        self.incremental(state, node, on, dirty, shared)
     }
 
     /// Returns the changes for a node on the networks `on`.
@@ -75,15 +79,14 @@ impl SentEndpoints {
         node: NodeId,
         on: BTreeSet<NetworkId>,
         mut dirty: DirtyEndpoints,
-    ) -> Vec<AssignmentChange> {
-        self.follow_interest(state, &on, &mut dirty);
+        shared: &mut SharedRecords,
+    ) -> Vec<EncodedChange> {
+        shared.follow(state);
+        self.follow_interest(state, &on, &mut dirty, shared);
         if dirty.settings {
             // The node may have become a manager, or a worker.
             dirty.nodes.extend(self.nodes.keys());
-            match state
-                .node(node)
-                .is_some_and(|it| it.manager_status.is_some())
-            {
+            match derive::is_manager(state, node) {
                 true => dirty.nodes.extend(state.nodes().map(|other| other.id)),
                 false => dirty.nodes.extend(state.managers().map(|other| other.id)),
             }
@@ -92,42 +95,32 @@ impl SentEndpoints {
         let mut changes = vec![];
         if dirty.settings {
             let settings = Change::NetworkSettings((&derive::settings(state, node)).into());
-            let print = fingerprint(&settings);
-            if self.settings.replace(print) != Some(print) {
-                changes.push(settings);
+            let Record {
+                fingerprint,
+                encoded,
+            } = Record::new(settings);
+            if self.settings.replace(fingerprint) != Some(fingerprint) {
+                changes.push(encoded);
             }
         }
         let out = &mut changes;
-        let update = |id| derive::network(state, id, on).map(Change::UpdateNetwork);
+        let update =
+            |id| derive::network(state, id, on).map(|it| Record::new(Change::UpdateNetwork(it)));
         let remove = |id: NetworkId| Change::RemoveNetwork(id.to_string());
         append_changes(&mut self.networks, dirty.networks, out, update, remove);
-        let update = |id| {
-            Some(Change::UpdatePeer(
-                (&derive::peer(state, id, node, on)?).into(),
-            ))
-        };
+        let update = shared.peers(state, node, on);
         let remove = |id: NodeId| Change::RemovePeer(id.to_string());
         append_changes(&mut self.nodes, dirty.nodes, out, update, remove);
-        let update = |id| {
-            Some(Change::UpdateEndpoint(
-                (&derive::endpoint(state, id, on)?).into(),
-            ))
-        };
+        let update = |id| shared.task(state, id, on);
         let remove = |id: TaskId| Change::RemoveEndpoint(id.to_string());
         append_changes(&mut self.tasks, dirty.tasks, out, update, remove);
         let update = |id| {
-            Some(Change::UpdateService(
-                (&derive::service(state, id, on)?).into(),
-            ))
+            let service = derive::service(state, id, on)?;
+            Some(Record::new(Change::UpdateService((&service).into())))
         };
         let remove = |id: ServiceId| Change::RemoveService(id.to_string());
         append_changes(&mut self.services, dirty.services, out, update, remove);
         changes
-            .into_iter()
-            .map(|change| AssignmentChange {
-                change: Some(change),
-            })
-            .collect()
     }
 
     /// Marks the records that joining and leaving networks affects.
@@ -136,14 +129,13 @@ impl SentEndpoints {
         state: &State,
         on: &BTreeSet<NetworkId>,
         dirty: &mut DirtyEndpoints,
+        shared: &mut SharedRecords,
     ) {
         for joined in on.difference(&self.on) {
             dirty.networks.insert(*joined);
-            let tasks = state.tasks_on_network(*joined);
-            for task in tasks {
-                dirty.tasks.insert(task.id);
-                dirty.nodes.extend(task.node_id);
-            }
+            let (mut tasks, mut nodes) = shared.attached(state, *joined).clone();
+            dirty.tasks.append(&mut tasks);
+            dirty.nodes.append(&mut nodes);
             let services = state.services_on_network(*joined);
             dirty.services.extend(services.map(|service| service.id));
             if derive::is_ingress(state, *joined) {
@@ -166,19 +158,26 @@ impl SentEndpoints {
 fn append_changes<I: Ord + Copy>(
     sent: &mut BTreeMap<I, u64>,
     dirty: BTreeSet<I>,
-    changes: &mut Vec<Change>,
-    update: impl Fn(I) -> Option<Change>,
+    changes: &mut Vec<EncodedChange>,
+    mut update: impl FnMut(I) -> Option<Record>,
     remove: impl Fn(I) -> Change,
 ) {
+    let mut updated = Vec::with_capacity(dirty.len());
     for id in dirty {
         if let Some(record) = update(id) {
-            let print = fingerprint(&record);
-            if sent.insert(id, print) != Some(print) {
-                changes.push(record);
+            if sent.get(&id) != Some(&record.fingerprint) {
+                updated.push((id, record.fingerprint));
+                changes.push(record.encoded);
             }
         } else if sent.remove(&id).is_some() {
-            changes.push(remove(id));
+            changes.push(remove(id).into());
         }
+    }
+    if updated.len() > sent.len() {
+        // Merging needs no search for each key, and half of the memory.
+        sent.append(&mut updated.into_iter().collect());
+    } else {
+        sent.extend(updated);
     }
 }
 

@@ -18,7 +18,7 @@ use types::{Node, NodeId, System, Task};
 use crate::absences::Absences;
 use crate::audiences::Audiences;
 use crate::copy_plan::CopyPlan;
-use crate::endpoints::{self, DirtyRecord};
+use crate::endpoints::{self, DirtyRecord, SharedRecords};
 use crate::failure_detector::{FailureDetector, NodeLookup};
 use crate::image_sources::ImageSources;
 use crate::liveness::{Limits, Liveness, Loss};
@@ -58,6 +58,7 @@ pub(crate) struct Leadership {
     image_sources: Mutex<ImageSources>,
     copy_plan: Mutex<Arc<CopyPlan>>,
     audiences: Mutex<Audiences>,
+    records: Mutex<SharedRecords>,
 }
 
 impl Leadership {
@@ -84,6 +85,7 @@ impl Leadership {
             image_sources: Mutex::default(),
             copy_plan: Mutex::default(),
             audiences: Mutex::default(),
+            records: Mutex::default(),
         }
     }
 
@@ -119,6 +121,10 @@ impl Leadership {
         self.audiences
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn records(&self) -> MutexGuard<'_, SharedRecords> {
+        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The cluster's settings for unreachable nodes.

@@ -39,9 +39,11 @@ mod node_events;
 mod node_notice;
 mod options;
 mod orphans;
+mod outgoing;
 mod reports;
 mod route_keys;
 mod secret_driver;
+mod server;
 mod service;
 mod session;
 mod stops;
@@ -52,6 +54,7 @@ mod writer;
 pub use dispatcher::Dispatcher;
 pub use options::{Answers, LeaderAddr, Options};
 pub use secret_driver::SecretDrivers;
+pub use server::Server;
 
 #[cfg(test)]
 mod tests;

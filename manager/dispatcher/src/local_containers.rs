@@ -20,6 +20,7 @@ use types::{
 
 use crate::leadership::Leadership;
 use crate::mailbox::Mailbox;
+use crate::outgoing::Outgoing;
 use crate::writer::unwritten;
 
 /// Maximum number of containers of a node.
@@ -36,15 +37,15 @@ pub(crate) async fn respond(
     leadership: Arc<Leadership>,
     node: NodeId,
     containers: wire::ConnectedContainers,
-    outgoing: mpsc::Sender<Result<wire::ManagerMessage, Status>>,
+    outgoing: mpsc::Sender<Result<Outgoing, Status>>,
     mailbox: Arc<Mailbox>,
 ) {
     match attach_all(&leadership, node, containers).await {
         Ok(attached) => {
             let message = manager_message::Message::ContainersAttached(attached);
-            let message = Some(message);
+            let message = message;
             // The session may have ended.
-            drop(outgoing.send(Ok(wire::ManagerMessage { message })).await);
+            drop(outgoing.send(Ok(message.into())).await);
         }
         // This manager loses its leadership. The node sends them to the next leader.
         Err(status) => mailbox.end(status),

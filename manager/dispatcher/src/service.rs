@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::dispatcher::dispatcher_server::{Dispatcher as Rpc, DispatcherServer};
+use proto::dispatcher::dispatcher_server::Dispatcher as Rpc;
 use proto::dispatcher::{self as wire, agent_message};
 use seal::SealKey;
 use store::Action;
@@ -22,6 +22,7 @@ use crate::description::description_of;
 use crate::leadership::{Leadership, not_registered};
 use crate::liveness::{Registered, TooMany};
 use crate::mailbox::Mailbox;
+use crate::outgoing::Outgoing;
 use crate::session::Session;
 use crate::wireguard_keys;
 use crate::writer::unwritten;
@@ -30,15 +31,8 @@ use crate::writer::unwritten;
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of messages that wait for the connection.
 const OUTGOING_MAX: usize = 16;
-/// Largest message from an agent: a full batch of reports with long texts.
-const MESSAGE_BYTES_MAX: usize = 16 << 20;
-impl Dispatcher {
-    /// Creates the gRPC service. Requests need an origin in their extensions ([`transport::authorize`]).
-    #[must_use]
-    pub fn into_service(self) -> DispatcherServer<Self> {
-        DispatcherServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX)
-    }
 
+impl Dispatcher {
     fn not_leader(&self) -> Status {
         let mut status = Status::failed_precondition("this manager is not the leader");
         let leader = (self.options.leader_addr)();
@@ -47,16 +41,11 @@ impl Dispatcher {
         }
         status
     }
-}
 
-#[boxed::future]
-impl Rpc for Dispatcher {
-    type SessionStream = ReceiverStream<Result<wire::ManagerMessage, Status>>;
-
-    async fn session(
+    pub(crate) async fn open_session(
         &self,
         request: Request<Streaming<wire::AgentMessage>>,
-    ) -> Result<Response<Self::SessionStream>, Status> {
+    ) -> Result<Response<ReceiverStream<Result<Outgoing, Status>>>, Status> {
         let peer = *transport::authorize::node(&request)?;
         let node = peer.node_id;
         let addr = transport::authorize::origin(&request)?
@@ -90,6 +79,19 @@ impl Rpc for Dispatcher {
         );
         leadership.sessions.spawn(session.run(incoming));
         Ok(Response::new(ReceiverStream::new(stream)))
+    }
+}
+
+#[boxed::future]
+impl Rpc for Dispatcher {
+    type SessionStream = tokio_stream::Empty<Result<wire::ManagerMessage, Status>>;
+
+    /// [`crate::Server`] calls `open_session` instead.
+    async fn session(
+        &self,
+        _request: Request<Streaming<wire::AgentMessage>>,
+    ) -> Result<Response<Self::SessionStream>, Status> {
+        Err(Status::unimplemented("this server has no sessions"))
     }
 
     async fn permit_container(

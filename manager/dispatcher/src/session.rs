@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::dispatcher::{self as wire, AssignmentChange, agent_message, manager_message};
+use proto::dispatcher::{self as wire, agent_message, manager_message};
 use seal::SealKey;
 use store::{Action, State};
 use tokio::sync::mpsc;
@@ -28,6 +28,7 @@ use crate::mailbox::{Dirty, Mailbox};
 use crate::network_check::{self, Checks, Next};
 use crate::node_events::{self, PendingEvents};
 use crate::node_notice::SentNotice;
+use crate::outgoing::{EncodedChange, Outgoing};
 use crate::reports;
 use crate::route_keys::SentRouteKeys;
 use crate::stops::{self, Confirmations, HeldStops};
@@ -47,7 +48,7 @@ pub(crate) struct Session {
     node: NodeId,
     key: SessionKey,
     mailbox: Arc<Mailbox>,
-    outgoing: mpsc::Sender<Result<wire::ManagerMessage, Status>>,
+    outgoing: mpsc::Sender<Result<Outgoing, Status>>,
     assignments: Assignments,
     endpoints: SentEndpoints,
     contents: Contents,
@@ -91,7 +92,7 @@ impl Session {
         node: NodeId,
         key: SessionKey,
         mailbox: Arc<Mailbox>,
-        outgoing: mpsc::Sender<Result<wire::ManagerMessage, Status>>,
+        outgoing: mpsc::Sender<Result<Outgoing, Status>>,
         seal_key: Option<SealKey>,
         role: NodeRole,
     ) -> Self {
@@ -290,20 +291,19 @@ impl Session {
         }
         let endpoints = self.endpoints(&state, dirty.all, dirty.endpoints);
         let set = if dirty.all {
-            let mut around = self.contents.complete(&state);
-            around.updates.extend(endpoints);
+            let around = self.contents.complete(&state);
             let held = self.hold_recent_stops(&state);
             Some(self.assignments.complete(&state, held, around))
         } else {
             let tasks = self.hold_stops(&state, &dirty.tasks, dirty.released);
-            let mut around = self.contents.incremental(&state, &tasks);
-            around.updates.extend(endpoints);
-            self.assignments.incremental(&state, &tasks, around)
+            let around = self.contents.incremental(&state, &tasks);
+            self.assignments
+                .incremental(&state, &tasks, around, !endpoints.is_empty())
         };
         if let Some(mut set) = set {
             set.traces = traces::record(&set, &state, self.leadership.system.now());
-            self.send(manager_message::Message::Assignments(set))
-                .await?;
+            let message = manager_message::Message::Assignments(set);
+            self.send(Outgoing { message, endpoints }).await?;
         }
         let changed = (!dirty.all).then_some(&dirty.tasks);
         if let Some(request) = self.measured.update(&state, self.node, changed) {
@@ -372,19 +372,24 @@ impl Session {
         before: &State,
         all: bool,
         dirty: DirtyEndpoints,
-    ) -> Vec<AssignmentChange> {
+    ) -> Vec<EncodedChange> {
         if all || dirty.interest {
             let on = endpoints::interest(before, self.node);
             { self.leadership.audiences() }.set(self.key, &self.mailbox, on.clone());
             // Must be read again afterwards.
             let state = self.leadership.store.state();
+            let shared = &mut self.leadership.records();
             if all {
-                return self.endpoints.complete(&state, self.node, on);
+                return self.endpoints.complete(&state, self.node, on, shared);
             }
-            return self.endpoints.incremental(&state, self.node, on, dirty);
+            return self
+                .endpoints
+                .incremental(&state, self.node, on, dirty, shared);
         }
         let on = self.endpoints.on().clone();
-        self.endpoints.incremental(before, self.node, on, dirty)
+        let shared = &mut self.leadership.records();
+        self.endpoints
+            .incremental(before, self.node, on, dirty, shared)
     }
 
     async fn handle_message(&mut self, message: wire::AgentMessage) -> Result<(), End> {
@@ -552,10 +557,8 @@ impl Session {
 
     /// Sends a message. Blocks while the agent does not read; no heartbeat is handled then, so a
     /// node with a stuck connection expires.
-    async fn send(&self, message: manager_message::Message) -> Result<(), End> {
-        let message = wire::ManagerMessage {
-            message: Some(message),
-        };
+    async fn send(&self, message: impl Into<Outgoing>) -> Result<(), End> {
+        let message = message.into();
         self.outgoing.send(Ok(message)).await.map_err(|_| End::Gone)
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use store::State;
 use types::NodeId;
 
-use super::{DirtyEndpoints, SentEndpoints, interest};
+use super::{DirtyEndpoints, SentEndpoints, SharedRecords, interest};
 
 /// Records that differ from the store, with their correct fingerprints; `None` if the node should
 /// not have the record.
@@ -24,7 +24,8 @@ impl Stale {
     /// [`Stale::persisting`].
     pub(crate) fn find(sent: &SentEndpoints, state: &State, node: NodeId) -> Self {
         let mut fresh = SentEndpoints::default();
-        drop(fresh.complete(state, node, interest(state, node)));
+        let unshared = &mut SharedRecords::default();
+        drop(fresh.complete(state, node, interest(state, node), unshared));
         Self {
             interest: sent.on != fresh.on,
             settings: (sent.settings != fresh.settings).then_some(fresh.settings),

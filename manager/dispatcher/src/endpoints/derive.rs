@@ -200,33 +200,35 @@ pub(super) fn requested_networks(
     networks.filter_map(|attachment| Some((attachment.target.id()?, &attachment.aliases)))
 }
 
-/// Whether two nodes exchange gossip only because one of them is a manager. Managers learn from it
-/// whether a machine answers, also if its daemon does not.
-fn is_observer(state: &State, id: NodeId, own: NodeId) -> bool {
-    let mut nodes = [id, own].into_iter().filter_map(|id| state.node(id));
-    nodes.any(|node| node.manager_status.is_some())
+/// Managers exchange gossip with all nodes. They learn from it whether a machine answers, also if its
+/// daemon does not.
+pub(super) fn is_manager(state: &State, id: NodeId) -> bool {
+    state.node(id).is_some_and(|it| it.manager_status.is_some())
+}
+
+/// Whether all other nodes are peers of this one.
+pub(super) fn knows_all_nodes(state: &State, own: NodeId, on: &BTreeSet<NetworkId>) -> bool {
+    is_manager(state, own) || on.iter().any(|id| is_ingress(state, *id))
+}
+
+/// Networks on which the tasks of a node have addresses.
+pub(super) fn addressed_networks(state: &State, id: NodeId) -> impl Iterator<Item = NetworkId> {
+    let tasks = state.tasks_on_node(id).filter(|task| is_attached(task));
+    let attached = tasks.flat_map(|task| &task.attachments);
+    attached
+        .filter(|it| !it.addresses.is_empty())
+        .map(|it| it.network)
 }
 
 /// Whether two nodes share a network or one of them is a manager.
 pub(crate) fn is_peer(state: &State, id: NodeId, own: NodeId, on: &BTreeSet<NetworkId>) -> bool {
-    let shares = || {
-        let tasks = state.tasks_on_node(id).filter(|task| is_attached(task));
-        let mut attached = tasks.flat_map(|task| &task.attachments);
-        attached
-            .any(|attachment| on.contains(&attachment.network) && !attachment.addresses.is_empty())
-    };
-    let is_on_ingress = || on.iter().any(|id| is_ingress(state, *id));
-    id != own && (is_observer(state, id, own) || is_on_ingress() || shares())
+    let shares = || addressed_networks(state, id).any(|it| on.contains(&it));
+    id != own && (knows_all_nodes(state, own, on) || is_manager(state, id) || shares())
 }
 
-/// Returns the record of another node with which this one exchanges traffic.
-pub(super) fn peer(
-    state: &State,
-    id: NodeId,
-    own: NodeId,
-    on: &BTreeSet<NetworkId>,
-) -> Option<Peer> {
-    let node = state.node(id).filter(|_| is_peer(state, id, own, on))?;
+/// Returns the record of a node for its peers.
+pub(super) fn peer(state: &State, id: NodeId) -> Option<Peer> {
+    let node = state.node(id)?;
     let reported = node
         .description
         .as_ref()

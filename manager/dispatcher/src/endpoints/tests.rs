@@ -29,9 +29,9 @@ struct ReceivedTable {
 }
 
 impl ReceivedTable {
-    fn apply_changes(&mut self, changes: Vec<AssignmentChange>) {
+    fn apply_changes(&mut self, changes: Vec<EncodedChange>) {
         for change in changes {
-            match change.change.unwrap() {
+            match change.decoded().change.unwrap() {
                 Change::NetworkSettings(settings) => self.settings = Some(settings),
                 Change::UpdateNetwork(record) => {
                     self.networks.insert(record.id.clone(), record);
@@ -69,6 +69,7 @@ struct Session {
 struct World {
     state: State,
     sessions: BTreeMap<NodeId, Session>,
+    shared: SharedRecords,
     random: u64,
 }
 
@@ -81,6 +82,7 @@ impl World {
         let mut world = Self {
             state: State::default(),
             sessions: BTreeMap::new(),
+            shared: SharedRecords::default(),
             random: seed * 2 + 1,
         };
         let cluster = Cluster {
@@ -138,7 +140,9 @@ impl World {
             session.on = interest(&self.state, node);
         }
         let on = session.on.clone();
-        let changes = session.sent.incremental(&self.state, node, on, dirty);
+        let changes = session
+            .sent
+            .incremental(&self.state, node, on, dirty, &mut self.shared);
         session.known.apply_changes(changes);
     }
 
@@ -394,7 +398,16 @@ fn nodes_have_exactly_the_records_of_their_networks() {
             world.update(node);
             let mut fresh = ReceivedTable::default();
             let on = interest(&world.state, node);
-            fresh.apply_changes(SentEndpoints::default().complete(&world.state, node, on.clone()));
+            fresh.apply_changes(SentEndpoints::default().complete(
+                &world.state,
+                node,
+                on.clone(),
+                &mut SharedRecords::default(),
+            ));
+            for other in world.state.nodes() {
+                let is_sent = fresh.peers.contains_key(&other.id.to_string());
+                assert_eq!(is_sent, is_peer(&world.state, other.id, node, &on));
+            }
             let known = &world.sessions[&node].known;
             assert_eq!(*known, fresh, "seed {seed}, node {node}");
             let stale = Stale::find(&world.sessions[&node].sent, &world.state, node);

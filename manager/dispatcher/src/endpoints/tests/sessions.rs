@@ -70,7 +70,9 @@ fn unchanged_records_are_not_sent_again() {
         nodes: session.sent.nodes.keys().copied().collect(),
     };
     let on = session.on.clone();
-    let again = session.sent.incremental(&world.state, node, on, everything);
+    let again = session
+        .sent
+        .incremental(&world.state, node, on, everything, &mut world.shared);
     assert_eq!(again, []);
 }
 
@@ -102,7 +104,9 @@ fn audit_finds_and_sends_missed_records() {
     let (mut dirty, on) = (DirtyEndpoints::default(), session.on.clone());
     missed.mark(&mut dirty);
     let before = session.sent.sum();
-    let changes = session.sent.incremental(&state, node, on, dirty);
+    let changes = session
+        .sent
+        .incremental(&state, node, on, dirty, &mut world.shared);
     assert_eq!(changes.len(), texts.len());
     assert!(Stale::find(&session.sent, &state, node).is_empty());
     assert_ne!(session.sent.sum(), before);

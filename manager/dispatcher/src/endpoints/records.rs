@@ -1,0 +1,117 @@
+//! Encoded records that sessions share: on a network of 1,000 nodes, each one is sent 1,000 times.
+
+use std::collections::{BTreeSet, HashMap};
+
+use proto::dispatcher::assignment_change::Change;
+use store::State;
+use types::{NetworkId, NodeId, TaskId, Version};
+
+use super::derive;
+use crate::outgoing::EncodedChange;
+
+#[derive(Clone)]
+pub(super) struct Record {
+    pub(super) fingerprint: u64,
+    pub(super) encoded: EncodedChange,
+}
+
+impl Record {
+    pub(super) fn new(change: Change) -> Self {
+        Self {
+            fingerprint: proto::fingerprint(&change),
+            encoded: change.into(),
+        }
+    }
+}
+
+/// What sessions have derived from one version of the state.
+#[derive(Default)]
+pub(crate) struct SharedRecords {
+    version: Version,
+    attached: HashMap<NetworkId, (BTreeSet<TaskId>, BTreeSet<NodeId>)>,
+    tasks: HashMap<TaskId, Vec<TaskRecord>>,
+    peers: HashMap<NodeId, Option<PeerRecord>>,
+}
+
+/// A node only receives the addresses on its own networks, so a task can have several records.
+struct TaskRecord {
+    /// Each network of the task, and whether the recipients are on it.
+    audience: Vec<(NetworkId, bool)>,
+    record: Option<Record>,
+}
+
+struct PeerRecord {
+    is_manager: bool,
+    networks: BTreeSet<NetworkId>,
+    record: Record,
+}
+
+impl SharedRecords {
+    /// Forgets the records of any other state. Must precede the other calls.
+    pub(super) fn follow(&mut self, state: &State) {
+        let version = state.version();
+        if self.version != version {
+            *self = Self {
+                version,
+                ..Self::default()
+            };
+        }
+    }
+
+    /// The tasks on a network, and their nodes.
+    pub(super) fn attached(
+        &mut self,
+        state: &State,
+        network: NetworkId,
+    ) -> &(BTreeSet<TaskId>, BTreeSet<NodeId>) {
+        self.attached.entry(network).or_insert_with(|| {
+            let tasks = || state.tasks_on_network(network);
+            let nodes = tasks().filter_map(|task| task.node_id);
+            (tasks().map(|task| task.id).collect(), nodes.collect())
+        })
+    }
+
+    /// The record of a task for a node on the networks `on`.
+    pub(super) fn task(
+        &mut self,
+        state: &State,
+        id: TaskId,
+        on: &BTreeSet<NetworkId>,
+    ) -> Option<Record> {
+        let known = self.tasks.entry(id).or_default();
+        let fits = |(network, is_on): &(NetworkId, bool)| on.contains(network) == *is_on;
+        if let Some(found) = known.iter().find(|it| it.audience.iter().all(fits)) {
+            return found.record.clone();
+        }
+        let networks = state.task(id)?.attachments.iter().map(|it| it.network);
+        let endpoint = derive::endpoint(state, id, on);
+        let record = endpoint.map(|it| Record::new(Change::UpdateEndpoint((&it).into())));
+        known.push(TaskRecord {
+            audience: networks.map(|it| (it, on.contains(&it))).collect(),
+            record: record.clone(),
+        });
+        record
+    }
+
+    /// Returns the records of the nodes for which [`derive::is_peer`] is true.
+    pub(super) fn peers(
+        &mut self,
+        state: &State,
+        own: NodeId,
+        on: &BTreeSet<NetworkId>,
+    ) -> impl FnMut(NodeId) -> Option<Record> {
+        let knows_all = derive::knows_all_nodes(state, own, on);
+        move |id| {
+            let peer = self.peers.entry(id).or_insert_with(|| {
+                Some(PeerRecord {
+                    record: Record::new(Change::UpdatePeer((&derive::peer(state, id)?).into())),
+                    is_manager: derive::is_manager(state, id),
+                    networks: derive::addressed_networks(state, id).collect(),
+                })
+            });
+            let peer = peer.as_ref().filter(|_| id != own)?;
+            let is_peer = knows_all || peer.is_manager || !peer.networks.is_disjoint(on);
+            is_peer.then(|| peer.record.clone())
+        }
+    }
+}

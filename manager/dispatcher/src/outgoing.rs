@@ -1,0 +1,143 @@
+//! Messages for agents, parts of which are encoded once for all sessions.
+
+use std::sync::Arc;
+
+use prost::Message as _;
+use prost::bytes::BufMut;
+use prost::encoding::{WireType, encode_key, encode_varint};
+use proto::dispatcher::{self as wire, assignment_change::Change, manager_message::Message};
+use tonic::Status;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+
+/// Number of the field `assignments` in `ManagerMessage`.
+const ASSIGNMENTS: u32 = 2;
+/// Largest size of the number and length of a field.
+const HEADER_BYTES_MAX: usize = 16;
+
+/// The content of a `ManagerMessage`.
+pub(crate) struct Outgoing {
+    pub(crate) message: Message,
+    /// If it is a set of assignments, these precede its changes.
+    pub(crate) endpoints: Vec<EncodedChange>,
+}
+
+/// An encoded set with only one change. In Protocol Buffers, concatenating messages joins their lists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EncodedChange(Arc<[u8]>);
+
+impl From<Change> for EncodedChange {
+    fn from(change: Change) -> Self {
+        let change = Some(change);
+        let set = wire::Assignments {
+            changes: vec![wire::AssignmentChange { change }],
+            ..wire::Assignments::default()
+        };
+        Self(set.encode_to_vec().into())
+    }
+}
+
+impl From<Message> for Outgoing {
+    fn from(message: Message) -> Self {
+        let endpoints = vec![];
+        Self { message, endpoints }
+    }
+}
+
+/// Encodes and decodes the messages of a session.
+pub(crate) struct SessionCodec;
+
+impl Codec for SessionCodec {
+    type Encode = Outgoing;
+    type Decode = wire::AgentMessage;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for SessionCodec {
+    type Item = Outgoing;
+    type Error = Status;
+
+    fn encode(&mut self, item: Outgoing, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        let Message::Assignments(set) = item.message else {
+            item.message.encode(buffer);
+            return Ok(());
+        };
+        let parts = item.endpoints.iter().map(|it| &*it.0);
+        let bytes = parts.clone().map(<[u8]>::len).sum::<usize>() + set.encoded_len();
+        buffer.reserve(HEADER_BYTES_MAX + bytes);
+        encode_key(ASSIGNMENTS, WireType::LengthDelimited, buffer);
+        encode_varint(bytes as u64, buffer);
+        parts.for_each(|part| buffer.put_slice(part));
+        set.encode(buffer)
+            .map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+impl Decoder for SessionCodec {
+    type Item = wire::AgentMessage;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Self::Item>, Status> {
+        let message = wire::AgentMessage::decode(buffer).map(Some);
+        message.map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Streaming;
+    use tonic::codec::EncodeBody;
+
+    use super::*;
+
+    impl EncodedChange {
+        pub(crate) fn decoded(&self) -> wire::AssignmentChange {
+            let mut set = wire::Assignments::decode(&*self.0).unwrap();
+            set.changes.remove(0)
+        }
+    }
+
+    /// Decodes like an agent.
+    struct Agent;
+
+    impl Decoder for Agent {
+        type Item = Message;
+        type Error = Status;
+
+        fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Message>, Status> {
+            Ok(wire::ManagerMessage::decode(buffer).unwrap().message)
+        }
+    }
+
+    #[tokio::test]
+    async fn encoded_changes_arrive_in_their_set_before_the_others() {
+        let changes: Vec<EncodedChange> = (0..100)
+            .map(|it| Change::RemovePeer(it.to_string()).into())
+            .collect();
+        let set = |changes: &[EncodedChange]| {
+            Message::Assignments(wire::Assignments {
+                kind: wire::assignments::Kind::Incremental.into(),
+                results_in: 7,
+                changes: changes.iter().map(EncodedChange::decoded).collect(),
+                ..wire::Assignments::default()
+            })
+        };
+        for shared in [0, 1, 100] {
+            let sent = tokio_stream::once(Ok(Outgoing {
+                message: set(&changes[shared..]),
+                endpoints: changes[..shared].to_vec(),
+            }));
+            let body = EncodeBody::new_client(SessionCodec, sent, None, None);
+            let mut received = Streaming::new_request(Agent, body, None, None);
+            assert_eq!(received.message().await.unwrap(), Some(set(&changes)));
+        }
+    }
+}

@@ -43,7 +43,6 @@ pub(crate) async fn respond(
     match attach_all(&leadership, node, containers).await {
         Ok(attached) => {
             let message = manager_message::Message::ContainersAttached(attached);
-            let message = message;
             // The session may have ended.
             drop(outgoing.send(Ok(message.into())).await);
         }

@@ -24,7 +24,7 @@ impl Record {
     }
 }
 
-/// What sessions have derived from one version of the state.
+/// The records that sessions have derived from one version of the state.
 #[derive(Default)]
 pub(crate) struct SharedRecords {
     version: Version,

@@ -50,6 +50,11 @@ pub(crate) trait Backend: Send {
     /// Applies all operations atomically.
     fn commit(&mut self, ops: Vec<Op>, durability: Durability) -> io::Result<()>;
 
+    /// Like a durable commit, but a crash may leave only the first operations, which can be faster.
+    fn commit_in_order(&mut self, ops: Vec<Op>) -> io::Result<()> {
+        self.commit(ops, Durability::Now)
+    }
+
     /// Calls `each` for every key with this prefix, in order.
     fn scan(&self, prefix: &[u8], each: &mut Each<'_>) -> io::Result<()>;
 

@@ -143,7 +143,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         };
         let encoded = codec::log_id_to(&committed).encode_to_vec();
-        self.wal.send(wal::Command::Committed(encoded)).await
+        self.wal.set_committed(encoded);
+        Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {

@@ -116,6 +116,10 @@ impl Backend for LogFiles {
         self.log()?.commit(ops, durability)
     }
 
+    fn commit_in_order(&mut self, ops: Vec<Op>) -> io::Result<()> {
+        self.log()?.commit_in_order(ops)
+    }
+
     fn scan(&self, prefix: &[u8], each: &mut Each<'_>) -> io::Result<()> {
         match &self.log {
             Some(log) => log.scan(prefix, each),

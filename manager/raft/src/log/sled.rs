@@ -71,6 +71,13 @@ impl SledLog {
         sync_dir(dir)?;
         Ok(Self { db, file, reserve })
     }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.db.flush()?;
+        self.file.sync_data()?;
+        self.reserve.refill(&self.file);
+        Ok(())
+    }
 }
 
 impl Backend for SledLog {
@@ -84,11 +91,21 @@ impl Backend for SledLog {
         }
         self.db.apply_batch(batch)?;
         if durability == Durability::Now {
-            self.db.flush()?;
-            self.file.sync_data()?;
-            self.reserve.refill(&self.file);
+            self.sync()?;
         }
         Ok(())
+    }
+
+    /// A batch of sled waits for the disk once more, for its header. Without one, sled recovers all
+    /// operations up to some point.
+    fn commit_in_order(&mut self, ops: Vec<Op>) -> io::Result<()> {
+        for op in ops {
+            match op {
+                Op::Put(key, value) => self.db.insert(key, value)?,
+                Op::Del(key) => self.db.remove(key)?,
+            };
+        }
+        self.sync()
     }
 
     fn scan(&self, prefix: &[u8], each: &mut Each<'_>) -> io::Result<()> {

@@ -1,5 +1,7 @@
 //! Log storage.
 
+mod torn;
+
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex};

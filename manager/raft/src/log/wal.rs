@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use prost::Message as _;
 use proto::raft as pb;
@@ -67,6 +67,8 @@ pub(crate) enum Command {
 #[derive(Clone)]
 pub(crate) struct Wal {
     tx: mpsc::Sender<Command>,
+    /// The last committed entry, if not queued yet.
+    committed: Arc<Mutex<Option<Vec<u8>>>>,
     failure: Arc<OnceLock<String>>,
 }
 
@@ -116,7 +118,12 @@ impl Wal {
             vote_term: End::of(recovered).term,
             tail: None,
         };
-        (Self { tx, failure }, writer, rx)
+        let this = Self {
+            tx,
+            committed: Arc::default(),
+            failure,
+        };
+        (this, writer, rx)
     }
 
     /// The error after which nothing is written, if any.
@@ -124,9 +131,24 @@ impl Wal {
         self.failure.get().cloned()
     }
 
+    /// Queues [`Command::Committed`] with the next command: alone, it would wake the thread for nothing.
+    pub(crate) fn set_committed(&self, encoded: Vec<u8>) {
+        *self.committed() = Some(encoded);
+    }
+
+    fn committed(&self) -> MutexGuard<'_, Option<Vec<u8>>> {
+        self.committed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Queues a command; its `Done` receives the result.
     pub(crate) async fn send(&self, command: Command) -> io::Result<()> {
-        self.tx.send(command).await.map_err(|_| stopped())
+        let committed = self.committed().take().map(Command::Committed);
+        for command in committed.into_iter().chain([command]) {
+            self.tx.send(command).await.map_err(|_| stopped())?;
+        }
+        Ok(())
     }
 
     /// Queues the command created by `command` and waits for its result.
@@ -148,6 +170,8 @@ fn stopped() -> io::Error {
 struct Batch {
     ops: Vec<Op>,
     bytes: usize,
+    /// Number of appended entries.
+    entries: usize,
     durable: bool,
     waiting: Vec<Done>,
     /// A command that requires all earlier ones on disk.
@@ -281,6 +305,7 @@ impl Writer {
                 let value_bytes_max = self.backend.value_bytes_max();
                 for (index, encoded) in entries {
                     batch.bytes += encoded.len();
+                    batch.entries += 1;
                     let ops = &mut batch.ops;
                     let parts = record::put_entry(&sealer, index, &encoded, value_bytes_max, ops)?;
                     self.on_disk.insert(index, parts);
@@ -351,6 +376,8 @@ impl Writer {
             }
             batch.ops.extend(deletions(&slice));
         }
+        // With nothing but entries of one part, the log is valid after each operation.
+        let is_divisible = batch.durable && batch.ops.len() == batch.entries;
         if batch.durable
             && let Some(encoded) = self.committed.take()
         {
@@ -375,7 +402,10 @@ impl Writer {
         // way.
         std::panic::catch_unwind(move || {
             let backend = backend;
-            backend.0.commit(ops, durability)
+            match is_divisible {
+                true => backend.0.commit_in_order(ops),
+                false => backend.0.commit(ops, durability),
+            }
         })
         .unwrap_or_else(|_| Err(io::Error::other("the log library panicked")))?;
         if let Some(tail) = &mut self.tail

@@ -1,0 +1,53 @@
+//! A power failure during a write leaves a valid log.
+
+use super::*;
+
+/// Bytes between two simulated failures: less than a small entry.
+const STEP: usize = 150;
+
+/// Appends entries of these sizes to entry 0. Returns the numbers of entries that remain if a part of
+/// this write is lost.
+async fn lengths_after_failures(sizes: &[usize]) -> Vec<usize> {
+    let (dir, keys) = (tempfile::tempdir().unwrap(), keyring(1));
+    let file = |name| std::fs::read(dir.path().join("log").join(name)).unwrap();
+    let wal = start(dir.path(), &keys);
+    let append = async |entries| wal.run(|it| Command::Append(entries, it)).await.unwrap();
+    append(vec![entry(0, vec![])]).await;
+    let synced = file("db").len();
+    wal.set_committed(log_id(sizes.len() as u64));
+    append(
+        (1..)
+            .zip(sizes)
+            .map(|(index, size)| entry(index, vec![1; *size]))
+            .collect(),
+    )
+    .await;
+    let (written, mut lengths) = (file("db"), vec![]);
+    for lost in (synced..written.len() + STEP).step_by(STEP) {
+        let mut torn = written.clone();
+        torn.iter_mut().skip(lost).take(STEP).for_each(|it| *it = 0);
+        let copy = tempfile::tempdir().unwrap();
+        std::fs::create_dir(copy.path().join("log")).unwrap();
+        std::fs::write(copy.path().join("log/conf"), file("conf")).unwrap();
+        std::fs::write(copy.path().join("log/db"), torn).unwrap();
+        let log = read(copy.path(), &keys).unwrap();
+        assert!(log.committed.is_some() || lost < written.len());
+        assert!(log.committed.is_none() || log.entries.len() == 1 + sizes.len());
+        lengths.push(log.entries.len());
+    }
+    wal.run(Command::Close).await.unwrap();
+    lengths.dedup();
+    lengths
+}
+
+#[tokio::test]
+async fn torn_write_leaves_its_first_entries() {
+    // Enough to split a node of sled's tree.
+    let lengths = lengths_after_failures(&[STEP; 20]).await;
+    assert_eq!(lengths, Vec::from_iter(1..=21));
+}
+
+#[tokio::test]
+async fn torn_write_leaves_no_part_of_an_entry() {
+    assert_eq!(lengths_after_failures(&[STEP, 4200]).await, [1, 3]);
+}

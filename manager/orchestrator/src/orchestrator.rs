@@ -35,6 +35,8 @@ pub struct Orchestrator {
     dependents: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Services that were not planned since the state was read. Each plan takes some of them.
     unchecked: BTreeSet<ServiceId>,
+    /// Services of the last plan.
+    planned: Vec<ServiceId>,
     /// Time at which tasks began to run, if a later status has replaced it.
     running_since: HashMap<TaskId, Timestamp>,
 }
@@ -108,6 +110,11 @@ impl Planner for Orchestrator {
         }
     }
 
+    fn mark_last_plan(&mut self) -> bool {
+        self.unchecked.extend(&self.planned);
+        true
+    }
+
     fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
         let state = context.state;
         self.mark_affected(state);
@@ -119,6 +126,7 @@ impl Planner for Orchestrator {
             tasks += 1 + state.tasks_count_of(id);
         }
         let due = self.queue.take(context.now);
+        self.planned = due.keys().copied().collect();
         let sizes = due.iter().map(|(id, scope)| match scope {
             Scope::Slots(keys) => keys.len(),
             Scope::Service => size(state, *id),

@@ -12,8 +12,14 @@ pub trait Planner: Send {
     /// Marks the keys that a committed change affects.
     fn observe(&mut self, change: &Change);
 
-    /// Marks all keys: after a leader election, missed changes or a rejected transaction.
+    /// Marks all keys: after a leader election, missed changes or a proposal without a result.
     fn resync(&mut self, state: &State);
+
+    /// Marks at least the keys of the last plan, after one of its transactions was rejected. Returns false
+    /// if the planner does not know them, and needs [`Self::resync`].
+    fn mark_last_plan(&mut self) -> bool {
+        false
+    }
 
     /// Determines the next changes. Must converge: planning again with the same state and time
     /// returns no changes.

@@ -172,3 +172,18 @@ fn tasks_store_the_service_labels_that_placeholders_need() {
         assert_eq!(labels.collect::<Vec<_>>(), [expected], "{level} {variable}");
     }
 }
+
+#[test]
+fn only_the_services_of_a_rejected_plan_are_planned_again() {
+    let fixture = Fixture::replicated(2, 1).task(slot(1));
+    let mut planner = Orchestrator::default();
+    planner.resync(&fixture.state);
+    let rejected = fixture.plan_with(&mut planner);
+    assert!(!rejected.transactions.is_empty());
+    assert!(planner.mark_last_plan());
+    assert_eq!(fixture.plan_with(&mut planner), rejected);
+    // The service has no part in this plan.
+    assert!(fixture.plan_with(&mut planner).transactions.is_empty());
+    assert!(planner.mark_last_plan());
+    assert!(fixture.plan_with(&mut planner).transactions.is_empty());
+}

@@ -22,6 +22,7 @@ mod events;
 mod exec;
 mod failures;
 mod growth;
+mod idle;
 mod images;
 mod large;
 mod logs;
@@ -273,8 +274,13 @@ const MEASUREMENTS: &[Measurement] = &[
     },
     Measurement {
         name: "idle",
+        peer: Some(peer::idle),
+        run: idle::swarm,
+    },
+    Measurement {
+        name: "fanout",
         peer: None,
-        run: memory::idle_swarm,
+        run: sessions::fanout,
     },
     Measurement {
         name: "upgrade",

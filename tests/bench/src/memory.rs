@@ -10,7 +10,7 @@ use crate::results::Results;
 use crate::swarm;
 
 /// Duration of the measurement.
-const IDLE: Duration = Duration::from_secs(10);
+pub(crate) const IDLE: Duration = Duration::from_secs(10);
 
 /// Waiting time until the daemon is idle.
 pub(crate) const SETTLE: Duration = Duration::from_secs(3);
@@ -49,23 +49,6 @@ pub(crate) fn measure(
         "MiB",
         vec![mib(kib.values().sum())],
     );
-    Ok(())
-}
-
-/// Processor time of all processes of three managers and three workers.
-pub(crate) fn idle_swarm(programs: &Programs, results: &mut Results) -> Result<()> {
-    let lab = swarm(programs, 3, 3)?;
-    let used = || {
-        lab.nodes()
-            .iter()
-            .map(Node::cpu_time)
-            .sum::<Result<Duration>>()
-    };
-    std::thread::sleep(SETTLE);
-    let before = used()?;
-    std::thread::sleep(IDLE);
-    let share = used()?.saturating_sub(before).div_duration_f64(IDLE);
-    results.add("cpu.idle_swarm", "ms_per_s", vec![share * 1e3]);
     Ok(())
 }
 

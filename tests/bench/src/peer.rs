@@ -201,6 +201,12 @@ pub(crate) fn memory(programs: &Programs, results: &mut Results) -> Result<()> {
     measure("tasks100")
 }
 
+pub(crate) fn idle(programs: &Programs, results: &mut Results) -> Result<()> {
+    let used = crate::idle::ms_per_second(&swarm::create(programs, 3, 3)?)?;
+    results.add_peer("cpu.idle_swarm", "ms_per_s", vec![used]);
+    Ok(())
+}
+
 pub(crate) fn throughput(programs: &Programs, results: &mut Results) -> Result<()> {
     let lab = swarm::create(programs, 1, 1)?;
     run_service(lab.node(0), &swarm::on_overlay(lab.node(0), spec("t", 2))?)?;

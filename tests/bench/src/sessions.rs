@@ -35,19 +35,33 @@ use crate::results::Results;
 const EVENTS: u32 = 11;
 
 pub(crate) fn dispatcher(_: &Programs, results: &mut Results) -> Result<()> {
-    for nodes in [1_000, 3_000, 10_000] {
-        let mut own = tokio::runtime::Builder::new_current_thread();
-        let mut other = tokio::runtime::Builder::new_multi_thread();
-        let agents = other.worker_threads(1).enable_all().build()?;
-        let add = |name: &str, runs| results.add(&format!("sessions{nodes}.{name}"), "ms", runs);
-        let measuring = measure(nodes, agents.handle(), add);
-        own.enable_all().build()?.block_on(measuring)?;
-    }
-    Ok(())
+    [1_000, 3_000, 10_000]
+        .into_iter()
+        .try_for_each(|nodes| run(nodes, Work::SmallChanges, results))
+}
+
+pub(crate) fn fanout(_: &Programs, results: &mut Results) -> Result<()> {
+    run(1_000, Work::NetworkOfAllNodes, results)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Work {
+    SmallChanges,
+    NetworkOfAllNodes,
+}
+
+fn run(nodes: u32, work: Work, results: &mut Results) -> Result<()> {
+    let mut own = tokio::runtime::Builder::new_current_thread();
+    let mut other = tokio::runtime::Builder::new_multi_thread();
+    let agents = other.worker_threads(1).enable_all().build()?;
+    let add = |name: &str, runs| results.add(&format!("sessions{nodes}.{name}"), "ms", runs);
+    let measuring = measure(nodes, work, agents.handle(), add);
+    own.enable_all().build()?.block_on(measuring)
 }
 
 async fn measure(
     nodes: u32,
+    work: Work,
     agents: &tokio::runtime::Handle,
     mut add: impl FnMut(&str, Vec<f64>),
 ) -> Result<()> {
@@ -73,7 +87,13 @@ async fn measure(
         }
         Ok(())
     });
-    add("registration", vec![registration.await? / f64::from(nodes)]);
+    let registration = registration.await?;
+    if work == Work::NetworkOfAllNodes {
+        let all = (1..=nodes).map(|it| attached(it, it, 2));
+        add("network_of_all_nodes", vec![propose(all.collect()).await?]);
+        return Ok(());
+    }
+    add("registration", vec![registration / f64::from(nodes)]);
     let heartbeats = cost(async {
         for sender in &senders {
             sender.send(Message::Heartbeat(Heartbeat {})).await?;
@@ -97,10 +117,6 @@ async fn measure(
             runs.push(propose(vec![event(number)]).await?);
         }
         add(name, runs);
-    }
-    if nodes == 1_000 {
-        let all = (1..=nodes).map(|it| attached(2 * nodes + it, it, 2));
-        add("network_of_all_nodes", vec![propose(all.collect()).await?]);
     }
     Ok(())
 }

@@ -1,9 +1,11 @@
 //! Rate of creating services, with one client and with eight.
 
+use std::io::Write as _;
 use std::time::Instant;
 
 use anyhow::Result;
 use harness::{Lab, Node, Programs};
+use proto::control::ListConfigsRequest;
 
 use crate::client::{connect, creation, spec};
 use crate::failures::leader_of;
@@ -13,11 +15,20 @@ use crate::swarm;
 /// Services per run.
 pub(crate) const SERVICES: usize = 1000;
 
+/// Repetitions of each part of the floor.
+const REPEATS: u32 = 1000;
+
 /// Number of runs. Each one needs a new swarm.
 const RUNS: usize = 3;
 
 pub(crate) fn one_manager(programs: &Programs, results: &mut Results) -> Result<()> {
-    measure(programs, 1, "store1", results)
+    measure(programs, 1, "store1", results)?;
+    let lab = swarm(programs, 1, 0)?;
+    let (write, request) = (synced_write(lab.node(0))?, empty_request(lab.node(0))?);
+    results.add("store1.synced_write", "ms", vec![write * 1e3]);
+    results.add("store1.empty_request", "ms", vec![request * 1e3]);
+    results.add("store1.floor", "services/s", vec![1.0 / (write + request)]);
+    Ok(())
 }
 
 pub(crate) fn three_managers(programs: &Programs, results: &mut Results) -> Result<()> {
@@ -35,6 +46,30 @@ fn measure(programs: &Programs, managers: usize, name: &str, results: &mut Resul
         results.add(&format!("{name}.{label}"), "services/s", rates);
     }
     Ok(())
+}
+
+/// Seconds to append a record like that of a service to a file next to the log, and to sync it.
+fn synced_write(node: &Node) -> Result<f64> {
+    let mut file = std::fs::File::create(node.state_dir().join("floor"))?;
+    let start = Instant::now();
+    for _ in 0..REPEATS {
+        file.write_all(&[1; 512])?;
+        file.sync_data()?;
+    }
+    Ok((start.elapsed() / REPEATS).as_secs_f64())
+}
+
+/// Seconds for a request for an empty list.
+fn empty_request(node: &Node) -> Result<f64> {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_all().build()?.block_on(async {
+        let mut control = connect(node.socket()).await?;
+        let start = Instant::now();
+        for _ in 0..REPEATS {
+            control.list_configs(ListConfigsRequest::default()).await?;
+        }
+        Ok((start.elapsed() / REPEATS).as_secs_f64())
+    })
 }
 
 /// Creates the services and returns the rate per second.

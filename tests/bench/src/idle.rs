@@ -1,0 +1,24 @@
+//! Processor time of all processes of three idle managers and three workers.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use harness::{Lab, Node, Programs};
+
+use crate::memory::{IDLE, SETTLE};
+use crate::results::Results;
+
+pub(crate) fn swarm(programs: &Programs, results: &mut Results) -> Result<()> {
+    let used = ms_per_second(&crate::swarm(programs, 3, 3)?)?;
+    results.add("cpu.idle_swarm", "ms_per_s", vec![used]);
+    Ok(())
+}
+
+pub(crate) fn ms_per_second(lab: &Lab) -> Result<f64> {
+    let used = || -> Result<Duration> { lab.nodes().iter().map(Node::cpu_time).sum() };
+    std::thread::sleep(SETTLE);
+    let (before, start) = (used()?, Instant::now());
+    std::thread::sleep(IDLE);
+    let time = used()?.saturating_sub(before);
+    Ok(time.div_duration_f64(start.elapsed()) * 1e3)
+}

@@ -102,7 +102,9 @@ async function plan(query) {
   const form = await post('plan?' + query);
   if (number !== plans) return;
   mergeChildren(dialog, parse(form));
+  if (dialog.open) return;
   dialog.showModal();
+  document.activeElement.select?.();
 }
 
 function dropPlan() {
@@ -142,6 +144,9 @@ addEventListener('input', ({ target }) => {
       find('#log')?.replaceChildren();
       connect();
     }, 200);
+  } else if (target.matches('textarea, [type=file]')) {
+    // The content has one source.
+    find(target.files ? 'textarea' : '[type=file]').value = '';
   } else if (dialog.contains(target) && target.name) {
     // Only what the plan shows can be confirmed.
     dropPlan();

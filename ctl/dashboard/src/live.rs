@@ -20,7 +20,7 @@ use crate::{meter, pages};
 /// Least time between two updates by feeds.
 const FRAME: Duration = Duration::from_millis(250);
 
-/// The number of earlier lines in which a filter searches.
+/// The number of earlier lines in which a filter searches, shared by the running tasks.
 const SEARCHED_LINES: usize = 20_000;
 
 pub(crate) fn with_view<T>(
@@ -57,7 +57,10 @@ pub(crate) async fn run(source: &Source, page: Page, filter: &str, html: watch::
         let is_new = !Rc::ptr_eq(&shown, &state.swarm);
         if is_new {
             let (needs, tasks) = with_view(source, &state, &page, &data, |it| {
-                (it.needs(), it.tasks().len())
+                (
+                    it.needs(),
+                    it.tasks().iter().filter(|task| it.swarm.runs(task)).count(),
+                )
             });
             let tasks = if matches!(page, Page::Container(_)) {
                 1

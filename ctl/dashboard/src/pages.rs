@@ -118,7 +118,13 @@ fn title(view: &View<'_>) -> String {
 fn missing(view: &View<'_>) -> Markup {
     html! {
         header { h1 { (title(view)) } }
-        .empty { p { "There is nothing at this address. It may have been removed." } a href="." { "Overview" } }
+        .empty {
+            p {
+                "There is nothing at this address. It may have been removed"
+                @if !view.swarm.is_swarm() { ", or be known only to managers" } "."
+            }
+            a href="." { "Overview" }
+        }
     }
 }
 

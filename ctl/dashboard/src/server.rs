@@ -21,6 +21,7 @@ use maud::Markup;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use types::escape;
+use types::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
 
 use crate::access::{Access, Verdict};
 use crate::action::{Action, Verb};
@@ -184,7 +185,7 @@ impl Server {
                 }
                 let content = Limited::new(body, CONTENT_BYTES_MAX).collect().await;
                 let content = content.map_err(|_| {
-                    format!("the content is incomplete, or exceeds {CONTENT_BYTES_MAX} bytes")
+                    format!("the content is incomplete or too large: a secret can have {SECRET_BYTES_MAX} bytes, a config {CONFIG_BYTES_MAX}")
                 })?;
                 limited(backend.apply(action, content.to_bytes().into())).await?;
             }

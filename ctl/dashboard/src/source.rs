@@ -92,7 +92,12 @@ impl Source {
     async fn examine_on_request(&self) {
         loop {
             self.wants_examination.notified().await;
-            let last = self.examination.borrow().as_ref().map(|it| it.0);
+            let last = self
+                .examination
+                .borrow()
+                .as_ref()
+                .filter(|it| it.1.is_ok())
+                .map(|it| it.0);
             if last.is_none_or(|at| Timestamp::now().since(at) > EXAMINATION_PERIOD) {
                 self.examine().await;
             }
@@ -127,7 +132,11 @@ impl Source {
     /// `known` has the version and the time of the last snapshot.
     async fn refresh(&self, known: &mut Option<(u64, Instant)>) -> Result<(), String> {
         let pulse = limited(self.backend.pulse()).await?;
-        let age_max = if pulse.version == 0 {
+        // Without a quorum, the version stays while the problems change.
+        let has_changed = self.state.borrow().problem != pulse.warning;
+        let age_max = if has_changed {
+            Duration::ZERO
+        } else if pulse.version == 0 || pulse.warning.is_some() {
             RETRY_PAUSE
         } else {
             SNAPSHOT_AGE_MAX
@@ -136,6 +145,9 @@ impl Source {
         if known.is_none_or(|(version, at)| version != pulse.version || at.elapsed() > age_max) {
             let mut new = limited(self.backend.snapshot()).await?;
             new.sort();
+            if new.own_node != swarm.own_node || new.is_swarm() != swarm.is_swarm() {
+                self.examination.take();
+            }
             (swarm, *known) = (Rc::new(new), Some((pulse.version, Instant::now())));
         }
         self.state.send_replace(State {

@@ -41,6 +41,10 @@ pub(super) fn service(view: &View<'_>, it: &ServiceView, tab: Tab) -> Markup {
         ),
         ("Reached at", html! { (lists::endpoints(it)) }),
         (
+            "Constraints",
+            html! { @for it in &spec.task.placement.constraints { code { (it) } " " } },
+        ),
+        (
             "Schedule",
             html! { @if let Some(job) = &it.job { (job.schedule) } },
         ),

@@ -28,8 +28,12 @@ pub(super) fn page(view: &View<'_>) -> Markup {
             (charts::all(view, false))
             (section("Containers", machine::containers(view)))
             .empty {
-                p { "Only a manager shows services and nodes. Connect to one, or create a swarm:" }
-                (command(swarm, "init"))
+                @if swarm.own_node.is_some() {
+                    p { "This machine is a worker. Only a manager shows services and nodes." }
+                } @else {
+                    p { "Only a manager shows services and nodes. Connect to one, or create a swarm:" }
+                    (command(swarm, "init"))
+                }
             }
         };
     }
@@ -93,13 +97,26 @@ pub(super) fn findings(view: &View<'_>, selects: impl Fn(&str) -> bool) -> Marku
                             @for (index, (name, _)) in group.iter().enumerate() { @if index > 0 { ", " } (subject(view, name)) }
                             ": " (finding.problem)
                         }
-                        p.note.sentence { (prose(&finding.remedy)) }
+                        p.note.sentence { (prose(&remedy(view, finding))) }
                     }
                 }
             }
-            @if groups.len() > FINDINGS_MAX { p.note { code { "swarmctl doctor" } " lists all " (found.len()) " problems." } }
+            @if groups.len() > FINDINGS_MAX { p.note { code { (view.swarm.program) " doctor" } " lists all " (found.len()) " problems." } }
         }
     }
+}
+
+/// Commands for objects of the swarm get the context. Others can be meant for another machine.
+fn remedy(view: &View<'_>, finding: &Finding) -> String {
+    let objects = [
+        "service", "node", "stack", "job", "route", "secret", "config",
+    ];
+    objects.iter().fold(finding.remedy.clone(), |text, object| {
+        text.replace(
+            &format!("`swarmctl {object} "),
+            &format!("`{} {object} ", view.swarm.program),
+        )
+    })
 }
 
 fn subject(view: &View<'_>, name: &str) -> Markup {

@@ -33,7 +33,7 @@ pub(super) fn logs(view: &View<'_>) -> Markup {
                     (without_colors(&String::from_utf8_lossy(&line.line)))
                 }
             }
-            @if view.feeds.lines.is_empty() { p.note { "No lines yet." } }
+            @if view.feeds.lines.is_empty() { p.note { @if view.feeds.filter.is_empty() { "No lines yet." } @else { "No recent line matches." } } }
         }
     }
 }

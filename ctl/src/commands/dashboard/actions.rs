@@ -62,12 +62,8 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
             };
             return Ok(described("run of job", name, "Tasks", None, tasks));
         }
-        Verb::CreateSecret => {
-            return Ok(described("secret", name, "Version", None, "1".to_owned()));
-        }
-        Verb::CreateConfig => {
-            return Ok(described("config", name, "Version", None, "1".to_owned()));
-        }
+        Verb::CreateSecret => return first_version::<SecretId>(connection, name).await,
+        Verb::CreateConfig => return first_version::<ConfigId>(connection, name).await,
         Verb::UpdateSecret => return next_version::<SecretId>(connection, name).await,
         Verb::UpdateConfig => return next_version::<ConfigId>(connection, name).await,
     };
@@ -222,6 +218,28 @@ fn promotion(service: &Service) -> Result<ChangePlan, Error> {
         "Trial",
         service.trial_position(),
         new,
+    ))
+}
+
+async fn first_version<Id: ContentKind>(
+    connection: &Connection,
+    name: &str,
+) -> Result<ChangePlan, Error> {
+    if Id::get(connection, name)
+        .await
+        .is_ok_and(|it| it.spec.name == name)
+    {
+        return Err(Error::Failed(format!(
+            "{} {name} already exists",
+            Id::COMMAND
+        )));
+    }
+    Ok(described(
+        Id::COMMAND,
+        name,
+        "Version",
+        None,
+        "1".to_owned(),
     ))
 }
 

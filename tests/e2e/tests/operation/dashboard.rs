@@ -256,6 +256,9 @@ fn act_on_jobs_and_contents(browser: &Browser, manager: &Node, dashboard: &Dashb
         "config create a FILE",
         ("config inspect --pretty a", "hidden\nü"),
     );
+    browser.click("[data-plan^='verb=config-create&']").unwrap();
+    browser.enter("dialog [name=name]", "a").unwrap();
+    browser.wait_text("config a already exists").unwrap();
     assert_eq!(
         browser
             .evaluate("document.body.innerHTML.includes('ü')")

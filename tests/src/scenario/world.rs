@@ -191,7 +191,7 @@ impl World {
                 Audit::check_plan(name, &actions, &self.state);
                 refused |= self.commit(actions).is_err();
             }
-            if refused {
+            if refused && !self.planners[index].1.mark_last_plan() {
                 self.planners[index].1.resync(&self.state);
             }
         }

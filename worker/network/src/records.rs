@@ -202,9 +202,9 @@ mod tests {
             ..record
         };
         records.put(record.clone()).unwrap();
-        assert_eq!(records.running(), std::slice::from_ref(&record));
+        assert_eq!(records.running(), [Arc::new(record.clone())]);
         let reopened = Records::open(dir.path()).unwrap();
-        assert_eq!(reopened.running(), [record]);
+        assert_eq!(reopened.running(), [Arc::new(record)]);
         child.kill().unwrap();
         // Returns only after the process has ended.
         child.wait().unwrap();

@@ -139,7 +139,13 @@ impl ControlApi {
             changes.add_completed_removals(attempted, &before);
             let transactions = Transactions::new(&before, actions.clone(), recording)?;
             if dry_run {
-                return Ok((self.with_effects(changes, actions).await?, vec![]));
+                match self.with_effects(changes, actions).await {
+                    Err(Error::Stale { .. }) if tries < STALE_RETRIES_MAX => {
+                        (tries, attempted) = (tries + 1, Changes::default());
+                        continue;
+                    }
+                    result => return Ok((result?, vec![])),
+                }
             }
             if actions.is_empty() {
                 return Ok(changes.into_plan());

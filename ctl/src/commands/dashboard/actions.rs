@@ -1,11 +1,9 @@
 //! Plans and applies the actions of the dashboard, with the requests of their commands.
 
 use dashboard::{Action, Verb};
-use proto::control::plan_service_request::Change;
 use proto::control::promote_request::Of;
 use proto::control::{
-    CreateConfigRequest, CreateSecretRequest, PlanServiceRequest, PromoteRequest,
-    RollbackStackRequest, RunJobRequest,
+    CreateConfigRequest, CreateSecretRequest, PromoteRequest, RollbackStackRequest, RunJobRequest,
 };
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
 use types::node::Availability;
@@ -26,19 +24,14 @@ pub(super) async fn plan(connection: &Connection, action: &Action) -> Result<Cha
     let plan = match action.verb {
         Verb::Scale | Verb::Restart | Verb::RollBack => {
             let change = |spec: &mut _| change_service(action, spec);
-            let update = Box::pin(update_spec::request(
+            let update = spec_update(action, &change);
+            Box::pin(update_spec::plan(
                 connection,
                 name,
-                &spec_update(action, &change),
+                &update,
                 ImageFlags::default(),
             ))
-            .await?;
-            Box::pin(control.plan_service(PlanServiceRequest {
-                change: Some(Change::Update(update)),
-            }))
             .await?
-            .into_inner()
-            .plan
         }
         Verb::RollBackStack => {
             control

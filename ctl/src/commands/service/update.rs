@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clap::Args;
-use proto::control::plan_service_request::Change;
-use proto::control::{GetNetworkRequest, PlanServiceRequest};
+use proto::control::GetNetworkRequest;
 use types::constraint::Constraint;
 use types::container_spec::{Capability, Mount, MountTarget, Ulimit, UlimitName};
 use types::image::ImageName;
@@ -17,7 +16,7 @@ use types::{Labels, ServiceSpec, TaskSpec, Text};
 use super::devices::DeviceUpdateFlags;
 use super::dns::DnsUpdateFlags;
 use super::flags::{SpecFlags, command};
-use super::update_spec::{SpecUpdate, request, write};
+use super::update_spec::{SpecUpdate, plan, write};
 use super::wait::{Operation, WaitFlags};
 use crate::commands::content::reference::{Changes, Reference, reference};
 use crate::commands::registry::ImageFlags;
@@ -189,11 +188,8 @@ impl Update {
             (SpecUpdate::Change(&change), Operation::Update)
         };
         if self.plan.plan {
-            let request = request(&connection, &self.service, &what, self.image_flags).await?;
-            let change = Some(Change::Update(request));
-            let mut control = connection.control();
-            let planned = control.plan_service(PlanServiceRequest { change }).await?;
-            return self.plan.print(planned.into_inner().plan);
+            let planned = plan(&connection, &self.service, &what, self.image_flags);
+            return self.plan.print(Box::pin(planned).await?);
         }
         let service = write(&connection, &self.service, &what, self.image_flags).await?;
         output::line(&self.service)?;

@@ -1,6 +1,7 @@
 //! Updates service specs. Retries if the service changes concurrently.
 
-use proto::control::{GetServiceRequest, UpdateServiceRequest};
+use proto::control::plan_service_request::Change;
+use proto::control::{ChangePlan, GetServiceRequest, PlanServiceRequest, UpdateServiceRequest};
 use types::{Service, ServiceSpec};
 
 use super::{local_ports, release};
@@ -59,8 +60,29 @@ pub(crate) async fn write(
     }
 }
 
+/// Returns what [`write()`] would do.
+pub(crate) async fn plan(
+    connection: &Connection,
+    key: &str,
+    what: &SpecUpdate<'_>,
+    image: ImageFlags,
+) -> Result<Option<ChangePlan>, Error> {
+    let mut control = connection.control();
+    let mut tries = 0;
+    loop {
+        let change = Some(Change::Update(
+            Box::pin(request(connection, key, what, image)).await?,
+        ));
+        let planned = Box::pin(control.plan_service(PlanServiceRequest { change })).await;
+        match planned.map_err(Error::from) {
+            Err(error) if error.is_stale() && tries < STALE_RETRIES_MAX => tries += 1,
+            planned => return Ok(planned?.into_inner().plan),
+        }
+    }
+}
+
 /// The request for an update of the current spec.
-pub(crate) async fn request(
+async fn request(
     connection: &Connection,
     key: &str,
     what: &SpecUpdate<'_>,

@@ -12,6 +12,8 @@ use harness::demo::{Demo, Silent};
 use harness::{Lab, TIMEOUT, run, wait_for};
 use serde_json::Value;
 use swarm_e2e::applications;
+use swarm_e2e::authority::self_signed;
+use swarm_e2e::site::Site;
 
 const PORT: u16 = 9323;
 const ENDPOINT: [&str; 2] = ["--metrics-addr", "0.0.0.0:9323"];
@@ -35,6 +37,22 @@ fn start(lab: &mut Lab) {
     }
 }
 
+/// Creates a route with a certificate, and sends a request.
+fn use_route(lab: &Lab) {
+    let root = self_signed(lab.dir(), "own", "DNS:shop.example.com").unwrap();
+    lab.node(0).run(&format!(
+        "secret create own {}/own.pem",
+        lab.dir().display()
+    ));
+    lab.node(0).run(
+        "service create -d --name shop --route shop.example.com,port=8080,tls=secret:own web:1",
+    );
+    Site::https("shop.example.com", &root)
+        .unwrap()
+        .wait(lab, [0])
+        .unwrap();
+}
+
 /// Status and body of a page, requested from outside the cluster.
 fn page(lab: &Lab, node: usize, path: &str) -> Result<(String, String)> {
     let url = format!("http://{}:{PORT}{path}", lab.node(node).address());
@@ -56,16 +74,26 @@ fn documented() -> BTreeSet<String> {
 
 fn samples(metrics: &str) -> BTreeSet<String> {
     let lines = metrics.lines().filter(|line| !line.starts_with('#'));
-    let names = lines.map(|line| line.split(['{', ' ']).next().unwrap().to_owned());
-    names.collect()
+    let names = lines.map(|line| line.split(['{', ' ']).next().unwrap());
+    let family = |name: &str| {
+        let histogram = name
+            .rsplit_once('_')
+            .map(|it| it.0)
+            .filter(|it| metrics.contains(&format!("# TYPE {it} histogram")));
+        histogram.unwrap_or(name).to_owned()
+    };
+    names.map(family).collect()
 }
 
 #[test]
 fn leader_has_every_metric_and_health_follows_the_connection() {
-    let Some(mut lab) = swarm_e2e::lab_with(&ENDPOINT) else {
+    let Some(mut lab) =
+        swarm_e2e::lab_with(&ENDPOINT).filter(|_| harness::has_package("openssl", "openssl"))
+    else {
         return;
     };
     start(&mut lab);
+    use_route(&lab);
     lab.node(0)
         .run("service update -d --env-add VERSION=2 --update-steps 5% web");
     let documented = documented();

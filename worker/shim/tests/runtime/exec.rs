@@ -348,8 +348,8 @@ async fn spawned_program_ends_with_its_connection_unless_it_is_detached() {
         terminal: Some(TerminalSize::default()),
         ..sh(script)
     };
-    // A program whose output is not read would block.
-    let busy = "seq 1 100000; exec sleep 992";
+    // A program whose output is not read would block. The last `;` keeps its shell from being counted.
+    let busy = "seq 1 100000; exec sleep 992;";
     container.spawn_detached(&sh(busy)).await.unwrap();
     let detached = container.spawn_detached(&with_terminal(busy)).await;
     detached.unwrap();

@@ -1,7 +1,7 @@
 //! Docker's format for the outputs of a program on one connection: each part follows a header with the name
 //! of its stream and its length.
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 
 /// Content type of framed output, from API 1.42 on.
 pub(crate) const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
@@ -20,23 +20,23 @@ pub(crate) enum Stream {
 }
 
 /// Adds a part to `output`. Without `framed`, only its text.
-pub(crate) fn write(output: &mut BytesMut, stream: Stream, parts: &[&[u8]], framed: bool) {
+pub(crate) fn write(output: &mut Vec<u8>, stream: Stream, parts: &[&[u8]], framed: bool) {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     output.reserve(HEADER_BYTES + length);
     if framed {
-        output.put_u32(u32::from(stream as u8) << 24);
-        output.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+        output.extend_from_slice(&[stream as u8, 0, 0, 0]);
+        output.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
     }
     for part in parts {
-        output.put_slice(part);
+        output.extend_from_slice(part);
     }
 }
 
 /// A single part.
 pub(crate) fn frame(stream: Stream, text: &[u8], framed: bool) -> Bytes {
-    let mut output = BytesMut::new();
+    let mut output = Vec::new();
     write(&mut output, stream, &[text], framed);
-    output.freeze()
+    output.into()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use types::logs::{LogBatch, LogLine, LogOptions, LogStreamName, TaskLogLine};
 use types::{Labels, Timestamp};
@@ -79,25 +79,15 @@ impl Format {
         (version >= TYPED).then_some(kind)
     }
 
-    pub(crate) fn lines(self, lines: Vec<LogLine>) -> Bytes {
-        // With the header of its frame, and its line break.
-        let mut output = BytesMut::with_capacity(lines.iter().map(|it| it.text.len() + 9).sum());
-        for line in lines {
-            self.write(
-                &mut output,
-                (stream_of(&line), line.timestamp),
-                || line.details,
-                &line.text,
-                line.is_partial,
-            );
-        }
-        output.freeze()
+    pub(crate) fn line(self, output: &mut Vec<u8>, line: &LogLine) {
+        let (origin, details) = ((stream_of(line), line.timestamp), || line.details.clone());
+        self.write(output, origin, details, &line.text, line.is_partial);
     }
 
     /// Adds a line with what the client has requested.
     pub(crate) fn write(
         self,
-        output: &mut BytesMut,
+        output: &mut Vec<u8>,
         (stream, at): (Stream, Timestamp),
         details: impl FnOnce() -> Labels,
         text: &[u8],
@@ -191,7 +181,7 @@ async fn of_tasks(request: &Request, has_terminal: bool) -> Answer {
 
 /// The lines of a batch. Errors follow at the end, because clients stop at the first one.
 fn lines(format: Format, batch: LogBatch, incomplete: &mut Vec<String>) -> Bytes {
-    let mut output = BytesMut::new();
+    let mut output = Vec::new();
     for TaskLogLine {
         service_id,
         task_id,
@@ -221,7 +211,7 @@ fn lines(format: Format, batch: LogBatch, incomplete: &mut Vec<String>) -> Bytes
         );
     }
     incomplete.extend(batch.incomplete);
-    output.freeze()
+    output.into()
 }
 
 #[cfg(test)]
@@ -245,7 +235,7 @@ mod tests {
 
     #[test]
     fn partial_lines_get_no_line_break() {
-        let (format, mut output) = (Format::new(&Query::default(), true), BytesMut::new());
+        let (format, mut output) = (Format::new(&Query::default(), true), Vec::new());
         for (text, is_partial) in [("lo", true), ("ng", false), ("token", true)] {
             let origin = (Stream::Stdout, Timestamp(1));
             format.write(

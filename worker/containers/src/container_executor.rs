@@ -130,6 +130,22 @@ impl ContainerExecutor {
         self.shared.logs(task, container, options).await
     }
 
+    /// The existing logs of a container in a format, in chunks that are not empty.
+    pub fn formatted_logs(
+        &self,
+        task: TaskId,
+        container: Container,
+        options: LogOptions,
+        format: crate::LineFormat,
+    ) -> futures::stream::BoxStream<'static, Result<Vec<u8>, executor::Error>> {
+        self.shared.formatted_logs(task, container, options, format)
+    }
+
+    /// The log driver of a container with this spec.
+    pub fn log_driver(&self, spec: &types::TaskSpec) -> types::LogDriver {
+        types::LogDriver::of_task(spec.log_driver.as_ref(), &self.shared.log_driver)
+    }
+
     /// Describes the container of a task, without its ID and name. `image` is that of a container without
     /// a service.
     pub async fn inspect(

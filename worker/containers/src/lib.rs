@@ -51,6 +51,7 @@ pub use docker_wire::health::HealthStatus;
 pub use error::Error;
 pub use local_files::ContainerFiles;
 pub use local_options::{LinkSettings, LocalOptions, SharedNetwork};
+pub use logs::LineFormat;
 pub use node_resources::NodeResources;
 pub use options::Options;
 #[doc(hidden)]

@@ -12,7 +12,12 @@ use runtime::{Container, ExitStatus};
 use types::logs::{LogLine, LogOptions, LogStreamName};
 use types::{Labels, TaskId, Timestamp};
 
+use crate::records::LogRecord;
 use crate::shared::Shared;
+
+mod formatted;
+
+pub use formatted::LineFormat;
 
 /// Maximum number of lines in a batch.
 const BATCH_LINES_MAX: usize = 256;
@@ -33,22 +38,22 @@ impl Shared {
         options: LogOptions,
     ) -> LogStream {
         let shared = Arc::clone(self);
-        let record = blocking(move || shared.records.get(task)).await;
-        let log = record.map(|record| record.log).unwrap_or_default();
+        let log = blocking(move || shared.log_record(task)).await;
         match log.unreadable {
             None => stream(container, options, log.details),
-            Some(driver) => unreadable(&driver),
+            Some(driver) => Box::pin(stream::iter([Ok(vec![unreadable(&driver)])])),
         }
+    }
+
+    /// Blocks.
+    fn log_record(&self, task: TaskId) -> LogRecord {
+        let record = self.records.get(task);
+        record.map(|record| record.log).unwrap_or_default()
     }
 }
 
 /// Returns the selected logs of `container`. If requested, each line has the `details`.
 pub(crate) fn stream(container: Container, options: LogOptions, details: Labels) -> LogStream {
-    let details = if options.details {
-        details
-    } else {
-        Labels::new()
-    };
     Box::pin(stream::try_unfold(
         StreamState::Opening(container, options, details),
         |state| async move {
@@ -68,16 +73,15 @@ pub(crate) fn stream(container: Container, options: LogOptions, details: Labels)
 }
 
 /// A line that explains why there are no others. An error would not reach readers that follow.
-fn unreadable(driver: &str) -> LogStream {
+fn unreadable(driver: &str) -> LogLine {
     let text = format!("the log driver {driver} of this node does not support reading");
-    let line = LogLine {
+    LogLine {
         timestamp: Timestamp::now(),
         stream: LogStreamName::Stderr,
         text: text.into_bytes(),
         is_partial: false,
         details: Labels::new(),
-    };
-    Box::pin(stream::iter([Ok(vec![line])]))
+    }
 }
 
 /// State of a stream.
@@ -295,7 +299,11 @@ impl Lines {
     fn new(options: LogOptions, details: Labels) -> Self {
         Self {
             options,
-            details,
+            details: if options.details {
+                details
+            } else {
+                Labels::new()
+            },
             stdout: None,
             stderr: None,
         }

@@ -80,20 +80,12 @@ struct LogConfig {
 }
 
 impl Described {
-    /// Refuses a container whose log driver keeps no logs.
-    pub(super) fn check_logs(&self) -> Result<(), Error> {
+    pub(super) fn log_driver(&self) -> LogDriver {
         let LogConfig { driver, config } = &self.host_config.log_config;
-        let driver = LogDriver {
+        LogDriver {
             name: driver.clone(),
             options: config.clone().unwrap_or_default(),
-        };
-        // The node of the container may know options that this one does not.
-        let parsed = driver.parse();
-        if driver.name == "none" || parsed.is_ok_and(|settings| settings.files.is_none()) {
-            let problem = "configured logging driver does not support reading";
-            return Err(Error::unsupported(problem));
         }
-        Ok(())
     }
 
     /// Refuses a container whose processes cannot respond at the moment.

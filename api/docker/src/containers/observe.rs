@@ -4,7 +4,7 @@ use std::future::ready;
 use std::io;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
 use http::{HeaderValue, StatusCode, header};
@@ -15,8 +15,8 @@ use proto::logs::LogStream;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use tonic::Code;
-use types::Timestamp;
-use types::logs::LogOptions;
+use types::logs::{LogLine, LogOptions};
+use types::{LogDriver, Timestamp};
 use worker_api::containers as local;
 
 use super::lookup::Target;
@@ -56,14 +56,39 @@ pub(crate) async fn logs(mut request: Request) -> Answer {
     }
     let options = logs::options(&request.query).map_err(|error| Error::invalid(error.message))?;
     let target = Target::of(&mut request).await?;
-    let described = target.describe().await?;
-    described.check_logs()?;
-    let format = Format::new(&request.query, described.config.tty);
-    let parts = log_parts(&target, options, format).await?;
+    // A description costs more than the last lines of a log.
+    let (driver, has_terminal) = match &target.local {
+        Some(local) => (
+            target.containers().log_driver(local)?,
+            local.spec.task.container.tty,
+        ),
+        None => {
+            let described = target.describe().await?;
+            (described.log_driver(), described.config.tty)
+        }
+    };
+    check_readable(&driver)?;
+    let format = Format::new(&request.query, has_terminal);
+    let parts = log_parts(&target, options, format).await;
+    if parts.is_err() && target.local.is_some() {
+        // Reports a container that is being removed as missing.
+        target.describe().await?;
+    }
     Ok(response::stream(
         format.content_type(request.version),
-        parts.map(Ok),
+        parts?.map(Ok),
     ))
+}
+
+/// Refuses a log driver that keeps no logs.
+fn check_readable(driver: &LogDriver) -> Result<(), Error> {
+    // The node of the container may know options that this one does not.
+    let parsed = driver.parse();
+    if driver.name == "none" || parsed.is_ok_and(|settings| settings.files.is_none()) {
+        let problem = "configured logging driver does not support reading";
+        return Err(Error::unsupported(problem));
+    }
+    Ok(())
 }
 
 /// The logs of a container as clients read them. An error is the last part.
@@ -74,13 +99,14 @@ pub(super) async fn log_parts(
 ) -> Result<BoxStream<'static, Bytes>, Error> {
     // The router would encode and decode each line. It ends the readers that follow when the daemon stops.
     if target.local.is_some() && !options.follow {
-        let batches = target
+        let write = Box::new(move |chunk: &mut Vec<u8>, line: &LogLine| format.line(chunk, line));
+        let chunks = target
             .containers()
-            .logs(target.id.as_str(), options)
-            .await?;
-        return Ok(batches
-            .map(move |batch| match batch {
-                Ok(lines) => format.lines(lines),
+            .formatted_logs(target.id.as_str(), options, write);
+        return Ok(chunks
+            .await?
+            .map(move |chunk| match chunk {
+                Ok(chunk) => chunk.into(),
                 Err(error) => frames::frame(
                     frames::Stream::Error,
                     error.to_string().as_bytes(),
@@ -104,7 +130,7 @@ pub(super) async fn log_parts(
                 );
             }
         };
-        let mut part = BytesMut::new();
+        let mut part = Vec::new();
         for line in lines {
             let stream = match line.stream() {
                 LogStream::Stdout => frames::Stream::Stdout,
@@ -118,7 +144,7 @@ pub(super) async fn log_parts(
                 line.is_partial,
             );
         }
-        part.freeze()
+        Bytes::from(part)
     });
     // Some clients take an empty chunk for the end.
     Ok(parts.filter(|part| ready(!part.is_empty())).boxed())

@@ -1,7 +1,10 @@
 //! Logs of containers, for users of this node.
 
+use containers::LineFormat;
 use failure::chain;
 use futures::stream::{BoxStream, StreamExt as _};
+use local::LocalContainer;
+use types::LogDriver;
 use types::logs::{LogLine, LogOptions};
 
 use super::Containers;
@@ -22,5 +25,25 @@ impl Containers {
             .await;
         let failed = |error| ErrorKind::Internal.error(chain(&error));
         Ok(batches.map(move |batch| batch.map_err(failed)).boxed())
+    }
+
+    /// The existing lines of a container in a format, in chunks that are not empty.
+    pub async fn formatted_logs(
+        &self,
+        key: &str,
+        options: LogOptions,
+        format: LineFormat,
+    ) -> Result<BoxStream<'static, Result<Vec<u8>, Error>>, Error> {
+        let found = self.any_container(key).await?;
+        let container = self.open(&found).await?;
+        let executor = self.executor()?;
+        let chunks = executor.formatted_logs(found.task.id, container, options, format);
+        let failed = |error| ErrorKind::Internal.error(chain(&error));
+        Ok(chunks.map(move |chunk| chunk.map_err(failed)).boxed())
+    }
+
+    /// The log driver of a local container: its own, or that of the node.
+    pub fn log_driver(&self, container: &LocalContainer) -> Result<LogDriver, Error> {
+        Ok(self.executor()?.log_driver(&container.spec.task))
     }
 }

@@ -140,16 +140,19 @@ impl Containers {
     /// Avoids reading all containers: usually a key is the ID that a router has found, and the node can have
     /// a thousand tasks.
     async fn by_id(&self, key: &str) -> Option<NodeContainer> {
-        let records = self.records.clone();
-        let task = match key.parse() {
-            Ok(id) => blocking(move || recorded_task(&records, id)).await,
-            Err(_) => None,
-        };
         let local = || {
             let found = self.local().ok()?.get(key).ok()?;
             (found.id.as_str() == key || container_id(found.id) == key).then(|| found.task())
         };
-        task.or_else(local).map(|task| NodeContainer { task })
+        // Local containers come first, because they are in memory.
+        let task = match local() {
+            Some(task) => task,
+            None => {
+                let (records, id) = (self.records.clone(), key.parse().ok()?);
+                blocking(move || recorded_task(&records, id)).await?
+            }
+        };
+        Some(NodeContainer { task })
     }
 
     /// Describes something that happens now to a container of this node.

@@ -41,6 +41,8 @@ pub struct Reader {
     since_ns: u64,
     /// Ends before the first record after this time.
     until_ns: u64,
+    /// Memory for the text of the next record.
+    spare: Vec<u8>,
 }
 
 /// Result of reading a record.
@@ -63,6 +65,7 @@ impl Reader {
             next: None,
             since_ns,
             until_ns: u64::MAX,
+            spare: Vec::new(),
         };
         let oldest = Position { file: 0, offset: 0 };
         match start {
@@ -94,6 +97,11 @@ impl Reader {
     pub fn next(&mut self) -> io::Result<Option<Record>> {
         let next = self.next_written()?;
         Ok(next.filter(|record| record.timestamp_ns <= self.until_ns))
+    }
+
+    /// Takes back the text of a record, so that the next one needs no allocation.
+    pub fn recycle(&mut self, text: Vec<u8>) {
+        self.spare = text;
     }
 
     fn next_written(&mut self) -> io::Result<Option<Record>> {
@@ -210,7 +218,7 @@ impl Reader {
                 return Ok(Step::End);
             };
             let mut offset = self.position.offset;
-            let Some(record) = read_record(file, &mut offset)? else {
+            let Some(record) = read_record(file, &mut offset, &mut self.spare)? else {
                 // An incomplete record is read again later.
                 file.seek(self.position.offset)?;
                 return Ok(Step::End);
@@ -252,6 +260,7 @@ impl Reader {
                 }
             }
             at_line_start = record.end != LineEnd::Continued;
+            self.recycle(record.text);
         }
     }
 }
@@ -271,7 +280,11 @@ pub(super) fn end_of_file(dir: &Path, last: u64) -> io::Result<(u64, u64)> {
 }
 
 /// Reads the record at `offset`, the current position of the file, and advances `offset`.
-fn read_record(file: &mut impl Read, offset: &mut u64) -> io::Result<Option<Record>> {
+fn read_record(
+    file: &mut impl Read,
+    offset: &mut u64,
+    spare: &mut Vec<u8>,
+) -> io::Result<Option<Record>> {
     if *offset == 0 {
         let mut magic = [0; MAGIC.len()];
         if !read_whole(file, &mut magic)? {
@@ -296,7 +309,8 @@ fn read_record(file: &mut impl Read, offset: &mut u64) -> io::Result<Option<Reco
     let Some(header) = Header::decode(&header) else {
         return Ok(None);
     };
-    let mut text = vec![0; header.text_bytes];
+    let mut text = std::mem::take(spare);
+    text.resize(header.text_bytes, 0);
     if !read_whole(file, &mut text)? {
         return Ok(None);
     }

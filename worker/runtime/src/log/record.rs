@@ -163,6 +163,11 @@ pub(super) fn first(records: &[u8]) -> Option<(Header, &[u8])> {
     Some((header, texts.get(..header.text_bytes)?))
 }
 
+/// The offsets at which a header can start, judged only by its stream.
+pub(super) fn possible_starts(bytes: &[u8]) -> impl Iterator<Item = usize> {
+    memchr::memchr3_iter(1, 2, 3, bytes.get(4..).unwrap_or_default())
+}
+
 /// Size of the first records that fit into `room` bytes.
 pub(super) fn fitting(records: &[u8], room: usize) -> usize {
     if records.len() <= room {

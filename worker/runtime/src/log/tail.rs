@@ -5,7 +5,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use super::record::{HEADER_BYTES, TEXT_BYTES_MAX, first};
+use super::record::{HEADER_BYTES, TEXT_BYTES_MAX, first, possible_starts};
 use super::{MAGIC, compressed_name, file_name, file_numbers};
 
 const RECORD_BYTES_MAX: usize = HEADER_BYTES + TEXT_BYTES_MAX;
@@ -46,7 +46,8 @@ fn record_after(file: &File, offset: u64) -> Option<u64> {
         .filter(|()| magic == *MAGIC)?;
     file.read_exact_at(&mut bytes, offset).ok()?;
     let next = |at: usize| Some(at + HEADER_BYTES + first(&bytes[at..])?.1.len());
-    let mut candidates: BTreeSet<usize> = (0..RECORD_BYTES_MAX).filter_map(next).collect();
+    let starts = possible_starts(&bytes).take_while(|at| *at < RECORD_BYTES_MAX);
+    let mut candidates: BTreeSet<usize> = starts.filter_map(next).collect();
     loop {
         let at = candidates
             .pop_first()

@@ -1,0 +1,111 @@
+//! Reads existing logs directly into the format of a client. Batches of lines would cost an allocation for each
+//! line, which another thread frees.
+
+use std::sync::Arc;
+
+use background::blocking;
+use executor::Error;
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use runtime::Container;
+use types::TaskId;
+use types::logs::{LogLine, LogOptions};
+
+use super::{Reading, unreadable};
+use crate::shared::Shared;
+
+/// Size in bytes at which a chunk is complete. Each one costs two switches between threads.
+const CHUNK_BYTES: usize = 512 << 10;
+
+/// Appends a line to a chunk.
+pub type LineFormat = Box<dyn Fn(&mut Vec<u8>, &LogLine) + Send>;
+
+/// Blocking work that fills a chunk.
+type Fill = Box<dyn FnOnce(&mut Vec<u8>) -> Result<Rest, Error> + Send>;
+
+/// The work for the next chunk; `None` at the end.
+struct Rest(Option<Fill>);
+
+impl Shared {
+    /// Returns the selected logs that exist now, in chunks that are not empty. An error is the last item.
+    pub(crate) fn formatted_logs(
+        self: &Arc<Self>,
+        task: TaskId,
+        container: Container,
+        options: LogOptions,
+        format: LineFormat,
+    ) -> BoxStream<'static, Result<Vec<u8>, Error>> {
+        let shared = Arc::clone(self);
+        let options = LogOptions {
+            follow: false,
+            ..options
+        };
+        chunks(Box::new(move |chunk| {
+            let log = shared.log_record(task);
+            if let Some(driver) = log.unreadable {
+                format(chunk, &unreadable(&driver));
+                return Ok(Rest(None));
+            }
+            fill(
+                Reading::open(container, options, log.details)?,
+                format,
+                chunk,
+            )
+        }))
+    }
+}
+
+fn chunks(first: Fill) -> BoxStream<'static, Result<Vec<u8>, Error>> {
+    let steps = stream::unfold(Rest(Some(first)), |Rest(fill)| async move {
+        let fill = fill?;
+        let (chunk, filled) = blocking(move || {
+            let mut chunk = Vec::new();
+            let filled = fill(&mut chunk);
+            (chunk, filled)
+        })
+        .await;
+        let (rest, error) = match filled {
+            Ok(rest) => (rest, None),
+            Err(error) => (Rest(None), Some(Err(error))),
+        };
+        let chunk = (!chunk.is_empty()).then_some(Ok(chunk));
+        Some((stream::iter(chunk.into_iter().chain(error)), rest))
+    });
+    steps.flatten().boxed()
+}
+
+fn fill(mut reading: Reading, format: LineFormat, chunk: &mut Vec<u8>) -> Result<Rest, Error> {
+    while chunk.len() < CHUNK_BYTES {
+        let Some(line) = reading.next()? else {
+            for line in reading.lines.finish() {
+                format(chunk, &line);
+            }
+            return Ok(Rest(None));
+        };
+        format(chunk, &line);
+        reading.reader.recycle(line.text);
+    }
+    // The next chunk is probably as large, and growing would copy it.
+    let bytes = chunk.len() + chunk.len() / 8;
+    Ok(Rest(Some(Box::new(move |chunk| {
+        chunk.reserve(bytes);
+        fill(reading, format, chunk)
+    }))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn error_follows_the_lines_before_it_and_no_chunk_is_empty() {
+        let failing: Fill = Box::new(|chunk| {
+            chunk.push(b'a');
+            Err(Error::fatal(&std::io::Error::other("damaged")))
+        });
+        let found: Vec<_> = chunks(Box::new(|_| Ok(Rest(Some(failing)))))
+            .collect()
+            .await;
+        assert!(matches!(&found[..], [Ok(chunk), Err(_)] if chunk == b"a"));
+    }
+}

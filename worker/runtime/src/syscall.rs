@@ -503,13 +503,20 @@ pub(crate) fn exit_now(code: i32) -> ! {
     unsafe { libc::_exit(code) }
 }
 
-/// Returns unused heap memory to the system.
+/// Returns unused memory of the heap and the stack to the system. Only for the main thread.
+#[inline(never)]
 pub(crate) fn trim_heap() {
     #[cfg(target_env = "gnu")]
     // SAFETY: touches only memory the allocator has free.
     unsafe {
         libc::malloc_trim(0);
     }
+    let page = rustix::param::page_size();
+    // The margin is for the rest of this frame, and for the call.
+    let (end, bytes) = (((&raw const page).addr() - 1024) & !(page - 1), 128 << 10);
+    let start = std::ptr::without_provenance_mut(end - bytes);
+    // SAFETY: no frame uses these pages. The kernel maps nothing else directly below the main stack.
+    unsafe { libc::madvise(start, bytes, libc::MADV_DONTNEED) };
 }
 
 /// Loads a device program and attaches it to a version 2 cgroup until the cgroup is removed.

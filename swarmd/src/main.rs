@@ -26,6 +26,8 @@ const WORKER_THREADS: usize = 2;
 
 /// Threads for blocking work: disk, images, creating containers.
 const BLOCKING_THREADS_MAX: usize = 64;
+/// They end before the daemon returns its memory for the last time.
+const BLOCKING_THREADS_IDLE_MAX: Duration = Duration::from_secs(3);
 
 /// Default log filter.
 const LOG_DEFAULT: &str = "info";
@@ -278,6 +280,7 @@ fn run(arguments: Arguments, unhardened: &[String]) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKER_THREADS)
         .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .thread_keep_alive(BLOCKING_THREADS_IDLE_MAX)
         .thread_name("swarmd")
         .enable_all()
         .build()

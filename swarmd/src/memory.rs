@@ -14,10 +14,16 @@ const TRIM_THRESHOLD: libc::c_int = 4 << 20;
 /// Size in bytes from which freed allocations are returned to the system immediately. It is above the
 /// buffers of streams, whose pages the kernel would otherwise clear for each chunk.
 const MMAP_THRESHOLD: libc::c_int = 2 << 20;
+/// Bytes by which the heap grows beyond a request. `calloc` writes to them: with the default, the 42 empty
+/// histograms of sled occupy 5 MiB.
+const TOP_PAD: libc::c_int = 0;
 
 /// The daemon is idle after a period in which it has used less than this processor time.
 const IDLE_PERIOD: Duration = Duration::from_secs(2);
 const IDLE_TIME_MAX: Duration = Duration::from_millis(20);
+/// Idle periods after which memory is returned. A burst of work has small consequences within the next seconds,
+/// such as a comparison of the networks.
+const RELEASE_PERIODS: [u32; 2] = [1, 4];
 
 /// Work that touches fewer new pages is not worth a release.
 const FAULTS_MIN: libc::c_long = 1000;
@@ -28,6 +34,7 @@ pub fn tune_allocator() {
         (libc::M_ARENA_MAX, ARENAS_MAX),
         (libc::M_TRIM_THRESHOLD, TRIM_THRESHOLD),
         (libc::M_MMAP_THRESHOLD, MMAP_THRESHOLD),
+        (libc::M_TOP_PAD, TOP_PAD),
     ];
     for (parameter, value) in settings {
         // SAFETY: mallopt changes only the allocator's own settings, under its own lock. It returns
@@ -38,17 +45,23 @@ pub fn tune_allocator() {
 
 /// Returns memory to the system after the start, and after each burst of work. Never returns.
 pub async fn release_when_idle() {
-    let (mut time_before, mut faults_at_release) = (Duration::ZERO, 0);
+    let (mut time_before, mut faults_at_release, mut idle_periods) = (Duration::ZERO, 0, 0_u32);
     loop {
         tokio::time::sleep(IDLE_PERIOD).await;
         let (time, faults) = usage();
-        if time.saturating_sub(time_before) < IDLE_TIME_MAX
-            && faults - faults_at_release > FAULTS_MIN
-        {
-            drop(tokio::task::spawn_blocking(release).await);
-            faults_at_release = faults;
-        }
+        let is_idle = time.saturating_sub(time_before) < IDLE_TIME_MAX;
         time_before = time;
+        if faults - faults_at_release > FAULTS_MIN {
+            if !is_idle {
+                continue;
+            }
+            idle_periods = 0;
+        }
+        idle_periods = idle_periods.saturating_add(is_idle.into());
+        if is_idle && RELEASE_PERIODS.contains(&idle_periods) {
+            drop(tokio::task::spawn_blocking(release).await);
+            (time_before, faults_at_release) = usage();
+        }
     }
 }
 
@@ -84,6 +97,23 @@ fn release() {
     }
 }
 
+/// Receives the calls of the static C library for `madvise` (see `build.rs`). It returns free parts of the heap and
+/// the stacks of ended threads with `MADV_DONTNEED`, which the kernel refuses for locked memory.
+///
+/// # Safety
+/// As for `madvise`.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn __wrap___madvise(
+    start: *mut libc::c_void,
+    length: usize,
+    advice: libc::c_int,
+) -> libc::c_int {
+    // SAFETY: the range is that of the caller, and both kinds of advice have the same effect on it.
+    let advise = |advice: libc::c_int| unsafe { libc::syscall(libc::SYS_madvise, start, length, advice) } == 0;
+    let is_done = advice == libc::MADV_DONTNEED && advise(libc::MADV_DONTNEED_LOCKED);
+    if is_done || advise(advice) { 0 } else { -1 }
+}
+
 /// Locks current and future memory of this process. Pages are locked when they are first used, so
 /// this does not increase memory usage.
 ///
@@ -106,5 +136,26 @@ pub fn lock() -> std::io::Result<()> {
     match unsafe { libc::mlockall(flags) } {
         0 => Ok(()),
         _ => Err(std::io::Error::last_os_error()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn locked_pages_are_returned() {
+        let page = rustix::param::page_size();
+        let mut bytes = vec![1_u8; 2 * page];
+        let offset = bytes.as_ptr().align_offset(page);
+        let start = bytes[offset..].as_mut_ptr().cast();
+        // SAFETY: the page is a part of the vector, for which any content is valid.
+        unsafe {
+            if libc::madvise(start, 0, libc::MADV_DONTNEED_LOCKED) != 0 {
+                return test_machine::skip("the kernel is older than 5.18");
+            }
+            assert_eq!(libc::mlock(start, page), 0);
+            assert_eq!(super::__wrap___madvise(start, page, libc::MADV_DONTNEED), 0);
+            libc::munlock(start, page);
+        }
+        assert!(bytes[offset..][..page].iter().all(|byte| *byte == 0));
     }
 }

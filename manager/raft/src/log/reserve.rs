@@ -44,6 +44,11 @@ impl Reserve {
         }
     }
 
+    /// Whether the last refill has succeeded.
+    pub(super) fn is_complete(&self) -> bool {
+        self.retry_at.is_none()
+    }
+
     /// Allocates as much as the file has used. Best effort: on a full disk, only the rest of the
     /// reserve remains.
     pub(super) fn refill(&mut self, file: &File) {

@@ -9,8 +9,8 @@
 //!   synced. A node holds up to 16 values, so values are small enough for a complete node.
 
 use std::fs::File;
-use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::io::{self, Seek as _, SeekFrom};
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,8 @@ pub(super) struct SledLog {
     db: sled::Db,
     /// sled's own file, for the additional sync.
     file: File,
+    /// Its size at the last sync.
+    size: u64,
     reserve: Reserve,
 }
 
@@ -69,14 +71,34 @@ impl SledLog {
         reserve.refill(&file);
         file.sync_all().map_err(failed_to("sync", &path))?;
         sync_dir(dir)?;
-        Ok(Self { db, file, reserve })
+        Ok(Self {
+            db,
+            file,
+            size: 0,
+            reserve,
+        })
     }
 
     fn sync(&mut self) -> io::Result<()> {
         self.db.flush()?;
+        // After `stat`, the next write would change the time of the file, and its sync would wait for the inode.
+        let size = self.file.seek(SeekFrom::End(0))?;
+        // Without it, the next syncs only take longer.
+        drop(self.complete_segment(size));
         self.file.sync_data()?;
-        self.reserve.refill(&self.file);
+        if size != self.size || !self.reserve.is_complete() {
+            self.reserve.refill(&self.file);
+        }
+        self.size = size;
         Ok(())
+    }
+
+    /// Fills the rest of a new segment with zeros, which sled reads as its end. If the file grew with each write,
+    /// each sync would also wait for its size. sled writes nothing between a flush and the next change.
+    fn complete_segment(&self, size: u64) -> io::Result<()> {
+        let rest = size.next_multiple_of(SEGMENT_BYTES as u64) - size;
+        let rest = usize::try_from(rest).map_err(io::Error::other)?;
+        self.file.write_all_at(&vec![0; rest], size)
     }
 }
 
@@ -162,4 +184,27 @@ fn restrict_files(dir: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_grows_by_segments_and_keeps_all_values() {
+        let dir = tempfile::tempdir().unwrap();
+        let value = |number: u8| vec![number; VALUE_BYTES_MAX];
+        for numbers in [0..100, 100..101, 101..255] {
+            let mut log = SledLog::open(dir.path()).unwrap();
+            for number in numbers {
+                let put = Op::Put(vec![number], value(number));
+                log.commit_in_order(vec![put]).unwrap();
+                let size = log.file.metadata().unwrap().len();
+                assert_eq!(size % SEGMENT_BYTES as u64, 0, "after value {number}");
+            }
+        }
+        let log = SledLog::open(dir.path()).unwrap();
+        let found = log.db.iter().values().map(|found| found.unwrap().to_vec());
+        assert!(found.eq((0..255).map(value)));
+    }
 }

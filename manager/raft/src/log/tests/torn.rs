@@ -5,6 +5,11 @@ use super::*;
 /// Bytes between two simulated failures: less than a small entry.
 const STEP: usize = 150;
 
+/// The end of the records in the file, whose last segment is filled with zeros.
+fn end(file: &[u8]) -> usize {
+    file.iter().rposition(|byte| *byte != 0).unwrap() + 1
+}
+
 /// Appends entries of these sizes to entry 0. Returns the numbers of entries that remain if a part of
 /// this write is lost.
 async fn lengths_after_failures(sizes: &[usize]) -> Vec<usize> {
@@ -13,7 +18,7 @@ async fn lengths_after_failures(sizes: &[usize]) -> Vec<usize> {
     let wal = start(dir.path(), &keys);
     let append = async |entries| wal.run(|it| Command::Append(entries, it)).await.unwrap();
     append(vec![entry(0, vec![])]).await;
-    let synced = file("db").len();
+    let synced = end(&file("db"));
     wal.set_committed(log_id(sizes.len() as u64));
     append(
         (1..)
@@ -23,7 +28,7 @@ async fn lengths_after_failures(sizes: &[usize]) -> Vec<usize> {
     )
     .await;
     let (written, mut lengths) = (file("db"), vec![]);
-    for lost in (synced..written.len() + STEP).step_by(STEP) {
+    for lost in (synced..end(&written) + STEP).step_by(STEP) {
         let mut torn = written.clone();
         torn.iter_mut().skip(lost).take(STEP).for_each(|it| *it = 0);
         let copy = tempfile::tempdir().unwrap();
@@ -31,7 +36,7 @@ async fn lengths_after_failures(sizes: &[usize]) -> Vec<usize> {
         std::fs::write(copy.path().join("log/conf"), file("conf")).unwrap();
         std::fs::write(copy.path().join("log/db"), torn).unwrap();
         let log = read(copy.path(), &keys).unwrap();
-        assert!(log.committed.is_some() || lost < written.len());
+        assert!(log.committed.is_some() || lost < end(&written));
         assert!(log.committed.is_none() || log.entries.len() == 1 + sizes.len());
         lengths.push(log.entries.len());
     }

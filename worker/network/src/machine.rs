@@ -93,6 +93,18 @@ impl KernelNetwork {
         Ok(index)
     }
 
+    /// The name of a link, as last observed.
+    pub(crate) fn name(&self, index: u32) -> Option<&LinkName> {
+        let mut all = self.indices.iter();
+        all.find_map(|(name, known)| (*known == index).then_some(name))
+    }
+
+    /// Since Linux 6.8, a request for a link first completes a pending change of its carrier.
+    pub(crate) fn await_carrier(&mut self, name: &LinkName) {
+        // A link that is missing has none.
+        drop(observe::index_of(&mut self.socket, name));
+    }
+
     /// Returns the device through which packets to or from a tunnel address must leave. Without it,
     /// they would follow the routes of the machine if the WireGuard device disappeared.
     fn wireguard_device(&mut self, address: IpAddr) -> io::Result<Option<u32>> {

@@ -34,6 +34,7 @@ mod encryption;
 mod filter;
 mod host;
 mod host_ports;
+mod idle_bridge;
 mod journal;
 mod links;
 mod networks;
@@ -149,12 +150,12 @@ impl Reconciler {
                         response(reply, Ok(()));
                     }
                     Err(mpsc::error::TryRecvError::Empty) => break,
-                    Err(mpsc::error::TryRecvError::Disconnected) => return,
+                    Err(mpsc::error::TryRecvError::Disconnected) => return self.end(),
                 }
             }
             self.take_view();
             self.attach(attached);
-            if !released.is_empty() || !retaining.is_empty() {
+            if !retaining.is_empty() || (!released.is_empty() && !self.keep_default_bridge()) {
                 self.advance();
             }
             for (reply, result) in retaining {
@@ -204,7 +205,7 @@ impl Reconciler {
         let _ = poll(&mut ready, timeout.as_ref());
         let mut count = [0; 8];
         let _ = rustix::io::read(&self.wake, &mut count);
-        if self.links.notifications.drain() {
+        if self.links.drain_notifications(self.assumed.as_ref()) {
             self.schedule.pass_soon();
         }
         if self.removals.drain() {
@@ -385,7 +386,16 @@ impl Reconciler {
             return Ok(Vec::new());
         }
         let refusals = self.links.apply(changes, running)?;
-        if self.links.notifications.drain() {
+        self.ignore_notifications();
+        for refusal in &refusals {
+            self.journal.change_failed(refusal);
+        }
+        Ok(refusals)
+    }
+
+    /// Discards the notifications about our own changes.
+    fn ignore_notifications(&mut self) {
+        if self.links.drain_notifications(None) {
             if self.filter.encryption.missing_devices().is_empty() {
                 self.schedule.confirm();
             } else {
@@ -393,9 +403,5 @@ impl Reconciler {
                 self.schedule.pass_soon();
             }
         }
-        for refusal in &refusals {
-            self.journal.change_failed(refusal);
-        }
-        Ok(refusals)
     }
 }

@@ -277,13 +277,16 @@ impl Notifications {
         Ok(Self { fd })
     }
 
-    /// Discards pending notifications. Returns whether there were any.
-    pub(crate) fn drain(&self) -> bool {
+    /// Discards pending notifications. Returns whether there were any, except those about neighbors on the links
+    /// whose index is `ignored`.
+    pub(crate) fn drain(&self, ignored: impl Fn(u32) -> bool) -> bool {
         let mut bytes = [0; 16 << 10];
         let mut any = false;
         loop {
             match rustix::net::recv(&self.fd, &mut bytes[..], RecvFlags::empty()) {
-                Ok(_) => any = true,
+                Ok((length, _)) => {
+                    any = any || !neighbor_link(&bytes[..length]).is_some_and(&ignored);
+                }
                 // Lost notifications also require a pass.
                 Err(Errno::NOBUFS) => any = true,
                 Err(Errno::INTR) => {}
@@ -299,6 +302,15 @@ impl AsFd for Notifications {
     }
 }
 
+/// The index of the link, if a notification is about a neighbor.
+fn neighbor_link(bytes: &[u8]) -> Option<u32> {
+    // RTM_NEWNEIGH, RTM_DELNEIGH and RTM_GETNEIGH.
+    let kind = u16::from_ne_bytes(*bytes.get(4..)?.first_chunk()?);
+    // The header has 16 bytes, and the index is the second word of `struct ndmsg`.
+    let index = u32::from_ne_bytes(*bytes.get(20..)?.first_chunk()?);
+    (28..=30).contains(&kind).then_some(index)
+}
+
 /// Without a protocol, the socket is a route socket.
 fn open(protocol: Option<Protocol>, groups: u32, flags: SocketFlags) -> io::Result<OwnedFd> {
     let fd = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?;
@@ -306,4 +318,38 @@ fn open(protocol: Option<Protocol>, groups: u32, flags: SocketFlags) -> io::Resu
     let _ = rustix::net::sockopt::set_socket_recv_buffer_size_force(&fd, RECEIVE_BUFFER_BYTES);
     rustix::net::bind(&fd, &SocketAddrNetlink::new(0, groups))?;
     Ok(fd)
+}
+
+#[cfg(test)]
+mod tests {
+    use test_machine::{Namespace, has_namespaces};
+
+    use super::*;
+
+    #[test]
+    fn only_neighbors_of_ignored_links_are_ignored() {
+        if !has_namespaces() {
+            return;
+        }
+        let namespace = Namespace::new().unwrap();
+        let links = "link add one index 71 type veth peer name two index 72";
+        namespace.ip(links).unwrap();
+        let notifications = namespace.inside(|| Ok(Notifications::open()?)).unwrap();
+        for (change, is_relevant) in [
+            (
+                "neighbor add 10.0.0.1 lladdr 02:00:00:00:00:01 dev one",
+                false,
+            ),
+            (
+                "neighbor add 10.0.0.1 lladdr 02:00:00:00:00:01 dev two",
+                true,
+            ),
+            ("neighbor delete 10.0.0.1 dev one", false),
+            ("link set one mtu 1400", true),
+        ] {
+            namespace.ip(change).unwrap();
+            let found = notifications.drain(|index| index == 71);
+            assert_eq!(found, is_relevant, "{change}");
+        }
+    }
 }

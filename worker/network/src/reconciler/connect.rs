@@ -33,6 +33,8 @@ impl Reconciler {
                 Some(error) => Err(error),
                 None => self.connect(&record),
             };
+            self.links.await_carriers(&record.sandbox);
+            self.ignore_notifications();
             response(reply, result);
         }
     }

@@ -44,7 +44,8 @@ pub(super) struct Filters {
     publishers: BTreeMap<TaskId, Vec<IpAddr>>,
     /// Addresses of ended tasks to which the node may still forward connections.
     unreset: BTreeSet<IpAddr>,
-    /// `None` while the node needs no rules and has no connections to reset.
+    /// `None` before the first update. It stays, because closing its socket waits until the kernel has freed the
+    /// rules.
     node: Option<NodeNat>,
     /// Whether the node is known to have no rules.
     is_bare: bool,
@@ -172,6 +173,16 @@ impl Filters {
         self.repeat_node_at = (!is_finished).then(|| Instant::now() + REPEAT_DELAY);
     }
 
+    /// Whether the rules of the node include ports of single containers.
+    pub(super) fn has_host_ports(&self) -> bool {
+        !self.publishers.is_empty()
+    }
+
+    /// Releases the namespaces of all containers, which have ended.
+    pub(super) fn forget_containers(&mut self) {
+        self.sandboxes.clear();
+    }
+
     /// Updates outdated rules in containers.
     pub(super) fn update_containers(&mut self, records: &Records, journal: &mut Journal) {
         let Some((_, balance)) = self.balance.clone() else {
@@ -233,9 +244,6 @@ impl Filters {
             endpoints.has_address(*address) || publishers.any(|of| of.contains(address))
         };
         self.unreset.retain(|one| has_found && !is_used(one));
-        if self.is_bare && self.unreset.is_empty() {
-            self.node = None;
-        }
         self.unreset.is_empty()
     }
 
@@ -331,7 +339,7 @@ impl Filters {
 
     /// Restores the rules. Passes the differences of each rule set to `note`.
     pub(super) fn repair(&mut self, note: &mut dyn FnMut(String, Result<Difference, nft::Error>)) {
-        if let Some(node) = &mut self.node {
+        if let Some(node) = self.node.as_mut().filter(|_| !self.is_bare) {
             note("packet filter of the node".to_owned(), node.repair());
         }
         for (task, inside) in &mut self.sandboxes {

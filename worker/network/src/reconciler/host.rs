@@ -15,7 +15,8 @@ use crate::state::{KernelState, LinkKind};
 /// The host firewall of this node.
 #[derive(Debug, Default)]
 pub(super) struct Host {
-    /// `None` while the node is on no network.
+    /// `None` before the first update. It stays, because closing its socket waits until the kernel has freed the
+    /// rules.
     firewall: Option<HostFirewall>,
     /// Whether the kernel is known to hold no rules of the firewall.
     is_bare: bool,
@@ -67,11 +68,7 @@ impl Host {
         // Until the new rules are in force, only networks in both policies are protected.
         self.guarded.retain(|vni| guarded.contains(vni));
         self.is_bare = false;
-        let firewall = match &mut self.firewall {
-            Some(firewall) => firewall,
-            None => self.firewall.insert(HostFirewall::open_here()?),
-        };
-        firewall.replace(&policy)?;
+        self.firewall()?.replace(&policy)?;
         self.guarded = guarded;
         Ok(())
     }
@@ -86,11 +83,7 @@ impl Host {
             journal.filter_failed(format!("disabling IP forwarding: {error}"));
             return Ok(());
         }
-        let mut firewall = match self.firewall.take() {
-            Some(firewall) => firewall,
-            None => HostFirewall::open_here()?,
-        };
-        firewall.clear()?;
+        self.firewall()?.clear()?;
         self.guarded.clear();
         self.is_bare = true;
         Ok(())
@@ -98,6 +91,14 @@ impl Host {
 
     /// Restores the rules. Returns the differences.
     pub(super) fn repair(&mut self) -> Option<Result<Difference, nft::Error>> {
-        self.firewall.as_mut().map(HostFirewall::repair)
+        let firewall = self.firewall.as_mut().filter(|_| !self.is_bare);
+        firewall.map(HostFirewall::repair)
+    }
+
+    fn firewall(&mut self) -> Result<&mut HostFirewall, nft::Error> {
+        Ok(match &mut self.firewall {
+            Some(firewall) => firewall,
+            missing => missing.insert(HostFirewall::open_here()?),
+        })
     }
 }

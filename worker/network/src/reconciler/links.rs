@@ -17,9 +17,9 @@ use crate::mtu::{Underlay, path, smallest_mtu};
 use crate::observe::Observed;
 use crate::plan::Change;
 use crate::records::Record;
-use crate::sandbox::{DeviceKind, Interface};
+use crate::sandbox::{DeviceKind, Interface, Sandbox};
 use crate::socket::Notifications;
-use crate::state::{LinkKind, LinkName};
+use crate::state::{KernelState, LinkKind, LinkName};
 use crate::{Error, namespace};
 
 /// The links, with the notifications of the kernel about their changes.
@@ -37,6 +37,24 @@ impl Links {
             notifications: Notifications::open()?,
             underlay: Underlay::default(),
         })
+    }
+
+    /// Discards pending notifications. Returns whether one of them can be relevant: those about the neighbors of
+    /// the machine's own interfaces are not, and on a busy machine they never stop.
+    pub(super) fn drain_notifications(&self, ours: Option<&KernelState>) -> bool {
+        let is_of_machine = |index| {
+            let name = self.kernel.name(index).zip(ours);
+            name.is_some_and(|(name, ours)| !name.is_ours() && !ours.links.contains_key(name))
+        };
+        self.notifications.drain(is_of_machine)
+    }
+
+    /// Lets the kernel send its notifications about the carriers of a container's interfaces now. They would follow
+    /// within a second, and look like changes of another program.
+    pub(super) fn await_carriers(&mut self, sandbox: &Sandbox) {
+        for port in sandbox.interfaces.iter().filter_map(Interface::port) {
+            self.kernel.await_carrier(port);
+        }
     }
 
     /// Reads the complete state.

@@ -51,6 +51,47 @@ async fn released_tasks_leave_no_resources() {
 }
 
 #[tokio::test]
+async fn default_bridge_waits_for_the_next_container() {
+    if !has_namespaces() {
+        return;
+    }
+    let mut lab = Lab::new(1, "4");
+    lab.update_nodes();
+    let (network, node) = (lab.network(0), &lab.nodes[0].namespace);
+    // The same container starts again, so its port has the same name.
+    let task = types::TaskId::from_number(1);
+    let run_and_release = async || {
+        let attachment = types::network::NetworkAttachment {
+            network: swarm_network::DEFAULT_BRIDGE,
+            addresses: vec![],
+            aliases: vec![],
+        };
+        let container = Namespace::new();
+        let reserved = network.reserve(task, request(vec![attachment], vec![]));
+        let address = reserved.await.unwrap().own_addresses()[0];
+        network.attach(task, container.pid()).await.unwrap();
+        node.reaches(&container, address).unwrap();
+        network.release(task).await.unwrap();
+        assert!(network.watch_sandboxes().borrow().is_empty());
+        ours(node)
+    };
+    let mut kept = 0;
+    // A pass can follow at any time.
+    for _ in 0..10 {
+        let links = run_and_release().await;
+        assert!(links.iter().all(|it| it.starts_with("sw-b")), "{links:?}");
+        kept += links.len();
+    }
+    assert!(kept > 0);
+    assert!(network.verify().await.unwrap().is_empty());
+    assert_eq!(ours(node), Vec::<String>::new(), "after a pass");
+    run_and_release().await;
+    assert!(network.counts().repairs.values().all(|count| *count == 0));
+    lab.stop(0);
+    assert_eq!(ours(&lab.nodes[0].namespace), Vec::<String>::new());
+}
+
+#[tokio::test]
 async fn containers_keep_their_network_without_daemon() {
     if !has_namespaces() {
         return;

@@ -1,0 +1,50 @@
+//! Keeps the default bridge and its rules from the end of the node's last container until the next pass.
+//!
+//! Scripts run one container after the other. Removing and creating the rules would take a quarter of their time.
+
+use super::Reconciler;
+use super::journal::log_error;
+use crate::inputs::DEFAULT_BRIDGE;
+use crate::plan::plan;
+use crate::state::{KernelState, LinkKind, LinkName};
+
+impl Reconciler {
+    /// Removes only the interfaces of ended containers. Returns false if there is more to do.
+    pub(super) fn keep_default_bridge(&mut self) -> bool {
+        let Some((assumed, kept)) = self.assumed.as_ref().zip(self.idle_default_bridge()) else {
+            return false;
+        };
+        let changes = plan(&kept, assumed);
+        let applied = self.apply(&changes, &[]).inspect_err(log_error);
+        if !applied.is_ok_and(|refusals| refusals.is_empty()) {
+            return false;
+        }
+        self.assumed = Some(kept);
+        self.published.set_sandboxes(&[]);
+        self.filter.balancing.forget_containers();
+        self.schedule.confirm();
+        true
+    }
+
+    /// Removes what only waits for the next pass, because the thread ends.
+    pub(super) fn end(&mut self) {
+        if self.idle_default_bridge().is_some() {
+            self.advance();
+        }
+    }
+
+    /// The default bridge without its ports, if no container runs, and it is all that remains of them.
+    fn idle_default_bridge(&self) -> Option<KernelState> {
+        let (name, assumed) = (LinkName::bridge(DEFAULT_BRIDGE), self.assumed.as_ref()?);
+        let bridge = assumed.links.get(&name)?;
+        let mut links = assumed.links.iter();
+        let is_idle = links.all(|(other, link)| *other == name || link.kind == LinkKind::Veth)
+            && !self.filter.balancing.has_host_ports()
+            && self.reservations.records.running().is_empty();
+        is_idle.then(|| KernelState {
+            links: [(name, bridge.clone())].into(),
+            addresses: assumed.addresses.clone(),
+            ..KernelState::default()
+        })
+    }
+}

@@ -18,6 +18,8 @@ use crate::connection::context::{ContextStore, DEFAULT};
 use crate::connection::daemon_address::HOST_DEFAULT;
 use crate::error::Error;
 
+pub(crate) type Cli = Program<Command>;
+
 /// Manage a swarm of container hosts
 #[derive(Debug, Parser)]
 #[command(
@@ -35,7 +37,7 @@ use crate::error::Error;
 
 Exit codes: 0 success, 1 daemon or cluster error, 2 usage error, 130 interrupted"
 )]
-pub(crate) struct Cli {
+pub(crate) struct Program<C: Subcommand> {
     /// Daemon to connect to: unix:///PATH or ssh://[USER@]HOST [env: SWARM_HOST] [default: that of the current context]
     #[arg(short = 'H', long, value_name = "HOST", conflicts_with = "context")]
     host: Option<String>,
@@ -46,11 +48,11 @@ pub(crate) struct Cli {
     #[arg(long, global = true, display_order = 900)]
     stale: bool,
     #[command(subcommand)]
-    command: Command,
+    command: C,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+pub(crate) enum Command {
     Init(swarm::init::Init),
     Join(swarm::join::Join),
     Leave(swarm::leave::Leave),

@@ -4,11 +4,11 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _, Error};
+use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _, Error, Subcommand as _};
 
-use crate::cli::Cli;
 use crate::cli::groups::with_groups;
-use crate::cli::hints;
+use crate::cli::{Cli, Program, hints};
+use crate::commands::container::TopCommand;
 use crate::error::NOT_EXECUTED;
 use crate::flags::parse::boolean;
 
@@ -26,6 +26,9 @@ pub(crate) fn parse() -> ArgMatches {
 }
 
 fn parse_from(arguments: &[OsString]) -> Result<ArgMatches, Error> {
+    if let Some(matches) = parse_for_containers(arguments) {
+        return Ok(matches);
+    }
     let parsed = with_boolean_values(Cli::command()).try_get_matches_from(arguments);
     parsed.map_err(|error| match error.kind() {
         // Help texts show boolean flags without their optional value.
@@ -38,6 +41,14 @@ fn parse_from(arguments: &[OsString]) -> Result<ArgMatches, Error> {
         }
         _ => explain(error, arguments),
     })
+}
+
+/// Parses a valid command such as `run`, `exec` or `ps` without describing all others to clap, which takes 5 ms.
+fn parse_for_containers(arguments: &[OsString]) -> Option<ArgMatches> {
+    let name = arguments.get(1)?.to_str()?;
+    let program = TopCommand::has_subcommand(name).then(Program::<TopCommand>::command)?;
+    let parsed = with_boolean_values(program).try_get_matches_from(arguments);
+    parsed.ok()
 }
 
 /// Lets all boolean flags accept a value, such as `--force=true` and `-d=false`.
@@ -135,6 +146,20 @@ mod tests {
     fn parse(line: &str) -> Result<ArgMatches, Error> {
         let words = format!("swarmctl {line}");
         parse_from(&words.split(' ').map(OsString::from).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn commands_for_containers_are_parsed_as_in_the_whole_program() {
+        for line in [
+            "run --rm=true -e A=1 -e B web sh -c x",
+            "ps -a --stale",
+            "exec -it c sh",
+        ] {
+            let words = format!("swarmctl {line}");
+            let words: Vec<_> = words.split(' ').map(OsString::from).collect();
+            let whole = with_boolean_values(Cli::command()).try_get_matches_from(&words);
+            assert_eq!(parse_for_containers(&words), Some(whole.unwrap()), "{line}");
+        }
     }
 
     #[test]

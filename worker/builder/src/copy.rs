@@ -1,6 +1,7 @@
 //! Copies files to an image.
 
 mod content;
+pub(crate) mod empty;
 pub(crate) mod unpack;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,9 @@ const DOCUMENT_MODE: u32 = 0o644;
 /// Size up to which a file is copied through a buffer: a copy in the kernel needs more system calls.
 const SMALL_BYTES: usize = 32 << 10;
 
+/// User and group of all copied files; `None` keeps those of the source.
+type Owner = Option<(u32, u32)>;
+
 /// Writes the content of a new file.
 type Write<'a> = dyn Fn(&mut File) -> io::Result<()> + 'a;
 
@@ -33,8 +37,7 @@ type Write<'a> = dyn Fn(&mut File) -> io::Result<()> + 'a;
 pub(crate) struct Copier<'a> {
     target: &'a LayerMount,
     tree: Tree,
-    /// Owner of everything; `None` keeps those of the source.
-    owner: Option<(u32, u32)>,
+    owner: Owner,
     mode: Option<FileMode>,
     excluded: Ignore,
     descriptors: Descriptors,
@@ -61,7 +64,7 @@ pub(crate) fn make_directory(target: &LayerMount, path: &str, user: &str) -> Res
 }
 
 /// The IDs for `user[:group]`; `None` for an empty text. An image needs no entry for `root`.
-fn owner(target: &LayerMount, text: &str) -> Result<Option<(u32, u32)>, Error> {
+pub(crate) fn owner(target: &LayerMount, text: &str) -> Result<Owner, Error> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -73,10 +76,17 @@ fn owner(target: &LayerMount, text: &str) -> Result<Option<(u32, u32)>, Error> {
 
 /// Runs a `COPY` or `ADD` instruction.
 pub(crate) fn copy(step: &CopyStep, source: &LayerMount, target: &LayerMount) -> Result<(), Error> {
-    let owner = owner(target, &step.owner)?;
-    let mut copier = Copier::new(target, owner, &step.mode, &step.excluded)?;
-    let now = Timestamp::now().since(Timestamp::default());
-    copier.now.secs = now.as_secs().cast_signed();
+    copy_as(step, source, target, owner(target, &step.owner)?)
+}
+
+/// Like [`copy`], with the IDs for the owner of the step.
+pub(crate) fn copy_as(
+    step: &CopyStep,
+    source: &LayerMount,
+    target: &LayerMount,
+    owner: Owner,
+) -> Result<(), Error> {
+    let mut copier = Copier::of_step(step, target, owner)?;
     let mut selected = Vec::new();
     for text in &step.sources {
         selected.extend(select(source, text, step.keeps_parents)?);
@@ -129,9 +139,16 @@ fn copy_bytes(mut source: &File, size: i64, target: &mut File) -> io::Result<()>
 }
 
 impl<'a> Copier<'a> {
+    fn of_step(step: &CopyStep, target: &'a LayerMount, owner: Owner) -> Result<Self, Error> {
+        let mut copier = Self::new(target, owner, &step.mode, &step.excluded)?;
+        let now = Timestamp::now().since(Timestamp::default());
+        copier.now.secs = now.as_secs().cast_signed();
+        Ok(copier)
+    }
+
     fn new(
         target: &'a LayerMount,
-        owner: Option<(u32, u32)>,
+        owner: Owner,
         mode: &str,
         excluded: &[String],
     ) -> Result<Self, Error> {

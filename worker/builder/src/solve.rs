@@ -275,13 +275,20 @@ impl<'a> Solver<'a> {
         let created = blocking(move || {
             let work = resources.work()?;
             make_work_directories(work.path())?;
-            let merged = LayerMount::writable(&base.directories(&resources)?, work.path())?;
+            let upper = work.path().join("upper");
+            let mut merged = LayerMount::writable(&base.directories(&resources)?, work.path())?;
             let mut note = None;
             match &operation {
                 Operation::Copy(copies) => {
                     for (step, source) in copies.iter().zip(&inputs) {
                         let source = source.open(&resources)?;
-                        copy::copy(step, &source, &merged)?;
+                        let owner = copy::owner(&merged, &step.owner)?;
+                        if copies.len() == 1 {
+                            let own =
+                                copy::empty::own_layer(step, (&source, &merged), owner, &upper)?;
+                            merged = own.unwrap_or(merged);
+                        }
+                        copy::copy_as(step, &source, &merged, owner)?;
                         note = note.or(copy::flattens(step, &source).then_some(FLATTENED));
                     }
                 }
@@ -292,7 +299,6 @@ impl<'a> Solver<'a> {
                 Operation::Run(_) | Operation::Fetch(_) => {}
             }
             drop(merged);
-            let upper = work.path().join("upper");
             completion.run(&upper, &base.open(&resources)?)?;
             Ok((resources.images().add_layer(&upper)?, note))
         });

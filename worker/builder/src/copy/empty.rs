@@ -1,0 +1,91 @@
+//! Recognizes a copy to an empty directory, such as `COPY . .` after `WORKDIR`. It needs nothing of the lower layers,
+//! and takes a third less time without overlayfs.
+
+use std::path::Path;
+
+use archive::Node;
+use dockerfile::is_pattern;
+use runtime::LayerMount;
+use rustix::fs::{Mode, OFlags, fchmod, fstat};
+use rustix::io::Errno;
+
+use super::{Copier, Owner};
+use crate::error::Error;
+use crate::step::CopyStep;
+
+const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY);
+
+/// Creates the destination in the new layer, whose files are in `upper`. Returns this layer if the step can copy to
+/// it instead of `merged`.
+pub(crate) fn own_layer(
+    step: &CopyStep,
+    (source, merged): (&LayerMount, &LayerMount),
+    owner: Owner,
+    upper: &Path,
+) -> Result<Option<LayerMount>, Error> {
+    // A second source could follow a link of the first one to another directory.
+    let ([path], [], false) = (&step.sources[..], &step.documents[..], step.keeps_parents) else {
+        return Ok(None);
+    };
+    let destination = step.destination.as_str();
+    let is_empty = match merged.open(destination, DIRECTORY) {
+        Ok(found) => Node::new(found).is_ok_and(|it| it.names().is_ok_and(|it| it.is_empty())),
+        Err(errno) => errno == Errno::NOENT,
+    };
+    let path = types::container_spec::clean_path(path);
+    if !is_empty || is_pattern(&path) || source.open(&path, DIRECTORY).is_err() {
+        return Ok(None);
+    }
+    let mut copier = Copier::of_step(step, merged, owner)?;
+    copier.directory(destination)?;
+    copier.tree.finish()?;
+    // Any change lets overlayfs copy an existing directory to the layer.
+    let copied = merged
+        .open(destination, DIRECTORY)
+        .and_then(|directory| fchmod(&directory, Mode::from_raw_mode(fstat(&directory)?.st_mode)));
+    copied.map_err(|errno| Error::file("change", destination.as_ref(), errno))?;
+    let layer = LayerMount::directory(upper)?;
+    // It has another path there if this one leads through a link.
+    let has_path = layer.open(destination, DIRECTORY).is_ok();
+    Ok(has_path.then_some(layer))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_directory_is_copied_to_an_empty_one() {
+        if !rustix::process::geteuid().is_root() {
+            return test_machine::skip("only root can create files of root");
+        }
+        let dir = tempfile::tempdir().unwrap();
+        for path in ["image/empty", "image/full/a", "other", "source/a"] {
+            std::fs::create_dir_all(dir.path().join(path)).unwrap();
+        }
+        std::fs::write(dir.path().join("source/file"), "").unwrap();
+        std::fs::write(dir.path().join("image/file"), "").unwrap();
+        let open = |name| LayerMount::directory(&dir.path().join(name)).unwrap();
+        let (source, image) = (open("source"), open("image"));
+        for (sources, destination, upper, is_direct) in [
+            (".", "/empty/", "image", true),
+            ("a", "/new/below", "image", true),
+            (".", "/empty", "other", false),
+            (".", "/full", "image", false),
+            (".", "/file", "image", false),
+            ("file", "/name", "image", false),
+            ("missing", "/name", "image", false),
+            ("*", "/empty/", "image", false),
+            ("a a", "/empty/", "image", false),
+        ] {
+            let step = CopyStep {
+                sources: sources.split(' ').map(str::to_owned).collect(),
+                destination: destination.to_owned(),
+                ..CopyStep::content_of("")
+            };
+            let layer = own_layer(&step, (&source, &image), None, &dir.path().join(upper));
+            assert_eq!(layer.unwrap().is_some(), is_direct, "{step:?}");
+        }
+        assert!(!dir.path().join("image/name").exists());
+    }
+}

@@ -161,7 +161,7 @@ fn serve(socket: OwnedFd) -> Result<()> {
         pid,
     }));
     drop(socket);
-    syscall::trim_heap();
+    syscall::release_unused_memory();
     supervise::supervise(launched, config)
 }
 

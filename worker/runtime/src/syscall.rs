@@ -505,7 +505,7 @@ pub(crate) fn exit_now(code: i32) -> ! {
 
 /// Returns unused memory of the heap and the stack to the system. Only for the main thread.
 #[inline(never)]
-pub(crate) fn trim_heap() {
+pub(crate) fn release_unused_memory() {
     #[cfg(target_env = "gnu")]
     // SAFETY: touches only memory the allocator has free.
     unsafe {

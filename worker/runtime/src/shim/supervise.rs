@@ -111,7 +111,7 @@ impl Supervisor {
             self.trim_at_ms = None;
             self.buffers = Buffers::default();
             self.log.shrink();
-            syscall::trim_heap();
+            syscall::release_unused_memory();
         }
         self.pump(now_ms);
         self.log.advance(now_ms);

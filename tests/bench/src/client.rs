@@ -23,7 +23,11 @@ pub(crate) const RUNNING: u32 = 512;
 /// Timeout of each condition. Starting 1,000 containers takes a minute on a busy machine.
 const LIMIT: Duration = Duration::from_secs(300);
 
-const LOOK_EVERY: Duration = Duration::from_millis(3);
+/// Interval between two checks. It grows with the elapsed time, so that it costs 1 % of a result, and
+/// both engines need little processor time for their answers.
+pub(crate) fn poll_interval(start: Instant) -> Duration {
+    Duration::from_millis(3).max(start.elapsed() / 100)
+}
 
 /// A client with its own async runtime.
 pub(crate) struct Client {
@@ -240,7 +244,7 @@ impl Client {
             if start.elapsed() > LIMIT {
                 bail!("waited {LIMIT:?} for {what}");
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(poll_interval(start));
         }
         Ok(())
     }

@@ -12,10 +12,6 @@ use swarm_e2e::dockerd;
 /// Timeout of each condition.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// Interval between two checks. It grows with the elapsed time, so that it costs 1 % of a result, and
-/// Docker needs little processor time for its answers.
-const INTERVAL_MIN: Duration = Duration::from_millis(3);
-
 /// Creates a swarm with the example image on all nodes. The first node is its leader.
 pub(super) fn create(programs: &Programs, managers: usize, workers: usize) -> Result<Lab> {
     let mut lab = Lab::new(LabOptions::new(programs.clone()))?;
@@ -139,7 +135,7 @@ pub(super) fn wait(what: &str, mut look: impl FnMut() -> Result<bool>) -> Result
     let start = Instant::now();
     while !look()? {
         ensure!(start.elapsed() < LIMIT, "waited {LIMIT:?} for {what}");
-        std::thread::sleep(INTERVAL_MIN.max(start.elapsed() / 100));
+        std::thread::sleep(crate::client::poll_interval(start));
     }
     Ok(())
 }

@@ -348,6 +348,8 @@ impl<'a> Copier<'a> {
                     .map_err(|errno| failed(errno.into()))?
                     .into_bytes(),
             },
+            // A whiteout, which is visible in an image with a single layer.
+            FileType::CharacterDevice if stat.st_rdev == 0 => return Ok(()),
             FileType::CharacterDevice => Kind::CharDevice {
                 major: device.0,
                 minor: device.1,
@@ -428,5 +430,27 @@ impl<'a> Copier<'a> {
         };
         write(&mut file).map_err(failed)?;
         Ok(self.tree.finish_file(&file, &entry)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whiteouts_are_not_copied() {
+        if !rustix::process::geteuid().is_root() {
+            return test_machine::skip("only root can create files of root");
+        }
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [source, target] = dirs.each_ref().map(tempfile::TempDir::path);
+        let (kind, mode) = (FileType::CharacterDevice, rustix::fs::Mode::empty());
+        if let Err(error) = rustix::fs::mknodat(rustix::fs::CWD, source.join("a"), kind, mode, 0) {
+            return test_machine::skip(&format!("cannot create a whiteout: {error}"));
+        }
+        std::fs::write(source.join("b"), "").unwrap();
+        let [from, to] = [source, target].map(|path| LayerMount::directory(path).unwrap());
+        copy(&CopyStep::content_of("."), &from, &to).unwrap();
+        assert!(!target.join("a").exists() && target.join("b").exists());
     }
 }

@@ -14,7 +14,7 @@ const TRIM_THRESHOLD: libc::c_int = 4 << 20;
 /// Size in bytes from which freed allocations are returned to the system immediately. It is above the
 /// buffers of streams, whose pages the kernel would otherwise clear for each chunk.
 const MMAP_THRESHOLD: libc::c_int = 2 << 20;
-/// Bytes by which the heap grows beyond a request. `calloc` writes to them: with the default, the 42 empty
+/// Bytes by which the heap grows beyond a request. `calloc` writes to them: with the default, the empty
 /// histograms of sled occupy 5 MiB.
 const TOP_PAD: libc::c_int = 0;
 

@@ -43,7 +43,7 @@ fn parse_from(arguments: &[OsString]) -> Result<ArgMatches, Error> {
     })
 }
 
-/// Parses a valid command such as `run`, `exec` or `ps` without describing all others to clap, which takes 5 ms.
+/// Parses a valid command such as `run`, `exec` or `ps` without describing all others to clap, which is slow.
 fn parse_for_containers(arguments: &[OsString]) -> Option<ArgMatches> {
     let name = arguments.get(1)?.to_str()?;
     let program = TopCommand::has_subcommand(name).then(Program::<TopCommand>::command)?;

@@ -1,5 +1,5 @@
 //! Recognizes a copy to an empty directory, such as `COPY . .` after `WORKDIR`. It needs nothing of the lower layers,
-//! and takes a third less time without overlayfs.
+//! so it avoids the additional work of overlayfs for each file.
 
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! Keeps the default bridge and its rules from the end of the node's last container until the next pass.
 //!
-//! Scripts run one container after the other. Removing and creating the rules would take a quarter of their time.
+//! Scripts run one container after the other. Each would wait for the creation and the removal of the rules.
 
 use super::Reconciler;
 use super::journal::log_error;

@@ -118,19 +118,3 @@ fn set_parameters(interface: &Interface) -> io::Result<()> {
     }
     Ok(())
 }
-
-/// Whether interfaces in the calling thread's namespace can have IPv6: the kernel may lack it, or
-/// an administrator may have disabled it.
-pub(crate) fn has_ipv6() -> bool {
-    let off = std::fs::read_to_string("/proc/sys/net/ipv6/conf/all/disable_ipv6");
-    off.is_ok_and(|off| off.trim() == "0")
-}
-
-/// Whether the packet filter of the calling thread's namespace handles bridged packets
-/// (`br_netfilter`, which Docker and Kubernetes require).
-pub(crate) fn filters_bridged() -> bool {
-    ["iptables", "ip6tables"].iter().all(|family| {
-        let path = format!("/proc/sys/net/bridge/bridge-nf-call-{family}");
-        std::fs::read_to_string(path).is_ok_and(|on| on.trim() == "1")
-    })
-}

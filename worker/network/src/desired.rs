@@ -112,6 +112,33 @@ pub(crate) fn desired(inputs: DesiredInputs<'_>) -> KernelState {
     state
 }
 
+/// What these containers add to `known`, which has all other containers of the node. `None` if they also need
+/// changes of it, such as a bridge or the address of another endpoint.
+pub(crate) fn additions(inputs: DesiredInputs<'_>, known: &KernelState) -> Option<KernelState> {
+    let mut added = KernelState::default();
+    for sandbox in inputs.sandboxes {
+        ports(inputs, sandbox, node_mac(inputs.index()), &mut added);
+    }
+    added.policy = port_policy(&added);
+    let is_known = |name: &LinkName, link: &Link| {
+        link.kind == LinkKind::Bridge && known.links.contains_key(name)
+    };
+    added.links.retain(|name, link| !is_known(name, link));
+    added.addresses.retain(|it| !known.addresses.contains(it));
+    let is_new_port = |(name, link): (&LinkName, &Link)| {
+        link.kind == LinkKind::Veth && !known.links.contains_key(name)
+    };
+    let macs: BTreeSet<Mac> = added.port_macs.iter().map(|(_, mac)| *mac).collect();
+    let only_adds = added.links.iter().all(is_new_port)
+        && added.addresses.is_empty()
+        && !added
+            .neighbors
+            .keys()
+            .any(|it| known.neighbors.contains_key(it))
+        && !known.port_macs.iter().any(|(_, mac)| macs.contains(mac));
+    only_adds.then_some(added)
+}
+
 fn bridge(mac: Mac, mtu: u32) -> Link {
     Link {
         kind: LinkKind::Bridge,

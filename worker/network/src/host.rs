@@ -7,11 +7,13 @@
 //! forward.
 
 use std::collections::BTreeSet;
-use std::io;
+use std::fs::File;
+use std::io::{self, Write as _};
 
 use nft::host_firewall::Forwarding;
+use rustix::fs::{Mode, OFlags, openat};
 
-use crate::state::LinkName;
+use crate::state::{KernelSettings, LinkName};
 
 const OFF: &str = "0";
 const BY_ADMINISTRATOR: &str = "1";
@@ -20,6 +22,16 @@ const BY_DAEMON: &str = "2";
 /// IPv4 has one parameter for each interface and `all`, which sets them.
 const IPV4: &str = "/proc/sys/net/ipv4/conf";
 const IPV6: &str = "/proc/sys/net/ipv6/conf";
+
+/// The settings in the network namespace of the calling thread.
+pub(crate) fn settings() -> KernelSettings {
+    let is_called = |name| is("/proc/sys/net", "bridge", name, "1");
+    KernelSettings {
+        has_ipv6: is(IPV6, "all", "disable_ipv6", OFF),
+        filters_bridged: is_called("bridge-nf-call-iptables")
+            && is_called("bridge-nf-call-ip6tables"),
+    }
+}
 
 /// Enables forwarding in the network namespace of the calling thread, if it is off.
 pub(crate) fn enable_forwarding(has_ipv6: bool) -> io::Result<()> {
@@ -115,18 +127,34 @@ fn interfaces(family: &str) -> io::Result<BTreeSet<String>> {
     Ok(interfaces)
 }
 
-/// Makes a new interface ignore addresses and routes that containers announce. Must be called
-/// before the interface is up.
-pub(crate) fn protect(interface: &LinkName, is_bridge: bool) -> io::Result<()> {
-    let name = interface.as_str();
-    write(IPV6, name, "accept_ra", "0")?;
-    if is_bridge {
-        write(IPV6, name, "accept_redirects", "0")?;
-        write(IPV4, name, "accept_redirects", "0")?;
-        // Answers for the addresses of this bridge only, not for all those of the node.
-        write(IPV4, name, "arp_ignore", "1")?;
+/// The IPv6 parameters of the interfaces, if the kernel has them. They stay open, because the kernel searches their
+/// path among those of all containers.
+#[derive(Debug)]
+pub(crate) struct Parameters(Option<File>);
+
+impl Parameters {
+    /// Opens those of the calling thread's namespace.
+    pub(crate) fn open() -> Self {
+        Self(File::open(IPV6).ok())
     }
-    Ok(())
+
+    /// Makes a new interface ignore addresses and routes that containers announce. Must be called
+    /// before the interface is up.
+    pub(crate) fn protect(&self, interface: &LinkName, is_bridge: bool) -> io::Result<()> {
+        let (name, flags) = (interface.as_str(), OFlags::WRONLY | OFlags::CLOEXEC);
+        let open = |all| openat(all, format!("{name}/accept_ra"), flags, Mode::empty()).ok();
+        match self.0.as_ref().and_then(open) {
+            Some(parameter) => File::from(parameter).write_all(OFF.as_bytes())?,
+            None => write(IPV6, name, "accept_ra", OFF)?,
+        }
+        if is_bridge {
+            write(IPV6, name, "accept_redirects", "0")?;
+            write(IPV4, name, "accept_redirects", "0")?;
+            // Answers for the addresses of this bridge only, not for all those of the node.
+            write(IPV4, name, "arp_ignore", "1")?;
+        }
+        Ok(())
+    }
 }
 
 /// Allows packets from 127.0.0.1 to a published port to leave through a bridge. The packet filter

@@ -11,6 +11,7 @@ use netlink_packet_route::route::{RouteAttribute, RouteMetric};
 use rustix::io::Errno;
 
 use crate::deletions::Deletions;
+use crate::host::Parameters;
 use crate::message::{self, ContainerInterface, RemoteNode};
 use crate::observe::{self, Observed};
 use crate::plan::Change;
@@ -37,6 +38,7 @@ pub(crate) struct KernelNetwork {
     /// Interface indices, as last observed.
     indices: BTreeMap<LinkName, u32>,
     deletions: Deletions,
+    parameters: Parameters,
 }
 
 /// A request with its change, and the errors that do not count.
@@ -53,6 +55,7 @@ impl KernelNetwork {
             socket: Socket::open()?,
             indices: BTreeMap::new(),
             deletions: Deletions::default(),
+            parameters: Parameters::open(),
         })
     }
 
@@ -286,7 +289,8 @@ impl KernelNetwork {
                 continue;
             };
             if is_new {
-                crate::host::protect(name, link.kind == LinkKind::Bridge)?;
+                self.parameters
+                    .protect(name, link.kind == LinkKind::Bridge)?;
                 let request = message::no_own_addresses(index);
                 // Kernels without IPv6 reject the request.
                 let passes = &[Errno::AFNOSUPPORT, Errno::OPNOTSUPP, Errno::INVAL];

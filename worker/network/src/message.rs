@@ -46,6 +46,8 @@ pub(crate) fn add_link(name: &LinkName, kind: &LinkKind, device: Option<u32>) ->
                 InfoBridge::NfCallArpTables(false),
                 // Multicast snooping drops neighbor solicitations.
                 InfoBridge::MulticastSnooping(false),
+                // Also without STP, its end would look like a change of each new port.
+                InfoBridge::ForwardDelay(0),
             ]),
         ),
         LinkKind::Vxlan { vni, port, local } => {

@@ -49,6 +49,12 @@ impl Published {
         (published, receivers)
     }
 
+    pub(crate) fn add_sandboxes(&self, added: &[&Sandbox]) {
+        let added = added.iter().map(|one| (one.task, (*one).clone()));
+        self.sandboxes
+            .send_modify(|known| Arc::make_mut(known).extend(added));
+    }
+
     /// Publishes the running containers if they have changed.
     pub(crate) fn set_sandboxes(&self, running: &[&Sandbox]) {
         self.sandboxes.send_if_modified(|known| {

@@ -13,7 +13,6 @@ use tokio::sync::{mpsc, watch};
 use types::TaskId;
 
 use crate::command::{Command, Reply, response};
-use crate::container_side;
 use crate::counters::Counters;
 use crate::desired::{DesiredInputs, desired};
 use crate::encrypted::{encrypted_networks, tunnel_desired};
@@ -37,6 +36,7 @@ mod host_ports;
 mod idle_bridge;
 mod journal;
 mod links;
+mod more_ports;
 mod networks;
 mod packet_filter;
 mod reservations;
@@ -291,12 +291,8 @@ impl Reconciler {
         }
         let mut desired = desired(self.inputs(view, &sandboxes));
         desired.keep_bridge_macs(links);
-        if !container_side::has_ipv6() {
-            desired.without_ipv6();
-        }
-        if container_side::filters_bridged() {
-            desired.without_isolation();
-        }
+        self.links.settings = crate::host::settings();
+        desired.adapt(self.links.settings);
         self.filter.arp.hide(&desired);
         if let Err(error) = self.filter.sources.limit(&desired.policy) {
             self.schedule.pass_soon();

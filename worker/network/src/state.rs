@@ -156,14 +156,30 @@ impl KernelState {
         named.map(ToString::to_string)
     }
 
-    /// Isolates containers with the packet filter instead of the bridge if `br_netfilter` is
-    /// active, because published ports must still be reachable.
-    pub(crate) fn without_isolation(&mut self) {
-        for link in self.links.values_mut() {
-            if let Some(port) = &mut link.port {
+    /// Removes what does not fit this kernel.
+    pub(crate) fn adapt(&mut self, kernel: KernelSettings) {
+        if !kernel.has_ipv6 {
+            self.addresses
+                .retain(|(_, address)| address.addr().is_ipv4());
+            self.neighbors.retain(|(_, address), _| address.is_ipv4());
+        }
+        // The packet filter isolates containers then, because published ports must still be reachable.
+        if kernel.filters_bridged {
+            for port in self
+                .links
+                .values_mut()
+                .filter_map(|link| link.port.as_mut())
+            {
                 port.is_isolated = false;
             }
         }
+    }
+
+    /// Adds the links of containers, with their entries.
+    pub(crate) fn add_ports(&mut self, added: Self) {
+        self.links.extend(added.links);
+        self.port_macs.extend(added.port_macs);
+        self.neighbors.extend(added.neighbors);
     }
 
     /// Keeps the MAC addresses of existing bridges on which containers know the node's address. The
@@ -176,13 +192,15 @@ impl KernelState {
             }
         }
     }
+}
 
-    /// Removes everything that a machine without IPv6 rejects.
-    pub(crate) fn without_ipv6(&mut self) {
-        self.addresses
-            .retain(|(_, address)| address.addr().is_ipv4());
-        self.neighbors.retain(|(_, address), _| address.is_ipv4());
-    }
+/// Settings of the administrator on which the desired state depends.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct KernelSettings {
+    /// Whether interfaces can have IPv6: the kernel may lack it, or it may be disabled.
+    pub(crate) has_ipv6: bool,
+    /// Whether the packet filter handles bridged packets (`br_netfilter`, which Docker and Kubernetes require).
+    pub(crate) filters_bridged: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -134,6 +134,20 @@ impl RulesetSync {
         self.install(changes, &changed, shared, Some(base))
     }
 
+    /// Adds the elements of `more` to the maps of the base that have the same names.
+    pub(crate) fn add_elements(&mut self, more: Ruleset) -> Result<Applied> {
+        let mut changes = Vec::new();
+        for (name, table) in more.tables {
+            let maps = &mut self.base.table(name.0, &name.1).maps;
+            for (map, added) in table.maps {
+                change_elements(&name, &map, &Elements::new(), &added.elements, &mut changes);
+                maps.entry(map)
+                    .and_modify(|it| it.elements.extend(added.elements));
+            }
+        }
+        self.install(changes, &BTreeMap::new(), Shared::new(), None)
+    }
+
     /// Changes these services; `None` removes one. `base` is only called the first time.
     pub(crate) fn change_over(
         &mut self,

@@ -103,12 +103,15 @@ impl SourceGuard {
     /// Applies the policy to ports whose names begin with `prefix`, at most four bytes. Other ports
     /// are not affected.
     pub fn replace(&mut self, prefix: &str, policy: &PortPolicy) -> Result<Applied> {
-        let ports = policy.senders.iter().map(|sender| &sender.port);
-        for port in ports.chain(&policy.ingress_ports) {
-            check_interface(port)?;
-        }
+        check(policy)?;
         self.forwarder
             .replace(rules(prefix, policy), Services::new())
+    }
+
+    /// Adds ports to the policy of [`Self::replace`]. The time does not depend on the number of the others.
+    pub fn add(&mut self, more: &PortPolicy) -> Result<Applied> {
+        check(more)?;
+        self.forwarder.add_elements(sets(more))
     }
 
     /// Restores the last applied state. Returns the differences.
@@ -121,7 +124,14 @@ impl SourceGuard {
     }
 }
 
-fn rules(prefix: &str, policy: &PortPolicy) -> Ruleset {
+fn check(policy: &PortPolicy) -> Result<()> {
+    let ports = policy.senders.iter().map(|sender| &sender.port);
+    ports
+        .chain(&policy.ingress_ports)
+        .try_for_each(|port| check_interface(port))
+}
+
+fn sets(policy: &PortPolicy) -> Ruleset {
     let mut rules = Ruleset::default();
     let table = rules.table(Family::Bridge, TABLE);
     let (mut ipv4, mut ipv6, mut routers) = (Elements::new(), Elements::new(), Elements::new());
@@ -145,6 +155,12 @@ fn rules(prefix: &str, policy: &PortPolicy) -> Ruleset {
     let ingress = policy.ingress_ports.iter();
     let ingress = ingress.map(|name| (interface_name(name).to_vec(), Value::Nothing));
     table.map(INGRESS, shape(&[port], 16), ingress.collect());
+    rules
+}
+
+fn rules(prefix: &str, policy: &PortPolicy) -> Ruleset {
+    let mut rules = sets(policy);
+    let table = rules.table(Family::Bridge, TABLE);
 
     let hook = Hook::new("filter", Hook::PREROUTING, PRIORITY);
     table.chain("arriving", Some(hook), arriving(prefix));

@@ -307,3 +307,78 @@ fn wireguard_of_the_kernel_carries_vxlan_between_tunnel_addresses() {
         assert!(senders[&vni].contains(&([240, 0, 0, 3].into(), mac)));
     }
 }
+
+/// A container on the network of [`view`].
+fn container(number: u128, address: &str) -> Sandbox {
+    let (task, address): (_, ipnet::IpNet) =
+        (TaskId::from_number(number), address.parse().unwrap());
+    let interface = crate::sandbox::Interface {
+        name: "eth0".to_owned(),
+        network: Some(NetworkId::from_number(1)),
+        is_ingress: true,
+        base: InterfaceKind::Bridge {
+            bridge: LinkName::ingress(),
+            port: LinkName::port(task, 0),
+            is_isolated: false,
+        },
+        mac: endpoint_mac(address.addr()),
+        addresses: vec![address],
+        link_local: vec![],
+        on_link: vec![],
+        gateways: vec![],
+        mesh_gateways: vec![],
+        requested_mtu: None,
+        sysctls: BTreeMap::new(),
+    };
+    Sandbox {
+        task,
+        interfaces: vec![interface],
+        host_ports: vec![],
+        name: String::new(),
+        own_names: None,
+    }
+}
+
+#[test]
+fn additions_complete_the_state_or_are_refused() {
+    let (mut view, encryption) = (view(ingress()), EncryptionState::default());
+    let far = task(9, 2, "10.0.1.9/24", true);
+    Arc::make_mut(&mut view.endpoints)
+        .tasks
+        .insert(far.task, Arc::new(far));
+    let (first, base) = (container(1, "10.0.1.5/24"), inputs(&view, &encryption));
+    for (name, new, only_adds) in [
+        ("new address", container(2, "10.0.2.6/24"), true),
+        (
+            "address of a local container",
+            container(2, "10.0.1.5/24"),
+            false,
+        ),
+        (
+            "address on another node",
+            container(2, "10.0.1.9/24"),
+            false,
+        ),
+        ("attached again", container(1, "10.0.2.6/24"), false),
+    ] {
+        let all = [&first, &new];
+        let with = |sandboxes| DesiredInputs { sandboxes, ..base };
+        assert_eq!(
+            additions(with(&all[1..]), &KernelState::default()),
+            None,
+            "no bridge"
+        );
+        let mut known = desired(with(&all[..1]));
+        let added = additions(with(&all[1..]), &known);
+        assert_eq!(added.is_some(), only_adds, "{name}");
+        if let Some(added) = added {
+            known.policy.senders.extend(added.policy.senders.clone());
+            known
+                .policy
+                .ingress_ports
+                .extend(added.policy.ingress_ports.clone());
+            known.add_ports(added);
+            assert_eq!(known, desired(with(&all)));
+        }
+    }
+}

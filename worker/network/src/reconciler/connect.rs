@@ -1,5 +1,7 @@
 //! Attaches containers: their interfaces and the configuration in their namespace.
 
+use std::sync::Arc;
+
 use types::TaskId;
 
 use super::{Reconciler, Reply, response};
@@ -23,11 +25,12 @@ impl Reconciler {
         let mut waiting = Vec::new();
         for (task, pid, reply) in attached {
             match self.reservations.note_process(task, pid) {
-                Ok(record) => waiting.push((record, reply)),
+                Ok(record) => waiting.push((Arc::new(record), reply)),
                 Err(error) => response(reply, Err(error)),
             }
         }
-        let refusals = self.advance();
+        let records: Vec<_> = waiting.iter().map(|(it, _)| Arc::clone(it)).collect();
+        let refusals = self.add_ports(&records).unwrap_or_else(|| self.advance());
         for (record, reply) in waiting {
             let result = match refused_port(&record.sandbox, &refusals) {
                 Some(error) => Err(error),

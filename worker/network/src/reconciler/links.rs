@@ -19,7 +19,7 @@ use crate::plan::Change;
 use crate::records::Record;
 use crate::sandbox::{DeviceKind, Interface, Sandbox};
 use crate::socket::Notifications;
-use crate::state::{KernelState, LinkKind, LinkName};
+use crate::state::{KernelSettings, KernelState, LinkKind, LinkName};
 use crate::{Error, namespace};
 
 /// The links, with the notifications of the kernel about their changes.
@@ -28,6 +28,8 @@ pub(super) struct Links {
     pub(super) notifications: Notifications,
     /// The network between the nodes.
     pub(super) underlay: Underlay,
+    /// As read for the assumed state.
+    pub(super) settings: KernelSettings,
 }
 
 impl Links {
@@ -36,6 +38,7 @@ impl Links {
             kernel: KernelNetwork::open()?,
             notifications: Notifications::open()?,
             underlay: Underlay::default(),
+            settings: KernelSettings::default(),
         })
     }
 

@@ -23,6 +23,16 @@ impl Sources {
         self.install()
     }
 
+    /// Adds the senders of new ports. Returns false if only [`Self::limit`] can do that.
+    pub(super) fn add(&mut self, more: PortPolicy) -> bool {
+        let has_rules = !self.policy.senders.is_empty();
+        self.guard
+            .take_if(|it| !has_rules || it.add(&more).is_err());
+        self.policy.senders.extend(more.senders);
+        self.policy.ingress_ports.extend(more.ingress_ports);
+        self.guard.is_some()
+    }
+
     /// Restores the rules. Returns the differences.
     pub(super) fn repair(&mut self) -> Result<Difference, nft::Error> {
         match &mut self.guard {

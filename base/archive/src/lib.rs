@@ -20,6 +20,6 @@ pub use entry_path::{BadPath, components, confined};
 pub use error::Error;
 pub use extract::extract;
 pub use node::{Descriptors, Node};
-pub use packer::Packer;
+pub use packer::{Packed, Packer};
 pub use reader::{Entry, Kind, ModifiedAt, TarReader};
 pub use tree::{Ids, Replaced, Tree};

@@ -5,6 +5,7 @@
 
 mod attributes;
 mod header;
+mod small;
 
 use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, Read as _, Seek as _, SeekFrom, Write};
@@ -49,6 +50,24 @@ pub struct Packer<W: Write> {
     /// Whether all attributes, all holes and the fractions of times are written.
     is_exact: bool,
     buffer: Vec<u8>,
+    packed: Packed,
+}
+
+/// The entries below the directory of a layer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Packed {
+    pub entries: u64,
+    /// Size of the regular files, for each of their names.
+    pub bytes: u64,
+}
+
+impl Packed {
+    fn add(&mut self, stat: &Stat) {
+        self.entries += 1;
+        if FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile {
+            self.bytes += u64::try_from(stat.st_size).unwrap_or_default();
+        }
+    }
 }
 
 impl<W: Write> Packer<W> {
@@ -63,18 +82,21 @@ impl<W: Write> Packer<W> {
             is_layer: false,
             is_exact: false,
             buffer: Vec::new(),
+            packed: Packed::default(),
         }
     }
 
     /// Writes the archive of a layer, whose files have the format of overlayfs. `is_opaque` is true if
     /// it hides those below it. No program may change the files meanwhile.
-    pub fn layer(mut self, files: &Node, is_opaque: bool) -> io::Result<W> {
+    pub fn layer(mut self, files: &Node, is_opaque: bool) -> io::Result<Packed> {
         self.is_layer = true;
         if is_opaque {
             self.marker(OPAQUE)?;
         }
         self.tree(b".", files)?;
-        self.finish()
+        let packed = self.packed;
+        self.finish()?.flush()?;
+        Ok(packed)
     }
 
     /// Writes the archive of a directory from which [`Tree::exact`](crate::Tree::exact) restores it.
@@ -121,8 +143,18 @@ impl<W: Write> Packer<W> {
                 .map(|name| size_of_val(name) + name.len())
                 .sum();
             self.names_bytes += bytes;
-            for name in &names {
-                self.child(&child_path(path, name), name, directory, depth)?;
+            for names in names.chunks(small::FILES_MAX) {
+                let mut read = match self.is_layer {
+                    true => small::read(directory, names, self.ids).into_iter(),
+                    false => Vec::new().into_iter(),
+                };
+                for name in names {
+                    let path = child_path(path, name);
+                    match read.next().flatten() {
+                        Some(file) => self.small_file(&path, &file)?,
+                        None => self.child(&path, name, directory, depth)?,
+                    }
+                }
             }
             self.names_bytes -= bytes;
         }
@@ -138,12 +170,14 @@ impl<W: Write> Packer<W> {
         if self.is_layer
             && let Some((stat, file)) = open_plain(directory, name)
         {
+            self.packed.add(&stat);
             return self.file(path, &stat, file);
         }
         let node = match Node::at(directory, name) {
             Err(error) if is_gone(&error) => return Ok(()),
             node => node.map_err(|e| at(path, e))?,
         };
+        self.packed.add(node.stat());
         if self.is_layer && node.kind() == FileType::CharacterDevice && node.stat().st_rdev == 0 {
             return self.whiteout(path);
         }

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -243,7 +242,7 @@ impl StoreDir {
         let files = self.layer(layer).join(FILES);
         let create = || -> io::Result<Digest> {
             let file = tempfile::NamedTempFile::new_in(self.tmp())?;
-            let (digest, _) = pack(&files, false, file.as_file())?;
+            let (digest, ..) = pack(&files, false, file.as_file())?;
             file.persist(&path)?;
             Ok(digest)
         };
@@ -261,35 +260,10 @@ impl StoreDir {
     }
 }
 
-/// The total size of the files of a layer, and the number of its entries.
-fn measure(files: &Path) -> io::Result<(u64, u64)> {
-    let (mut bytes, mut entries) = (0, 0);
-    let mut directories = vec![files.to_owned()];
-    while let Some(directory) = directories.pop() {
-        for entry in std::fs::read_dir(&directory)? {
-            let entry = entry?;
-            let metadata = entry.metadata()?;
-            entries += 1;
-            if metadata.is_dir() {
-                directories.push(entry.path());
-            } else if metadata.is_file() {
-                bytes += metadata.len();
-            }
-        }
-    }
-    Ok((bytes, entries))
-}
-
 /// Determines everything about a layer without writing its archive.
 fn describe(files: &Path) -> io::Result<(LayerRecord, Digest)> {
-    let ((digest, archive_bytes), (bytes, entries)) = std::thread::scope(|scope| {
-        let measuring = std::thread::Builder::new().spawn_scoped(scope, || measure(files))?;
-        let packed = pack(files, false, io::sink())?;
-        let measured = measuring
-            .join()
-            .unwrap_or_else(|panic| resume_unwind(panic))?;
-        io::Result::Ok((packed, measured))
-    })?;
+    let (digest, archive_bytes, archive::Packed { bytes, entries }) =
+        pack(files, false, io::sink())?;
     let archive = ArchiveRecord {
         digest,
         bytes: archive_bytes,

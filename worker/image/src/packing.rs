@@ -3,20 +3,25 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use archive::{Descriptors, Ids, Node, Packer};
+use archive::{Descriptors, Ids, Node, Packed, Packer};
 use oci::{Digest, Hasher};
 
-/// Writes the archive of a layer, which hides those below it if it is opaque. Returns its digest and size.
-/// Both only depend on the files.
-pub(crate) fn pack(files: &Path, is_opaque: bool, out: impl Write) -> io::Result<(Digest, u64)> {
+/// Writes the archive of a layer, which hides those below it if it is opaque. Returns its digest and size,
+/// which only depend on the files.
+pub(crate) fn pack(
+    files: &Path,
+    is_opaque: bool,
+    out: impl Write,
+) -> io::Result<(Digest, u64, Packed)> {
     let mut writer = HashingWriter {
         out,
         hasher: Hasher::default(),
     };
     let files = Node::at(rustix::fs::CWD, files)?;
     let packer = Packer::new(&mut writer, Descriptors::open()?, Ids::default());
-    packer.layer(&files, is_opaque)?.flush()?;
-    Ok(writer.hasher.finish())
+    let packed = packer.layer(&files, is_opaque)?;
+    let (digest, bytes) = writer.hasher.finish();
+    Ok((digest, bytes, packed))
 }
 
 struct HashingWriter<W> {

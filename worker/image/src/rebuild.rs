@@ -103,7 +103,7 @@ impl ImageStore {
         let (path, unfinished) = (dir.join(ARCHIVE), dir.join("archive.tmp"));
         let create = || -> io::Result<ArchiveRecord> {
             let file = File::create(&unfinished)?;
-            let (digest, bytes) = pack(&dir.join(FILES), is_opaque, &file)?;
+            let (digest, bytes, _) = pack(&dir.join(FILES), is_opaque, &file)?;
             file.sync_all()?;
             std::fs::rename(&unfinished, &path)?;
             Ok(ArchiveRecord {

@@ -200,3 +200,34 @@ fn owners_are_those_of_the_user_namespace() {
         }
     }
 }
+
+/// Layers read their small files in another way than other archives.
+#[test]
+fn layer_has_the_same_bytes_as_a_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut expected = Packed::default();
+    for number in 0..300_u16 {
+        let path = dir.path().join(format!("{number:03}"));
+        let mut bytes = u64::from(number) * 40;
+        match number % 50 {
+            7 => std::fs::create_dir(&path).unwrap(),
+            8 => symlink("000", &path).unwrap(),
+            9 => std::fs::hard_link(dir.path().join("001"), &path).unwrap(),
+            _ => std::fs::write(&path, vec![number as u8; bytes as usize]).unwrap(),
+        }
+        if number % 50 == 10 {
+            let _ = rustix::fs::setxattr(&path, "user.a", b"b", XattrFlags::empty());
+        }
+        match number % 50 {
+            7 | 8 => bytes = 0,
+            9 => bytes = 40,
+            _ => {}
+        }
+        expected.entries += 1;
+        expected.bytes += bytes;
+    }
+    let mut layer = Vec::new();
+    let packer = Packer::new(&mut layer, Descriptors::open().unwrap(), Ids::default());
+    assert_eq!(packer.layer(&open(dir.path()), false).unwrap(), expected);
+    assert!(layer == pack(b".", dir.path()));
+}

@@ -52,7 +52,16 @@ impl Tree {
         // change updates the time.
         self.remove_other_xattrs(file.as_fd(), entry)?;
         let (uid, gid) = self.owner(entry)?;
-        rustix::fs::fchown(file, uid, gid)
+        let change_owner = |stat: rustix::fs::Stat| {
+            let now = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
+            // Even the same owner would write the inode.
+            match (uid.unwrap_or(now.0), gid.unwrap_or(now.1)) == now {
+                true => Ok(()),
+                false => rustix::fs::fchown(file, uid, gid),
+            }
+        };
+        rustix::fs::fstat(file)
+            .and_then(change_owner)
             .and_then(|()| rustix::fs::fchmod(file, Mode::from_raw_mode(entry.mode)))
             .map_err(|e| self.failed("set the owner of a file in", e))?;
         for (name, value) in &entry.xattrs {

@@ -1,0 +1,69 @@
+//! Reads the small files of a layer with two threads, because system calls take most of the time of its archive.
+
+use std::io::{self, Read as _, Write};
+use std::panic::resume_unwind;
+
+use rustix::fs::Stat;
+use tar::EntryType;
+
+use super::attributes::attributes;
+use super::{Packer, open_plain};
+use crate::{Ids, Node};
+
+/// Number of files that are read at once.
+pub(super) const FILES_MAX: usize = 128;
+/// Number of files that take longer than the start of a thread.
+const SHARED_FILES_MIN: usize = 32;
+/// Size of a file with its attributes. Each directory above the current one can hold a batch.
+const BYTES_MAX: usize = 8 << 10;
+
+/// A regular file with a single name.
+pub(super) struct SmallFile {
+    stat: Stat,
+    records: Vec<u8>,
+    content: Vec<u8>,
+}
+
+/// Reads those of the names that are small files. The packer handles the others, and reports errors.
+pub(super) fn read(directory: &Node, names: &[Vec<u8>], ids: Ids) -> Vec<Option<SmallFile>> {
+    let read_all = |names: &[Vec<u8>]| -> Vec<_> {
+        let files = names.iter().map(|name| read_one(directory, name, ids));
+        files.collect()
+    };
+    if names.len() < SHARED_FILES_MIN {
+        return read_all(names);
+    }
+    let (front, back) = names.split_at(names.len() / 2);
+    std::thread::scope(|scope| {
+        let second = std::thread::Builder::new().spawn_scoped(scope, || read_all(back));
+        let mut files = read_all(front);
+        if let Ok(second) = second {
+            files.extend(second.join().unwrap_or_else(|panic| resume_unwind(panic)));
+        }
+        files
+    })
+}
+
+fn read_one(directory: &Node, name: &[u8], ids: Ids) -> Option<SmallFile> {
+    let (stat, mut file) = open_plain(directory, name)?;
+    let size = usize::try_from(stat.st_size).ok();
+    let mut content = vec![0; size.filter(|size| *size <= BYTES_MAX)?];
+    file.read_exact(&mut content).ok()?;
+    let records = attributes(&file, ids).ok()?;
+    (content.len() + records.len() <= BYTES_MAX).then_some(SmallFile {
+        stat,
+        records,
+        content,
+    })
+}
+
+impl<W: Write> Packer<W> {
+    pub(super) fn small_file(&mut self, path: &[u8], file: &SmallFile) -> io::Result<()> {
+        let size = file.content.len() as u64;
+        self.packed.add(&file.stat);
+        self.extended(&file.records)?;
+        self.header(path, EntryType::Regular, &file.stat, b"", size)?;
+        self.out.write_all(&file.content)?;
+        self.pad(size)
+    }
+}

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fs::{File, Permissions};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, symlink};
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -191,7 +192,8 @@ impl Slot {
             .mode(0o755)
             .create(&files)
             .map_err(failed)?;
-        if !changes.changed.is_empty() || !changes.removed.is_empty() {
+        let has_changes = !changes.changed.is_empty() || !changes.removed.is_empty();
+        if has_changes {
             drop(std::fs::remove_file(&index));
             for path in &changes.removed {
                 remove_tree(&files.join(path)).map_err(failed)?;
@@ -201,21 +203,18 @@ impl Slot {
                 drop(remove_tree(&files));
                 return Err(error);
             }
-            let text = serde_json::to_vec(&self.copy).map_err(|e| failed(e.into()))?;
-            std::fs::write(&index, text).map_err(failed)?;
         }
-        let content = self.copy.values().map(|copied| {
-            let file = &copied.file;
-            (&file.path, &file.kind, file.mode, copied.digest)
+        let save = || std::fs::write(&index, serde_json::to_vec(&self.copy)?);
+        let identity = std::thread::scope(|scope| {
+            let saving = has_changes.then(|| std::thread::Builder::new().spawn_scoped(scope, save));
+            let identity = identity(&self.copy);
+            if let Some(saving) = saving.transpose()? {
+                saving.join().unwrap_or_else(|panic| resume_unwind(panic))?;
+            }
+            Ok(identity)
         });
-        let content: Vec<_> = content.collect();
-        let mut identity = serde_json::to_vec(&content).expect("texts and numbers become JSON");
-        // Without hard links, it stays that of stored keys.
-        for (name, first) in sync::links(&self.copy) {
-            identity.extend(format!("\0{name}\0{first}").bytes());
-        }
         Ok(Context {
-            identity: Digest::of(&identity),
+            identity: identity.map_err(failed)?,
             files,
             transferred: self.copy,
             _owner: Box::new(self.lock),
@@ -271,6 +270,21 @@ impl Slot {
         }
         Ok(())
     }
+}
+
+/// Digest of everything in a copy.
+fn identity(copy: &Copy) -> Digest {
+    let content = copy.values().map(|copied| {
+        let file = &copied.file;
+        (&file.path, &file.kind, file.mode, copied.digest)
+    });
+    let content: Vec<_> = content.collect();
+    let mut identity = serde_json::to_vec(&content).expect("texts and numbers become JSON");
+    // Without hard links, it stays that of stored keys.
+    for (name, first) in sync::links(copy) {
+        identity.extend(format!("\0{name}\0{first}").bytes());
+    }
+    Digest::of(&identity)
 }
 
 fn missing() -> Error {

@@ -19,6 +19,7 @@ use crate::error::Error;
 use crate::mode::FileMode;
 use crate::selection::{Selected, copied_xattrs, exclusions, select};
 use crate::step::CopyStep;
+use crate::walk::Found;
 
 /// Mode of directories that no source has.
 const DIRECTORY_MODE: u32 = 0o755;
@@ -189,7 +190,7 @@ impl<'a> Copier<'a> {
         let node = source
             .open(&one.path, OFlags::PATH)
             .map_err(io::Error::from);
-        let node = node.and_then(Node::new).map_err(failed)?;
+        let node = Found::from(node.and_then(Node::new).map_err(failed)?);
         let name = one.path.rsplit('/').next().unwrap_or_default();
         let destination = step.destination.trim_end_matches('/');
         let destination = self.parents(source, one, node.is_directory(), destination)?;
@@ -231,14 +232,14 @@ impl<'a> Copier<'a> {
                 let node = node.and_then(Node::new);
                 let node = node.map_err(|error| Error::file("read", parent.as_ref(), error))?;
                 let place = self.place(&path)?;
-                self.entry(&node, place.as_bytes())?;
+                self.entry(&node.into(), place.as_bytes())?;
             }
         }
         Ok(path)
     }
 
     /// Copies something that is not a directory, with the directories above it.
-    fn file(&mut self, node: &Node, path: &str) -> Result<(), Error> {
+    fn file(&mut self, node: &Found, path: &str) -> Result<(), Error> {
         let existing = self.target.open(path, OFlags::PATH | OFlags::DIRECTORY);
         if existing.is_ok() {
             let problem = format!("cannot replace to directory {path} with file");
@@ -332,7 +333,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies a single file, directory or link.
-    fn entry(&mut self, node: &Node, path: &[u8]) -> Result<(), Error> {
+    fn entry(&mut self, node: &Found, path: &[u8]) -> Result<(), Error> {
         let stat = node.stat();
         let failed = |error: io::Error| {
             let path = String::from_utf8_lossy(path).into_owned();
@@ -344,7 +345,7 @@ impl<'a> Copier<'a> {
             FileType::RegularFile => Kind::File,
             FileType::Directory => Kind::Directory,
             FileType::Symlink => Kind::Symlink {
-                target: readlinkat(node, c"", Vec::new())
+                target: readlinkat(node.node().map_err(failed)?, c"", Vec::new())
                     .map_err(|errno| failed(errno.into()))?
                     .into_bytes(),
             },

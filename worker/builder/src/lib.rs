@@ -52,6 +52,7 @@ mod squash;
 mod step;
 mod sync;
 mod view;
+mod walk;
 
 pub use builder::Builder;
 pub use client::{

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::sync::Arc;
 
 use archive::{Descriptors, Node};
 use dockerfile::{Ignore, PathPattern, is_pattern};
@@ -14,9 +13,8 @@ use rustix::io::Errno;
 use types::container_spec::clean_path;
 
 use crate::error::Error;
+use crate::walk::{Found, walk};
 
-/// Maximum number of directories in each other.
-const DEPTH_MAX: usize = 256;
 const READ_BYTES: usize = 128 << 10;
 /// The extended attribute with the capabilities of a program.
 const CAPABILITY: &str = "security.capability";
@@ -156,7 +154,7 @@ fn below(
     found: &mut Vec<String>,
 ) -> io::Result<()> {
     let directory = Node::new(source.open(start, OFlags::PATH)?)?;
-    walk(&directory, &mut |path, _| {
+    walk(&directory.into(), &mut |path, _| {
         if let Ok(path) = std::str::from_utf8(path)
             && pattern.matches(path)
         {
@@ -167,45 +165,9 @@ fn below(
     })
 }
 
-/// Receives the path of a file below the start. Returns whether a directory is entered.
-pub(crate) type Visit<'a> = dyn FnMut(&[u8], &Arc<Node>) -> io::Result<bool> + 'a;
-
-/// Visits everything below a directory in a fixed order, directories before their files. Follows no links.
-pub(crate) fn walk(directory: &Node, visit: &mut Visit<'_>) -> io::Result<()> {
-    fn enter(
-        directory: &Node,
-        path: &mut Vec<u8>,
-        depth: usize,
-        visit: &mut Visit<'_>,
-    ) -> io::Result<()> {
-        if depth > DEPTH_MAX {
-            let reason = format!("a file lies more than {DEPTH_MAX} directories deep");
-            return Err(io::Error::new(io::ErrorKind::InvalidFilename, reason));
-        }
-        for name in directory.names()? {
-            let node = Arc::new(Node::at(directory, name.as_slice())?);
-            let length = path.len();
-            if length > 0 {
-                path.push(b'/');
-            }
-            path.extend_from_slice(&name);
-            if visit(path, &node)? && node.is_directory() {
-                enter(&node, path, depth + 1, visit)?;
-            }
-            path.truncate(length);
-        }
-        Ok(())
-    }
-    if directory.is_directory() {
-        enter(directory, &mut Vec::new(), 1, visit)
-    } else {
-        Ok(())
-    }
-}
-
 /// Whether patterns leave out a file, or a directory with everything in it. They are relative to the copied
 /// directory.
-pub(crate) fn is_excluded(excluded: &Ignore, path: &[u8], node: &Node) -> io::Result<bool> {
+pub(crate) fn is_excluded(excluded: &Ignore, path: &[u8], node: &Found) -> io::Result<bool> {
     let path = String::from_utf8_lossy(path);
     let mut is_needed = excluded.line(&path).is_none();
     if !is_needed && !excluded.skips_below(&path) {
@@ -250,10 +212,10 @@ pub(crate) fn digest(
     };
     for one in selected {
         let mut add = || -> io::Result<()> {
-            let start = Node::new(source.open(&one.path, OFlags::PATH)?)?;
+            let start = Node::new(source.open(&one.path, OFlags::PATH)?)?.into();
             for (parent, _) in one.kept_parents() {
                 let node = Node::new(source.open(parent, OFlags::PATH)?)?;
-                files.add(parent.as_bytes(), &node, None)?;
+                files.add(parent.as_bytes(), &node.into(), None)?;
             }
             files.add(one.path.as_bytes(), &start, known(&one.path))?;
             walk(&start, &mut |path, node| {
@@ -281,7 +243,7 @@ struct FilesHasher {
 
 impl FilesHasher {
     /// Adds a file. It is read unless the digest of its `content` is known.
-    fn add(&mut self, path: &[u8], node: &Node, content: Option<Digest>) -> io::Result<()> {
+    fn add(&mut self, path: &[u8], node: &Found, content: Option<Digest>) -> io::Result<()> {
         let stat = node.stat();
         let size = if node.is_directory() { 0 } else { stat.st_size };
         let facts = format!(
@@ -307,7 +269,7 @@ impl FilesHasher {
                 }
             }
             FileType::Symlink => {
-                let target = readlinkat(node, c"", Vec::new())?;
+                let target = readlinkat(node.node()?, c"", Vec::new())?;
                 self.hasher.update(target.as_bytes());
             }
             _ => {}
@@ -325,7 +287,7 @@ impl FilesHasher {
     }
 
     /// Adds the extended attributes of a regular file, and returns the digest of its content.
-    fn read(&mut self, node: &Node) -> io::Result<Digest> {
+    fn read(&mut self, node: &Found) -> io::Result<Digest> {
         let (mut file, mut hasher) = (node.open_file(&self.descriptors)?, Hasher::default());
         for (name, value) in copied_xattrs(&file) {
             self.add_property(&name, &value);

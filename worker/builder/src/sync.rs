@@ -1,6 +1,6 @@
 //! Compares the files of a context with their copy. No I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use dockerfile::PathPattern;
 use oci::Digest;
@@ -41,16 +41,17 @@ pub(crate) struct Changes {
 /// Compares a listing with a copy, from which all other files are removed.
 pub(crate) fn compare(copy: &mut Copy, listing: &Listing) -> Changes {
     let mut changes = Changes::default();
-    let mut kept = Copy::new();
+    let mut kept = Vec::new();
     for (number, file) in (0_u32..).zip(&listing.files) {
-        let old = copy.remove(&file.path);
+        let old = copy.remove_entry(&file.path);
         match old {
-            Some(old) if is_same(&old, file) => {
-                kept.insert(file.path.clone(), old);
+            Some((path, old)) if is_same(&old, file) => {
+                kept.push((path, old));
                 continue;
             }
             // A directory stays, because its files can be the same.
-            Some(old) if old.file.kind == FileKind::Directory && file.kind == old.file.kind => {}
+            Some((_, old))
+                if old.file.kind == FileKind::Directory && file.kind == old.file.kind => {}
             Some(_) => changes.removed.push(file.path.clone()),
             None => {}
         }
@@ -58,7 +59,7 @@ pub(crate) fn compare(copy: &mut Copy, listing: &Listing) -> Changes {
     }
     changes
         .removed
-        .extend(std::mem::replace(copy, kept).into_keys());
+        .extend(std::mem::replace(copy, Copy::from_iter(kept)).into_keys());
     changes.removed.sort_unstable_by(|a, b| b.cmp(a));
     changes
 }
@@ -81,7 +82,7 @@ pub(crate) fn copied(file: &ContextFile, digest: Option<Digest>, listed_at_ns: u
 /// The further names of files with hard links, each with the first name. Files of different file systems can
 /// have the same inode number, so everything else must be equal too.
 pub(crate) fn links(copy: &Copy) -> Vec<(&str, &str)> {
-    let (mut first_names, mut links) = (BTreeMap::new(), Vec::new());
+    let (mut first_names, mut links) = (HashMap::with_capacity(copy.len()), Vec::new());
     for (path, CopiedFile { file, digest, .. }) in copy {
         if digest.is_none() || file.inode == 0 {
             continue;
@@ -118,7 +119,8 @@ pub(crate) fn check(listing: &Listing) -> Result<(), String> {
             "the context has more than {FILES_MAX} files: add a .dockerignore file"
         ));
     }
-    let mut known: BTreeMap<&str, bool> = BTreeMap::from([("", true)]);
+    let mut known = HashMap::with_capacity(listing.files.len() + 1);
+    known.insert("", true);
     for file in &listing.files {
         let path = file.path.as_str();
         let refuse = |problem: &str| Err(format!("the context has the file {path:?}, {problem}"));

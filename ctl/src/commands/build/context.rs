@@ -231,12 +231,11 @@ pub(super) fn list(directory: &Path, ignore: &Ignore) -> Result<Listed, Error> {
 
 fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> Result<(), Error> {
     let entries = std::fs::read_dir(directory).map_err(|source| failed(directory, source))?;
-    let names = entries.map(|entry| entry.map(|entry| entry.file_name()));
-    let names: Result<Vec<_>, _> = names.collect();
-    let mut names = names.map_err(|source| failed(directory, source))?;
-    names.sort_unstable();
-    for name in names {
-        let full = directory.join(&name);
+    let entries = entries.map(|entry| entry.map(|entry| (entry.file_name(), entry)));
+    let entries: Result<Vec<_>, _> = entries.collect();
+    let mut entries = entries.map_err(|source| failed(directory, source))?;
+    entries.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    for (name, entry) in entries {
         let (is_text, name) = (name.to_str().is_some(), name.to_string_lossy());
         let path = if parent.is_empty() {
             name.into_owned()
@@ -251,15 +250,15 @@ fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> 
             listed.unlisted.extend((!is_ignored).then_some(path));
             continue;
         }
-        let metadata = full
-            .symlink_metadata()
-            .map_err(|source| failed(&full, source))?;
+        let metadata = entry
+            .metadata()
+            .map_err(|source| failed(&entry.path(), source))?;
         let kind = metadata.file_type();
         if !(kind.is_dir() || kind.is_file() || kind.is_symlink()) || is_ignored && !kind.is_dir() {
             continue;
         }
         let link_target = if kind.is_symlink() {
-            std::fs::read_link(&full).map_err(|source| failed(&full, source))?
+            std::fs::read_link(entry.path()).map_err(|source| failed(&entry.path(), source))?
         } else {
             PathBuf::new()
         };
@@ -274,7 +273,7 @@ fn add(directory: &Path, parent: &str, ignore: &Ignore, listed: &mut Listed) -> 
             inode: metadata.ino(),
         });
         if kind.is_dir() {
-            add(&full, &path, ignore, listed)?;
+            add(&entry.path(), &path, ignore, listed)?;
             if is_ignored && listed.files.len() == before + 1 {
                 // It has no exception.
                 listed.files.pop();

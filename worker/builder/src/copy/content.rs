@@ -2,7 +2,6 @@
 
 use std::io;
 use std::panic::resume_unwind;
-use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 
 use archive::Node;
@@ -10,18 +9,19 @@ use rustix::fs::{FileType, OFlags};
 
 use super::Copier;
 use crate::error::Error;
-use crate::selection::{is_excluded, walk};
+use crate::selection::is_excluded;
+use crate::walk::{Found, walk};
 
-/// Number of files that a thread copies in a row. Each one is an open descriptor, but with fewer, the threads
-/// often wait for the lock of the same directory.
-const BATCH_FILES_MAX: usize = 64;
+/// Number of files that a thread copies in a row. With fewer, the threads often wait for the lock of the
+/// same directory.
+const BATCH_FILES_MAX: usize = 128;
 
 /// Regular files without hard links, and their paths in existing directories. Their order has no effect.
-type Batch = Vec<(Arc<Node>, Vec<u8>)>;
+type Batch = Vec<(Found, Vec<u8>)>;
 
 impl Copier<'_> {
     /// Copies everything in a directory.
-    pub(super) fn content(&mut self, directory: &Node, destination: &str) -> Result<(), Error> {
+    pub(super) fn content(&mut self, directory: &Found, destination: &str) -> Result<(), Error> {
         let existing = self.target.open(destination, OFlags::PATH);
         if let Ok(existing) = existing
             && !Node::new(existing).is_ok_and(|node| node.is_directory())
@@ -49,7 +49,7 @@ impl Copier<'_> {
     /// Copies everything in a directory, except the files for which the second thread has time.
     fn share(
         &mut self,
-        directory: &Node,
+        directory: &Found,
         destination: &str,
         batches: &SyncSender<Batch>,
     ) -> Result<(), Error> {
@@ -62,7 +62,7 @@ impl Copier<'_> {
             let path = [destination.as_bytes(), b"/", path].concat();
             let has_links = node.stat().st_nlink > 1 || self.linked.contains_key(&path);
             if node.kind() == FileType::RegularFile && !has_links {
-                batch.push((Arc::clone(node), path));
+                batch.push((node.clone(), path));
             } else {
                 result = self.entry(node, &path);
             }

@@ -19,7 +19,8 @@ use crate::job::Job;
 use crate::remote::{Remote, RemoteKind};
 use crate::request::ContextSource;
 use crate::resources::BuildResources;
-use crate::selection::{self, walk};
+use crate::selection;
+use crate::walk::walk;
 
 pub(super) const DOCKERFILE: &str = "Dockerfile";
 const IGNORE: &str = ".dockerignore";
@@ -122,7 +123,7 @@ fn read(root: &LayerMount, path: &str) -> Option<Vec<u8>> {
 fn remove_ignored(fetched: &Fetched, ignore: &Ignore) -> io::Result<()> {
     let mut ignored = Vec::new();
     walk(
-        &Node::at(rustix::fs::CWD, &fetched.files)?,
+        &Node::at(rustix::fs::CWD, &fetched.files)?.into(),
         &mut |path, node| {
             if ignore.line(&String::from_utf8_lossy(path)).is_some() {
                 ignored.push((

@@ -9,7 +9,7 @@ use rustix::fs::{
     AtFlags, FileType, Gid, Mode, Uid, XattrFlags, chownat, fchmod, fgetxattr, fsetxattr,
 };
 
-use crate::selection::walk;
+use crate::walk::walk;
 
 /// The extended attribute with the capabilities of a program.
 const CAPABILITY: &str = "security.capability";
@@ -21,10 +21,10 @@ pub(super) fn restore(layer: &Path, ids: Ids) -> io::Result<()> {
     let (root, descriptors) = (Node::at(rustix::fs::CWD, layer)?, Descriptors::open()?);
     restore_file(&root, ids, &descriptors)?;
     let mut linked = BTreeSet::new();
-    walk(&root, &mut |_, node| {
+    walk(&root.into(), &mut |_, node| {
         let stat = node.stat();
         if node.is_directory() || stat.st_nlink < 2 || linked.insert(stat.st_ino) {
-            restore_file(node, ids, &descriptors)?;
+            restore_file(&*node.node()?, ids, &descriptors)?;
         }
         Ok(true)
     })

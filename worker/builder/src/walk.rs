@@ -1,0 +1,110 @@
+//! Visits the files of a layer or context, which no program changes meanwhile.
+
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+
+use archive::{Descriptors, Node};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, openat, statat};
+
+/// Maximum number of directories in each other.
+const DEPTH_MAX: usize = 256;
+
+/// A file of any type. Most regular files are never opened, or only once.
+#[derive(Clone, Debug)]
+pub(crate) enum Found {
+    Regular {
+        directory: Arc<Node>,
+        name: Vec<u8>,
+        stat: Stat,
+    },
+    Open(Arc<Node>),
+}
+
+impl From<Node> for Found {
+    fn from(node: Node) -> Self {
+        Self::Open(Arc::new(node))
+    }
+}
+
+impl Found {
+    fn at(directory: &Arc<Node>, name: Vec<u8>) -> io::Result<Self> {
+        let stat = statat(directory, name.as_slice(), AtFlags::SYMLINK_NOFOLLOW)?;
+        if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
+            return Node::at(directory, name).map(Self::from);
+        }
+        let directory = Arc::clone(directory);
+        Ok(Self::Regular {
+            directory,
+            name,
+            stat,
+        })
+    }
+
+    pub(crate) fn stat(&self) -> &Stat {
+        match self {
+            Self::Regular { stat, .. } => stat,
+            Self::Open(node) => node.stat(),
+        }
+    }
+
+    pub(crate) fn kind(&self) -> FileType {
+        FileType::from_raw_mode(self.stat().st_mode)
+    }
+
+    pub(crate) fn is_directory(&self) -> bool {
+        self.kind() == FileType::Directory
+    }
+
+    pub(crate) fn node(&self) -> io::Result<Arc<Node>> {
+        match self {
+            Self::Regular {
+                directory, name, ..
+            } => Node::at(directory, name.as_slice()).map(Arc::new),
+            Self::Open(node) => Ok(Arc::clone(node)),
+        }
+    }
+
+    /// Opens a regular file for reading.
+    pub(crate) fn open_file(&self, descriptors: &Descriptors) -> io::Result<File> {
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        match self {
+            Self::Regular {
+                directory, name, ..
+            } => Ok(openat(directory, name.as_slice(), flags, Mode::empty())?.into()),
+            Self::Open(node) => node.open_file(descriptors),
+        }
+    }
+}
+
+/// Receives the path of a file below the start. Returns whether a directory is entered.
+pub(crate) type Visit<'a> = dyn FnMut(&[u8], &Found) -> io::Result<bool> + 'a;
+
+/// Visits everything below a directory in a fixed order, directories before their files. Follows no links.
+pub(crate) fn walk(directory: &Found, visit: &mut Visit<'_>) -> io::Result<()> {
+    enter(directory, &mut Vec::new(), 1, visit)
+}
+
+fn enter(found: &Found, path: &mut Vec<u8>, depth: usize, visit: &mut Visit<'_>) -> io::Result<()> {
+    if !found.is_directory() {
+        return Ok(());
+    }
+    if depth > DEPTH_MAX {
+        let reason = format!("a file lies more than {DEPTH_MAX} directories deep");
+        return Err(io::Error::new(io::ErrorKind::InvalidFilename, reason));
+    }
+    let directory = found.node()?;
+    for name in directory.names()? {
+        let length = path.len();
+        if length > 0 {
+            path.push(b'/');
+        }
+        path.extend_from_slice(&name);
+        let found = Found::at(&directory, name)?;
+        if visit(path, &found)? {
+            enter(&found, path, depth + 1, visit)?;
+        }
+        path.truncate(length);
+    }
+    Ok(())
+}

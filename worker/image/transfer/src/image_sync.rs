@@ -1,8 +1,16 @@
 //! Writes new images to disk in the background, and completes those of the first versions.
 
+use std::time::Duration;
+
 use background::blocking;
 use image::ImageStore;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+
+/// Time without changes before the files are written. A build adds its image right after its last layer, and its small
+/// writes would wait for all files of the layer.
+const QUIET: Duration = Duration::from_millis(100);
+const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Writes new images to disk until `stop`. See [`ImageStore::sync`].
 pub async fn sync_images(images: ImageStore, stop: CancellationToken) {
@@ -18,8 +26,11 @@ pub async fn sync_images(images: ImageStore, stop: CancellationToken) {
             tracing::error!(error = %executor::Error::fatal(&error), "failed to write images to disk");
         }
         tokio::select! {
-            () = stop.cancelled() => return,
+            biased;
             Ok(()) = changes.changed() => {}
+            () = stop.cancelled() => return,
         }
+        let quiet = async { while let Ok(Ok(())) = timeout(QUIET, changes.changed()).await {} };
+        stop.run_until_cancelled(timeout(DELAY_MAX, quiet)).await;
     }
 }

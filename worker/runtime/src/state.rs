@@ -204,7 +204,8 @@ pub fn read<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option<T>> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error).during(Step::Shim, path.display()),
     };
-    let mut text = Vec::new();
+    // Most of these files need a single read.
+    let mut text = Vec::with_capacity(1024);
     file.take(FILE_BYTES_MAX)
         .read_to_end(&mut text)
         .during(Step::Shim, path.display())?;

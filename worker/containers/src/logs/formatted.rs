@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use background::blocking;
 use executor::Error;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
@@ -56,17 +55,20 @@ impl Shared {
 }
 
 fn chunks(first: Fill) -> BoxStream<'static, Result<Vec<u8>, Error>> {
-    let steps = stream::unfold(Rest(Some(first)), |Rest(fill)| async move {
-        let fill = fill?;
-        let (chunk, filled) = blocking(move || {
+    let start = |fill: Fill| {
+        tokio::task::spawn_blocking(move || {
             let mut chunk = Vec::new();
             let filled = fill(&mut chunk);
             (chunk, filled)
         })
-        .await;
+    };
+    let steps = stream::unfold(Some(start(first)), move |filling| async move {
+        let failed = |error| (Vec::new(), Err(Error::fatal(&error)));
+        let (chunk, filled) = filling?.await.unwrap_or_else(failed);
+        // The next chunk is filled while this one is sent.
         let (rest, error) = match filled {
-            Ok(rest) => (rest, None),
-            Err(error) => (Rest(None), Some(Err(error))),
+            Ok(Rest(fill)) => (fill.map(start), None),
+            Err(error) => (None, Some(Err(error))),
         };
         let chunk = (!chunk.is_empty()).then_some(Ok(chunk));
         Some((stream::iter(chunk.into_iter().chain(error)), rest))

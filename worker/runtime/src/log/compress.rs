@@ -139,6 +139,15 @@ impl LogFile {
 }
 
 impl Read for LogFile {
+    #[inline]
+    fn read_exact(&mut self, buffer: &mut [u8]) -> io::Result<()> {
+        match self {
+            // Mostly a copy from its buffer.
+            Self::Plain(file) => file.read_exact(buffer),
+            Self::Compressed { .. } => self.take(u64::MAX).read_exact(buffer),
+        }
+    }
+
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Plain(file) => file.read(buffer),

@@ -162,37 +162,29 @@ impl Reader {
     /// Opens the file of the position, or the oldest later one if it was removed.
     fn open_file(&mut self) -> io::Result<bool> {
         loop {
+            match LogFile::open(&self.dir, self.position.file) {
+                Ok(mut file) => {
+                    file.seek(self.position.offset)?;
+                    self.file = Some(file);
+                    return Ok(true);
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
             let numbers = match file_numbers(&self.dir) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
                 numbers => numbers?,
             };
             let Some(number) = numbers
                 .into_iter()
-                .find(|number| *number >= self.position.file)
+                .find(|number| *number > self.position.file)
             else {
                 return Ok(false);
             };
-            if number != self.position.file {
-                self.position = Position {
-                    file: number,
-                    offset: 0,
-                };
-            }
-            match LogFile::open(&self.dir, number) {
-                Ok(mut file) => {
-                    file.seek(self.position.offset)?;
-                    self.file = Some(file);
-                    return Ok(true);
-                }
-                // Removed by rotation since the listing.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    self.position = Position {
-                        file: number + 1,
-                        offset: 0,
-                    };
-                }
-                Err(error) => return Err(error),
-            }
+            self.position = Position {
+                file: number,
+                offset: 0,
+            };
         }
     }
 

@@ -3,12 +3,14 @@
 //! A container determines the content of its directory, such as millions of files or a very deep
 //! tree. The directory is therefore moved to the trash first, which is fast, and then removed by
 //! the shim program, whose failure does not affect the daemon. Directories that cannot be removed
-//! remain in the trash and are logged; the next daemon tries again.
+//! remain in the trash and are logged; the next daemon tries again. The daemon itself only removes
+//! the few files of a container that has hardly written any.
 
 use super::Error;
 use super::program::ShimProgram;
 use files::failed_to;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -17,6 +19,11 @@ use std::time::Duration;
 const DIR: &str = ".trash";
 /// How long a caller waits for a removal, which then continues in the background.
 const WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Size of a directory whose space nobody waits for.
+const SMALL_BYTES_MAX: u64 = 256 << 10;
+/// Size for which each entry counts at least.
+const ENTRY_BYTES_MIN: u64 = 4 << 10;
 
 /// The directories of removed containers.
 #[derive(Debug)]
@@ -46,7 +53,7 @@ impl Trash {
         Ok(trash)
     }
 
-    /// Removes the directory of a container. Blocks until it is removed, with a time limit.
+    /// Removes the directory of a container. Blocks until a large one is removed, with a time limit.
     pub(super) fn discard(&self, dir: &Path) {
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         // The ID may be reused before the directory is removed.
@@ -59,6 +66,9 @@ impl Trash {
             // If the disk has no space for another name, the directory is removed in place.
             Err(_) => dir.to_owned(),
         };
+        if removed != dir && is_small(&removed) {
+            return drop(self.remove(vec![removed]));
+        }
         // An error means that the removal takes longer, or that the thread could not start, which
         // is logged.
         let _ = self.remove(vec![removed]).recv_timeout(WAIT_MAX);
@@ -70,6 +80,9 @@ impl Trash {
         let program = Arc::clone(&self.program);
         let removal = move || {
             for dir in dirs {
+                if is_small(&dir) && files::remove_tree(&dir).is_ok() {
+                    continue;
+                }
                 if let Err(reason) = program.run(crate::shim::REMOVE, &dir, &[]) {
                     tracing::error!(
                         dir = %dir.display(),
@@ -88,5 +101,52 @@ impl Trash {
             tracing::error!(%error, "files of removed containers stay until the daemon restarts");
         }
         end
+    }
+}
+
+fn is_small(dir: &Path) -> bool {
+    room_after(dir, SMALL_BYTES_MAX).is_some()
+}
+
+/// Subtracts the size of a directory's content from `room`. Stops reading when that is used up.
+fn room_after(dir: &Path, room: u64) -> Option<u64> {
+    std::fs::read_dir(dir).ok()?.try_fold(room, |room, entry| {
+        let entry = entry.ok()?;
+        let metadata = entry.metadata().ok()?;
+        let room = room.checked_sub(ENTRY_BYTES_MIN.max(metadata.blocks() * 512))?;
+        match metadata.is_dir() {
+            true => room_after(&entry.path(), room),
+            false => Some(room),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn size_depth_and_number_of_files_count() {
+        let many = (0..100).map(|number| (number.to_string(), 0)).collect();
+        for (name, files, expected) in [
+            (
+                "few",
+                vec![("a/b".to_owned(), 5000), ("c".to_owned(), 1)],
+                true,
+            ),
+            ("large", vec![("a/b".to_owned(), 300_000)], false),
+            ("deep", vec![("d/".repeat(100) + "f", 0)], false),
+            ("many", many, false),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            // Links are not followed.
+            std::os::unix::fs::symlink("/", dir.path().join("link")).unwrap();
+            for (path, bytes) in files {
+                let path = dir.path().join(path);
+                std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+                std::fs::write(path, vec![1; bytes]).unwrap();
+            }
+            assert_eq!(is_small(dir.path()), expected, "{name}");
+        }
     }
 }

@@ -352,5 +352,6 @@ async fn containers_of_earlier_versions_are_explained() {
     assert!(is_missing(&missing), "{missing}");
     with_timeout(container.remove()).await.unwrap();
     assert!(!Path::new(&host.options.state_dir).join("c").exists());
-    assert!(is_empty(&host.options.state_dir.join(".trash")));
+    let trash = host.options.state_dir.join(".trash");
+    until("an empty trash", async || is_empty(&trash)).await;
 }

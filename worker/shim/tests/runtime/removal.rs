@@ -78,7 +78,8 @@ async fn container_that_cannot_be_removed_is_moved_to_trash() {
     let entries = || trash.read_dir().unwrap().map(|entry| entry.unwrap().path());
     let aside: Vec<_> = entries().collect();
     assert_eq!(aside.len(), 1, "{aside:?}");
-    assert!(!aside[0].join("upper/file").exists(), "the rest is removed");
+    let file = aside[0].join("upper/file");
+    until("the removal of the rest", async || !file.exists()).await;
     Runtime::new(host.options.clone()).unwrap();
     mount(&["umount"], &aside[0].join("upper/busy"));
     Runtime::new(host.options.clone()).unwrap();

@@ -29,6 +29,9 @@ const OUTLIERS: usize = 3;
 /// Time for which a leader measures before it lowers the factor.
 const OBSERVATION_MIN: Duration = Duration::from_secs(10);
 
+/// Time for which a leader measures before it sends fewer heartbeats.
+const STEADY_MIN: Duration = Duration::from_secs(2);
+
 /// The current timeouts of a member.
 pub(crate) struct Timeouts {
     /// Has the factor.
@@ -87,6 +90,22 @@ impl Timeouts {
 
     pub(crate) fn heartbeat(&self) -> Duration {
         self.scaled(self.heartbeat)
+    }
+
+    /// Time until the next heartbeat while nothing is written. It is longer if all members have answered quickly for
+    /// some time, but two heartbeats still fit into a lease. Elections count from the last one, so none starts later.
+    pub(crate) fn idle_heartbeat(&self) -> Duration {
+        let is_quick = |contact: &Contact| {
+            let round_trip = contact.round_trip(OUTLIERS);
+            contact.last_at - contact.first_at >= STEADY_MIN
+                && round_trip.is_some_and(|time| time <= self.heartbeat / 4)
+        };
+        let state = self.state();
+        let has_paused = state.paused_at.is_some_and(|at| at.elapsed() < AGE_MAX);
+        match self.factor() == 1 && !has_paused && state.members.values().all(is_quick) {
+            true => (self.election_max / 2).clamp(self.heartbeat, self.heartbeat * 2),
+            false => self.heartbeat(),
+        }
     }
 
     /// Time after a heartbeat in which a follower supports no election.
@@ -232,6 +251,33 @@ mod tests {
             }
             timeouts.update(is_leading, stored);
             assert_eq!(timeouts.factor(), expected, "{name}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_steady_members_get_fewer_heartbeats() {
+        type Case = (&'static str, &'static [(usize, u64)], bool, u64);
+        let cases: [Case; 6] = [
+            ("LAN", &[(20, 1)], false, 200),
+            ("new member", &[(5, 1)], false, 100),
+            ("distant", &[(20, 40)], false, 100),
+            ("lossy", &[(20, 1), (4, 50), (20, 1)], false, 100),
+            ("slow", &[(20, 500)], false, 800),
+            ("overloaded leader", &[(20, 1)], true, 100),
+        ];
+        for (name, measured, has_paused, millis) in cases {
+            let timeouts = timeouts(true, Some(1));
+            for (count, millis) in measured {
+                measure(&timeouts, 2, *count, *millis).await;
+            }
+            if has_paused {
+                timeouts.record_pause();
+            }
+            assert_eq!(
+                timeouts.idle_heartbeat(),
+                Duration::from_millis(millis),
+                "{name}"
+            );
         }
     }
 

@@ -15,17 +15,26 @@ use crate::{MemberState, Status};
 /// Status interval of a single member, whose peers cannot change.
 const ALONE_PERIOD: Duration = Duration::from_secs(2);
 
+/// The next heartbeat, and the applied entry at the previous one.
+struct Heartbeat {
+    due_at: Instant,
+    applied: u64,
+}
+
 /// Runs until the member stops.
 pub(super) async fn run(member: Arc<Inner>, status: watch::Sender<Status>) {
     let mut changes = member.core.changes();
     let mut evicted = member.shared.evicted();
-    let mut heartbeat_at = Instant::now();
+    let mut heartbeat = Heartbeat {
+        due_at: Instant::now(),
+        applied: 0,
+    };
     loop {
         if *evicted.borrow_and_update() {
             member.core.forbid_elections();
         }
         let now = member.observe();
-        let wake_at = member.keep_time(&now, &mut heartbeat_at).await;
+        let wake_at = member.keep_time(&now, &mut heartbeat).await;
         status.send_if_modified(|last| std::mem::replace(last, now) != *last);
         tokio::select! {
             () = member.token.cancelled() => break,
@@ -62,19 +71,27 @@ impl Inner {
     }
 
     /// Sends a heartbeat if one is due, and returns the time of the next call.
-    async fn keep_time(&self, status: &Status, heartbeat_at: &mut Instant) -> Instant {
+    async fn keep_time(&self, status: &Status, heartbeat: &mut Heartbeat) -> Instant {
         let (timeouts, now) = (&self.shared.timeouts, Instant::now());
         if self.core.leads() {
             self.core.keep_time(false);
             if status.is_leader && status.members.len() == 1 {
                 return now + ALONE_PERIOD;
             }
-            if *heartbeat_at <= now {
+            if heartbeat.due_at <= now {
+                let is_idle = std::mem::replace(&mut heartbeat.applied, status.last_applied)
+                    == status.last_applied
+                    && status.members.iter().all(|member| member.reachable);
                 // Read first: followers learn of a longer interval from this heartbeat.
-                *heartbeat_at = now + timeouts.heartbeat();
+                heartbeat.due_at = now
+                    + if is_idle {
+                        timeouts.idle_heartbeat()
+                    } else {
+                        timeouts.heartbeat()
+                    };
                 self.core.send_heartbeat().await;
             }
-            return *heartbeat_at;
+            return heartbeat.due_at;
         }
         let contact = status.leader.and_then(|it| self.shared.leader_contact(it));
         let quiet_until = contact.map(|at| at + timeouts.lease());

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use test_machine::{TIMEOUT, with_timeout};
+use test_machine::{TIMEOUT, until, with_timeout};
 
 fn read(path: &str) -> FileRequest {
     FileRequest::Read {

@@ -144,7 +144,7 @@ impl<W: Write> Packer<W> {
                 .sum();
             self.names_bytes += bytes;
             for names in names.chunks(small::FILES_MAX) {
-                let mut read = match self.is_layer {
+                let mut read = match self.is_layer && depth <= small::DEPTH_MAX {
                     true => small::read(directory, names, self.ids).into_iter(),
                     false => Vec::new().into_iter(),
                 };

@@ -112,7 +112,7 @@ pub(crate) fn desired(inputs: DesiredInputs<'_>) -> KernelState {
     state
 }
 
-/// What these containers add to `known`, which has all other containers of the node. `None` if they also need
+/// Returns what these containers add to `known`, which has all other containers of the node. `None` if they also need
 /// changes of it, such as a bridge or the address of another endpoint.
 pub(crate) fn additions(inputs: DesiredInputs<'_>, known: &KernelState) -> Option<KernelState> {
     let mut added = KernelState::default();

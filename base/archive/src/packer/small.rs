@@ -14,8 +14,10 @@ use crate::{Ids, Node};
 pub(super) const FILES_MAX: usize = 128;
 /// Number of files that take longer than the start of a thread.
 const SHARED_FILES_MIN: usize = 32;
-/// Size of a file with its attributes. Each directory above the current one can hold a batch.
+/// Size of a file with its attributes.
 const BYTES_MAX: usize = 8 << 10;
+/// Limits the memory to 16 MiB, because each directory above the current one can hold a batch.
+pub(super) const DEPTH_MAX: usize = 16;
 
 /// A regular file with a single name.
 pub(super) struct SmallFile {

@@ -214,6 +214,7 @@ impl PeerClient {
         let response = self.stream.insert(stream).send(request);
         let response = tokio::time::timeout(waited, response).await;
         let response = response.unwrap_or(Err(CallError::Timeout { addr, waited }));
+        let response = response.inspect_err(|_| self.shared.timeouts.record_miss());
         let response = self.outcome(RPCTypes::AppendEntries, Lane::Control, response)?;
         codec::append_result(response).map_err(|e| Self::malformed(&e))
     }

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::clock::Clock;
@@ -39,6 +40,7 @@ pub(crate) struct Timeouts {
     heartbeat: Duration,
     election_max: Duration,
     state: Mutex<State>,
+    missed: Notify,
 }
 
 #[derive(Default)]
@@ -51,6 +53,8 @@ struct State {
     members: BTreeMap<u64, Contact>,
     /// End of the last time in which this process did not run.
     paused_at: Option<Instant>,
+    /// Time at which a heartbeat last had no response.
+    missed_at: Option<Instant>,
 }
 
 struct Contact {
@@ -76,6 +80,7 @@ impl Timeouts {
             heartbeat: Duration::from_millis(options.heartbeat_ms),
             election_max: Duration::from_millis(options.election_max_ms),
             state: Mutex::default(),
+            missed: Notify::new(),
         }
     }
 
@@ -93,7 +98,8 @@ impl Timeouts {
     }
 
     /// Time until the next heartbeat while nothing is written. It is longer if all members have answered quickly for
-    /// some time, but two heartbeats still fit into a lease. Elections count from the last one, so none starts later.
+    /// some time. A lost one is repeated within the lease, see [`Self::missed`]. Elections count from the last one, so
+    /// none starts later.
     pub(crate) fn idle_heartbeat(&self) -> Duration {
         let is_quick = |contact: &Contact| {
             let round_trip = contact.round_trip(OUTLIERS);
@@ -101,8 +107,9 @@ impl Timeouts {
                 && round_trip.is_some_and(|time| time <= self.heartbeat / 4)
         };
         let state = self.state();
-        let has_paused = state.paused_at.is_some_and(|at| at.elapsed() < AGE_MAX);
-        match self.factor() == 1 && !has_paused && state.members.values().all(is_quick) {
+        let troubled_at = state.paused_at.max(state.missed_at);
+        let is_calm = troubled_at.is_none_or(|at| at.elapsed() >= AGE_MAX);
+        match self.factor() == 1 && is_calm && state.members.values().all(is_quick) {
             true => (self.election_max / 2).clamp(self.heartbeat, self.heartbeat * 2),
             false => self.heartbeat(),
         }
@@ -159,6 +166,17 @@ impl Timeouts {
     /// Records that this process was suspended or overloaded, which says nothing about the others.
     pub(crate) fn record_pause(&self) {
         self.state().paused_at = Some(Instant::now());
+    }
+
+    /// Records a heartbeat without a response.
+    pub(crate) fn record_miss(&self) {
+        self.state().missed_at = Some(Instant::now());
+        self.missed.notify_one();
+    }
+
+    /// Waits for a heartbeat without a response, which ends the interval of [`Self::idle_heartbeat`].
+    pub(crate) async fn missed(&self) {
+        self.missed.notified().await;
     }
 
     /// Whether a message of this member has arrived within [`Self::contact`], or had no chance to.
@@ -256,22 +274,38 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_steady_members_get_fewer_heartbeats() {
-        type Case = (&'static str, &'static [(usize, u64)], bool, u64);
-        let cases: [Case; 6] = [
-            ("LAN", &[(20, 1)], false, 200),
-            ("new member", &[(5, 1)], false, 100),
-            ("distant", &[(20, 40)], false, 100),
-            ("lossy", &[(20, 1), (4, 50), (20, 1)], false, 100),
-            ("slow", &[(20, 500)], false, 800),
-            ("overloaded leader", &[(20, 1)], true, 100),
+        type Case = (
+            &'static str,
+            &'static [(usize, u64)],
+            Option<fn(&Timeouts)>,
+            u64,
+        );
+        let cases: [Case; 7] = [
+            ("LAN", &[(20, 1)], None, 200),
+            ("new member", &[(5, 1)], None, 100),
+            ("distant", &[(20, 40)], None, 100),
+            ("lossy", &[(20, 1), (4, 50), (20, 1)], None, 100),
+            ("slow", &[(20, 500)], None, 800),
+            (
+                "overloaded leader",
+                &[(20, 1)],
+                Some(Timeouts::record_pause),
+                100,
+            ),
+            (
+                "lost heartbeat",
+                &[(20, 1)],
+                Some(Timeouts::record_miss),
+                100,
+            ),
         ];
-        for (name, measured, has_paused, millis) in cases {
+        for (name, measured, trouble, millis) in cases {
             let timeouts = timeouts(true, Some(1));
             for (count, millis) in measured {
                 measure(&timeouts, 2, *count, *millis).await;
             }
-            if has_paused {
-                timeouts.record_pause();
+            if let Some(record) = trouble {
+                record(&timeouts);
             }
             assert_eq!(
                 timeouts.idle_heartbeat(),

@@ -18,6 +18,8 @@ const ALONE_PERIOD: Duration = Duration::from_secs(2);
 /// The next heartbeat, and the applied entry at the previous one.
 struct Heartbeat {
     due_at: Instant,
+    /// Whether it is later than usual.
+    is_delayed: bool,
     applied: u64,
 }
 
@@ -27,6 +29,7 @@ pub(super) async fn run(member: Arc<Inner>, status: watch::Sender<Status>) {
     let mut evicted = member.shared.evicted();
     let mut heartbeat = Heartbeat {
         due_at: Instant::now(),
+        is_delayed: false,
         applied: 0,
     };
     loop {
@@ -41,6 +44,7 @@ pub(super) async fn run(member: Arc<Inner>, status: watch::Sender<Status>) {
             () = member.core.changed(&mut changes) => {}
             Ok(()) = evicted.changed() => {}
             () = tokio::time::sleep_until(wake_at) => {}
+            () = member.shared.timeouts.missed(), if heartbeat.is_delayed => heartbeat.due_at = Instant::now(),
         }
         if wake_at.elapsed() > member.shared.timeouts.heartbeat() {
             member.shared.timeouts.record_pause();
@@ -83,12 +87,13 @@ impl Inner {
                     == status.last_applied
                     && status.members.iter().all(|member| member.reachable);
                 // Read first: followers learn of a longer interval from this heartbeat.
-                heartbeat.due_at = now
-                    + if is_idle {
-                        timeouts.idle_heartbeat()
-                    } else {
-                        timeouts.heartbeat()
-                    };
+                let usual = timeouts.heartbeat();
+                let interval = if is_idle {
+                    timeouts.idle_heartbeat()
+                } else {
+                    usual
+                };
+                (heartbeat.due_at, heartbeat.is_delayed) = (now + interval, interval > usual);
                 self.core.send_heartbeat().await;
             }
             return heartbeat.due_at;

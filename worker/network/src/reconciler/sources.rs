@@ -25,9 +25,10 @@ impl Sources {
 
     /// Adds the senders of new ports. Returns false if only [`Self::limit`] can do that.
     pub(super) fn add(&mut self, more: PortPolicy) -> bool {
-        let has_rules = !self.policy.senders.is_empty();
-        self.guard
-            .take_if(|it| !has_rules || it.add(&more).is_err());
+        if self.policy.senders.is_empty() {
+            return false;
+        }
+        self.guard.take_if(|it| it.add(&more).is_err());
         self.policy.senders.extend(more.senders);
         self.policy.ingress_ports.extend(more.ingress_ports);
         self.guard.is_some()

@@ -20,7 +20,7 @@ const DIR: &str = ".trash";
 /// How long a caller waits for a removal, which then continues in the background.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Size of a directory whose space nobody waits for.
+/// Size of a directory whose space no caller waits for.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
 /// Size for which each entry counts at least.
 const ENTRY_BYTES_MIN: u64 = 4 << 10;
@@ -66,22 +66,26 @@ impl Trash {
             // If the disk has no space for another name, the directory is removed in place.
             Err(_) => dir.to_owned(),
         };
-        if removed != dir && is_small(&removed) {
-            return drop(self.remove(vec![removed]));
-        }
         // An error means that the removal takes longer, or that the thread could not start, which
         // is logged.
         let _ = self.remove(vec![removed]).recv_timeout(WAIT_MAX);
     }
 
-    /// Removes directories in the background. The receiver is notified when that has finished.
+    /// Removes directories in the background. The receiver is notified when that has finished, or if one
+    /// is small.
     fn remove(&self, dirs: Vec<PathBuf>) -> mpsc::Receiver<()> {
         let (ended, end) = mpsc::sync_channel(1);
-        let program = Arc::clone(&self.program);
+        let (program, trash) = (Arc::clone(&self.program), self.dir.clone());
         let removal = move || {
             for dir in dirs {
-                if is_small(&dir) && files::remove_tree(&dir).is_ok() {
-                    continue;
+                if is_small(&dir) {
+                    // A directory outside of the trash still has the name of its container.
+                    if dir.starts_with(&trash) {
+                        let _ = ended.try_send(());
+                    }
+                    if files::remove_tree(&dir).is_ok() {
+                        continue;
+                    }
                 }
                 if let Err(reason) = program.run(crate::shim::REMOVE, &dir, &[]) {
                     tracing::error!(
@@ -92,7 +96,7 @@ impl Trash {
                 }
             }
             // The caller may have stopped waiting.
-            let _ = ended.send(());
+            let _ = ended.try_send(());
         };
         let thread = std::thread::Builder::new()
             .name("removal".to_owned())

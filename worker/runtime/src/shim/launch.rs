@@ -318,11 +318,7 @@ fn make_dirs(config: &ShimConfig) -> Result<()> {
 
 /// Creates the writable layer in the directory of a container, if it does not exist.
 pub(crate) fn make_upper(dir: &Path, config: &ShimConfig) -> Result<()> {
-    let files = StoredFiles::new(config);
-    // Replacing a file lets ext4 write it at once.
-    if !state::read(dir, FILES_FILE).is_ok_and(|known| known.as_ref() == Some(&files)) {
-        state::write(dir, FILES_FILE, &files)?;
-    }
+    state::write(dir, FILES_FILE, &StoredFiles::new(config))?;
     let (upper, new) = (dir.join(UPPER_DIR), dir.join("upper.new"));
     if upper.exists() {
         return Ok(());

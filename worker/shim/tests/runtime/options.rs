@@ -283,6 +283,12 @@ fn no_path_leaks_descriptors() {
         ];
         // The first container initializes what stays open.
         let _ = host.try_run(&specs[0]).await;
+        until("the removal of its files", async || {
+            let mut threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
+            !threads
+                .any(|it| std::fs::read(it.path().join("comm")).is_ok_and(|it| it == b"removal\n"))
+        })
+        .await;
         let before = open_files();
         for spec in &specs {
             if let Ok(run) = host.try_run(spec).await {

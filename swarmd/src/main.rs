@@ -189,7 +189,7 @@ enum LogFormat {
 /// Raft timing, equal on all managers.
 #[derive(clap::Args)]
 struct RaftArguments {
-    /// Raft heartbeat interval in milliseconds, doubled while idle
+    /// Raft heartbeat interval in milliseconds, up to doubled while idle
     #[arg(long, value_name = "MS", default_value_t = RaftTiming::default().heartbeat_ms)]
     raft_heartbeat: u64,
 

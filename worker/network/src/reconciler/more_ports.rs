@@ -1,7 +1,6 @@
 //! Attaches containers to bridges that others already use, without deriving the state of these again.
 //!
-//! Rules of the node depend on the bridges, but not on the number of their ports. The start of a container
-//! then takes the same time on a full node as on an empty one.
+//! Rules of the node depend on the bridges, but not on the number of their ports.
 
 use std::sync::Arc;
 
@@ -62,7 +61,7 @@ fn is_alike(one: &Interface, other: &Interface) -> bool {
             is_isolated,
             ..
         } => Some((
-            (bridge.clone(), *is_isolated, it.network, it.requested_mtu),
+            (bridge.clone(), *is_isolated, it.requested_mtu),
             (it.gateways.is_empty(), it.address(false).is_some()),
         )),
         InterfaceKind::Device { .. } => None,

@@ -134,18 +134,11 @@ fn deploy_service(
     {
         changed.registry_auth = seal_credentials(inputs.vault.key()?, stored.id, json.clone())?;
     }
-    let status = stored.update_status.as_ref().map(|status| status.state);
-    // Only a promotion resumes a trial.
-    let is_paused = stored.trial.is_none()
-        && matches!(
-            status,
-            Some(UpdateState::Paused | UpdateState::RollbackPaused)
-        );
     let old = Object::from(stored.clone());
     if changed.spec == stored.spec
         && changed.scaling == stored.scaling
         && changed.registry_auth == stored.registry_auth
-        && !is_paused
+        && !is_paused(&stored)
     {
         draft.keep(&old);
         return Ok(());
@@ -154,6 +147,16 @@ fn deploy_service(
         draft.replaced.insert(stored.spec.name.clone());
     }
     draft.update(changed.into())
+}
+
+/// True if the same spec has to be written again, to continue its update. Only a promotion resumes a trial.
+pub(super) fn is_paused(service: &Service) -> bool {
+    let status = service.update_status.as_ref().map(|status| status.state);
+    service.trial.is_none()
+        && matches!(
+            status,
+            Some(UpdateState::Paused | UpdateState::RollbackPaused)
+        )
 }
 
 fn has_credentials(inputs: &Inputs, service: &Service, json: &Plain) -> Result<bool, Error> {

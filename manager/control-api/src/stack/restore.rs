@@ -10,6 +10,7 @@ use types::service::JobStatus;
 use types::stack::ServiceCredentials;
 use types::{Meta, Network, SecretBytes, Service, ServiceId, ServiceSpec};
 
+use super::deploy::is_paused;
 use super::draft::{Draft, numbered};
 use super::target::{lacks_data, select};
 use crate::Error;
@@ -142,8 +143,11 @@ fn restore_service(
     let old = Object::from(stored.clone());
     let mut restored = stored.rolled_back(spec.clone(), draft.now);
     if restored.spec == stored.spec {
-        draft.keep(&old);
-        return Ok(());
+        if !is_paused(&stored) {
+            draft.keep(&old);
+            return Ok(());
+        }
+        restored.previous_spec.clone_from(&stored.previous_spec);
     }
     // For the same registry, the newer credentials are more likely to be valid.
     if let Some(kept) = credentials.filter(|_| registry(spec) != registry(&stored.spec)) {

@@ -95,6 +95,29 @@ async fn another_attempt_keeps_the_way_back() {
 }
 
 #[tokio::test]
+async fn rollback_continues_a_paused_one() {
+    let fixture = Fixture::new(1, 0).await;
+    let db = || Service::clone(fixture.store.state().service_by_name("shop_db").unwrap());
+    deploy(&fixture, shop(&fixture, "good", "1")).await;
+    let good = db().spec;
+    deploy(&fixture, shop(&fixture, "bad", "1")).await;
+    let bad = db().spec;
+    let paused = Service {
+        update_status: Some(UpdateStatus {
+            state: UpdateState::RollbackPaused,
+            ..UpdateStatus::default()
+        }),
+        ..db().with_spec(good.clone())
+    };
+    fixture.act(Action::Update(paused.into())).await;
+    let rolled_back = fixture.api.roll_back_stack("shop", Some(1), false);
+    rolled_back.await.unwrap();
+    let state = db().update_status.map(|status| status.state);
+    assert_eq!(state, Some(UpdateState::RollbackStarted));
+    assert_eq!((db().spec, db().previous_spec), (good, Some(bad)));
+}
+
+#[tokio::test]
 async fn rollback_replaces_no_foreign_service() {
     let fixture = Fixture::new(1, 0).await;
     deploy(&fixture, shop(&fixture, "a", "1")).await;

@@ -55,6 +55,8 @@ pub(crate) fn images(programs: &Programs, results: &mut Results) -> Result<()> {
     let command = || Ok(lab.node(0).ctl_command(&["build"]));
     let large = measure("build", lab.dir(), &command, results)?;
     results.add("build.file500.floor", "s", repeat(RUNS, || hash(&large))?);
+    let copies = repeat(RUNS, || copy(&large, lab.dir()))?;
+    results.add("build.file500.copy", "s", copies);
     results.overhead("build.file500", "build.file500.floor");
     let stages = build(command()?, &context(lab.dir(), THREE_STAGES)?)?;
     results.add("build.stages3", "s", vec![stages]);
@@ -127,6 +129,13 @@ fn hash(path: &Path) -> Result<f64> {
         std::hint::black_box(hasher.finalize_reset());
         Ok(())
     })
+}
+
+/// Time for one copy of a file, without a sync. Like a layer, it stays.
+fn copy(path: &Path, dir: &Path) -> Result<f64> {
+    let target = tempfile::tempdir_in(dir)?.keep().join("copy");
+    rustix::fs::syncfs(File::open(dir)?)?;
+    seconds(|| Ok(fs::copy(path, &target).map(drop)?))
 }
 
 /// Times from the end of a build until its image answers on another node, which has all but one layer.

@@ -118,10 +118,12 @@ pub(crate) fn copy(programs: &Programs, results: &mut Results) -> Result<()> {
     let file = file.to_str().context("a plain path")?;
     let daemons = [from, to].map(Daemon::of);
     let daemons = daemons.into_iter().collect::<Result<Vec<_>>>()?;
-    let (mut rates, mut limits) = (vec![], vec![]);
+    let (mut rates, mut limits, mut plain) = (vec![], vec![], vec![]);
     let megabytes = f64::from(FILE_MB);
     for _ in 0..COPIES {
         limits.push(megabytes / tls::transfer(from, to, bytes)?);
+        let copy = dir.path().join("copy");
+        plain.push(megabytes / tls::copy(from, to, Path::new(file), &copy)?);
         let copied = millis(|| run(from, &["cp", "-q", file, "web.1:/data/file"]))?;
         rates.push(1000.0 * megabytes / copied);
     }
@@ -129,6 +131,7 @@ pub(crate) fn copy(programs: &Programs, results: &mut Results) -> Result<()> {
     let memory = memory.collect::<Result<Vec<_>>>()?;
     results.add("cp.rate", "MB/s", rates);
     results.add("cp.tls", "MB/s", limits);
+    results.add("cp.tls_between_files", "MB/s", plain);
     results.ratio("cp.rate", "cp.tls");
     results.add(
         "cp.memory",

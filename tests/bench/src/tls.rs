@@ -1,7 +1,9 @@
 //! One TLS connection between two nodes, as the physical limit of transfers.
 
-use std::io::{Read, Write};
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -29,6 +31,21 @@ pub(crate) fn transfer(from: &Node, to: &Node, bytes: u64) -> Result<f64> {
         let mut block = vec![0; BLOCK_BYTES];
         while stream.read(&mut block)? > 0 {}
         Ok(())
+    })
+}
+
+/// Like [`transfer`], from a file to another one. As with `cp`, that replaces the target at the end.
+pub(crate) fn copy(from: &Node, to: &Node, source: &Path, target: &Path) -> Result<f64> {
+    let send = |stream: &mut dyn Write| -> Result<()> {
+        let mut source = BufReader::with_capacity(BLOCK_BYTES, File::open(source)?);
+        Ok(io::copy(&mut source, stream).map(drop)?)
+    };
+    pipe(from, to, send, |stream| {
+        let draft = target.with_extension("new");
+        let mut file = BufWriter::with_capacity(BLOCK_BYTES, File::create(&draft)?);
+        io::copy(stream, &mut file)?;
+        file.flush()?;
+        Ok(std::fs::rename(draft, target)?)
     })
 }
 

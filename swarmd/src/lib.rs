@@ -23,6 +23,7 @@ mod audit;
 pub mod authorize;
 mod backup_images;
 mod certificate;
+pub mod config_file;
 mod containers;
 mod control_proxy;
 mod daemon;

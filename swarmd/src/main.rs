@@ -1,13 +1,15 @@
 //! The daemon's main program: options, startup and signals.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use clap::Parser;
+use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use sd_notify::NotifyState;
+use swarmd::config_file::{self, ConfigFile};
 use swarmd::{
     Daemon, EngineChoice, LocalNodeState, LogLevels, LogOutput, NodeResources, Options,
     RUN_DIR_DEFAULT, RaftTiming, RecentLog, SOCKET_DEFAULT, STATE_DIR_DEFAULT, harden, memory,
@@ -50,6 +52,10 @@ Environment:
   OTEL_EXPORTER_OTLP_ENDPOINT=http://HOST:4317       Send traces to an OpenTelemetry collector"
 )]
 struct Arguments {
+    /// File with the keys of Docker's daemon.json; options win over it
+    #[arg(long, value_name = "FILE", env = "SWARMD_CONFIG_FILE", default_value = config_file::PATH_DEFAULT)]
+    config_file: PathBuf,
+
     /// Directory for persistent state
     #[arg(long, value_name = "DIR", default_value = STATE_DIR_DEFAULT)]
     state_dir: PathBuf,
@@ -233,7 +239,7 @@ fn main() -> ExitCode {
     memory::tune_allocator();
     // Must run before other threads start and secrets are loaded.
     let unhardened = harden::harden();
-    match run(Arguments::parse(), &unhardened) {
+    match run(&unhardened) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let error = format!("{error:#}");
@@ -249,7 +255,22 @@ fn check_docker_objects() -> anyhow::Result<()> {
     Ok(serde_json::to_writer(std::io::stdout().lock(), &results)?)
 }
 
-fn run(arguments: Arguments, unhardened: &[String]) -> anyhow::Result<()> {
+/// Parses a command line, and adds the options of the file that it selects.
+fn configure(mut line: Vec<OsString>) -> anyhow::Result<(Arguments, ConfigFile)> {
+    let given = Arguments::command().get_matches_from(&line);
+    let arguments = Arguments::from_arg_matches(&given)?;
+    if arguments.check_docker_objects {
+        return Ok((arguments, ConfigFile::default()));
+    }
+    let path = &arguments.config_file;
+    let file = ConfigFile::read(path, &Arguments::command(), &given);
+    let file = file.with_context(|| path.display().to_string())?;
+    line.splice(1..1, file.options.iter().map(OsString::from));
+    Ok((Arguments::try_parse_from(line)?, file))
+}
+
+fn run(unhardened: &[String]) -> anyhow::Result<()> {
+    let (arguments, file) = configure(std::env::args_os().collect())?;
     if arguments.check_docker_objects {
         return check_docker_objects();
     }
@@ -267,6 +288,10 @@ fn run(arguments: Arguments, unhardened: &[String]) -> anyhow::Result<()> {
         .with(filter)
         .with(output)
         .init();
+    let path = arguments.config_file.clone();
+    for (key, reason) in &file.ignored {
+        tracing::warn!(file = %path.display(), key, reason, "ignored a setting");
+    }
     if let Err(error) = memory::lock() {
         tracing::warn!(%error, "failed to lock memory, keys may be swapped to disk");
     }
@@ -285,7 +310,11 @@ fn run(arguments: Arguments, unhardened: &[String]) -> anyhow::Result<()> {
         .enable_all()
         .build()
         .context("failed to start the runtime")?;
-    runtime.block_on(serve(arguments.into_options(log_levels, recent_log)?))
+    let mut options = arguments.into_options(log_levels, recent_log);
+    if !file.options.is_empty() {
+        options = options.with_context(|| format!("with the settings of {}", path.display()));
+    }
+    runtime.block_on(serve(options?))
 }
 
 impl Arguments {
@@ -389,10 +418,77 @@ mod released;
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
+    use super::*;
 
     #[test]
     fn released_options_remain() {
-        super::released::check(super::Arguments::command()).unwrap();
+        released::check(Arguments::command()).unwrap();
+    }
+
+    fn with_file(settings: &str, options: &str) -> anyhow::Result<(Arguments, ConfigFile)> {
+        let file = tempfile::NamedTempFile::new()?;
+        std::fs::write(&file, format!("\u{feff}{{\r\n{settings}\r\n}}\r\n"))?;
+        let line = format!("swarmd --config-file {} {options}", file.path().display());
+        configure(line.split_whitespace().map(OsString::from).collect())
+    }
+
+    #[test]
+    fn settings_become_options_unless_those_are_given() {
+        #[rustfmt::skip]
+        let table = [
+            (r#""labels": ["a=1", "b=2"]"#, "", "--engine-label=a=1 --engine-label=b=2", ""),
+            (r#""labels": ["a=1"]"#, "--engine-label c=3", "", "labels"),
+            (r#""data-root": "/srv/swarm", "group": "", "icc": true"#, "", "--state-dir=/srv/swarm", ""),
+            (r#""selinux-enabled": true, "userns-remap": "default""#, "", "--selinux-enabled --userns-remap=default", ""),
+            (r#""log-level": "fatal""#, "", "--log=error", ""),
+            (r#""debug": true, "log-level": "warn""#, "", "--log=debug", ""),
+            (r#""debug": true"#, "--log warn", "", ""),
+            (r#""log-opts": {"max-size": "1m"}"#, "", "--log-opt=max-size=1m", ""),
+            (r#""log-opts": {"max-size": "1m"}"#, "--log-driver none", "", "log-opts"),
+            (r#""hosts": ["fd://", "unix:///run/d.sock"]"#, "", "--docker-socket=/run/d.sock", "hosts: fd://"),
+            (r#""bip": "10.0.0.1/24", "icc": false, "typo": 1"#, "", "", "bip icc typo"),
+        ];
+        for (settings, given, options, ignored) in table {
+            let (_, file) = with_file(settings, given).unwrap();
+            let keys: Vec<&str> = file.ignored.iter().map(|it| it.0.as_str()).collect();
+            assert_eq!(
+                (&*file.options.join(" "), &*keys.join(" ")),
+                (options, ignored),
+                "{settings}"
+            );
+        }
+        let (arguments, _) = with_file(r#""data-root": "/a", "group": "b""#, "--group c").unwrap();
+        assert_eq!(
+            (arguments.state_dir, arguments.group),
+            ("/a".into(), Some("c".into()))
+        );
+    }
+
+    #[test]
+    fn invalid_settings_are_named() {
+        let docker = tempfile::tempdir().unwrap();
+        std::fs::write(docker.path().join("engine-id"), "").unwrap();
+        let of_docker = format!(r#""data-root": {:?}"#, docker.path().to_str().unwrap());
+        for (settings, words) in [
+            (
+                r#""labels": ["a"]"#,
+                r#"invalid "labels": invalid value 'a'"#,
+            ),
+            (r#""metrics-addr": ["a", "b"]"#, r#"invalid "metrics-addr""#),
+            (
+                r#""selinux-enabled": "yes""#,
+                r#"invalid "selinux-enabled""#,
+            ),
+            (r#""userns-remap": "alice""#, r#"invalid "userns-remap""#),
+            (r#""log-level": "loud""#, "is not debug, info"),
+            (r#""data-root": "swarm""#, "is not an absolute path"),
+            (&of_docker, "is Docker's directory"),
+            (r#""labels": [],"#, "at line 3"),
+        ] {
+            let error = format!("{:#}", with_file(settings, "").map(drop).unwrap_err());
+            assert!(error.contains(words), "{settings}: {error}");
+        }
+        let missing = ["swarmd", "--config-file", "/missing.json"].map(OsString::from);
+        assert!(configure(missing.into()).is_err());
     }
 }

@@ -130,6 +130,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
             "swarm-proto",
             "swarm-files",
             "swarm-failure",
+            "swarm-syntax",
             "swarm-trace",
             "swarm-transport",
             "swarm-api-docker",

@@ -2,6 +2,7 @@
 
 pub mod amount;
 pub mod csv;
+pub mod daemon_json;
 pub mod detach_keys;
 pub mod device;
 pub mod duration;

@@ -174,6 +174,8 @@ impl Node {
     pub fn power_on(&mut self) -> Result<()> {
         let mut command = Command::new(&self.programs.node_init);
         command.args(["outer", self.namespace(), &self.name, &self.cgroup_parent]);
+        // Instead of the file of a daemon that is installed on this machine.
+        command.env("SWARMD_CONFIG_FILE", "/dev/null");
         if self.host.systemd_cgroups {
             command.arg("cgroups");
         }

@@ -177,3 +177,27 @@ fn service_runs_in_a_user_namespace() {
     let file = std::fs::metadata(Path::new(data.trim()).join("file")).unwrap();
     assert_eq!(file.uid(), 0, "volumes keep the owners of containers");
 }
+
+#[test]
+fn daemon_reads_dockers_settings() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let settings = r#"{"bip": "10.9.0.1/24", "cgroup-parent": "other", "labels": ["disk=ssd"]}"#;
+    std::fs::write(&file, settings).unwrap();
+    let Some(mut lab) = swarm_e2e::lab_with(&["--config-file", file.path().to_str().unwrap()])
+    else {
+        return;
+    };
+    lab.form_swarm(1, 0).unwrap();
+    let node = lab.node(0);
+    let labels = node.run("node inspect --format {{.Description.Engine.Labels.disk}} self");
+    assert_eq!(labels.trim(), "ssd");
+    let log = node.log_tail(1000);
+    let ignored: Vec<&str> = log
+        .lines()
+        .filter(|it| it.contains("ignored a setting"))
+        .collect();
+    assert!(
+        matches!(ignored[..], [one, two] if one.contains("bip") && two.contains("--cgroup-parent is given")),
+        "{log}"
+    );
+}

@@ -1,0 +1,169 @@
+//! Docker's `daemon.json`, and what its settings mean for `swarmd`.
+
+use std::io::{self, Read};
+
+use serde_json::{Map, Value};
+use types::text_file::without_mark;
+
+const BYTES_MAX: u64 = 1 << 20;
+
+/// Settings and the options of `swarmd` that take the same values.
+const OPTIONS: [(&str, &str); 12] = [
+    ("cgroup-parent", "--cgroup-parent"),
+    ("group", "--group"),
+    ("insecure-registries", "--insecure-registry"),
+    ("labels", "--engine-label"),
+    ("log-driver", "--log-driver"),
+    ("log-format", "--log-format"),
+    ("log-level", "--log"),
+    ("log-opts", "--log-opt"),
+    ("metrics-addr", "--metrics-addr"),
+    ("node-generic-resources", "--node-generic-resource"),
+    ("registry-mirrors", "--registry-mirror"),
+    ("selinux-enabled", "--selinux-enabled"),
+];
+
+/// Settings that need nothing here, with the reason.
+const UNNECESSARY: [(&str, &str); 5] = [
+    ("experimental", "no feature depends on it"),
+    ("features", "no feature depends on it"),
+    (
+        "live-restore",
+        "containers always keep running without the daemon",
+    ),
+    ("min-api-version", "all versions from 1.24 on work"),
+    ("pidfile", "the service manager tracks the daemon"),
+];
+
+const TLS: &str =
+    "swarmd --docker-listen uses the CA of the swarm: run `swarmctl client create --docker-certs`";
+const POOLS: &str =
+    "networks of the swarm use `swarmctl init --default-addr-pool`; give local ones a --subnet";
+const PER_SERVICE: &str = "set it for each service or container";
+
+/// Settings with another equivalent. A name that ends with `*` is a prefix.
+const DIFFERENT: [(&str, &str); 17] = [
+    ("bip", POOLS),
+    (
+        "data-root",
+        "swarmd --state-dir needs its own directory: images and volumes are not shared",
+    ),
+    ("debug", "swarmd --log debug"),
+    ("default-address-pools", POOLS),
+    ("default-shm-size", PER_SERVICE),
+    ("default-ulimits", PER_SERVICE),
+    (
+        "dns*",
+        "containers use /etc/resolv.conf of the machine, or --dns of their service",
+    ),
+    (
+        "exec-opts",
+        "the daemon manages the cgroups of containers itself",
+    ),
+    (
+        "hosts",
+        "swarmd --docker-socket PATH, and --docker-listen IP:PORT with TLS only",
+    ),
+    ("init", PER_SERVICE),
+    ("no-new-privileges", PER_SERVICE),
+    (
+        "proxies",
+        "set HTTP_PROXY, HTTPS_PROXY and NO_PROXY for swarmd",
+    ),
+    ("seccomp-profile", PER_SERVICE),
+    ("storage-driver", "layers always use overlayfs"),
+    (
+        "swarm-default-advertise-addr",
+        "swarmctl init or join --advertise-addr",
+    ),
+    ("tls*", TLS),
+    (
+        "userns-remap",
+        "swarmd --userns-remap takes `default` or START:COUNT",
+    ),
+];
+
+const RUNTIMES: &str = "there is one runtime; GPUs are devices of the Container Device Interface";
+
+/// Settings without an equivalent, for which there is advice.
+const REFUSED: [(&str, &str); 4] = [
+    (
+        "authorization-plugins",
+        "clients have the roles reader and operator",
+    ),
+    ("default-runtime", RUNTIMES),
+    (
+        "iptables",
+        "the daemon always writes its own tables of nftables",
+    ),
+    ("runtimes", RUNTIMES),
+];
+
+/// The meaning of a setting for `swarmd`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Meaning {
+    /// This option of `swarmd` takes the same values.
+    Option(&'static str),
+    /// It needs nothing, for this reason; empty if it is what always happens.
+    Unnecessary(&'static str),
+    /// It has this other equivalent.
+    Different(&'static str),
+    /// It has none.
+    Refused(&'static str),
+}
+
+/// Reads the settings. An empty file has none.
+pub fn read(file: impl Read) -> io::Result<Map<String, Value>> {
+    let mut text = String::new();
+    if file.take(BYTES_MAX + 1).read_to_string(&mut text)? as u64 > BYTES_MAX {
+        return Err(io::Error::other(format!("it exceeds {BYTES_MAX} bytes")));
+    }
+    match without_mark(&text).trim_end() {
+        "" => Ok(Map::new()),
+        text => Ok(serde_json::from_str(text)?),
+    }
+}
+
+#[must_use]
+pub fn meaning(name: &str, value: &Value) -> Meaning {
+    let find = |table: &[(&str, &'static str)]| {
+        let is_named = |key: &str| {
+            key.strip_suffix('*')
+                .map_or(key == name, |it| name.starts_with(it))
+        };
+        table.iter().find(|it| is_named(it.0)).map(|it| it.1)
+    };
+    if let ("iptables" | "ip6tables" | "ip-forward" | "ip-masq" | "icc", Value::Bool(true)) =
+        (name, value)
+    {
+        return Meaning::Unnecessary("");
+    }
+    (find(&OPTIONS).map(Meaning::Option))
+        .or(find(&UNNECESSARY).map(Meaning::Unnecessary))
+        .or(find(&DIFFERENT).map(Meaning::Different))
+        .unwrap_or(Meaning::Refused(
+            find(&REFUSED).unwrap_or("swarmd has no such setting"),
+        ))
+}
+
+/// One value for each use of an option: `None` for a switch. Empty for the default.
+#[must_use]
+pub fn values(value: &Value) -> Vec<Option<String>> {
+    let pair = |(key, value)| Some(format!("{key}={}", plain(value)));
+    match value {
+        Value::Null | Value::Bool(false) => vec![],
+        Value::String(text) if text.is_empty() => vec![],
+        Value::Bool(true) => vec![None],
+        Value::Array(values) => values.iter().map(|it| Some(plain(it))).collect(),
+        Value::Object(pairs) => pairs.iter().map(pair).collect(),
+        value => vec![Some(plain(value))],
+    }
+}
+
+/// A value without the quotes of JSON.
+#[must_use]
+pub fn plain(value: &Value) -> String {
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
+}

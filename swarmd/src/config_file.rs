@@ -1,0 +1,161 @@
+//! Turns the settings of a file like Docker's `daemon.json` into options of the daemon.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Command};
+use serde_json::{Map, Value};
+use syntax::daemon_json::{self, Meaning};
+
+/// Only this file may be missing.
+pub const PATH_DEFAULT: &str = "/etc/swarmd/daemon.json";
+
+/// Docker keeps this file in its `data-root`.
+const DOCKER_FILE: &str = "engine-id";
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ConfigFile {
+    /// Options that the command line and the environment do not have.
+    pub options: Vec<String>,
+    /// Settings without an effect, with the reason.
+    pub ignored: Vec<(String, String)>,
+}
+
+impl ConfigFile {
+    /// Reads the file for a daemon whose `command` has parsed the `given` options.
+    pub fn read(path: &Path, command: &Command, given: &ArgMatches) -> io::Result<Self> {
+        let settings = match File::open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && path == PATH_DEFAULT => {
+                Map::new()
+            }
+            file => daemon_json::read(file?)?,
+        };
+        let mut file = Self::default();
+        for (key, value) in &settings {
+            let added = file.add(key, value, command, given);
+            added.map_err(|problem| io::Error::other(format!("invalid {key:?}: {problem}")))?;
+        }
+        // Options belong to their driver.
+        let driver = settings.get("log-driver").and_then(Value::as_str);
+        if let Some(given) = given_value(command, given, "--log-driver")
+            && given != driver.filter(|it| !it.is_empty()).unwrap_or("json-file")
+            && file
+                .options
+                .extract_if(.., |it| it.starts_with("--log-opt="))
+                .count()
+                > 0
+        {
+            file.ignore("log-opts", "--log-driver selects another driver");
+        }
+        // As in Docker, `debug` wins over `log-level`.
+        if settings.get("debug") == Some(&Value::Bool(true))
+            && given_value(command, given, "--log").is_none()
+        {
+            file.options.retain(|it| !it.starts_with("--log="));
+            file.options.push("--log=debug".to_owned());
+        }
+        Ok(file)
+    }
+
+    fn add(
+        &mut self,
+        key: &str,
+        value: &Value,
+        command: &Command,
+        given: &ArgMatches,
+    ) -> Result<(), String> {
+        let mut values = daemon_json::values(value);
+        let option = match (key, daemon_json::meaning(key, value)) {
+            ("debug", _) if value.is_boolean() => return Ok(()),
+            ("data-root", _) => "--state-dir",
+            ("userns-remap", _) => "--userns-remap",
+            ("hosts", _) => {
+                values = self.socket_of(values).into_iter().map(Some).collect();
+                "--docker-socket"
+            }
+            (_, Meaning::Option(option)) => option,
+            (_, Meaning::Unnecessary("")) => return Ok(()),
+            (_, Meaning::Unnecessary(why) | Meaning::Different(why) | Meaning::Refused(why)) => {
+                self.ignore(key, why);
+                return Ok(());
+            }
+        };
+        if !values.is_empty() && given_value(command, given, option).is_some() {
+            self.ignore(key, &format!("{option} is given"));
+            return Ok(());
+        }
+        let word = |value: Option<String>| match value {
+            Some(value) => Ok(format!("{option}={}", translate(key, value)?)),
+            None => Ok::<_, String>(option.to_owned()),
+        };
+        let words = values
+            .into_iter()
+            .map(word)
+            .collect::<Result<Vec<_>, _>>()?;
+        let line = std::iter::once("swarmd").chain(words.iter().map(String::as_str));
+        command
+            .clone()
+            .try_get_matches_from(line)
+            .map_err(|error| {
+                let text = error.to_string();
+                let first = text.lines().next().unwrap_or_default();
+                first.trim_start_matches("error: ").to_owned()
+            })?;
+        self.options.extend(words);
+        Ok(())
+    }
+
+    /// The first Unix socket among Docker's hosts.
+    fn socket_of(&mut self, hosts: Vec<Option<String>>) -> Option<String> {
+        let mut socket = None;
+        for host in hosts.into_iter().flatten() {
+            match host.strip_prefix("unix://") {
+                Some("") if socket.is_none() => socket = Some("/var/run/docker.sock".to_owned()),
+                Some(path) if socket.is_none() => socket = Some(path.to_owned()),
+                _ => self.ignore(
+                    &format!("hosts: {host}"),
+                    "one unix:// socket is possible; use swarmd --docker-listen IP:PORT for TLS",
+                ),
+            }
+        }
+        socket
+    }
+
+    fn ignore(&mut self, key: &str, why: &str) {
+        self.ignored.push((key.to_owned(), why.to_owned()));
+    }
+}
+
+/// The value of an option for that of Docker's setting.
+fn translate(key: &str, value: String) -> Result<String, String> {
+    match (key, value.to_ascii_lowercase().as_str()) {
+        ("log-level", "fatal" | "panic") => Ok("error".to_owned()),
+        ("log-level", "warning") => Ok("warn".to_owned()),
+        ("log-level", "trace" | "debug" | "info" | "warn" | "error") => Ok(value),
+        ("log-level", _) => Err(format!(
+            "{value:?} is not debug, info, warn, error or fatal"
+        )),
+        ("data-root", _) if !value.starts_with('/') => {
+            Err(format!("{value:?} is not an absolute path"))
+        }
+        ("data-root", _) if Path::new(&value).join(DOCKER_FILE).exists() => Err(format!(
+            "{value:?} is Docker's directory: use another one, because images and volumes are not shared"
+        )),
+        _ => Ok(value),
+    }
+}
+
+/// The first value of an option on the command line or in the environment.
+fn given_value(command: &Command, given: &ArgMatches, option: &str) -> Option<String> {
+    let mut arguments = command.get_arguments();
+    let id = arguments
+        .find(|it| it.get_long() == option.strip_prefix("--"))?
+        .get_id()
+        .as_str();
+    given
+        .value_source(id)
+        .filter(|source| *source != ValueSource::DefaultValue)?;
+    Some(given.get_raw(id)?.next()?.to_string_lossy().into_owned())
+}

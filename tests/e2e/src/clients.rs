@@ -28,8 +28,12 @@ pub enum Client {
     DockerPy,
     Dockerode,
     Prometheus,
+    Syft,
     Testcontainers,
     Traefik,
+    Trivy,
+    /// Not a client: an external CA.
+    Cfssl,
     /// Not a client: a peer of the benchmarks.
     Caddy,
 }
@@ -68,6 +72,9 @@ impl Client {
             Self::Dockerode => (Npm("dockerode@5.0.1"), "node_modules"),
             Self::Prometheus => (CondaForge("prometheus=2.34.0"), "bin/prometheus"),
             Self::Testcontainers => (PyPi("testcontainers==4.15.0"), ""),
+            Self::Syft => (CondaForge("syft=1.44.0"), "bin/syft"),
+            Self::Trivy => (CondaForge("trivy=0.70.0"), "bin/trivy"),
+            Self::Cfssl => (DebianUnstable("golang-cfssl"), "usr/bin/cfssl"),
             Self::Caddy => (CondaForge("caddy=2.11.2"), "bin/caddy"),
             Self::Traefik => (CondaForge("traefik=3.7.1"), "bin/traefik"),
         }

@@ -19,6 +19,8 @@ use crate::output;
 
 /// Time between status requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Time in which an external CA must sign the certificate of the first node.
+const FIRST_CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Width of a progress bar.
 const BAR_LEN: usize = 50;
 
@@ -82,9 +84,9 @@ impl Ca {
             return Ok(());
         }
         let target = TargetRoot::of(&cluster);
-        let follow = self.follow(&connection, &target);
+        let follow = follow(&connection, &target, self.quiet);
         tokio::select! {
-            root = self.timeout.limit(follow, "swarm ca") => Ok(output::write(&root?)?),
+            cluster = self.timeout.limit(follow, "swarm ca") => Ok(output::write(&cluster?.root_cert_pem)?),
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(
                 "root rotation continues in the background; to cancel it, run `swarmctl swarm ca \
                  --rotate` with the current root CA"
@@ -92,50 +94,75 @@ impl Ca {
             )),
         }
     }
+}
 
-    /// Shows the progress until all nodes trust only the new root CA. Returns its certificate.
-    async fn follow(&self, connection: &Connection, target: &TargetRoot) -> Result<String, Error> {
-        let mut display = ProgressOutput::new(self.quiet);
-        display.line(&format!("desired root digest: {}", target.digest));
-        let mut is_reported = false;
-        loop {
-            let cluster = cluster(connection).await?;
-            let list = connection
-                .control()
-                .list_nodes(ListNodesRequest::default())
-                .await?;
-            let nodes: Vec<Node> = list
-                .into_inner()
-                .nodes
-                .into_iter()
-                .filter_map(|it| it.node)
-                .collect();
-            let rotation = cluster.root_rotation.as_ref();
-            if rotation.is_some_and(|it| it.trust_root_digest != target.digest)
-                || (rotation.is_none() && cluster.trust_root_digest != target.digest)
-            {
-                return Err(Error::Failed(
-                    "another user replaced or canceled this root rotation".to_owned(),
-                ));
-            }
-            let count = target.count(&nodes);
-            display.bars(&count, nodes.len());
-            if rotation.is_none() && count.is_done() {
-                return Ok(cluster.root_cert_pem);
-            }
-            if !count.down.is_empty() && count.pending == 0 && rotation.is_some() && !is_reported {
-                is_reported = true;
-                output::note(format!(
-                    "the old root CA is kept for nodes that are down: {}",
-                    count.down.join(", ")
-                ));
-                output::note(
-                    "To complete the rotation without them, run `swarmctl swarm ca \
-                     --skip-unreachable`; they renew when they reconnect.",
-                );
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+/// Replaces the root CA with which a swarm begins by that of an external CA.
+pub(super) async fn change_to(
+    connection: &Connection,
+    external: &ExternalCa,
+) -> Result<ClusterView, Error> {
+    let request = RotateRootRequest {
+        ca_cert_pem: external.ca_cert_pem.clone(),
+        ..RotateRootRequest::default()
+    };
+    let response = connection.control().rotate_root(request).await?;
+    let target = TargetRoot::of(&response.into_inner().cluster.unwrap_or_default());
+    let changed =
+        tokio::time::timeout(FIRST_CERTIFICATE_TIMEOUT, follow(connection, &target, true));
+    changed.await.unwrap_or_else(|_| {
+        Err(Error::Failed(format!(
+            "the external CA {} did not sign a valid certificate: the log of swarmd has the reason",
+            external.url
+        )))
+    })
+}
+
+/// Shows the progress until all nodes trust only the new root CA.
+async fn follow(
+    connection: &Connection,
+    target: &TargetRoot,
+    is_quiet: bool,
+) -> Result<ClusterView, Error> {
+    let mut display = ProgressOutput::new(is_quiet);
+    display.line(&format!("desired root digest: {}", target.digest));
+    let mut is_reported = false;
+    loop {
+        let cluster = cluster(connection).await?;
+        let list = connection
+            .control()
+            .list_nodes(ListNodesRequest::default())
+            .await?;
+        let nodes: Vec<Node> = list
+            .into_inner()
+            .nodes
+            .into_iter()
+            .filter_map(|it| it.node)
+            .collect();
+        let rotation = cluster.root_rotation.as_ref();
+        if rotation.is_some_and(|it| it.trust_root_digest != target.digest)
+            || (rotation.is_none() && cluster.trust_root_digest != target.digest)
+        {
+            return Err(Error::Failed(
+                "another user replaced or canceled this root rotation".to_owned(),
+            ));
         }
+        let count = target.count(&nodes);
+        display.bars(&count, nodes.len());
+        if rotation.is_none() && count.is_done() {
+            return Ok(cluster);
+        }
+        if !count.down.is_empty() && count.pending == 0 && rotation.is_some() && !is_reported {
+            is_reported = true;
+            output::note(format!(
+                "the old root CA is kept for nodes that are down: {}",
+                count.down.join(", ")
+            ));
+            output::note(
+                "To complete the rotation without them, run `swarmctl swarm ca \
+                     --skip-unreachable`; they renew when they reconnect.",
+            );
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

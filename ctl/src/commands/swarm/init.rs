@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ipnet::{IpNet, Ipv4Net};
-use proto::daemon::{ForceNewClusterRequest, InitRequest};
+use proto::daemon::{ForceNewClusterRequest, InitRequest, LeaveRequest};
 use types::ClusterSpec;
 use types::cluster::{ExternalCa, SubnetPool};
 use types::duration;
@@ -45,7 +45,7 @@ pub(crate) struct Init {
     /// Validity period for node certificates [default: 2160h]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     cert_expiry: Option<Duration>,
-    /// External CA for a later root CA, as protocol=cfssl,url=https://...,cacert=FILE
+    /// External CA that signs all certificates, as protocol=cfssl,url=https://...,cacert=FILE[,profile=NAME]
     #[arg(long, value_name = "SPEC", value_parser = external_ca_with_root)]
     external_ca: Vec<ExternalCa>,
     /// Dispatcher heartbeat period [default: 1s]
@@ -102,13 +102,11 @@ const SETTINGS: [&str; 12] = [
     "task_history_limit",
 ];
 
-/// Without a certificate, the CA would have to sign for the new root CA, whose key it cannot have. No node
-/// could join.
+/// Its certificate becomes the root CA of the swarm.
 fn external_ca_with_root(text: &str) -> Result<ExternalCa, String> {
     let external = super::ca::external_ca(text)?;
     if external.ca_cert_pem.trim().is_empty() {
-        let problem = "a new swarm has its own root CA: add cacert=FILE, and change to it with \
-                       `swarmctl swarm ca --rotate --ca-cert FILE`";
+        let problem = "add cacert=FILE with the root certificate of the CA";
         return Err(problem.to_owned());
     }
     Ok(external)
@@ -133,7 +131,18 @@ impl Init {
         let connection = host.connect().await?;
         let request = self.request();
         let spec = ClusterSpec::try_from(request.spec.clone().unwrap_or_default())?;
-        let response = connection.daemon()?.init(request).await?.into_inner();
+        let mut response = connection.daemon()?.init(request).await?.into_inner();
+        if let Some(external) = spec.external_cas.first() {
+            match super::ca::change_to(&connection, external).await {
+                Ok(cluster) => response.worker_token = cluster.worker_token,
+                Err(error) => {
+                    // No other node can have joined: the token was not printed.
+                    let leave = LeaveRequest { force: true };
+                    connection.daemon()?.leave(leave).await?;
+                    return Err(error);
+                }
+            }
+        }
         if let Some(warning) = super::update::replace_after_warning(&spec) {
             output::note(warning);
         }

@@ -1,3 +1,4 @@
-//! Tests that build the last release.
+//! Tests that build the last release, or download programs.
 
+mod external_ca;
 mod upgrade;

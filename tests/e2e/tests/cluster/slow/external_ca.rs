@@ -1,0 +1,119 @@
+//! A swarm whose certificates cfssl signs from its start.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use harness::{Lab, run, wait_for, words};
+use serde_json::{Value, json};
+use swarm_e2e::clients::Client;
+
+const PORT: u16 = 8888;
+
+struct Server(Child);
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// Creates `ca.pem`, and serves it outside of the nodes. The profile `server` lacks a usage that nodes need.
+fn serve(lab: &Lab, program: &Path) -> Server {
+    let (dir, address) = (lab.dir(), lab.outside_addresses()[0]);
+    let cfssl = |line: &str| {
+        let mut command = Command::new(program);
+        command.args(words(line)).current_dir(dir);
+        command
+    };
+    let profile = |usages: &[&str]| json!({"expiry": "720h", "usages": usages});
+    let signing = json!({"signing": {
+        "default": profile(&["signing", "server auth", "client auth"]),
+        "profiles": {"server": profile(&["signing", "server auth"])},
+    }});
+    fs::write(dir.join("signing.json"), signing.to_string()).unwrap();
+    let authority = "-ca ca.pem -ca-key ca-key.pem -config signing.json";
+    let server = format!("{authority} -hostname {address}");
+    for (name, options) in [("ca", "-initca"), ("tls", &server)] {
+        let request = json!({"CN": name, "key": {"algo": "ecdsa", "size": 256}});
+        fs::write(dir.join("request.json"), request.to_string()).unwrap();
+        let made = run(&mut cfssl(&format!("gencert {options} request.json"))).unwrap();
+        let made: Value = serde_json::from_str(&made).unwrap();
+        for (suffix, field) in [("", "cert"), ("-key", "key")] {
+            fs::write(
+                dir.join(format!("{name}{suffix}.pem")),
+                made[field].as_str().unwrap(),
+            )
+            .unwrap();
+        }
+    }
+    let mut serve = cfssl(&format!(
+        "serve {authority} -address {address} -port {PORT} -tls-cert tls.pem -tls-key tls-key.pem"
+    ));
+    let server = Server(
+        lab.outside(|| Ok(serve.stderr(Stdio::null()).spawn()?))
+            .unwrap(),
+    );
+    wait_for("cfssl", || {
+        let connected = lab.outside(|| Ok(TcpStream::connect((address, PORT))?));
+        Ok(connected.map_err(|error| error.to_string()))
+    })
+    .unwrap();
+    server
+}
+
+#[test]
+fn init_uses_the_external_ca() {
+    let (Some(mut lab), Some(cfssl)) = (swarm_e2e::lab(), Client::Cfssl.install()) else {
+        return;
+    };
+    for _ in 0..3 {
+        let index = lab.add_node().unwrap();
+        lab.node(index).start_daemon().unwrap();
+    }
+    let (first, root) = (lab.node(0), lab.dir().join("ca.pem"));
+    let server = serve(&lab, &cfssl);
+    let init = |port: u16, more: &str| {
+        let url = format!(
+            "https://{}:{port}/api/v1/cfssl/sign",
+            lab.outside_addresses()[0]
+        );
+        let external = format!("protocol=cfssl,url={url},cacert={}{more}", root.display());
+        format!(
+            "init --advertise-addr {} --external-ca {external}",
+            first.address()
+        )
+    };
+    for (line, reason) in [
+        (init(PORT + 1, ""), "is reachable"),
+        (
+            init(PORT, ",profile=server"),
+            "did not sign a valid certificate",
+        ),
+    ] {
+        first.refuses(&line, reason);
+        first.refuses("node ls", "not a swarm manager");
+    }
+
+    let printed = first.run(&init(PORT, ""));
+    assert_eq!(
+        first.run("swarm ca").trim(),
+        fs::read_to_string(&root).unwrap().trim()
+    );
+    let join = printed
+        .lines()
+        .find_map(|it| it.trim().strip_prefix("swarmctl join "));
+    let join = format!("join {}", join.unwrap());
+    lab.node(1).run(&join);
+    first.run("node promote n2");
+    wait_for("the second manager", || {
+        Ok(lab.node(1).try_run("node ls").map_err(|it| it.to_string()))
+    })
+    .unwrap();
+
+    // The managers cannot sign themselves.
+    drop(server);
+    lab.node(2).refuses(&join, "external CA");
+}

@@ -4,5 +4,6 @@ mod containers;
 mod discovery;
 mod libraries;
 mod portainer;
+mod scanners;
 mod stacks;
 mod swarm;

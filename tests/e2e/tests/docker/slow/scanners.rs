@@ -1,0 +1,64 @@
+//! Trivy and Syft read images through Docker's socket. Lists of packages need none of their databases.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use harness::{HostOptions, run, words};
+use serde_json::Value;
+use swarm_e2e::clients::Client;
+use swarm_e2e::docker::Docker;
+
+/// An image of Alpine Linux whose last layer upgrades its only package.
+const DOCKERFILE: &str = r#"FROM busybox:1
+RUN ["/bin/busybox", "--install", "-s", "/bin"]
+RUN mkdir -p /lib/apk/db /etc && echo 3.20.0 > /etc/alpine-release && printf 'P:zlib\nV:1.2.11-r0\n\n' > /lib/apk/db/installed
+RUN sed -i s/1.2.11/1.3.1/ /lib/apk/db/installed
+"#;
+
+#[test]
+fn scanners_find_the_packages_of_an_image() {
+    let Some(lab) = swarm_e2e::lab_with_busybox(HostOptions::default(), &[]) else {
+        return;
+    };
+    let node = lab.node(0);
+    let clients = (
+        Docker::new(node),
+        Client::Trivy.install(),
+        Client::Syft.install(),
+    );
+    let (Some(docker), Some(trivy), Some(syft)) = clients else {
+        return;
+    };
+    let context = lab.dir().join("context");
+    std::fs::create_dir(&context).unwrap();
+    std::fs::write(context.join("Dockerfile"), DOCKERFILE).unwrap();
+    node.run(&format!("build --tag shop:1 {}", context.display()));
+    let id = node.run("image inspect --format {{.Id}} shop:1");
+    let scan = |program, line: &str| -> Value {
+        let mut command = docker.program(program);
+        command
+            .args(words(line))
+            .env("SYFT_CHECK_FOR_APP_UPDATE", "false");
+        serde_json::from_str(&run(&mut command).unwrap()).unwrap()
+    };
+
+    let report = scan(
+        &trivy,
+        "image --quiet --image-src docker --scanners license --list-all-pkgs --offline-scan \
+         --skip-version-check --disable-telemetry --format cyclonedx shop:1",
+    );
+    assert!(
+        report["metadata"].to_string().contains(id.trim()),
+        "{report}"
+    );
+    assert_eq!(zlib(&report["components"]), ["1.3.1-r0"], "{report}");
+
+    let report = scan(&syft, "scan --quiet --output json docker:shop:1");
+    assert_eq!(report["source"]["metadata"]["imageID"], id.trim());
+    assert_eq!(zlib(&report["artifacts"]), ["1.3.1-r0"], "{report}");
+}
+
+/// Its versions in a list of packages.
+fn zlib(packages: &Value) -> Vec<&Value> {
+    let packages = packages.as_array().into_iter().flatten();
+    let found = packages.filter(|it| it["name"] == "zlib");
+    found.map(|it| &it["version"]).collect()
+}

@@ -16,7 +16,7 @@ pub enum Error {
     /// The advertise address belongs to another machine, or to a gateway that translates addresses.
     #[error(
         "invalid advertise address {address}: it is not an address of this machine; use an interface \
-         name or one of {}",
+         name or one of {}, or add --data-path-addr if it belongs to a load balancer or NAT",
         list_or_none(.machine)
     )]
     Foreign {
@@ -95,10 +95,11 @@ pub fn listen(text: &str, machine: &[InterfaceAddress]) -> Result<SocketAddr, Er
 }
 
 /// Determines the advertise address: the given one, else the listen address if it is specific, else
-/// the machine's only address besides those of container bridges.
+/// the machine's only address besides those of container bridges. `data_path` has the given addresses.
 pub fn advertise(
     text: &str,
     listen: SocketAddr,
+    data_path: &[IpAddr],
     machine: &[InterfaceAddress],
 ) -> Result<SocketAddr, Error> {
     if !text.is_empty() {
@@ -106,9 +107,8 @@ pub fn advertise(
         if address.ip().is_unspecified() {
             return Err(Error::Unspecified(address.ip()));
         }
-        // Nodes behind NAT are not supported, because overlay networks drop their packets.
-        let own = address.ip().to_canonical();
-        if !own.is_loopback() && !machine.iter().any(|entry| entry.address == own) {
+        // It would become the data path address, which must be the source of packets.
+        if data_path.is_empty() && is_foreign(address.ip(), machine) {
             return Err(Error::Foreign {
                 address: address.ip(),
                 machine: suggested(machine),
@@ -132,6 +132,12 @@ pub fn advertise(
         [only] => Ok(SocketAddr::new(only, listen.port())),
         _ => Err(Error::Ambiguous(found)),
     }
+}
+
+/// Whether an address belongs to another machine, such as a load balancer or a NAT gateway.
+pub(crate) fn is_foreign(address: IpAddr, machine: &[InterfaceAddress]) -> bool {
+    let address = address.to_canonical();
+    !address.is_loopback() && !machine.iter().any(|entry| entry.address == address)
 }
 
 /// Determines the data path addresses from an address or an interface, which contributes its first
@@ -331,6 +337,7 @@ mod tests {
 
     #[test]
     fn advertising() {
+        let advertise = |text, listen, machine: &[_]| advertise(text, listen, &[], machine);
         let any = at("0.0.0.0:2377");
         let one = machine(&[
             ("lo", "127.0.0.1"),
@@ -365,8 +372,11 @@ mod tests {
         assert_eq!(
             foreign.to_string(),
             "invalid advertise address 10.0.0.77: it is not an address of this machine; use an \
-             interface name or one of 10.0.0.5, 10.1.0.5"
+             interface name or one of 10.0.0.5, 10.1.0.5, or add --data-path-addr if it belongs to a load \
+             balancer or NAT"
         );
+        let translated = super::advertise("192.0.2.1", any, &[[10, 0, 0, 5].into()], &two);
+        assert_eq!(translated, Ok(at("192.0.2.1:2377")));
     }
 
     #[test]

@@ -28,7 +28,7 @@ impl Addresses {
         let wanted = address::listen(&self.listen, &machine)?;
         let listener = listen(&wanted.to_string()).await?;
         let bound = listener.local_addr().unwrap_or(wanted);
-        let advertise = address::advertise(&self.advertise, bound, &machine)?;
+        let advertise = address::advertise(&self.advertise, bound, &data_path, &machine)?;
         let settings = Settings {
             managers: vec![advertise.to_string()],
             ..settings(bound, advertise, data_path, &machine)
@@ -49,16 +49,16 @@ impl Addresses {
             true => address::listen(&self.listen, &machine)?,
             false => current(&old.listen_addr, address::listen("", &machine))?,
         };
-        let advertise = match is_given(&self.advertise) {
-            true => address::advertise(&self.advertise, listen, &machine)?,
-            false => current(
-                &old.advertise_addr,
-                address::advertise("", listen, &machine),
-            )?,
-        };
         let data_path = match is_given(&self.data_path) {
             true => address::data_path(&self.data_path, &machine)?,
             false => old.data_path,
+        };
+        let advertise = match is_given(&self.advertise) {
+            true => address::advertise(&self.advertise, listen, &data_path, &machine)?,
+            false => current(
+                &old.advertise_addr,
+                address::advertise("", listen, &data_path, &machine),
+            )?,
         };
         Ok(Settings {
             managers: vec![advertise.to_string()],
@@ -157,6 +157,7 @@ pub(crate) fn advertise_towards(
     text: &str,
     listen: SocketAddr,
     remote: SocketAddr,
+    data_path: &[IpAddr],
     machine: &[InterfaceAddress],
 ) -> Result<SocketAddr, Error> {
     if text.is_empty()
@@ -165,7 +166,7 @@ pub(crate) fn advertise_towards(
     {
         return Ok((ip, listen.port()).into());
     }
-    Ok(address::advertise(text, listen, machine)?)
+    Ok(address::advertise(text, listen, data_path, machine)?)
 }
 
 /// Binds the listener of a manager.

@@ -1,6 +1,6 @@
 //! Connections to managers with this node's identity, for Raft and for the agent.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use proto::ca::GetRootCertificateRequest;
@@ -12,6 +12,8 @@ use transport::Tls;
 use transport::tls::{DialOptions, ExpectRole};
 use types::NodeRole;
 
+use crate::address::{self, InterfaceAddress};
+use crate::interfaces::interface_addresses;
 use crate::state_dir::Settings;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -65,9 +67,7 @@ impl AgentDialer {
         rejected: watch::Sender<Option<Rejection>>,
     ) -> Self {
         let advertised = settings.advertise_addr.clone();
-        let direct = direct_addr(&advertised, &settings.listen_addr);
-        let direct = direct.map_or_else(|| advertised.clone(), |addr| addr.to_string());
-        let own = (advertised, direct);
+        let own = (advertised, own_addr(settings));
         Self { tls, own, rejected }
     }
 
@@ -80,6 +80,10 @@ impl AgentDialer {
 
 #[boxed::future]
 impl worker::ManagerDialer for AgentDialer {
+    fn own_addresses(&self) -> Vec<IpAddr> {
+        address::usable(&interface_addresses().unwrap_or_default()).collect()
+    }
+
     async fn dial(&self, addr: &str) -> Result<Channel, worker::DialError> {
         let options = DialOptions::default();
         // A worker can advertise the same public address as a manager.
@@ -114,9 +118,19 @@ impl worker::ManagerDialer for AgentDialer {
     }
 }
 
-/// The address of the own listener if another port is advertised. A forwarded port often does not work from the
-/// machine behind it.
-fn direct_addr(advertised: &str, listen: &str) -> Option<SocketAddr> {
+/// The address at which a manager reaches itself.
+pub(crate) fn own_addr(settings: &Settings) -> String {
+    let (advertised, machine) = (
+        &settings.advertise_addr,
+        interface_addresses().unwrap_or_default(),
+    );
+    let direct = direct_addr(advertised, &settings.listen_addr, &machine);
+    direct.map_or_else(|| advertised.clone(), |addr| addr.to_string())
+}
+
+/// The address of the own listener if another port or machine is advertised. A forwarded port often does not
+/// work from the machine behind it.
+fn direct_addr(advertised: &str, listen: &str, machine: &[InterfaceAddress]) -> Option<SocketAddr> {
     let (advertised, mut listen): (SocketAddr, SocketAddr) =
         (advertised.parse().ok()?, listen.parse().ok()?);
     if listen.ip().is_unspecified() {
@@ -126,7 +140,8 @@ fn direct_addr(advertised: &str, listen: &str) -> Option<SocketAddr> {
             Ipv4Addr::LOCALHOST.into()
         });
     }
-    (listen.port() != advertised.port()).then_some(listen)
+    (listen.port() != advertised.port() || address::is_foreign(advertised.ip(), machine))
+        .then_some(listen)
 }
 
 #[cfg(test)]
@@ -135,14 +150,19 @@ mod tests {
 
     #[test]
     fn manager_behind_a_forwarded_port_dials_its_listener() {
+        let machine = [InterfaceAddress {
+            interface: "eth0".to_owned(),
+            address: [10, 0, 0, 2].into(),
+        }];
         for (advertised, listen, expected) in [
+            ("192.0.2.1:2377", "0.0.0.0:2377", Some("127.0.0.1:2377")),
             ("10.0.0.2:2377", "0.0.0.0:2377", None),
             ("10.0.0.2:12377", "0.0.0.0:2377", Some("127.0.0.1:2377")),
             ("10.0.0.2:12377", "[::]:2377", Some("127.0.0.1:2377")),
             ("[fd00::2]:12377", "[::]:2377", Some("[::1]:2377")),
             ("192.0.2.1:12377", "10.0.0.2:2377", Some("10.0.0.2:2377")),
         ] {
-            let found = direct_addr(advertised, listen).map(|addr| addr.to_string());
+            let found = direct_addr(advertised, listen, &machine).map(|addr| addr.to_string());
             assert_eq!(found.as_deref(), expected, "{advertised} {listen}");
         }
     }

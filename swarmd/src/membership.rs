@@ -261,7 +261,8 @@ impl Membership {
             .ok()
             .and_then(|it| it.local_addr().ok())
             .unwrap_or(wanted);
-        let advertise = advertise_towards(&request.advertise_addr, bound, remote, &machine)?;
+        let advertise =
+            advertise_towards(&request.advertise_addr, bound, remote, &data_path, &machine)?;
         let remote = remote.to_string();
         let joining = certificate::join(&remote, &token, request.availability);
         let Issued {

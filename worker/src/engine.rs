@@ -154,6 +154,7 @@ impl Engine {
     /// Configures the networks of a machine that is in no swarm.
     fn use_without_swarm(&self) {
         self.networks.set_endpoints(Arc::default());
+        self.executor.set_local_keys(vec![]);
         if let Some(parts) = &self.containers {
             parts.executor.volumes().set_moves(&BTreeSet::new());
         }

@@ -1,7 +1,7 @@
 //! Security options of a container.
 
 use types::container_spec::{
-    AppArmorMode, Privileges, SeccompMode, SeccompOptions, SelinuxContext,
+    AppArmorMode, AppArmorOptions, Privileges, SeccompMode, SeccompOptions, SelinuxContext,
 };
 use types::text_file::without_mark;
 
@@ -17,7 +17,7 @@ pub enum SecurityOption {
     NoNewPrivileges(bool),
     WritableCgroups(bool),
     Seccomp(SeccompOptions),
-    AppArmor(AppArmorMode),
+    AppArmor(AppArmorOptions),
     /// Replaces the whole SELinux label.
     Label(SelinuxContext),
     /// Replaces a part of the SELinux label.
@@ -41,7 +41,7 @@ impl SecurityOption {
             Self::NoNewPrivileges(given) => privileges.no_new_privileges = given,
             Self::WritableCgroups(given) => privileges.writable_cgroups = given,
             Self::Seccomp(given) => privileges.seccomp = given,
-            Self::AppArmor(given) => privileges.apparmor.mode = given,
+            Self::AppArmor(given) => privileges.apparmor = given,
             Self::Label(given) => privileges.selinux = given,
             Self::LabelPart(part, value) => {
                 let label = &mut privileges.selinux;
@@ -71,21 +71,28 @@ pub fn security_option(
         ("no-new-privileges", value) => Ok(SecurityOption::NoNewPrivileges(boolean(name, value)?)),
         ("writable-cgroups", value) => Ok(SecurityOption::WritableCgroups(boolean(name, value)?)),
         ("seccomp", Some(value)) => seccomp(value, read).map(SecurityOption::Seccomp),
-        ("apparmor", Some("default" | "docker-default")) => {
-            Ok(SecurityOption::AppArmor(AppArmorMode::Default))
-        }
-        ("apparmor", Some("unconfined")) => Ok(SecurityOption::AppArmor(AppArmorMode::Disabled)),
-        ("apparmor", _) => Err("apparmor must be default or unconfined".to_owned()),
+        ("apparmor", value) => apparmor(value.unwrap_or_default()).map(SecurityOption::AppArmor),
         ("label", value) => label(value.unwrap_or_default()),
         ("systempaths", _) => Err(format!(
             "only `run` and `compose` accept {UNCONFINED_PATHS}"
         )),
         _ => Err(
-            "it must be no-new-privileges, seccomp=FILE, seccomp=unconfined, apparmor=unconfined, \
+            "it must be no-new-privileges, seccomp=FILE, seccomp=unconfined, apparmor=PROFILE, \
              label=disable, label=type:TYPE or writable-cgroups=true"
                 .to_owned(),
         ),
     }
+}
+
+fn apparmor(value: &str) -> Result<AppArmorOptions, String> {
+    let mut options = AppArmorOptions::default();
+    match value {
+        "" => return Err("apparmor must be default, unconfined or a profile".to_owned()),
+        "default" | "docker-default" => {}
+        "unconfined" => options.mode = AppArmorMode::Disabled,
+        profile => profile.clone_into(&mut options.profile),
+    }
+    options.check().map(|()| options)
 }
 
 /// Parses an option for SELinux.

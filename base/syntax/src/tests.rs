@@ -1,8 +1,8 @@
 //! Tables of valid and invalid values.
 
 use types::container_spec::{
-    AppArmorMode, BindOptions, BindRecursive, Mount, MountKind, Propagation, Relabel, SeccompMode,
-    SeccompOptions, SelinuxContext, Ulimit,
+    AppArmorMode, AppArmorOptions, BindOptions, BindRecursive, Mount, MountKind, Propagation,
+    Relabel, SeccompMode, SeccompOptions, SelinuxContext, Ulimit,
 };
 
 use super::amount::{bytes, nano_cpus};
@@ -232,6 +232,10 @@ fn security_options_are_read_as_by_docker() {
         "profile.json" => Ok("{\n  \"defaultAction\": \"SCMP_ACT_ALLOW\"\n}".to_owned()),
         _ => Err(format!("{path} does not exist")),
     };
+    let apparmor = |mode, profile: &str| {
+        let profile = profile.to_owned();
+        SecurityOption::AppArmor(AppArmorOptions { mode, profile })
+    };
     let seccomp = |mode, profile: &str| {
         SecurityOption::Seccomp(SeccompOptions {
             mode,
@@ -260,12 +264,13 @@ fn security_options_are_read_as_by_docker() {
         ),
         (
             "apparmor=docker-default",
-            SecurityOption::AppArmor(AppArmorMode::Default),
+            apparmor(AppArmorMode::Default, ""),
         ),
         (
-            "apparmor=unconfined",
-            SecurityOption::AppArmor(AppArmorMode::Disabled),
+            "apparmor:/bin/web",
+            apparmor(AppArmorMode::Default, "/bin/web"),
         ),
+        ("apparmor=unconfined", apparmor(AppArmorMode::Disabled, "")),
         (
             "label=level:s0:c1,c2",
             SecurityOption::LabelPart(LabelPart::Level, "s0:c1,c2".to_owned()),
@@ -280,10 +285,16 @@ fn security_options_are_read_as_by_docker() {
     ] {
         assert_eq!(security_option(text, read), Ok(expected), "{text}");
     }
+}
+
+#[test]
+fn invalid_security_options_are_refused() {
+    let read = |path: &str| Err(format!("{path} does not exist"));
     for text in [
         "no-new-privileges=maybe",
         "seccomp=/nonexistent",
-        "apparmor=mine",
+        "apparmor=",
+        "apparmor=a\nb",
         "label=x",
         "label=file:x",
         "label",

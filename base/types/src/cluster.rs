@@ -111,6 +111,10 @@ pub struct ClusterSpec {
     pub external_cas: Vec<ExternalCa>,
     /// Keys of which the images of tasks need a signature.
     pub trusted_keys: Vec<TrustedKey>,
+    /// Whether the keys also apply to containers without a service, and to builds. In a request, `None` keeps
+    /// the setting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify_local_images: Option<bool>,
     /// `None` means the defaults. In a request, it keeps the settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub routes: Option<RouteSettings>,
@@ -147,6 +151,13 @@ pub struct SubnetPool {
     pub size: u8,
 }
 
+impl ClusterSpec {
+    #[must_use]
+    pub fn verifies_local_images(&self) -> bool {
+        self.verify_local_images == Some(true)
+    }
+}
+
 impl Default for ClusterSpec {
     /// Swarm's defaults, except for the heartbeat: 1 s instead of 5 s. A node is down after three
     /// missed heartbeats.
@@ -163,6 +174,7 @@ impl Default for ClusterSpec {
             network: ClusterNetworkSpec::default(),
             external_cas: vec![],
             trusted_keys: vec![],
+            verify_local_images: None,
             routes: None,
         }
     }

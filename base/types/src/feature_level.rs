@@ -11,6 +11,7 @@
 //! the `spelling` of a service, `credentials` and `removed` of the previous objects of a stack, and the
 //! `deployment` and the history of both.
 
+use crate::bandwidth::Bandwidth;
 use crate::cluster::REPLACE_AFTER_DEFAULT;
 use crate::container_spec::{HostAddress, Mount, MountKind, Privileges};
 use crate::resources::{BlockIoKind, ResourceRequirements, Resources};
@@ -28,7 +29,11 @@ use crate::{ClusterSpec, ContainerSpec, Node, NodeRole, ServiceSpec, TaskSpec};
 /// | 5 | copies of images, moves of volumes, requests to the machines of other nodes |
 /// | 6 | trials, autoscaling, rebalancing |
 /// | 7 | routes, their certificates, and the trials and autoscaling that count requests |
-pub const FEATURE_LEVEL: u32 = 7;
+/// | 8 | own AppArmor profiles, bandwidth limits, verification of local images |
+pub const FEATURE_LEVEL: u32 = 8;
+
+/// The feature level that managers need to store the setting, and nodes to verify local images.
+pub const LOCAL_TRUST_LEVEL: u32 = 8;
 
 /// The feature level that managers and nodes need for routes.
 pub const ROUTE_LEVEL: u32 = 7;
@@ -129,6 +134,7 @@ pub fn cluster_level(spec: &ClusterSpec) -> u32 {
         (TRUST_LEVEL, !spec.trusted_keys.is_empty()),
         (REPLACE_AFTER_LEVEL, has_own_time),
         (ROUTE_LEVEL, spec.routes.is_some()),
+        (LOCAL_TRUST_LEVEL, spec.verifies_local_images()),
     ])
 }
 
@@ -139,7 +145,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
     let ContainerSpec {
         hosts,
         image: _,
-        labels: _,
+        labels,
         command: _,
         args: _,
         hostname: _,
@@ -154,7 +160,7 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
         read_only: _,
         capability_add: _,
         capability_drop: _,
-        privileges: _,
+        privileges,
         ulimits: _,
         healthcheck: _,
         secrets: _,
@@ -179,6 +185,8 @@ pub fn task_level(spec: &TaskSpec) -> u32 {
         ),
         (SERVICE_LABELS_LEVEL, spec.uses_service_labels()),
         (4, limits.any(|limit| limit.kind == BlockIoKind::Weight)),
+        (8, !privileges.apparmor.profile.is_empty()),
+        (8, Bandwidth::of(labels).is_ok_and(Bandwidth::is_limited)),
     ])
 }
 
@@ -264,7 +272,7 @@ mod tests {
             target: "/data".into(),
             ..Mount::default()
         };
-        let edits: [(&str, u32, Edit); 12] = [
+        let edits: [(&str, u32, Edit); 14] = [
             ("nothing", 1, |_, _| {}),
             ("bind mount", 1, |it, bind| it.container.mounts.push(bind)),
             ("limits", 1, |it, _| it.resources.limits.pids = 5),
@@ -287,6 +295,13 @@ mod tests {
             }),
             ("AppArmor", 2, |it, _| {
                 it.container.privileges.apparmor.mode = AppArmorMode::Disabled;
+            }),
+            ("AppArmor profile", 8, |it, _| {
+                it.container.privileges.apparmor.profile = "own".to_owned();
+            }),
+            ("bandwidth", 8, |it, _| {
+                let label = crate::bandwidth::SEND_LABEL.to_owned();
+                it.container.labels.insert(label, "1m".to_owned());
             }),
             ("SELinux", 2, |it, _| {
                 it.container.privileges.selinux.disable = true;

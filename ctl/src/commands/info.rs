@@ -42,6 +42,7 @@ struct ClusterSummary {
     timeout_factor: u32,
     routes: Option<types::route::RouteSettings>,
     trusted_keys: Vec<types::trust::TrustedKey>,
+    verifies_local_images: bool,
 }
 
 impl Info {
@@ -132,6 +133,7 @@ async fn summary(connection: &Connection) -> Result<ClusterSummary, Error> {
         disconnect_grace: std::time::Duration::from_nanos(grace),
         timeout_factor: cluster.timeout_factor.max(1),
         routes: spec.routes.and_then(|it| it.try_into().ok()),
+        verifies_local_images: spec.verify_local_images == Some(true),
         trusted_keys: { spec.trusted_keys.into_iter() }
             .map(TryInto::try_into)
             .collect::<Result<_, _>>()?,
@@ -199,6 +201,9 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
                 .iter()
                 .map(crate::flags::signing_keys::describe);
             lines.extend(keys.map(|key| format!("  {key}")));
+        }
+        if summary.verifies_local_images {
+            lines.push(" Verify Local Images: true".to_owned());
         }
     }
     if !status.advertise_addr.is_empty() {
@@ -275,6 +280,7 @@ mod tests {
         };
         let summary = ClusterSummary {
             trusted_keys: vec![],
+            verifies_local_images: false,
             problems: vec![],
             nodes: 5,
             managers: 3,

@@ -7,6 +7,7 @@ pub(crate) mod lists;
 
 use clap::Args;
 use syntax::security::{self, SecurityOption};
+use types::bandwidth::{RECEIVE_LABEL, SEND_LABEL};
 use types::container_spec::{Signal, SystemPaths, WorkingDirectory};
 use types::{ContainerSpec, Text};
 
@@ -25,8 +26,8 @@ pub(crate) struct ContainerFlags {
     /// Mount the container's root filesystem as read only
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", hide_possible_values = true)]
     read_only: Option<bool>,
-    /// Security option: no-new-privileges, seccomp=FILE, seccomp=unconfined, apparmor=unconfined,
-    /// label=disable or label=type:TYPE
+    /// Security option: no-new-privileges, seccomp=FILE, seccomp=unconfined, apparmor=PROFILE,
+    /// apparmor=unconfined, label=disable or label=type:TYPE
     #[arg(long, value_name = "OPTION", value_parser = security_option)]
     security_opt: Vec<SecurityOption>,
     /// Use an init inside the container to forward signals and reap processes
@@ -47,6 +48,17 @@ pub(crate) struct ContainerFlags {
     /// Signal to stop the container
     #[arg(long, value_name = "SIGNAL")]
     stop_signal: Option<Text<Signal>>,
+    /// Limit bytes received per second on all networks (0 = unlimited)
+    #[arg(long, value_name = "BYTES", value_parser = rate, help_heading = "Resources")]
+    network_receive_bps: Option<String>,
+    /// Limit bytes sent per second on all networks (0 = unlimited)
+    #[arg(long, value_name = "BYTES", value_parser = rate, help_heading = "Resources")]
+    network_send_bps: Option<String>,
+}
+
+/// Checks a rate. Its label keeps the spelling.
+fn rate(text: &str) -> Result<String, String> {
+    bytes(text).map(|_| text.to_owned())
 }
 
 /// Parses an option, which can name a file of this machine.
@@ -90,6 +102,7 @@ impl ContainerFlags {
             oom_score_adj,
             shm_size_bytes,
             stop_signal,
+            labels,
             // The flags in `dns`, `health` and `lists` set these.
             dns: _,
             hosts: _,
@@ -104,7 +117,6 @@ impl ContainerFlags {
             sysctls: _,
             // Services and containers have different flags for these.
             image: _,
-            labels: _,
             command: _,
             args: _,
             hostname: _,
@@ -127,5 +139,15 @@ impl ContainerFlags {
         set(oom_score_adj, self.oom_score_adj);
         set(shm_size_bytes, self.shm_size);
         set(stop_signal, self.stop_signal);
+        for (label, rate) in [
+            (RECEIVE_LABEL, self.network_receive_bps),
+            (SEND_LABEL, self.network_send_bps),
+        ] {
+            match rate {
+                Some(rate) if bytes(&rate) == Ok(0) => drop(labels.remove(label)),
+                Some(rate) => drop(labels.insert(label.to_owned(), rate)),
+                None => {}
+            }
+        }
     }
 }

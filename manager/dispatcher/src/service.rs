@@ -55,11 +55,13 @@ impl Dispatcher {
             return Err(self.not_leader());
         };
         let mut incoming = request.into_inner();
-        let (description, seal_key) = registration(&mut incoming).await?;
+        let (description, seal_key, own) = registration(&mut incoming).await?;
         let mailbox = Arc::new(Mailbox::new(&leadership.token));
         let registered = register(&leadership, node, &mailbox)?;
         let key = registered.key;
-        if let Err(status) = note_ready(&leadership, node, addr, description, &registered).await {
+        if let Err(status) =
+            note_ready(&leadership, node, (addr, &own), description, &registered).await
+        {
             leadership
                 .liveness()
                 .broken(node, key, Instant::now(), leadership.limits());
@@ -113,10 +115,10 @@ impl Rpc for Dispatcher {
     }
 }
 
-/// Reads the registration message.
+/// Reads the registration message, which ends with the addresses of the machine.
 async fn registration(
     incoming: &mut Streaming<wire::AgentMessage>,
-) -> Result<(NodeDescription, Option<SealKey>), Status> {
+) -> Result<(NodeDescription, Option<SealKey>, Vec<IpAddr>), Status> {
     let first = tokio::time::timeout(REGISTER_TIMEOUT, incoming.message())
         .await
         .map_err(|_| Status::deadline_exceeded("the registration message is missing"))??;
@@ -124,10 +126,16 @@ async fn registration(
         Some(agent_message::Message::Register(wire::Register {
             description,
             seal_key,
+            own_addresses,
         })) => {
+            let own = own_addresses.iter().filter_map(|it| it.parse().ok());
             let description = description_of(description.unwrap_or_default())?;
             // An agent without a key receives no secrets.
-            Ok((description, SealKey::try_from(&seal_key[..]).ok()))
+            Ok((
+                description,
+                SealKey::try_from(&seal_key[..]).ok(),
+                own.collect(),
+            ))
         }
         Some(_) | None => Err(Status::invalid_argument(
             "the first message must be a registration",
@@ -166,7 +174,7 @@ fn register(
 async fn note_ready(
     leadership: &Leadership,
     node: NodeId,
-    addr: Option<IpAddr>,
+    (seen, own): (Option<IpAddr>, &[IpAddr]),
     mut description: NodeDescription,
     registered: &Registered<Arc<Mailbox>>,
 ) -> Result<(), Status> {
@@ -176,7 +184,12 @@ async fn note_ready(
     if foreign_keys > 0 {
         tracing::warn!(%node, foreign_keys, "dropped WireGuard keys of other nodes");
     }
-    let addr = address(stored, addr);
+    let addr = address(stored, seen).map(|addr| {
+        let managers = state.managers().filter_map(|it| advertised(it));
+        let is_translated = is_translated(addr, own, stored, managers);
+        let data_path = description.network.data_path.first();
+        data_path.filter(|_| is_translated).map_or(addr, |it| *it)
+    });
     let is_noted = registered.is_resumed
         && stored.status.state == NodeState::Ready
         && stored.status.addr == addr
@@ -195,14 +208,27 @@ async fn note_ready(
     leadership.writer.commit(actions).await.map_err(unwritten)
 }
 
+fn advertised(node: &Node) -> Option<IpAddr> {
+    let addr = &node.manager_status.as_ref()?.addr;
+    Some(addr.parse::<std::net::SocketAddr>().ok()?.ip())
+}
+
+/// Whether the address belongs to a load balancer or NAT, which only forwards the port of a manager.
+/// Constraints select nodes by their address, so a worker that connects from elsewhere cannot claim one.
+fn is_translated(
+    addr: IpAddr,
+    own: &[IpAddr],
+    node: &Node,
+    mut managers: impl Iterator<Item = IpAddr>,
+) -> bool {
+    let is_foreign = !(own.is_empty() || addr.is_loopback() || own.contains(&addr));
+    is_foreign && (node.spec.role == types::NodeRole::Manager || managers.any(|it| it == addr))
+}
+
 /// Address of the node. A manager's own agent may use the loopback interface.
 fn address(node: &Node, seen: Option<IpAddr>) -> Option<IpAddr> {
-    let advertised = || {
-        let addr = &node.manager_status.as_ref()?.addr;
-        Some(addr.parse::<std::net::SocketAddr>().ok()?.ip())
-    };
     match seen {
         Some(ip) if !ip.is_loopback() => Some(ip),
-        Some(_) | None => advertised().or(seen).or(node.status.addr),
+        Some(_) | None => advertised(node).or(seen).or(node.status.addr),
     }
 }

@@ -20,6 +20,7 @@ messages! {
     required ClusterSpec = objects::ClusterSpec {
         labels, task_history_limit, heartbeat_period, disconnect_grace, snapshot_interval,
         node_cert_expiry, autolock_managers, network, external_cas, trusted_keys, replace_after, routes,
+        verify_local_images,
     }
     default TrustedKey = objects::TrustedKey { scope, public_key }
     default Signature = objects::Signature { message, value }

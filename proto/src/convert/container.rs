@@ -30,6 +30,7 @@ messages! {
         seccomp.mode = seccomp_mode,
         seccomp.profile = seccomp_profile,
         apparmor.mode = apparmor_mode,
+        apparmor.profile = apparmor_profile,
         selinux.disable = selinux_disable,
         selinux.user = selinux_user,
         selinux.role = selinux_role,

@@ -112,6 +112,7 @@ fn task_spec() -> TaskSpec {
                 },
                 apparmor: AppArmorOptions {
                     mode: AppArmorMode::Disabled,
+                    profile: "own".to_owned(),
                 },
                 selinux: SelinuxContext {
                     disable: true,

@@ -153,6 +153,9 @@ pub struct Register {
     /// new key.
     #[prost(bytes = "vec", tag = "70")]
     pub seal_key: ::prost::alloc::vec::Vec<u8>,
+    /// The addresses of the machine, as text. Not stored.
+    #[prost(string, repeated, tag = "220")]
+    pub own_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heartbeat {}
@@ -603,6 +606,9 @@ pub struct NodeNotice {
     pub locked: bool,
     #[prost(message, repeated, tag = "90")]
     pub trusted_keys: ::prost::alloc::vec::Vec<super::super::objects::v1::TrustedKey>,
+    /// The keys also apply to containers without a service, and to builds.
+    #[prost(bool, tag = "220")]
+    pub verify_local_images: bool,
     /// All images that the node must keep because no registry has them, the most important ones first.
     #[prost(message, repeated, tag = "91")]
     pub image_copies: ::prost::alloc::vec::Vec<ImageCopy>,

@@ -518,6 +518,8 @@ pub struct ContainerSpec {
     pub seccomp_profile: ::prost::alloc::string::String,
     #[prost(enumeration = "AppArmorMode", tag = "160")]
     pub apparmor_mode: i32,
+    #[prost(string, tag = "220")]
+    pub apparmor_profile: ::prost::alloc::string::String,
     #[prost(bool, tag = "161")]
     pub selinux_disable: bool,
     #[prost(string, tag = "162")]
@@ -986,6 +988,9 @@ pub struct ClusterSpec {
     /// In a request, absent keeps the settings.
     #[prost(message, optional, tag = "210")]
     pub routes: ::core::option::Option<RouteSettings>,
+    /// The trusted keys also apply to containers without a service, and to builds. In a request, absent keeps it.
+    #[prost(bool, optional, tag = "220")]
+    pub verify_local_images: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrustedKey {

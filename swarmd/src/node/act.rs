@@ -133,7 +133,14 @@ impl NodeActor {
     // --- Certificate ---
 
     async fn renew(&mut self) {
-        match certificate::renew(&self.tls, &self.managers()).await {
+        let mut managers = self.managers();
+        if let Some(own) = managers
+            .iter_mut()
+            .find(|it| **it == self.settings.advertise_addr && self.manager.is_some())
+        {
+            *own = crate::dialer::own_addr(&self.settings);
+        }
+        match certificate::renew(&self.tls, &managers).await {
             Ok(issued) => self.adopt_issued(issued).await,
             Err(RenewError::Removed(reason)) => {
                 tracing::warn!(

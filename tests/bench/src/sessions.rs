@@ -80,7 +80,7 @@ async fn measure(
             let description = node(number.into()).description;
             let register = Register {
                 description: description.as_ref().map(Into::into),
-                seal_key: vec![],
+                ..Register::default()
             };
             sender.send(Message::Register(register)).await?;
             senders.push(sender);

@@ -135,7 +135,8 @@ power_off 1; power_off 2
 # A locked manager.
 ctl 4 init --advertise-addr 10.97.0.4 --cert-expiry 87600h --snapshot-interval 30 --autolock >/dev/null || die init
 ctl 4 swarm unlock-key -q >"$O/expected/unlock-key"
-ctl 4 service create -q -d --name later --replicas 3 --constraint node.labels.none==x $name
+ctl 4 service create -q -d --name later --replicas 3 --constraint node.labels.none==x --security-opt apparmor=own --network-send-bps 1m $name
+ctl 4 update --trusted-key "${signed%:*}=$W/sign.pub" --verify-local-images >/dev/null || die "local images"
 ctl 4 service create -q --name tried --autoscale max=1,cpu=1 --rebalance --update-order start-first $name >/dev/null || die tried
 ctl 4 service update -q --env-add A=B --update-steps 0%:1s,5% tried >/dev/null || die trial
 # A certificate of an authority that validates nothing.

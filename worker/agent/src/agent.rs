@@ -129,6 +129,11 @@ async fn keep_session(
         let register = proto::dispatcher::Register {
             description: Some(context.description.clone()),
             seal_key: context.tasks.shared.contents.seal_key().to_bytes(),
+            own_addresses: dialer
+                .own_addresses()
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
         };
         let addrs = context.managers.addrs();
         let search =

@@ -49,6 +49,11 @@ pub struct Options {
 pub trait ManagerDialer: Send + Sync + 'static {
     /// Opens a channel to the manager at `addr`. Broken channels are opened again.
     async fn dial(&self, addr: &str) -> Result<Channel, DialError>;
+
+    /// The addresses from which connections can start. Managers see another one behind a load balancer.
+    fn own_addresses(&self) -> Vec<std::net::IpAddr> {
+        Vec::new()
+    }
 }
 
 /// Error of a connection attempt.

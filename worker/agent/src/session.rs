@@ -379,6 +379,7 @@ impl Session<'_> {
     fn notice(&mut self, notice: wire::NodeNotice) {
         let copies = images::copies(&notice.image_copies);
         self.context.executor.keep_images(copies);
+        let verifies_local_images = notice.verify_local_images;
         let notice = match NodeNotice::try_from(notice) {
             Ok(notice) => notice,
             Err(error) => {
@@ -386,6 +387,10 @@ impl Session<'_> {
                 return;
             }
         };
+        let keys = notice.trusted_keys.iter().filter(|_| verifies_local_images);
+        self.context
+            .executor
+            .set_local_keys(keys.cloned().collect());
         self.context.managers.replace(&notice.managers);
         let description = notice.node.description.as_ref();
         let known_keys = description.map(|it| it.network.wireguard_keys.clone());

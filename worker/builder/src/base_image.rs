@@ -15,6 +15,9 @@ use crate::job::Job;
 use crate::platform::parse_platform;
 use crate::step::ImageRequest;
 
+/// An image, and the digest of its name if the store does not know it.
+type Pulled = (ImageId, Option<oci::Digest>);
+
 /// Returns the configuration of an image, and its layers.
 pub(crate) async fn find(
     job: &Job<'_>,
@@ -45,21 +48,27 @@ pub(crate) async fn find(
         let images = images.clone();
         blocking(move || images.parts(id))
     };
-    let mut parts = None;
+    let mut found = None;
     if let Some(id) = images.find(&name).filter(|_| !pulls) {
-        parts = read(id)
-            .await
-            .ok()
-            .filter(|parts| platform.can_run(&parts.platform));
+        let parts = read(id).await.ok();
+        let parts = parts.filter(|parts| platform.can_run(&parts.platform));
+        found = parts.map(|parts| (id, None, parts));
     }
-    let parts = match parts {
-        Some(parts) => parts,
+    let (id, index, parts) = match found {
+        Some(found) => found,
         None => {
             let title = format!("[internal] pull {name}");
             let pulling = Box::pin(pull(job, &name, &platform));
-            read(job.step(job.internal(), title, pulling).await?).await?
+            let (id, index) = job.step(job.internal(), title, pulling).await?;
+            (id, index, read(id).await?)
         }
     };
+    let puller = &job.resources.puller;
+    if puller.verifies_local(&image.name) {
+        let login = login(job, &name).await?;
+        let verified = puller.verify_local(&image.name, id, index, login.as_ref());
+        verified.await.map_err(refused)?;
+    }
     let pinned = parts.layers.iter().map(|layer| {
         let removed = || Error::Refused(format!("layer {layer} of {name} was removed"));
         images.pin_layer(*layer).ok_or_else(removed)
@@ -69,17 +78,15 @@ pub(crate) async fn find(
 }
 
 /// Downloads an image. That of another platform gets no name, so that no container of this node uses it.
-async fn pull(job: &Job<'_>, name: &Reference, platform: &Platform) -> Result<ImageId, Error> {
+async fn pull(job: &Job<'_>, name: &Reference, platform: &Platform) -> Result<Pulled, Error> {
     let (puller, own) = (&job.resources.puller, Platform::current());
     if !own.can_run(platform) || !platform.can_run(&own) {
         return Box::pin(pull_unnamed(job, puller.registry(), name, platform)).await;
     }
     let credentials = login(job, name).await?;
     let credentials = credentials.as_ref();
-    puller
-        .pull(name, credentials, Arc::new(|_| {}))
-        .await
-        .map_err(refused)
+    let pulled = puller.pull(name, credentials, Arc::new(|_| {})).await;
+    Ok((pulled.map_err(refused)?, None))
 }
 
 /// Downloads an image without changing the names on this node.
@@ -88,7 +95,7 @@ pub(crate) async fn pull_unnamed(
     client: &registry::Client,
     name: &Reference,
     platform: &Platform,
-) -> Result<ImageId, Error> {
+) -> Result<Pulled, Error> {
     let credentials = login(job, name).await?;
     let credentials = credentials.as_ref();
     let name = name.clone().with_default_tag();
@@ -104,10 +111,8 @@ pub(crate) async fn pull_unnamed(
     let name = name.with_digest(&digest.to_string()).map_err(refused)?;
     let images = job.resources.images().for_platform(platform.clone());
     let puller = ImagePuller::new(images, client.clone(), None);
-    puller
-        .pull(&name, credentials, Arc::new(|_| {}))
-        .await
-        .map_err(refused)
+    let pulled = puller.pull(&name, credentials, Arc::new(|_| {})).await;
+    Ok((pulled.map_err(refused)?, Some(descriptor.digest)))
 }
 
 fn refused(error: impl std::error::Error + 'static) -> Error {

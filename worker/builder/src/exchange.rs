@@ -100,6 +100,7 @@ async fn read(job: &Job<'_>, source: &CacheSource) -> Result<Vec<(Digest, StepRe
                 .with_single_attempt();
             let platform = Platform::current();
             let pulled = pull_unnamed(job, &client, name, &platform).await;
+            let pulled = pulled.map(|(id, _)| id);
             entries(
                 &images,
                 pulled.or_else(|error| images.find(name).ok_or(error))?,

@@ -31,7 +31,7 @@ use crate::resources::RESOURCES;
 use crate::shared::Shared;
 use crate::turns::Turns;
 use crate::volume_tasks::VolumeTasks;
-use crate::{Error, Options, machine};
+use crate::{Error, Options, local_keys, machine};
 
 /// Number of unknown containers removed in parallel; each one mostly waits for the kernel.
 const REMOVALS_MAX: usize = 16;
@@ -64,6 +64,9 @@ impl ContainerExecutor {
             events,
         } = options;
         files::create_private_dir(&state_dir).map_err(failed_to("create", &state_dir))?;
+        if let Some(puller) = &puller {
+            local_keys::restore(&state_dir, puller)?;
+        }
         let runtime = Runtime::new(RuntimeOptions {
             shim,
             state_dir: state_dir.join("containers"),
@@ -299,6 +302,12 @@ impl Executor for ContainerExecutor {
     fn keep_images(&self, copies: Vec<ImageCopy>) {
         if let Some(puller) = &self.shared.puller {
             puller.keep(copies);
+        }
+    }
+
+    fn set_local_keys(&self, keys: Vec<types::trust::TrustedKey>) {
+        if let Some(puller) = &self.shared.puller {
+            local_keys::set(&self.shared.state_dir, puller, keys);
         }
     }
 

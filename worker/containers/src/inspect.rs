@@ -123,6 +123,7 @@ impl Facts {
             hosts_path: file("hosts"),
             driver: "overlayfs".to_owned(),
             platform: "linux".to_owned(),
+            app_armor_profile: self.plan.spec.apparmor_profile.clone(),
             host_config: self.host_config(shared),
             mounts: self.mounts(shared),
             config: self.config(),

@@ -27,6 +27,7 @@ mod health_log;
 pub mod inspect;
 mod local;
 mod local_files;
+mod local_keys;
 mod local_options;
 mod logs;
 mod machine;

@@ -10,7 +10,7 @@ use executor::{Controller, Error, Executor as _};
 use image::ImageId;
 use runtime::spec::{HostEntry, IoKind, Resources};
 use runtime::{Container, RuntimeSpec, Unsupported};
-use types::container_spec::MountKind;
+use types::container_spec::{ContainerSpec, MountKind};
 use types::{Task, TaskId};
 
 use crate::controller::ContainerController;
@@ -38,6 +38,25 @@ impl ContainerExecutor {
         let (volume_store, name) = (&shared.volumes, task.name());
         volume_store.restore(task.id, name, volumes, has_run);
         volume_store.mark_local(task.id);
+    }
+
+    /// Checks the signatures of the image of a new container and of those that it mounts, if the swarm
+    /// requires it.
+    pub async fn verify_local(&self, spec: &ContainerSpec, image: ImageId) -> Result<(), Error> {
+        let Some(puller) = &self.shared.puller else {
+            return Ok(());
+        };
+        let mounted = plan::images(&spec.mounts);
+        // Others report a missing image.
+        let mounted =
+            mounted.filter_map(|it| Some((self.shared.images.resolve(&it.image).ok()?, it.image)));
+        let mut images = vec![(image, spec.image.to_string())];
+        images.extend(mounted);
+        for (id, name) in images {
+            let verified = puller.verify_local(&name, id, None, None).await;
+            verified.map_err(|error| Error::fatal(&error))?;
+        }
+        Ok(())
     }
 
     /// Creates the files of a new container. Nothing remains after an error.

@@ -175,6 +175,7 @@ fn confined(privileges: &Privileges) -> Result<RuntimeSpec, Error> {
         no_new_privileges: *no_new_privileges,
         seccomp: self::seccomp(seccomp)?,
         without_apparmor: apparmor.mode == AppArmorMode::Disabled,
+        apparmor_profile: apparmor.profile.clone(),
         selinux: selinux.clone(),
         writable_cgroups: *writable_cgroups,
         ..RuntimeSpec::default()

@@ -7,6 +7,7 @@ use std::time::Duration;
 use types::host_check::Finding;
 use types::image_copies::ImageCopy;
 use types::node::NodeDescription;
+use types::trust::TrustedKey;
 use types::{NodeId, Task, TaskId};
 
 use crate::{ContainerStatistics, Contents, Controller, Error, ImageSources};
@@ -39,6 +40,10 @@ pub trait Executor: Send + Sync + 'static {
 
     /// Sets the images that the node must keep, and downloads the missing ones in the background.
     fn keep_images(&self, copies: Vec<ImageCopy>);
+
+    /// Sets the keys of which the images of containers without a service and of builds need a signature.
+    /// They also apply after a restart without managers.
+    fn set_local_keys(&self, keys: Vec<TrustedKey>);
 
     /// Resource usage of the containers, with one entry for each slot.
     async fn statistics(&self) -> Vec<ContainerStatistics>;

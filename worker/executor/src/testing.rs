@@ -54,6 +54,8 @@ impl<T: SimulatedExecutor> Executor for T {
 
     fn keep_images(&self, _: Vec<ImageCopy>) {}
 
+    fn set_local_keys(&self, _: Vec<types::trust::TrustedKey>) {}
+
     async fn statistics(&self) -> Vec<ContainerStatistics> {
         vec![]
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use background::blocking;
 use containers::container_id;
 use image::{Digest, ImageConfig};
+use types::bandwidth::Bandwidth;
 use types::container_spec::{Mount, MountKind, SelinuxContext, Signal, clean_path, plain_path};
 use types::id::OsRandom;
 use types::image::ImageName;
@@ -60,6 +61,12 @@ impl LocalContainers {
             Ok::<_, Error>((image, config))
         });
         let (image, config) = found.await?;
+        let verified = self
+            .shared
+            .executor
+            .verify_local(&spec.task.container, image)
+            .await;
+        verified.map_err(|error| Error::Invalid(error.to_string()))?;
         let inherited = self.mounts_of(&spec.volumes_from).map_err(of_setting)?;
         complete(id, &mut spec, &config, inherited);
         self.resolve_sharing(&mut spec).map_err(of_setting)?;
@@ -231,6 +238,12 @@ fn check(spec: &LocalSpec) -> Result<(), Error> {
 /// Checks the values that only the start would use.
 fn check_values(spec: &LocalSpec) -> Result<(), String> {
     let container = &spec.task.container;
+    let shares_network = matches!(
+        spec.network_mode,
+        NetworkMode::Host | NetworkMode::Container(_)
+    );
+    Bandwidth::check(&container.labels, shares_network)?;
+    container.privileges.apparmor.check()?;
     let score = container.oom_score_adj;
     if !(-1000..=1000).contains(&score) {
         return Err(format!(

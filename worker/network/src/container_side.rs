@@ -1,6 +1,7 @@
 //! Configures the network namespace of a container: interfaces, addresses, routes, kernel
 //! parameters.
 
+mod bandwidth;
 mod compare;
 
 use std::io;
@@ -34,7 +35,7 @@ pub(crate) fn set_up(
         }
         let mut socket = Socket::open()?;
         let links = observe::links(&mut socket)?;
-        let mut steps = Vec::new();
+        let (mut steps, mut indices) = (Vec::new(), Vec::new());
         // Kernels without IPv6 support reject its addresses.
         let has_ipv6 = std::fs::exists("/proc/sys/net/ipv6")?;
         for (interface, mtu) in sandbox.interfaces.iter().zip(mtus) {
@@ -44,17 +45,26 @@ pub(crate) fn set_up(
                 .find(|(_, found, _)| *found == name)
                 .map(|link| link.0);
             let missing = || io::Error::new(io::ErrorKind::NotFound, interface.name.clone());
-            let all = requests(interface, index.ok_or_else(missing)?, *mtu, replies);
+            let index = index.ok_or_else(missing)?;
+            indices.push(index);
+            let all = requests(interface, index, *mtu, replies);
             steps.extend(all.into_iter().filter(|one| has_ipv6 || !one.is_ipv6()));
         }
-        let mut failed = socket.execute(&steps)?;
-        // Existing objects stay.
-        failed.retain(|(_, errno)| *errno != rustix::io::Errno::EXIST);
-        match failed.first() {
-            Some((_, errno)) => Err((*errno).into()),
-            None => Ok(()),
-        }
+        // Before a new interface is up.
+        let mtu = mtus.iter().copied().max().unwrap_or_default();
+        bandwidth::limit(&mut socket, sandbox.bandwidth, &indices, mtu)?;
+        add(&mut socket, &steps)
     })
+}
+
+/// Adds objects. Existing ones stay.
+fn add(socket: &mut Socket, requests: &[Request]) -> io::Result<()> {
+    let mut errors = socket
+        .execute(requests)?
+        .into_iter()
+        .map(|(_, errno)| errno);
+    let error = errors.find(|errno| *errno != rustix::io::Errno::EXIST);
+    error.map_or(Ok(()), |errno| Err(errno.into()))
 }
 
 /// Removes interfaces on devices of the node. The others disappear with their host side.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use types::NetworkId;
+use types::bandwidth::Bandwidth;
 use types::local::PortRange;
 use types::network::{Mac, NetworkAttachment, PublishedPort};
 
@@ -27,6 +28,7 @@ pub struct NetworkRequest {
     pub has_own_names: bool,
     /// Whether it stays on the default bridge without an attachment to it.
     pub keeps_default_bridge: bool,
+    pub bandwidth: Bandwidth,
 }
 
 impl NetworkRequest {
@@ -44,6 +46,14 @@ impl NetworkRequest {
             keeps_default_bridge: true,
             ..Self::default()
         }
+    }
+
+    /// Adds the limits in the labels of a container. Invalid ones are older than their meaning, and have no
+    /// effect.
+    #[must_use]
+    pub fn limited(mut self, labels: &types::Labels) -> Self {
+        self.bandwidth = Bandwidth::of(labels).unwrap_or_default();
+        self
     }
 }
 

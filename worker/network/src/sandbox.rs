@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+use types::bandwidth::Bandwidth;
 use types::network::{Mac, Network, NetworkAttachment, NetworkDriver, PublishedPort, endpoint_mac};
 use types::{NetworkId, TaskId};
 
@@ -37,6 +38,8 @@ pub struct Sandbox {
     /// DNS zone of the names that only this container resolves, if there are any.
     #[serde(default)]
     pub own_names: Option<NetworkId>,
+    #[serde(default)]
+    pub bandwidth: Bandwidth,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,6 +145,7 @@ impl Sandbox {
             host_ports: Vec::new(),
             name: String::new(),
             own_names: None,
+            bandwidth: Bandwidth::default(),
         }
     }
 

@@ -17,24 +17,29 @@ const ON_EXEC: &str = "/proc/self/attr/apparmor/exec";
 /// Confines the program that this process or its child executes next. Must be called before this
 /// process enters the container, whose `/proc` can be manipulated (CVE-2019-16884).
 pub(crate) fn confine_next_program(spec: &RuntimeSpec) -> Result<()> {
+    let own = &spec.apparmor_profile;
+    if !own.is_empty() {
+        let advice = "which the kernel must support and `apparmor_parser -r` must have loaded";
+        return change_on_exec(own).during(
+            Step::Privileges,
+            format!("AppArmor profile {own}, {advice}"),
+        );
+    }
     if spec.without_apparmor {
         return Ok(());
     }
-    let write = || -> rustix::io::Result<()> {
-        let file = openat(
-            CWD,
-            ON_EXEC,
-            OFlags::WRONLY | OFlags::CLOEXEC,
-            Mode::empty(),
-        )?;
-        rustix::io::write(&file, format!("exec {PROFILE}").as_bytes()).map(drop)
-    };
-    match write() {
+    match change_on_exec(PROFILE) {
         // AppArmor is missing or disabled, the profile is not loaded, or the daemon itself is
         // confined, and its containers with it.
         Err(Errno::NOENT | Errno::INVAL | Errno::ACCESS | Errno::PERM) => Ok(()),
         result => result.during(Step::Privileges, format!("AppArmor profile {PROFILE}")),
     }
+}
+
+fn change_on_exec(profile: &str) -> rustix::io::Result<()> {
+    let flags = OFlags::WRONLY | OFlags::CLOEXEC;
+    let file = openat(CWD, ON_EXEC, flags, Mode::empty())?;
+    rustix::io::write(&file, format!("exec {profile}").as_bytes()).map(drop)
 }
 
 /// Whether containers run without the profile although the kernel supports it.

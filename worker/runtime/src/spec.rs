@@ -68,6 +68,8 @@ pub struct RuntimeSpec {
     pub seccomp: Seccomp,
     /// Whether the programs run without an AppArmor profile.
     pub without_apparmor: bool,
+    /// A profile of the user that the programs must have, whatever `without_apparmor` says.
+    pub apparmor_profile: String,
     /// Parts of the SELinux label that replace the default ones.
     pub selinux: SelinuxContext,
     /// Per-process limits.
@@ -146,6 +148,7 @@ impl Default for RuntimeSpec {
             no_new_privileges: false,
             seccomp: Seccomp::Default,
             without_apparmor: false,
+            apparmor_profile: String::new(),
             selinux: SelinuxContext::default(),
             rlimits: Vec::new(),
             resources: Resources::default(),

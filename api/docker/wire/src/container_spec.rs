@@ -149,6 +149,12 @@ impl ContainerSpec {
         // Clients send back the default that `insertDefaults` has added, which must not replace the tasks.
         let is_inserted =
             |grace: &Duration| stored.stop_grace_period.is_none() && *grace == STOP_GRACE_DEFAULT;
+        let mut privileges = self.privileges.unwrap_or_default().into_stored()?;
+        // Docker's services lack these, so an update keeps them.
+        privileges.writable_cgroups = stored.privileges.writable_cgroups;
+        if privileges.apparmor == AppArmorOptions::default() {
+            privileges.apparmor.profile = stored.privileges.apparmor.profile;
+        }
         *spec = StoredSpec {
             image: self.image.into(),
             labels: self.labels,
@@ -165,10 +171,7 @@ impl ContainerSpec {
             read_only: self.read_only,
             capability_add: self.capability_add.into_iter().map(Into::into).collect(),
             capability_drop: self.capability_drop.into_iter().map(Into::into).collect(),
-            privileges: StoredPrivileges {
-                writable_cgroups: stored.privileges.writable_cgroups,
-                ..self.privileges.unwrap_or_default().into_stored()?
-            },
+            privileges,
             ulimits: self.ulimits,
             healthcheck: self.healthcheck,
             secrets: secrets.collect::<Result<_, _>>()?,
@@ -238,7 +241,7 @@ impl From<&StoredPrivileges> for Privileges {
                 mode: privileges.seccomp.mode,
                 profile: STANDARD.encode(&privileges.seccomp.profile),
             }),
-            apparmor: some(privileges.apparmor),
+            apparmor: some(privileges.apparmor.clone()),
             no_new_privileges: privileges.no_new_privileges,
         }
     }

@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::seccomp::{SeccompError, SeccompProfile};
 
+/// Longest name of an AppArmor profile.
+const PROFILE_BYTES_MAX: usize = 255;
+
 /// Privileges that the processes of a container have or may gain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -53,10 +56,30 @@ pub enum SeccompMode {
     Custom,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AppArmorOptions {
     pub mode: AppArmorMode,
+    /// A profile that the node must have loaded, instead of the one for containers.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub profile: String,
+}
+
+impl AppArmorOptions {
+    /// Checks the name of the profile, which the kernel receives as part of a command.
+    pub fn check(&self) -> Result<(), String> {
+        let name = &self.profile;
+        if self.mode == AppArmorMode::Disabled && !name.is_empty() {
+            return Err(format!("the profile {name:?} needs the mode default"));
+        }
+        match name.len() <= PROFILE_BYTES_MAX && name.bytes().all(|it| it.is_ascii_graphic()) {
+            true => Ok(()),
+            false => Err(format!(
+                "{name:?} is not the name of an AppArmor profile: use up to {PROFILE_BYTES_MAX} ASCII \
+                 characters without spaces"
+            )),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

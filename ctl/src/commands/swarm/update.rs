@@ -66,6 +66,9 @@ pub(crate) struct Update {
     rotate_data_keys: bool,
     #[command(flatten)]
     trusted_keys: TrustedKeyFlags,
+    /// Apply the trusted keys also to containers without a service, and to the images of builds
+    #[arg(long, value_name = "true|false", hide_possible_values = true, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    verify_local_images: Option<bool>,
     #[command(flatten)]
     routes: RouteFlags,
 }
@@ -110,16 +113,24 @@ impl Update {
             if spec.routes.is_some() {
                 super::routes::confirm(stored.routes.as_ref(), updated.routes)?;
             }
-            if self.replace_after.is_some() && updated.replace_after.is_none() {
-                let problem =
-                    "this manager does not support --replace-after: upgrade all managers first";
-                return Err(Error::Failed(problem.to_owned()));
-            }
-            if self.trusted_keys.is_used() && updated.trusted_keys.len() != spec.trusted_keys.len()
-            {
-                let problem =
-                    "this manager does not support trusted keys: upgrade all managers first";
-                return Err(Error::Failed(problem.to_owned()));
+            let ignored = match () {
+                () if self.replace_after.is_some() && updated.replace_after.is_none() => {
+                    "--replace-after"
+                }
+                () if self.trusted_keys.is_used()
+                    && updated.trusted_keys.len() != spec.trusted_keys.len() =>
+                {
+                    "trusted keys"
+                }
+                () if spec.verifies_local_images() && updated.verify_local_images.is_none() => {
+                    "--verify-local-images"
+                }
+                () => "",
+            };
+            if !ignored.is_empty() {
+                return Err(Error::Failed(format!(
+                    "this manager does not support {ignored}: upgrade all managers first"
+                )));
             }
         }
         if self.replace_after.or(self.disconnect_grace).is_some() {
@@ -154,6 +165,7 @@ impl Update {
         spec.snapshot_interval = self.snapshot_interval.unwrap_or(spec.snapshot_interval);
         spec.task_history_limit = self.task_history_limit.unwrap_or(spec.task_history_limit);
         self.routes.apply(&mut spec.routes);
+        spec.verify_local_images = self.verify_local_images.or(spec.verify_local_images);
         spec.autolock_managers = self.autolock.unwrap_or(spec.autolock_managers);
         spec
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use types::bandwidth::Bandwidth;
 use types::container_spec::Sysctl;
 use types::network::{
     Affinity, EndpointMode, EndpointSpec, NetworkAttachmentSpec, NetworkTarget, PublishMode,
@@ -22,6 +23,9 @@ const ALIASES_MAX: usize = 64;
 pub fn endpoint(spec: &ServiceSpec) -> Checked {
     networks(&spec.task.networks)?;
     sysctls(&spec.task)?;
+    let is_on_host = (spec.task.networks.iter()).any(|it| it.target == NetworkTarget::Host);
+    Bandwidth::check(&spec.task.container.labels, is_on_host)
+        .map_err(|problem| Invalid::new("ContainerSpec.Labels", problem))?;
     ports(&spec.endpoint)?;
     let publishes = |port: &PublishedPort| port.mode == PublishMode::Ingress;
     let mut networks = spec.task.networks.iter();

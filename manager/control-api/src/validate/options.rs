@@ -37,6 +37,8 @@ pub(super) fn options(spec: &ContainerSpec) -> Checked {
         ));
     }
     selinux(&spec.privileges.selinux)?;
+    let profile = "ContainerSpec.Privileges.AppArmor.Profile";
+    valid(profile, spec.privileges.apparmor.check())?;
     let profile = "ContainerSpec.Privileges.Seccomp.Profile";
     valid(profile, spec.privileges.seccomp.parse()).map(drop)
 }

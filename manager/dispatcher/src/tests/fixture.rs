@@ -146,6 +146,7 @@ impl Agent {
             let register = wire::Register {
                 description: Some(description),
                 seal_key: key.seal_key().to_bytes(),
+                own_addresses: vec![],
             };
             send(&outgoing, agent_message::Message::Register(register)).await;
             let stream = ReceiverStream::new(queue);

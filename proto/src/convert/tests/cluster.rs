@@ -79,6 +79,7 @@ fn node_and_cluster_roundtrip() {
                 options: [("profile".into(), "node".into())].into(),
                 ca_cert_pem: "root".into(),
             }],
+            verify_local_images: Some(true),
             trusted_keys: vec![types::trust::TrustedKey {
                 scope: "example.com/team".into(),
                 public_key: "key".into(),

@@ -2,10 +2,12 @@
 
 mod addresses;
 mod attachable;
+mod bandwidth;
 mod connect;
 mod data_path;
 mod draining;
 mod encryption;
+mod load_balancer;
 mod local;
 mod mesh;
 mod overlay;

@@ -76,21 +76,27 @@ fn is_refused(lab: &Lab, service: &str, reason: &str) {
     );
 }
 
+/// The user has the password `secret` of `alice` for it.
+fn private_registry(lab: &Lab) -> LabRegistry {
+    let settings = Settings {
+        auth: Auth::Bearer,
+        ..Settings::default()
+    };
+    let registry = LabRegistry::start(lab, settings).unwrap();
+    let host = registry.host();
+    let config = format!(r#"{{"auths":{{"{host}":{{"auth":"YWxpY2U6c2VjcmV0"}}}}}}"#);
+    std::fs::write(lab.dir().join("config.json"), config).unwrap();
+    registry
+}
+
 #[test]
 fn nodes_run_only_signed_images() {
     let Some(mut lab) = swarm_e2e::lab() else {
         return;
     };
     lab.form_swarm(1, 1).unwrap();
-    let settings = Settings {
-        auth: Auth::Bearer,
-        ..Settings::default()
-    };
-    let registry = LabRegistry::start(&lab, settings).unwrap();
+    let registry = private_registry(&lab);
     let host = registry.host();
-    // The user and the swarm have the password `secret` of `alice`.
-    let config = format!(r#"{{"auths":{{"{host}":{{"auth":"YWxpY2U6c2VjcmV0"}}}}}}"#);
-    std::fs::write(lab.dir().join("config.json"), config).unwrap();
     let password = lab.dir().join("password");
     std::fs::write(&password, "secret").unwrap();
     let login = format!("registry login -u alice --password-stdin {host}");
@@ -217,4 +223,78 @@ fn signatures_come_from_other_nodes(lab: &Lab, host: &str) {
     ctl(lab, 0, &format!("image sign --key cosign.key {image}")).unwrap();
     wait_tasks(lab, "loaded", "Running");
     fails(lab, &format!("image verify --remote {image}"), "not found");
+}
+
+#[test]
+fn keys_can_apply_to_local_containers_and_builds() {
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    lab.form_swarm(1, 1).unwrap();
+    let registry = private_registry(&lab);
+    let host = registry.host();
+    let [unsigned, run, base] = ["1", "2", "3"].map(|version| {
+        let image = format!("{host}/team/web:{version}");
+        load(&lab, version, &image);
+        let sign = if version == "1" {
+            ""
+        } else {
+            "--sign-by cosign.key"
+        };
+        ctl(&lab, 0, &format!("image push {sign} {image}")).unwrap();
+        image
+    });
+    let context = lab.dir().join("context");
+    std::fs::create_dir(&context).unwrap();
+    let build = |dockerfile: String| {
+        std::fs::write(context.join("Dockerfile"), dockerfile).unwrap();
+        ctl(&lab, 1, &format!("build {}", context.display()))
+    };
+    let create = |options: &str| ctl(&lab, 1, &format!("create {options}"));
+    let is_refused = |result: Result<String>| {
+        let error = result.map_or_else(|error| format!("{error:#}"), |_| String::new());
+        Ok::<_, anyhow::Error>(
+            error
+                .contains("image is not signed")
+                .then_some(())
+                .ok_or(error),
+        )
+    };
+    ctl(
+        &lab,
+        0,
+        &format!("update --trusted-key {host}/team=cosign.pub"),
+    )
+    .unwrap();
+    create(&unsigned).unwrap();
+
+    ctl(&lab, 0, "update --verify-local-images").unwrap();
+    ctl(&lab, 0, "update --task-history-limit 4").unwrap();
+    assert!(
+        ctl(&lab, 0, "info")
+            .unwrap()
+            .contains("Verify Local Images: true")
+    );
+    wait_for("the setting", || is_refused(create(&unsigned))).unwrap();
+    create(&run).unwrap();
+    build(format!("FROM {base}")).unwrap();
+    for result in [
+        create(&format!(
+            "--mount type=image,source={unsigned},target=/data {run}"
+        )),
+        build(format!("FROM {unsigned}")),
+        build(format!("FROM {base}\nCOPY --from={unsigned} / /copy")),
+    ] {
+        is_refused(result).unwrap().unwrap();
+    }
+
+    // The node needs no manager for it, and forgets it with the swarm.
+    for node in lab.nodes() {
+        node.stop_daemon(15).unwrap();
+    }
+    lab.node(1).start_daemon().unwrap();
+    is_refused(create(&unsigned)).unwrap().unwrap();
+    create(&run).unwrap();
+    ctl(&lab, 1, "leave").unwrap();
+    create(&unsigned).unwrap();
 }

@@ -315,6 +315,7 @@ async fn notices_are_published_and_name_the_next_managers() {
         root_bundle_pem: "roots".to_owned(),
         locked: true,
         trusted_keys: vec![],
+        verify_local_images: false,
         image_copies: vec![],
         volume_moves: vec![],
     };

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use types::image::{ImageName, Reference};
 use types::image_copies::ImageCopy;
 use types::node::{NODE_IMAGES_MAX, NodeImage};
+use types::trust::TrustedKey;
 use types::{NodeId, Task, TaskId};
 
 use self::documents::documents;
@@ -70,6 +71,8 @@ struct Shared {
     unavailable: Mutex<BTreeMap<String, Instant>>,
     /// Images for which no trusted signature was found recently, with the time.
     refusals: Mutex<BTreeMap<Reference, (Instant, Untrusted)>>,
+    /// Keys for the images of containers without a service, and of builds.
+    local_keys: watch::Sender<Vec<TrustedKey>>,
     /// Different images can have the same layers.
     layers: Limits<Digest>,
     /// Downloads from each registry or node.
@@ -90,6 +93,7 @@ impl ImagePuller {
                 pulls: Limits::new(1),
                 unavailable: Mutex::default(),
                 refusals: Mutex::default(),
+                local_keys: watch::Sender::default(),
                 layers: Limits::new(1),
                 downloads: Limits::new(DOWNLOADS_MAX),
             }),
@@ -194,8 +198,15 @@ impl ImagePuller {
         let name = name.clone().with_default_tag();
         let _pull = self.shared.pulls.acquire(&name).await;
         let image = self.shared.registry.resolve(&name, credentials).await?;
-        self.pull_from_registry(&name, image, credentials, progress)
-            .await
+        let id = self
+            .pull_from_registry(&name, image, credentials, progress)
+            .await?;
+        // Fetches a signature while the user's login is known. The use of the image reports a problem.
+        drop(
+            self.verify_local(&name.to_string(), id, None, credentials)
+                .await,
+        );
+        Ok(id)
     }
 
     /// Downloads the image of a task. With `is_here`, the node has an older image that the task can use.

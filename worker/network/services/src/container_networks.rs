@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use network::InterfaceOptions;
 use types::TaskId;
+use types::bandwidth::Bandwidth;
 use types::local::{LocalSpec, NetworkEndpoint, NetworkMode, PortRange};
 use types::network::{
     Mac, NetworkAttachmentSpec, NetworkTarget, Protocol, PublishMode, PublishedPort,
@@ -53,6 +54,7 @@ pub struct ContainerNetworks {
     pub(crate) port_ranges: Vec<PortRange>,
     /// Whether it has its ports even if a service was published there since its last run.
     pub(crate) keeps_ports: bool,
+    pub(crate) bandwidth: Bandwidth,
 }
 
 /// Containers without a service by their ID.
@@ -170,6 +172,7 @@ impl ContainerNetworks {
             ports: if is_alone { Vec::new() } else { ports },
             port_ranges: if is_alone { Vec::new() } else { port_ranges },
             keeps_ports: false,
+            bandwidth: Bandwidth::of(&spec.task.container.labels).unwrap_or_default(),
             namespace,
         })
     }

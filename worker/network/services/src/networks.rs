@@ -196,6 +196,7 @@ impl Networks {
             attachments.push(default_bridge(Vec::new()));
         }
         let request = NetworkRequest::new(task.name(), attachments, task.host_ports.clone());
+        let request = request.limited(&task.spec.container.labels);
         let reserved = self.reserve_named(task.id, request).await;
         reserved.map(Some).map_err(refused)
     }
@@ -232,6 +233,7 @@ impl Networks {
             Some(container) => self.request(task.id, &container).await?,
             None => NetworkRequest::new(task.name(), attachments(task), Vec::new()),
         };
+        let request = request.limited(&task.spec.container.labels);
         let dns = &task.spec.container.dns;
         match self.network.adjust(task.id, request.clone()).await {
             Ok(AttachmentChange::Same) => Ok(()),

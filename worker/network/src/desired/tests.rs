@@ -336,6 +336,7 @@ fn container(number: u128, address: &str) -> Sandbox {
         host_ports: vec![],
         name: String::new(),
         own_names: None,
+        bandwidth: types::bandwidth::Bandwidth::default(),
     }
 }
 

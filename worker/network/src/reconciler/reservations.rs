@@ -116,6 +116,7 @@ impl Reservations {
         let mut sandbox = Sandbox {
             host_ports,
             name: request.name,
+            bandwidth: request.bandwidth,
             own_names: Sandbox::zone_of(task).filter(|_| request.has_own_names),
             ..sandbox::plan(task, &planned, &outbound)?
         };

@@ -5,6 +5,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::shared::Shared;
+use types::bandwidth::{RECEIVE_QUEUE, SEND_QUEUE};
+
 use crate::cgroup::{Limits, Usage};
 use crate::error::Result;
 use crate::state::{self, ContainerProcesses, STATE_FILE};
@@ -65,7 +67,7 @@ fn network(process: &Path) -> Option<u64> {
     namespace.ok().map(|file| file.ino())
 }
 
-/// Sums up the interfaces in `/proc/PID/net/dev`, except the loopback interface.
+/// Sums up the interfaces in `/proc/PID/net/dev`, except the loopback interface and the queues of limits.
 fn traffic(interfaces: &str) -> Traffic {
     let mut sum = Traffic::default();
     for line in interfaces.lines() {
@@ -73,7 +75,7 @@ fn traffic(interfaces: &str) -> Traffic {
         let Some((name, counters)) = line.split_once(':') else {
             continue;
         };
-        if name.trim() == "lo" {
+        if ["lo", RECEIVE_QUEUE, SEND_QUEUE].contains(&name.trim()) {
             continue;
         }
         let counters: Vec<&str> = counters.split_ascii_whitespace().collect();

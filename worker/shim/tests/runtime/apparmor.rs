@@ -39,6 +39,47 @@ async fn all_programs_are_confined() {
     assert_eq!(host.run(&unconfined).await.stdout, "unconfined\n");
 }
 
+/// Also runs on kernels without AppArmor.
+#[tokio::test]
+async fn containers_do_not_start_without_their_own_profile() {
+    let Some(host) = Host::new() else { return };
+    let spec = RuntimeSpec {
+        apparmor_profile: "not-loaded".to_owned(),
+        without_apparmor: true,
+        ..host.sh("true")
+    };
+    let error = host.try_run(&spec).await.unwrap_err().to_string();
+    assert!(error.contains("AppArmor profile not-loaded"), "{error}");
+}
+
+#[tokio::test]
+async fn own_profile_confines_all_programs() {
+    let Some(host) = host() else { return };
+    let name = format!("swarmd-test-{}", std::process::id());
+    let parse = |action: &str| {
+        let profile = format!(
+            "profile {name} flags=(attach_disconnected) {{ file, signal, deny /denied w, }}"
+        );
+        let script = format!("echo '{profile}' | /sbin/apparmor_parser -K {action}");
+        test_machine::run(std::process::Command::new("sh").args(["-c", &script])).unwrap();
+    };
+    parse("--replace");
+    let script = "cat /proc/self/attr/current; touch /denied 2> /dev/null || echo denied";
+    let with_profile = |script| RuntimeSpec {
+        apparmor_profile: name.clone(),
+        ..host.sh(script)
+    };
+    let run = host.run(&with_profile(script)).await;
+    let container = host.start("c", &with_profile("sleep 1000")).await;
+    let args = ["sh", "-c", script].map(String::from);
+    let executed = with_timeout(container.exec(&args, TIMEOUT)).await;
+    with_timeout(container.remove()).await.unwrap();
+    parse("--remove");
+    let expected = format!("{name} (enforce)\ndenied\n");
+    assert_eq!(run.stdout, expected, "{run:?}");
+    assert_eq!(executed.unwrap().output, expected);
+}
+
 /// The profile protects the host without the other defenses: the container has all capabilities, and
 /// nothing in `/proc` is masked or read-only.
 #[tokio::test]

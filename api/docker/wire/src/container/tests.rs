@@ -84,7 +84,7 @@ fn values_without_an_equal_are_refused() {
         ("PidMode", json!("container:")),
         ("PortBindings", json!({"80": [{"HostPort": "70000"}]})),
         ("Runtime", json!("runsc")),
-        ("SecurityOpt", json!(["apparmor=own"])),
+        ("SecurityOpt", json!(["apparmor=a b"])),
         ("ShmSize", json!(-1)),
         ("StorageOpt", json!({"inodes": "5"})),
     ] {

@@ -251,6 +251,7 @@ fn as_bind(mount: &Mount) -> Option<String> {
 
 fn security_options(privileges: &Privileges) -> Vec<String> {
     let (seccomp, label) = (&privileges.seccomp, &privileges.selinux);
+    let profile = &privileges.apparmor.profile;
     let options = [
         (privileges.no_new_privileges, "no-new-privileges", ""),
         (
@@ -268,6 +269,7 @@ fn security_options(privileges: &Privileges) -> Vec<String> {
             "apparmor=unconfined",
             "",
         ),
+        (!profile.is_empty(), "apparmor=", profile),
         (privileges.writable_cgroups, "writable-cgroups=true", ""),
         (label.disable, "label=disable", ""),
         (!label.user.is_empty(), "label=user:", &label.user),

@@ -40,7 +40,7 @@ impl Source for File {
 
 fn project(keys: &str, dialect: Dialect) -> Result<Project, compose::Errors> {
     // `run` has the default bridge, not a network of the project.
-    let mode = if keys.contains("network") {
+    let mode = if keys.replace("swarm.network", "").contains("network") {
         ""
     } else {
         "network_mode: bridge, "

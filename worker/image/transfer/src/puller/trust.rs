@@ -1,4 +1,4 @@
-//! Verifies the images of tasks with the trusted keys of the swarm. A signature comes from the store, another
+//! Verifies images with the trusted keys of the swarm. A signature comes from the store, another
 //! node or the registry, and is then stored with the image.
 
 use std::net::IpAddr;
@@ -10,10 +10,11 @@ use executor::SignatureSources;
 use futures::future::join_all;
 use image::ImageId;
 use oci::Digest;
+use registry::Credentials;
 use signature::{PublicKey, Unverified, Verified, verify};
 use tokio::time::{Instant, timeout};
-use types::image::Reference;
-use types::trust::Signature;
+use types::image::{ImageName, Reference};
+use types::trust::{Signature, TrustedKey};
 use types::{NodeId, Task};
 
 use super::{ImagePuller, LOOKUP_PAUSE};
@@ -61,6 +62,22 @@ impl Untrusted {
     }
 }
 
+/// An image that needs a signature of one of its digests.
+struct Sought<'a> {
+    image: &'a Reference,
+    id: ImageId,
+    digests: Vec<Digest>,
+    keys: &'a [PublicKey],
+}
+
+/// The keys of which an image needs a signature; `None` if it needs none.
+fn applying(keys: &[TrustedKey], name: &str) -> Option<Vec<PublicKey>> {
+    let mut keys = keys.iter().filter(|key| key.applies_to(name)).peekable();
+    keys.peek()?;
+    // A kind of key that only newer versions know verifies nothing.
+    Some(keys.filter_map(|key| key.public_key.parse().ok()).collect())
+}
+
 impl ImagePuller {
     /// Checks that an image may run under this name, with the signatures on this node.
     pub async fn check_trust(&self, name: &str, id: ImageId) -> Result<(), Untrusted> {
@@ -101,7 +118,16 @@ impl ImagePuller {
             sources = self.sources().await.signature_sources(task.id).await;
         }
         let untrusted = Untrusted::new(reason, name, &keys);
-        let found = Box::pin(self.search(&image, id, &keys, sources, untrusted)).await;
+        let login = sources
+            .credentials
+            .and_then(|json| serde_json::from_slice(&json).ok());
+        let sought = Sought {
+            image: &image,
+            id,
+            digests: self.shared.images.signed(&id).digests,
+            keys: &keys,
+        };
+        let found = Box::pin(self.search(sought, &sources.nodes, login.as_ref(), untrusted)).await;
         found.inspect_err(|error| {
             let mut refusals = refusals();
             refusals.retain(|_, (end, _)| end.elapsed() < LOOKUP_PAUSE);
@@ -109,13 +135,52 @@ impl ImagePuller {
         })
     }
 
-    /// The keys of which an image needs a signature; `None` if it needs none.
+    /// Sets the keys for the images of containers without a service, and of builds.
+    pub fn set_local_keys(&self, keys: Vec<TrustedKey>) {
+        self.shared.local_keys.send_replace(keys);
+    }
+
+    /// Checks an image for a container without a service or for a build. Never waits for managers. `index`
+    /// lists the image, if it was downloaded without it.
+    #[boxed::future]
+    pub async fn verify_local(
+        &self,
+        name: &str,
+        id: ImageId,
+        index: Option<Digest>,
+        login: Option<&Credentials>,
+    ) -> Result<(), Untrusted> {
+        let Some(keys) = applying(&self.shared.local_keys.borrow(), name) else {
+            return Ok(());
+        };
+        let mut signed = self.shared.images.signed(&id);
+        signed.digests.splice(..0, index);
+        let Err(reason) = verify(&signed.digests, &signed.signatures, &keys) else {
+            return Ok(());
+        };
+        let untrusted = Untrusted::new(reason, name, &keys);
+        // An image that was built here has no digest, and no registry has a signature for an ID.
+        let (Ok(ImageName::Reference(image)), false) = (name.parse(), signed.digests.is_empty())
+        else {
+            return Err(untrusted);
+        };
+        let sought = Sought {
+            image: &image,
+            id,
+            digests: signed.digests,
+            keys: &keys,
+        };
+        self.search(sought, &[], login, untrusted).await
+    }
+
+    /// Whether [`Self::verify_local`] needs a signature.
+    #[must_use]
+    pub fn verifies_local(&self, name: &str) -> bool {
+        applying(&self.shared.local_keys.borrow(), name).is_some()
+    }
+
     async fn keys_for(&self, name: &str) -> Option<Vec<PublicKey>> {
-        let mut keys = self.sources().await.trusted_keys().await;
-        keys.retain(|key| key.applies_to(name));
-        // A kind of key that only newer versions know verifies nothing.
-        let known = keys.iter().filter_map(|key| key.public_key.parse().ok());
-        (!keys.is_empty()).then(|| known.collect())
+        applying(&self.sources().await.trusted_keys().await, name)
     }
 
     fn verify_stored(&self, id: ImageId, keys: &[PublicKey]) -> Result<(), Unverified> {
@@ -126,27 +191,27 @@ impl ImagePuller {
     /// Asks the other nodes and then the registry, and stores the signature.
     async fn search(
         &self,
-        image: &Reference,
-        id: ImageId,
-        keys: &[PublicKey],
-        sources: SignatureSources,
+        Sought {
+            image,
+            id,
+            digests,
+            keys,
+        }: Sought<'_>,
+        nodes: &[(NodeId, IpAddr)],
+        credentials: Option<&Credentials>,
         mut untrusted: Untrusted,
     ) -> Result<(), Untrusted> {
-        let digests = self.shared.images.signed(&id).digests;
-        let of_nodes = sources.nodes.iter().map(|&(node, addr)| async move {
+        let of_nodes = nodes.iter().map(|&(node, addr)| async move {
             let signatures = timeout(NODE_TIMEOUT, self.signatures_of_node(image, node, addr));
             signatures.await.ok().flatten().unwrap_or_default()
         });
         let mut found = verify(&digests, &join_all(of_nodes).await.concat(), keys);
         if let Err(reason) = &found {
             untrusted.reason = untrusted.reason.max(*reason);
-            let credentials = sources
-                .credentials
-                .and_then(|json| serde_json::from_slice(&json).ok());
             let registry = RegistrySignatures {
                 client: &self.shared.registry,
                 repository: image,
-                credentials: credentials.as_ref(),
+                credentials,
             };
             let action = "look for one in the registry";
             found = match timeout(REGISTRY_TIMEOUT, registry.find(&digests, keys)).await {

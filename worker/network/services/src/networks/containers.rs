@@ -223,6 +223,7 @@ impl Networks {
             host_ports: container.ports.clone(),
             port_ranges: container.port_ranges.clone(),
             has_own_names: !container.links.is_empty(),
+            bandwidth: container.bandwidth,
             ..NetworkRequest::default()
         };
         for endpoint in &container.endpoints {

@@ -1,0 +1,74 @@
+//! Limits for the network bandwidth of a container.
+//!
+//! They are labels of the container, so that Docker's clients and compose files can set them.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Labels, size};
+
+pub const RECEIVE_LABEL: &str = "swarm.network-receive-bps";
+pub const SEND_LABEL: &str = "swarm.network-send-bps";
+
+/// Interfaces in the container that hold the queues of the limits. They repeat the traffic of the others.
+pub const RECEIVE_QUEUE: &str = "sw-receive";
+pub const SEND_QUEUE: &str = "sw-send";
+
+/// Bytes per second on all networks of a container together. Zero means no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bandwidth {
+    pub receive: u64,
+    pub send: u64,
+}
+
+impl Bandwidth {
+    /// Reads the labels of a container.
+    pub fn of(labels: &Labels) -> Result<Self, String> {
+        let rate = |label: &str| match labels.get(label) {
+            Some(text) => size::bytes(text)
+                .map_err(|problem| format!("invalid value {text:?} of label {label}: {problem}")),
+            None => Ok(0),
+        };
+        Ok(Self {
+            receive: rate(RECEIVE_LABEL)?,
+            send: rate(SEND_LABEL)?,
+        })
+    }
+
+    /// Checks the labels of a container. `shares_network` is whether it uses the interfaces of another one,
+    /// or of the node.
+    pub fn check(labels: &Labels, shares_network: bool) -> Result<(), String> {
+        match Self::of(labels)?.is_limited() && shares_network {
+            true => Err(format!(
+                "{RECEIVE_LABEL} and {SEND_LABEL} only limit a container's own interfaces: remove the \
+                 limit, or use another network"
+            )),
+            false => Ok(()),
+        }
+    }
+
+    #[must_use]
+    pub fn is_limited(self) -> bool {
+        self != Self::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_are_sizes_and_need_own_interfaces() {
+        for (value, shares_network, is_valid) in [
+            ("1.5m", false, true),
+            ("1.5m", true, false),
+            ("0", true, true),
+            ("10mbit", false, false),
+            ("-1", false, false),
+            ("", false, false),
+        ] {
+            let labels = [(SEND_LABEL.to_owned(), value.to_owned())].into();
+            let checked = Bandwidth::check(&labels, shares_network);
+            assert_eq!(checked.is_ok(), is_valid, "{value}: {checked:?}");
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! A manager that advertises the address of a load balancer, which only forwards its port.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+
+use harness::image::ImageRecipe;
+use harness::{Lab, has_containers, wait_for};
+
+/// Forwards connections from its own address. Like many gateways, it does not serve the machine behind it.
+fn forward(lab: &Lab, from: SocketAddr, to: SocketAddr) {
+    let listener = lab.outside(|| Ok(TcpListener::bind(from)?)).unwrap();
+    lab.stay_outside(move || {
+        for client in listener.incoming().flatten() {
+            if client.peer_addr()?.ip() == to.ip() {
+                continue;
+            }
+            let server = TcpStream::connect(to)?;
+            for (mut reader, mut writer) in
+                [(client.try_clone()?, server.try_clone()?), (server, client)]
+            {
+                writer.set_nodelay(true)?;
+                std::thread::spawn(move || {
+                    drop(std::io::copy(&mut reader, &mut writer));
+                    writer.shutdown(Shutdown::Both)
+                });
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn manager_advertises_a_load_balancer() {
+    let Some(Some(mut lab)) = has_containers().then(swarm_e2e::lab) else {
+        return;
+    };
+    for _ in 0..2 {
+        let index = lab.add_node().unwrap();
+        lab.node(index).start_daemon().unwrap();
+    }
+    let (manager, worker) = (lab.node(0), lab.node(1));
+    let balancer = SocketAddr::new(lab.outside_addresses()[0], 2377);
+    forward(&lab, balancer, SocketAddr::new(manager.address(), 2377));
+    let init = format!("init --advertise-addr {}", balancer.ip());
+    manager.refuses(&init, "add --data-path-addr");
+    let printed = manager.run(&format!("{init} --data-path-addr {}", manager.address()));
+    let join = printed
+        .lines()
+        .find_map(|it| it.trim().strip_prefix("swarmctl "))
+        .unwrap();
+    assert!(join.ends_with(&balancer.to_string()), "{join}");
+    worker.run(join);
+    for node in [manager, worker] {
+        let inspect = format!("node inspect --format {{{{.Status.Addr}}}} {}", node.name());
+        assert_eq!(manager.run(&inspect).trim(), node.address().to_string());
+    }
+
+    // Images, `exec` and overlay networks use the nodes' own addresses.
+    lab.load_image(&ImageRecipe::busybox()).unwrap();
+    manager.run("network create -d overlay back");
+    for name in ["n1", "n2"] {
+        manager.run(&format!(
+            "service create --quiet --name on-{name} --constraint node.hostname=={name} --network back \
+             --stop-signal KILL --wait-timeout 60s busybox:1"
+        ));
+    }
+    wait_for("the other task", || {
+        let pinged = manager.try_run("exec on-n2.1 /bin/busybox ping -c 1 -W 1 tasks.on-n1");
+        Ok(pinged.map_err(|error| format!("{error:#}")))
+    })
+    .unwrap();
+
+    // Both nodes renew their certificates.
+    manager.run("swarm ca --rotate --quiet --wait-timeout 60s");
+}

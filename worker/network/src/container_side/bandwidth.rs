@@ -1,0 +1,161 @@
+//! Limits the bandwidth of a container.
+//!
+//! Each direction has one `ifb` device with a token bucket, through which all interfaces redirect their
+//! packets. So the limit applies to their sum, and packets wait instead of being dropped. The devices are in
+//! the container's namespace and end with it.
+
+use std::io;
+
+use netlink_packet_core::{DefaultNla, NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_route::RouteNetlinkMessage;
+use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
+use netlink_packet_route::tc::{
+    TcAction, TcActionAttribute, TcActionMirror, TcActionMirrorOption, TcActionOption,
+    TcActionType, TcAttribute, TcFilterU32, TcFilterU32Option, TcHandle, TcMessage, TcMirror,
+    TcMirrorActionType, TcOption, TcU32Key, TcU32Selector, TcU32SelectorFlags,
+};
+use types::bandwidth::{Bandwidth, RECEIVE_QUEUE, SEND_QUEUE};
+
+use super::add;
+use crate::socket::{Request, Socket};
+use crate::state::LinkName;
+use crate::{message, observe};
+
+/// The bucket holds the tokens of 20 ms, and the queue the packets of another 50 ms.
+const BURSTS_PER_SECOND: u64 = 50;
+const QUEUES_PER_SECOND: u64 = 20;
+/// The bucket must hold the largest packet, and TCP needs room for some more.
+const BURST_PACKETS_MIN: u64 = 8;
+/// Limits the memory of a queue.
+const BYTES_MAX: u64 = 16 << 20;
+
+/// Options of the token bucket filter, from `linux/pkt_sched.h`.
+const TCA_TBF_PARMS: u16 = 1;
+const TCA_TBF_RATE64: u16 = 4;
+const TCA_TBF_BURST: u16 = 6;
+const TC_LINKLAYER_ETHERNET: u8 = 1;
+
+/// Priority 1 for all protocols (`ETH_P_ALL`, in network byte order).
+const FILTER: u32 = 1 << 16 | 3_u16.to_be() as u32;
+
+/// Limits these interfaces in the namespace of the socket. Idempotent.
+pub(super) fn limit(
+    socket: &mut Socket,
+    bandwidth: Bandwidth,
+    interfaces: &[u32],
+    mtu: u32,
+) -> io::Result<()> {
+    for (name, rate, hook) in [
+        (RECEIVE_QUEUE, bandwidth.receive, TcHandle::MIN_INGRESS),
+        (SEND_QUEUE, bandwidth.send, TcHandle::MIN_EGRESS),
+    ] {
+        if rate == 0 {
+            continue;
+        }
+        let limited = add_queue(socket, name, rate, mtu).and_then(|queue| {
+            let mut interfaces = interfaces.iter();
+            interfaces.try_for_each(|interface| redirect(socket, *interface, hook, queue))
+        });
+        limited.map_err(|error| {
+            let modules = "ifb, sch_tbf, sch_ingress, cls_u32 and act_mirred";
+            let problem = format!("bandwidth limits need the kernel modules {modules}: {error}");
+            io::Error::new(error.kind(), problem)
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns the index of the device.
+fn add_queue(socket: &mut Socket, name: &str, rate: u64, mtu: u32) -> io::Result<u32> {
+    let mut link = LinkMessage::default();
+    link.attributes = vec![
+        LinkAttribute::IfName(name.to_owned()),
+        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Ifb)]),
+    ];
+    add(socket, &[create(RouteNetlinkMessage::NewLink(link))])?;
+    let index = observe::index_of(socket, &LinkName::existing(name))?;
+    // Programs would find its link-local address. Kernels without IPv6 lack the file.
+    let _ = std::fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "1");
+    let mut bucket = on(index, TcHandle::ROOT, "tbf");
+    let options = token_bucket(rate, mtu);
+    bucket.attributes.push(TcAttribute::Options(options));
+    let bucket = create(RouteNetlinkMessage::NewQueueDiscipline(bucket));
+    add(
+        socket,
+        &[bucket, message::set_link(index, vec![], Some(true))],
+    )?;
+    Ok(index)
+}
+
+fn token_bucket(rate: u64, mtu: u32) -> Vec<TcOption> {
+    let word = |number: u64| u32::try_from(number).unwrap_or(u32::MAX).to_ne_bytes();
+    let burst = (rate / BURSTS_PER_SECOND)
+        .max(BURST_PACKETS_MIN * u64::from(mtu))
+        .min(BYTES_MAX);
+    let limit = (burst + rate / QUEUES_PER_SECOND).min(BYTES_MAX);
+    // `struct tc_tbf_qopt`: the rate, no peak rate, the limit, and two sizes that the burst replaces.
+    let mut parameters = vec![0; 36];
+    parameters[1] = TC_LINKLAYER_ETHERNET;
+    parameters[8..12].copy_from_slice(&word(rate));
+    parameters[24..28].copy_from_slice(&word(limit));
+    let options = [
+        (TCA_TBF_PARMS, parameters),
+        (TCA_TBF_RATE64, rate.to_ne_bytes().into()),
+        (TCA_TBF_BURST, word(burst).into()),
+    ];
+    let option = |(kind, value)| TcOption::Other(DefaultNla::new(kind, value));
+    options.map(option).into()
+}
+
+/// Sends all packets that pass a hook of an interface through a queue.
+fn redirect(socket: &mut Socket, interface: u32, hook: u16, queue: u32) -> io::Result<()> {
+    let mut hooks = on(interface, TcHandle::CLSACT, "clsact");
+    hooks.header.handle.major = TcHandle::CLSACT.major;
+    add(
+        socket,
+        &[create(RouteNetlinkMessage::NewQueueDiscipline(hooks))],
+    )?;
+
+    let parent = TcHandle {
+        minor: hook,
+        ..TcHandle::CLSACT
+    };
+    let mut filter = on(interface, parent, TcFilterU32::KIND);
+    filter.header.info = FILTER;
+    // The kernel numbers filters itself, so it would add a second one.
+    let message = RouteNetlinkMessage::DelTrafficFilter(filter.clone());
+    socket.execute(&[Request { message, flags: 0 }])?;
+
+    let mut all = TcU32Selector::default();
+    (all.flags, all.nkeys, all.keys) = (TcU32SelectorFlags::Terminal, 1, vec![TcU32Key::default()]);
+    let mut mirror = TcMirror::default();
+    mirror.generic.action = TcActionType::Stolen;
+    (mirror.eaction, mirror.ifindex) = (TcMirrorActionType::EgressRedir, queue);
+    let mut action = TcAction::default();
+    action.attributes = vec![
+        TcActionAttribute::Kind(TcActionMirror::KIND.to_owned()),
+        TcActionAttribute::Options(vec![TcActionOption::Mirror(TcActionMirrorOption::Parms(
+            mirror,
+        ))]),
+    ];
+    filter.attributes.push(TcAttribute::Options(vec![
+        TcOption::U32(TcFilterU32Option::Selector(all)),
+        TcOption::U32(TcFilterU32Option::Action(vec![action])),
+    ]));
+    add(
+        socket,
+        &[create(RouteNetlinkMessage::NewTrafficFilter(filter))],
+    )
+}
+
+fn on(link: u32, parent: TcHandle, kind: &str) -> TcMessage {
+    let mut message = TcMessage::with_index(link.cast_signed());
+    message.header.parent = parent;
+    message.attributes.push(TcAttribute::Kind(kind.to_owned()));
+    message
+}
+
+fn create(message: RouteNetlinkMessage) -> Request {
+    let flags = NLM_F_CREATE | NLM_F_EXCL;
+    Request { message, flags }
+}

@@ -10,8 +10,9 @@ use clap::{Parser, Subcommand};
 
 use crate::commands::{
     backup, build, builder, client, compose, config, container, context, dashboard, debug,
-    docker_check, doctor, events, image, info, inspect, job, manifest, network, node, port_forward,
-    registry, route, search, secret, service, stack, swarm, system, token, version, volume,
+    docker_check, doctor, events, image, info, inspect, job, manifest, network, node, plugin,
+    port_forward, registry, route, search, secret, service, stack, swarm, system, token, version,
+    volume,
 };
 use crate::connection::connect::Host;
 use crate::connection::context::{ContextStore, DEFAULT};
@@ -140,6 +141,14 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: volume::Command,
     },
+    /// Manage the volume plugins of a node
+    Plugin {
+        /// Use this node of the swarm instead of the local one
+        #[arg(long, global = true, value_name = "NODE")]
+        node: Option<String>,
+        #[command(subcommand)]
+        command: plugin::Command,
+    },
     /// Show the host names of services, and their certificates
     Route {
         #[command(subcommand)]
@@ -227,6 +236,9 @@ impl Cli {
             Command::Search(command) => Box::pin(command.run()).await,
             Command::Manifest { command } => Box::pin(command.run()).await,
             Command::Volume { node, command } => {
+                Box::pin(command.run(&host.with_node(node.as_deref()))).await
+            }
+            Command::Plugin { node, command } => {
                 Box::pin(command.run(&host.with_node(node.as_deref()))).await
             }
             Command::Route { command } => command.run(host).await,

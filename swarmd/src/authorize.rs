@@ -231,6 +231,15 @@ pub const RULES: &[Rule] = &[
     ("/swarm.daemon.v1.Volumes/Prune", ANY_NODE),
     ("/swarm.daemon.v1.Volumes/Export", ANY_NODE),
     ("/swarm.daemon.v1.Volumes/Import", ANY_NODE),
+    // A plugin can be root on its node, like any service of an operator. Its settings can be passwords.
+    ("/swarm.daemon.v1.Plugins/GetPrivileges", ANY_NODE),
+    ("/swarm.daemon.v1.Plugins/Install", ANY_NODE),
+    ("/swarm.daemon.v1.Plugins/List", ANY_NODE),
+    ("/swarm.daemon.v1.Plugins/Inspect", ANY_NODE),
+    ("/swarm.daemon.v1.Plugins/Enable", ANY_NODE),
+    ("/swarm.daemon.v1.Plugins/Disable", ANY_NODE),
+    ("/swarm.daemon.v1.Plugins/Set", ANY_NODE),
+    ("/swarm.daemon.v1.Plugins/Remove", ANY_NODE),
 ];
 
 /// Certificate status according to the cluster state in `store`.

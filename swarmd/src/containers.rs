@@ -1,5 +1,5 @@
-//! Requests to the containers, builds, images, volumes and networks of any node, whose messages pass
-//! unchanged.
+//! Requests to the containers, builds, images, volumes, plugins and networks of any node, whose messages
+//! pass unchanged.
 //!
 //! Users call the [`ContainerRouter`]. If a header selects another node, it sends the request there,
 //! where the [`PermittedContainers`] receive it. Each request has its own connection between the two
@@ -20,6 +20,7 @@ use futures::future::BoxFuture;
 use proto::builds::builds_server::SERVICE_NAME as BUILDS;
 use proto::containers::containers_server::SERVICE_NAME as CONTAINERS;
 use proto::daemon::images_server::SERVICE_NAME as IMAGES;
+use proto::daemon::plugins_server::SERVICE_NAME as PLUGINS;
 use proto::daemon::volumes_server::SERVICE_NAME as VOLUMES;
 use proto::local::local_containers_server::SERVICE_NAME as LOCAL_CONTAINERS;
 use proto::local::local_networks_server::SERVICE_NAME as LOCAL_NETWORKS;
@@ -43,13 +44,14 @@ pub(crate) trait Respond: Clone + Send + Sync + 'static {
 }
 
 /// The gRPC services whose requests can go to another node.
-const SERVICES: [&str; 6] = [
+const SERVICES: [&str; 7] = [
     CONTAINERS,
     BUILDS,
     IMAGES,
     VOLUMES,
     LOCAL_CONTAINERS,
     LOCAL_NETWORKS,
+    PLUGINS,
 ];
 
 /// Adds all [`SERVICES`] to `routes`.
@@ -61,6 +63,7 @@ pub(crate) fn add_services<R: Respond>(routes: Routes, inner: &R) -> Routes {
         .add_service(Server::<R, 3>(inner.clone()))
         .add_service(Server::<R, 4>(inner.clone()))
         .add_service(Server::<R, 5>(inner.clone()))
+        .add_service(Server::<R, 6>(inner.clone()))
 }
 
 /// One of the [`SERVICES`].

@@ -13,6 +13,7 @@ use events::Journal;
 use executor::{Executor, NodeNetworks};
 use local::LocalContainers;
 use network_services::{KeyTiming, Networks, Wireguard};
+use plugin::Plugins;
 use runtime::ProgramSource;
 use runtime::user_namespace::IdRange;
 use types::id::OsRandom;
@@ -79,6 +80,8 @@ impl Engine {
         images: &Images,
         tasks: &Arc<TaskGroup>,
     ) -> Result<Self, Error> {
+        // First, so that containers wait for the plugins of their volumes.
+        let plugins = open_plugins(&options, images, tasks)?;
         let networks = network_services::Options {
             state_dir: options.state_dir.join("network"),
             run_dir: options.run_dir.clone(),
@@ -127,6 +130,7 @@ impl Engine {
                 executor,
                 local,
                 builder,
+                plugins,
                 networks,
             }),
         })
@@ -204,6 +208,22 @@ impl Engine {
         self.executor.keep_images(vec![]);
         self.executor.retain(&BTreeSet::new()).await
     }
+}
+
+fn open_plugins(
+    options: &EngineOptions,
+    images: &Images,
+    tasks: &Arc<TaskGroup>,
+) -> Result<Plugins, plugin::Error> {
+    let options = plugin::Options {
+        dir: options.state_dir.join("plugins"),
+        run_dir: options.run_dir.join("plugins"),
+        shim: options.shim.clone(),
+        cgroup_parent: format!("{}-plugins", options.cgroup_parent),
+        puller: images.puller.clone(),
+        volumes: options.volumes.clone(),
+    };
+    Plugins::open(options, tasks)
 }
 
 /// The ID of a machine as that of a node.

@@ -14,6 +14,8 @@ pub enum Error {
     Local(#[from] local::Error),
     #[error("cannot open the directory for image builds")]
     Builds(#[from] builder::Error),
+    #[error("cannot open the plugins of this node")]
+    Plugins(#[from] plugin::Error),
     /// The volume store is unusable.
     #[error("cannot open the volumes of this node")]
     Volumes(#[from] volume::Error),

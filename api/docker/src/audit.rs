@@ -14,6 +14,7 @@ const READS: &[&str] = &[
     "GET /distribution/{name..}/json",
     "GET /exec/{id}/json",
     "GET /images/search",
+    "GET /plugins/privileges",
     "GET /system/df",
     "HEAD /containers/{id}/archive",
     "POST /containers/{id}/wait",
@@ -86,6 +87,10 @@ pub(crate) async fn object(route: &Route, request: &mut Request) -> AuditObject 
             String::new(),
         ),
         "/images/get" => (parameters(request, &["names"]), String::new()),
+        "/plugins/pull" => (
+            parameters(request, &["remote"]),
+            parameters(request, &["name"]),
+        ),
         "/build" => (parameters(request, &["t"]), String::new()),
         _ => (key, parameters(request, &["name", "repo", "tag"])),
     };

@@ -1,14 +1,91 @@
-//! Calls about managed plugins, which do not exist here. Clients list and inspect them anyway.
+//! Calls about the managed plugins of this machine.
 
-use crate::Error;
+use http::{HeaderValue, StatusCode};
+use serde_json::json;
+use transport::authorize::Caller;
+use worker_api::plugins::{NewPlugin, Plugin};
+
 use crate::request::Request;
-use crate::response::{Answer, ok};
+use crate::response::{Answer, empty, ok};
+use crate::wire::plugin::FILTER_KEYS;
+use crate::{Error, credentials};
 
-pub(crate) async fn list(_: Request) -> Answer {
-    ok(&serde_json::json!([]))
+pub(crate) async fn list(request: Request) -> Answer {
+    let filters = request.query.filters()?;
+    let filters = filters.checked(FILTER_KEYS)?;
+    let mut plugins = request.api.machine.plugins.list();
+    plugins.retain(|plugin| plugin.matches(&filters));
+    plugins.iter_mut().for_each(|it| redact(it, &request));
+    ok(&plugins)
 }
 
 pub(crate) async fn inspect(request: Request) -> Answer {
-    let name = request.key();
-    Err(Error::not_found(format!("plugin {name:?} not found")))
+    let mut plugin = request.api.machine.plugins.get(request.key())?;
+    redact(&mut plugin, &request);
+    ok(&plugin)
+}
+
+/// Plugins have no other place for passwords than their settings, and can print them when they fail.
+fn redact(plugin: &mut Plugin, request: &Request) {
+    if request.origin.peer.caller() == Caller::Reader {
+        plugin.settings.env.clear();
+        plugin.settings.args.clear();
+        if !plugin.error.is_empty() {
+            plugin.error = "it does not run".to_owned();
+        }
+    }
+}
+
+pub(crate) async fn privileges(request: Request) -> Answer {
+    let (plugins, remote) = (&request.api.machine.plugins, request.query.get("remote"));
+    let credentials = credentials::of(&request.headers);
+    ok(&plugins.privileges(remote, credentials.as_ref()).await?)
+}
+
+/// Reports no progress: after a status of 200, clients change and enable the plugin with this name, even if
+/// the stream ends with an error.
+pub(crate) async fn pull(mut request: Request) -> Answer {
+    let new = NewPlugin {
+        granted: request.list().await?,
+        remote: request.query.get("remote").to_owned(),
+        alias: request.query.get("name").to_owned(),
+        credentials: credentials::of(&request.headers),
+        settings: vec![],
+    };
+    let installed = request.api.machine.plugins.install(new).await?;
+    let name = HeaderValue::try_from(installed.name).expect("names are visible ASCII");
+    let mut response = ok(&json!({"status": format!("Digest: {}", installed.digest)}))?;
+    response.headers_mut().insert("docker-plugin-name", name);
+    Ok(response)
+}
+
+pub(crate) async fn enable(request: Request) -> Answer {
+    let seconds = match request.query.get("timeout") {
+        "" => 0,
+        text => text
+            .parse()
+            .map_err(|_| Error::field("timeout", format!("{text:?} is not a number of seconds")))?,
+    };
+    let plugins = &request.api.machine.plugins;
+    plugins.enable(request.key(), seconds).await?;
+    Ok(empty(StatusCode::OK))
+}
+
+pub(crate) async fn disable(request: Request) -> Answer {
+    let (plugins, force) = (&request.api.machine.plugins, request.query.flag("force"));
+    plugins.disable(request.key(), force).await?;
+    Ok(empty(StatusCode::OK))
+}
+
+pub(crate) async fn set(mut request: Request) -> Answer {
+    let settings = request.list().await?;
+    let plugins = &request.api.machine.plugins;
+    plugins.set(request.key(), settings).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+pub(crate) async fn remove(request: Request) -> Answer {
+    let (plugins, force) = (&request.api.machine.plugins, request.query.flag("force"));
+    plugins.remove(request.key(), force).await?;
+    Ok(empty(StatusCode::OK))
 }

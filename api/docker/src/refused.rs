@@ -27,7 +27,7 @@ pub(crate) const SWARM_SPEC: &[Refused] = &[("TaskDefaults.LogDriver", NO_LOG_DE
 pub(crate) const SERVICE: &[Refused] = &[
     (
         "TaskTemplate.PluginSpec",
-        "there are no plugins that run as services",
+        "there are no plugins that run as services: use `plugin install` on each node",
     ),
     (
         "TaskTemplate.NetworkAttachmentSpec",

@@ -88,6 +88,19 @@ impl Request {
         if let Some(object) = self.read_ahead.take() {
             return object;
         }
+        parse_object(&self.document().await?)
+    }
+
+    /// Reads the body as a JSON array; an empty one is an empty array.
+    pub(crate) async fn list<T: DeserializeOwned>(&mut self) -> Result<Vec<T>, Error> {
+        let invalid =
+            |error: &dyn std::fmt::Display| Error::invalid(format!("invalid JSON: {error}"));
+        let value = serde_json::from_slice(&self.document().await?);
+        json::convert(value.map_err(|error| invalid(&error))?).map_err(|error| invalid(&error))
+    }
+
+    /// Reads a body that is declared as JSON; an empty one is `null`.
+    async fn document(&mut self) -> Result<Bytes, Error> {
         let body = Limited::new(&mut self.body, JSON_BYTES_MAX).collect();
         let body = tokio::time::timeout(JSON_TIMEOUT, body).await;
         let body = body.map_err(|_| {
@@ -107,7 +120,7 @@ impl Request {
             Err(error) => return Err(Error::invalid(format!("failed to read the body: {error}"))),
         };
         if body.is_empty() {
-            return Ok(Map::new());
+            return Ok(Bytes::from_static(b"null"));
         }
         let kind = self.headers.get(header::CONTENT_TYPE);
         let kind = kind.map_or("", |kind| kind.to_str().unwrap_or("?"));
@@ -117,7 +130,7 @@ impl Request {
                 "unsupported Content-Type header ({kind}): must be 'application/json'"
             )));
         }
-        parse_object(&body)
+        Ok(body)
     }
 
     /// Reads the body as a struct.

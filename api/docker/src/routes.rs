@@ -12,8 +12,9 @@ use crate::version::Version;
 use crate::{build, buildkit, disk, images, registries, volumes};
 use crate::{contents, logs, networks, nodes, plugins, services, swarm, system, tasks};
 
-const NO_PLUGINS: &str =
-    "there are no managed plugins: run a volume driver as a service of the machine";
+const ONLY_INSTALLED: &str = "plugins are only installed here: create and push them with Docker";
+const NO_UPGRADE: &str =
+    "remove the plugin with force, which keeps its volumes, and install it again";
 
 /// Read access. Answers contain no secrets, and readers do not receive join tokens.
 const LOOK: &[Caller] = &[Caller::Local, Caller::Operator, Caller::Reader];
@@ -120,9 +121,21 @@ pub(crate) static ROUTES: &[Route] = &[
     call!(GET, "/services/{id}/logs", 25, LOOK, logs::service),
     call!(GET, "/plugins", 25, LOOK, plugins::list),
     call!(GET, "/plugins/{name..}/json", 25, LOOK, plugins::inspect),
-    refuse!(GET, "/plugins/privileges", 25, NO_PLUGINS),
-    refuse!(POST, "/plugins/{action..}", 25, NO_PLUGINS),
-    refuse!(DELETE, "/plugins/{name..}", 25, NO_PLUGINS),
+    call!(GET, "/plugins/privileges", 25, LOCAL, plugins::privileges),
+    call!(POST, "/plugins/pull", 25, LOCAL, plugins::pull),
+    call!(POST, "/plugins/{name..}/enable", 25, LOCAL, plugins::enable),
+    call!(
+        POST,
+        "/plugins/{name..}/disable",
+        25,
+        LOCAL,
+        plugins::disable
+    ),
+    call!(POST, "/plugins/{name..}/set", 25, LOCAL, plugins::set),
+    call!(DELETE, "/plugins/{name..}", 25, LOCAL, plugins::remove),
+    refuse!(POST, "/plugins/create", 25, ONLY_INSTALLED),
+    refuse!(POST, "/plugins/{name..}/push", 25, ONLY_INSTALLED),
+    refuse!(POST, "/plugins/{name..}/upgrade", 26, NO_UPGRADE),
     call!(GET, "/tasks", 24, LOOK, tasks::list),
     call!(GET, "/tasks/{id}", 24, LOOK, tasks::inspect),
     call!(GET, "/tasks/{id}/logs", 29, LOOK, logs::task),

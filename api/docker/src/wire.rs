@@ -8,5 +8,5 @@ pub(crate) mod volume;
 
 use docker_wire::{Empty, is_default, null_if_empty, time};
 pub(crate) use docker_wire::{
-    container, content, exec, host_config, network, node, service, swarm, system, task,
+    container, content, exec, host_config, network, node, plugin, service, swarm, system, task,
 };

@@ -16,8 +16,9 @@ pub const NETWORK: &[&str] = &["id", "name", "driver", "label", "scope", "type",
 pub const CONTENT: &[&str] = &["id", "name", "label"];
 
 /// Filters with a fixed set of values. For others, a value without a match results in an empty list.
-const VALUES: [(&str, &[&str]); 6] = [
+const VALUES: [(&str, &[&str]); 7] = [
     ("dangling", &["true", "false", "1", "0"]),
+    ("enabled", &["true", "false", "1", "0"]),
     (
         "desired-state",
         &[

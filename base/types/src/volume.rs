@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::Labels;
+use crate::image::Reference;
 
 /// Name of the built-in volume driver.
 pub const LOCAL_DRIVER: &str = "local";
@@ -31,6 +32,14 @@ pub fn is_valid_volume_name(name: &str) -> bool {
     first.is_some_and(|byte| byte.is_ascii_alphanumeric())
         && name.len() <= VOLUME_NAME_BYTES_MAX
         && name.bytes().all(fits)
+}
+
+/// The complete name of the managed plugin that a driver can mean: `rclone:latest` for `rclone`.
+#[must_use]
+pub fn plugin_name(driver: &str) -> Option<String> {
+    let name = driver.parse::<Reference>().ok()?;
+    let is_tag = name.digest().is_none();
+    is_tag.then(|| name.with_default_tag().to_string())
 }
 
 /// The name under which the source keeps its copy after a move.
@@ -105,7 +114,7 @@ impl DriverConfig {
     pub fn check(&self) -> Result<(), String> {
         const KNOWN: [&str; 3] = ["type", "o", "device"];
         if !self.is_local() {
-            return match is_valid_volume_name(&self.name) {
+            return match is_valid_volume_name(&self.name) || plugin_name(&self.name).is_some() {
                 true => Ok(()),
                 false => Err(format!("{:?} is not a valid driver name", self.name)),
             };
@@ -225,6 +234,8 @@ mod tests {
             ("local", &[("device", "/x")], "missing option \"type\""),
             ("local", &[("o", "bind")], "missing option \"type\""),
             ("plugin", &[("size", "1g")], ""),
+            ("example.com:5000/team/plugin:1", &[], ""),
+            ("team/../plugin", &[], "not a valid driver name"),
             ("../plugin", &[], "not a valid driver name"),
         ] {
             let checked = config(driver, options).check();

@@ -206,8 +206,8 @@ mod tests {
             ("run --limit-memory 1g web", "tip: use '--memory'"),
             ("run --host a:b web", "tip: use '--add-host'"),
             (
-                "plugin ls",
-                "tip: there is no equivalent of 'docker plugin'",
+                "checkpoint ls",
+                "tip: there is no equivalent of 'docker checkpoint'",
             ),
             ("buildx bake", "tip: use 'swarmctl compose build'"),
             ("compose watch", "tip: use 'docker compose'"),

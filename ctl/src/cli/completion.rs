@@ -9,7 +9,7 @@ use crate::cli::Cli;
 
 /// Object types whose names are completed: the value name of arguments, the command that lists the
 /// objects, and its output format.
-const OBJECTS: [(&str, &str, &str); 8] = [
+const OBJECTS: [(&str, &str, &str); 9] = [
     ("SERVICE", "service ls", "{{.Name}}"),
     ("NODE", "node ls", "{{.Hostname}}"),
     ("NETWORK", "network ls", "{{.Name}}"),
@@ -17,6 +17,7 @@ const OBJECTS: [(&str, &str, &str); 8] = [
     ("CONFIG", "config ls", "{{.Name}}"),
     ("NAME", "context ls", "{{.Name}}"),
     ("CONTAINER", "container ls --all", "{{.Names}}"),
+    ("PLUGIN", "plugin ls", "{{.Name}}"),
     ("VOLUME", "volume ls", "{{.Name}}"),
 ];
 

@@ -10,7 +10,8 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "Management Commands",
-        "builder config container context image job manifest network registry route secret system volume",
+        "builder config container context image job manifest network plugin registry route secret system \
+         volume",
     ),
     (
         "Swarm Commands",

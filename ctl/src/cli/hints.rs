@@ -4,12 +4,11 @@ use clap::Command;
 
 /// Commands of Docker that do not exist. The second text follows `swarmctl`; it is empty if there is no
 /// equivalent.
-const COMMANDS: [(&str, &str); 7] = [
+const COMMANDS: [(&str, &str); 6] = [
     ("bake", "compose build"),
     ("checkpoint", ""),
     ("engine", ""),
     ("imagetools", "manifest"),
-    ("plugin", ""),
     ("scout", ""),
     ("trust", ""),
 ];

@@ -23,7 +23,7 @@ use crate::commands::build::Build;
 use crate::connection::connect::Host;
 use crate::error::Error;
 
-pub(crate) use pull::pull;
+pub(crate) use pull::{pull, user_credentials};
 pub(crate) use push::Push;
 
 /// The subcommands of `swarmctl image`.

@@ -11,6 +11,7 @@ use proto::control::control_client::ControlClient;
 use proto::daemon::GetStatusRequest;
 use proto::daemon::daemon_client::DaemonClient;
 use proto::daemon::images_client::ImagesClient;
+use proto::daemon::plugins_client::PluginsClient;
 use proto::daemon::volumes_client::VolumesClient;
 use proto::events::events_client::EventsClient;
 use proto::local::local_containers_client::LocalContainersClient;
@@ -187,6 +188,9 @@ pub(crate) type Images = ImagesClient<InterceptedService<Channel, Target>>;
 /// A client for the volumes of one node.
 pub(crate) type Volumes = VolumesClient<InterceptedService<Channel, Target>>;
 
+/// A client for the plugins of one node.
+pub(crate) type Plugins = PluginsClient<InterceptedService<Channel, Target>>;
+
 /// A client for the networks of one node.
 pub(crate) type LocalNetworks = LocalNetworksClient<InterceptedService<Channel, Target>>;
 
@@ -359,6 +363,12 @@ impl Connection {
     /// Client for the volumes of the node.
     pub(crate) fn volumes(&self) -> Result<Volumes, Error> {
         let client = VolumesClient::with_interceptor(self.channel.clone(), self.machine()?);
+        Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
+    }
+
+    /// Client for the plugins of the node.
+    pub(crate) fn plugins(&self) -> Result<Plugins, Error> {
+        let client = PluginsClient::with_interceptor(self.channel.clone(), self.machine()?);
         Ok(client.max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 

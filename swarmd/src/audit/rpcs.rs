@@ -35,6 +35,9 @@ const READS: &[&str] = &[
     "Images/Verify",
     "LocalContainers/List",
     "LocalNetworks/List",
+    "Plugins/GetPrivileges",
+    "Plugins/Inspect",
+    "Plugins/List",
     "Volumes/Inspect",
     "Volumes/List",
 ];
@@ -221,6 +224,7 @@ async fn object(service: &str, method: &str, body: Body) -> Result<(Object, Body
         "Volumes" => (EventKind::Volume, true),
         "Images" => (EventKind::Image, method != "Load"),
         "Builds" => (EventKind::Builder, false),
+        "Plugins" => (EventKind::Daemon, true),
         // These requests can start with a key.
         _ => (EventKind::Daemon, false),
     };
@@ -260,7 +264,7 @@ fn names(kind: EventKind, method: &str, message: &[u8]) -> Option<(String, Strin
             let pair = Pair::decode(message).ok()?;
             (pair.second, pair.first)
         }
-        (_, "Rename" | "Commit" | "Tag") => {
+        (_, "Rename" | "Commit" | "Tag" | "Install") => {
             let pair = Pair::decode(message).ok()?;
             (pair.first, pair.second)
         }

@@ -44,6 +44,7 @@ fn workers_and_users_cannot_call_each_others_rpcs() {
             || path.starts_with("/swarm.builds.")
             || path.starts_with("/swarm.local.")
             || path.starts_with("/swarm.daemon.v1.Images/")
+            || path.starts_with("/swarm.daemon.v1.Plugins/")
             || path.starts_with("/swarm.daemon.v1.Volumes/");
         let is_managers = callers.contains(&Caller::Manager);
         assert!(!is_users || !is_managers || is_forwarded, "{path}");

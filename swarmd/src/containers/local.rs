@@ -2,13 +2,14 @@
 
 use api_grpc_machine::{
     BuildsService, ContainersService, ExitCode, ImagesService, LocalContainersService,
-    NetworksService, VolumesService, status,
+    NetworksService, PluginsService, VolumesService, status,
 };
 use http::HeaderValue;
 use http_body_util::BodyExt as _;
 use proto::builds::builds_server::BuildsServer;
 use proto::containers::containers_server::ContainersServer;
 use proto::daemon::images_server::ImagesServer;
+use proto::daemon::plugins_server::PluginsServer;
 use proto::daemon::volumes_server::VolumesServer;
 use proto::local::local_containers_server::LocalContainersServer;
 use proto::local::local_networks_server::LocalNetworksServer;
@@ -52,6 +53,7 @@ impl LocalContainers {
             .add_service(builds.max_decoding_message_size(BUILD_MESSAGE_BYTES_MAX))
             .add_service(ImagesServer::new(images))
             .add_service(VolumesServer::new(volumes))
+            .add_service(PluginsServer::new(PluginsService(machine.plugins.clone())))
             .add_service(LocalContainersServer::new(local))
             .add_service(LocalNetworksServer::new(networks));
         Self {

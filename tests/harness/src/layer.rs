@@ -35,6 +35,12 @@ impl Layer {
             packed: packed.finish()?,
         })
     }
+
+    /// The compressed archive.
+    #[must_use]
+    pub fn packed(&self) -> &[u8] {
+        &self.packed
+    }
 }
 
 /// The files of a layer.

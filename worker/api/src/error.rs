@@ -1,6 +1,7 @@
 //! The error of all operations, and the kind of each error of a component.
 
 use failure::chain;
+use image_transfer::PullError;
 use network_services::LocalNetworkError;
 
 /// A request has failed. Front ends choose their code by its kind.
@@ -143,6 +144,28 @@ impl From<volume::Error> for Error {
             }
         };
         kind.error(text)
+    }
+}
+
+impl From<plugin::Error> for Error {
+    fn from(error: plugin::Error) -> Self {
+        use plugin::Error as Cause;
+        let kind = match &error {
+            Cause::Invalid(_) | Cause::Pull(PullError::NoPlugin { .. }) => ErrorKind::Invalid,
+            Cause::Unknown(_) => ErrorKind::NotFound,
+            // Many registries also deny access to repositories that do not exist.
+            Cause::Pull(PullError::Registry(cause))
+                if cause.is_not_found() || cause.is_denied() =>
+            {
+                ErrorKind::NotFound
+            }
+            Cause::Exists(_) => ErrorKind::Exists,
+            Cause::Conflict { .. } => ErrorKind::Conflict,
+            Cause::Pull(_) | Cause::Start { .. } => ErrorKind::External,
+            Cause::Stopping => ErrorKind::Unavailable,
+            Cause::Runtime(_) | Cause::File(_) => ErrorKind::Internal,
+        };
+        kind.error(chain(&error))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The API of a machine: its containers, images, volumes, networks and builds.
+//! The API of a machine: its containers, images, volumes, plugins, networks and builds.
 //!
 //! Every front end calls [`MachineApi`], so each rule exists once. It takes and returns domain types, fails
 //! with one [`Error`], and knows no protocol. Each module also exports the types of its arguments and results,
@@ -14,6 +14,7 @@ pub mod containers;
 mod error;
 pub mod images;
 pub mod networks;
+pub mod plugins;
 pub mod volumes;
 
 use std::sync::Arc;
@@ -36,6 +37,7 @@ pub struct MachineApi {
     pub containers: containers::Containers,
     pub images: images::Images,
     pub volumes: volumes::Volumes,
+    pub plugins: plugins::Plugins,
     pub networks: networks::Networks,
     pub builds: builds::Builds,
 }
@@ -61,6 +63,7 @@ pub struct ContainerParts {
     /// Containers without a service.
     pub local: LocalContainers,
     pub builder: Builder,
+    pub plugins: plugin::Plugins,
     pub networks: Arc<network_services::Networks>,
 }
 
@@ -72,6 +75,7 @@ impl MachineApi {
             images: images::Images::new(&parts),
             networks: networks::Networks(parts.containers.clone()),
             volumes: volumes::Volumes::new(&parts),
+            plugins: plugins::Plugins(parts.containers.clone()),
             builds: builds::Builds(parts.containers),
         }
     }

@@ -58,6 +58,7 @@ pub use options::Options;
 #[doc(hidden)]
 pub use plan::cdi;
 pub use plan::labels as container_labels;
+pub use plan::share_device;
 pub use plan::try_plan;
 pub use plan::whole_command;
 pub use sockets::listening;

@@ -29,6 +29,7 @@ mod log;
 mod mounts;
 mod volumes;
 
+pub use host::share_device;
 pub(crate) use host::{add_all_devices, io_limits, resolve, resolve_binds};
 pub(crate) use log::log;
 pub(crate) use mounts::follow_node;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::documents::{Documents, manifest};
 use crate::layout::{self, NewImage};
 use crate::progress::Progress;
 use crate::receiving::LayerReader;
-use crate::staging::{ARCHIVE, Staging};
+use crate::staging::{ARCHIVE, FILES, Staging};
 use crate::store_dir::Pins;
 use crate::{Error, ImageStore, partial};
 
@@ -74,6 +75,23 @@ impl ImageStore {
             pins: Mutex::new(Pins::new(self.dir.clone())),
             received: Mutex::default(),
         })
+    }
+
+    /// Verifies a layer that is no part of an image, and unpacks it to the new directory `name` in `dir`.
+    /// Returns whether it hides the layers below it.
+    pub fn unpack_to(
+        &self,
+        layer: &Descriptor,
+        reader: impl Read,
+        dir: &Path,
+        name: &str,
+    ) -> Result<bool, Error> {
+        let staging = Staging::new(dir)?;
+        let staged = staging.receive_archive(layer, reader, &self.options.limits)?;
+        let target = dir.join(name);
+        std::fs::rename(staged.path.join(FILES), &target)
+            .map_err(|error| Error::store("create", &target, error))?;
+        Ok(staged.record.is_opaque)
     }
 
     /// The documents of an image, for another node. Waits up to `timeout` if the image is not

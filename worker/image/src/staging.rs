@@ -137,22 +137,24 @@ impl Staging {
         let (contents, archive) =
             self.record(reader, &what, &path, limits, announce, &mut report)?;
         if let Some(expected) = expected {
-            if archive.bytes != expected.size {
-                return Err(Error::SizeMismatch {
-                    what,
-                    expected: expected.size,
-                    got: archive.bytes,
-                });
-            }
-            if archive.digest != expected.digest {
-                return Err(Error::DigestMismatch {
-                    what: "the layer".to_owned(),
-                    expected: expected.digest,
-                    got: archive.digest,
-                });
-            }
+            check_archive(&archive, expected, what)?;
         }
         contents.check(diff_id)?;
+        Ok(contents.staged(path, archive))
+    }
+
+    /// Like [`Self::receive`], for a layer of which only the archive is known.
+    pub(crate) fn receive_archive(
+        &self,
+        expected: &Descriptor,
+        reader: impl Read,
+        limits: &Limits,
+    ) -> Result<StagedLayer, Error> {
+        let what = format!("the layer {}", expected.digest);
+        let path = self.layer("new")?;
+        let (contents, archive) =
+            self.record(reader, &what, &path, limits, &|_| None, &mut |_| {})?;
+        check_archive(&archive, expected, what)?;
         Ok(contents.staged(path, archive))
     }
 
@@ -270,6 +272,29 @@ impl Contents {
             },
         }
     }
+}
+
+/// Checks that an archive is the one that a manifest lists.
+fn check_archive(
+    archive: &ArchiveRecord,
+    expected: &Descriptor,
+    what: String,
+) -> Result<(), Error> {
+    if archive.bytes != expected.size {
+        return Err(Error::SizeMismatch {
+            what,
+            expected: expected.size,
+            got: archive.bytes,
+        });
+    }
+    if archive.digest != expected.digest {
+        return Err(Error::DigestMismatch {
+            what: "the layer".to_owned(),
+            expected: expected.digest,
+            got: archive.digest,
+        });
+    }
+    Ok(())
 }
 
 /// Reports the progress of a layer.

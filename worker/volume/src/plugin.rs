@@ -3,6 +3,8 @@
 //! A plugin can hang, disconnect or send anything. Each request therefore has limits for its time and
 //! the size of its response, and no other volume waits for it.
 
+mod managed;
+
 use std::path::{Component, PathBuf};
 use std::time::Duration;
 
@@ -14,9 +16,11 @@ use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::net::UnixStream;
-use types::Labels;
+use types::{Labels, escape};
 
 use crate::Error;
+use managed::Managed;
+pub use managed::{ManagedPlugin, PluginState};
 
 const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
 
@@ -52,6 +56,7 @@ pub(crate) struct Plugins {
     options: PluginOptions,
     /// Mounted directories must not contain it.
     state_dir: PathBuf,
+    pub(crate) managed: Managed,
 }
 
 #[derive(Serialize)]
@@ -81,7 +86,11 @@ struct Capabilities {
 
 impl Plugins {
     pub(crate) fn new(options: PluginOptions, state_dir: PathBuf) -> Self {
-        Self { options, state_dir }
+        Self {
+            options,
+            state_dir,
+            managed: Managed::default(),
+        }
     }
 
     /// Creates a volume. Returns whether other nodes reach the same data.
@@ -91,14 +100,17 @@ impl Plugins {
         name: &str,
         options: &Labels,
     ) -> Result<bool, Error> {
-        let plugin = self.plugin(driver);
         let doing = "create a volume";
+        let plugin = self.plugin(driver, doing).await?;
         let (nothing, queried) = (Labels::new(), self.options.query_max);
-        let activated = plugin
-            .call("Plugin.Activate", &nothing, doing, queried)
-            .await?;
-        if !activated.implements.iter().any(|it| it == "VolumeDriver") {
-            return Err(plugin.failed(doing, "it is not a volume driver"));
+        // The configuration of a managed plugin has its kind, so it need not know this request.
+        if plugin.managed.is_none() {
+            let activated = plugin
+                .call("Plugin.Activate", &nothing, doing, queried)
+                .await?;
+            if !activated.implements.iter().any(|it| it == "VolumeDriver") {
+                return Err(plugin.failed(doing, "it is not a volume driver"));
+            }
         }
         let call = VolumeCall {
             name,
@@ -118,7 +130,7 @@ impl Plugins {
     /// Mounts a volume for a user. Returns the directory with its files.
     pub(crate) async fn mount(&self, driver: &str, name: &str, id: &str) -> Result<PathBuf, Error> {
         let doing = "mount a volume";
-        let plugin = self.plugin(driver);
+        let plugin = self.plugin(driver, doing).await?;
         let response = self
             .change(&plugin, "VolumeDriver.Mount", name, id, doing)
             .await?;
@@ -126,6 +138,10 @@ impl Plugins {
         let problem = |problem: &str| Err(plugin.failed(doing, &format!("{path:?} {problem}")));
         if !path.is_absolute() || path.components().any(|it| it == Component::ParentDir) {
             return problem("is not an absolute path");
+        }
+        if let Some(managed) = &plugin.managed {
+            let found = managed.on_node(&path, self.options.query_max).await;
+            return found.or_else(|reason| problem(&reason));
         }
         if self.state_dir.starts_with(&path) || path.starts_with(&self.state_dir) {
             return problem("contains the state of the node");
@@ -135,15 +151,19 @@ impl Plugins {
 
     /// Ends the use of a volume.
     pub(crate) async fn unmount(&self, driver: &str, name: &str, id: &str) -> Result<(), Error> {
-        let plugin = self.plugin(driver);
         let doing = "unmount a volume";
+        let plugin = self.plugin(driver, doing).await?;
         let response = self.change(&plugin, "VolumeDriver.Unmount", name, id, doing);
         response.await.map(drop)
     }
 
     pub(crate) async fn remove(&self, driver: &str, name: &str) -> Result<(), Error> {
-        let plugin = self.plugin(driver);
+        if self.managed.is_missing(driver) {
+            // After `plugin rm --force`, only the name of the volume is left.
+            return Ok(());
+        }
         let doing = "remove a volume";
+        let plugin = self.plugin(driver, doing).await?;
         let response = self.change(&plugin, "VolumeDriver.Remove", name, "", doing);
         response.await.map(drop)
     }
@@ -166,15 +186,23 @@ impl Plugins {
             .await
     }
 
-    fn plugin<'a>(&self, name: &'a str) -> Plugin<'a> {
+    /// Finds a plugin. Waits for a managed one that is starting.
+    async fn plugin<'a>(&self, name: &'a str, doing: &'static str) -> Result<Plugin<'a>, Error> {
+        let managed = self.managed.ready(name).await;
+        let managed = managed.map_err(|reason| failed(name, doing, &reason))?;
         let file = format!("{name}.sock");
-        Plugin {
-            name,
-            sockets: [
+        let sockets = match &managed {
+            Some(managed) => [managed.socket.clone(), managed.socket.clone()],
+            None => [
                 self.options.dir.join(&file),
                 self.options.dir.join(name).join(file),
             ],
-        }
+        };
+        Ok(Plugin {
+            name,
+            sockets,
+            managed,
+        })
     }
 }
 
@@ -182,6 +210,7 @@ impl Plugins {
 struct Plugin<'a> {
     name: &'a str,
     sockets: [PathBuf; 2],
+    managed: Option<ManagedPlugin>,
 }
 
 impl Plugin<'_> {
@@ -247,11 +276,17 @@ impl Plugin<'_> {
     }
 
     fn failed(&self, operation: &'static str, reason: &str) -> Error {
-        Error::Plugin {
-            driver: self.name.to_owned(),
-            operation,
-            reason: reason.chars().take(REASON_LEN_MAX).collect(),
-        }
+        failed(self.name, operation, reason)
+    }
+}
+
+fn failed(driver: &str, operation: &'static str, reason: &str) -> Error {
+    let reason: String = reason.chars().take(REASON_LEN_MAX).collect();
+    Error::Plugin {
+        driver: driver.to_owned(),
+        operation,
+        // Docker's client prints errors as they are.
+        reason: escape::text(&reason).into_owned(),
     }
 }
 

@@ -298,6 +298,7 @@ impl VolumeStore {
         let is_shared = match new.driver.binds_to_node() {
             Some(binds) => !binds,
             None => {
+                new.driver.name = self.shared.plugins.managed.driver(&new.driver.name);
                 let (driver, options) = (&new.driver.name, &new.driver.options);
                 self.shared
                     .plugins

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use types::volume::{DriverConfig, LOCAL_DRIVER, is_valid_volume_name};
+use types::volume::{DriverConfig, LOCAL_DRIVER, is_valid_volume_name, plugin_name};
 use types::{FormatVersion, Labels, TaskId, Timestamp};
 
 use crate::Error;
@@ -98,7 +98,10 @@ impl Volume {
     pub(crate) fn has_driver(&self, driver: &DriverConfig) -> bool {
         let is_same = match driver.is_local() {
             true => self.driver == LOCAL_DRIVER,
-            false => self.driver == driver.name,
+            false => {
+                self.driver == driver.name
+                    || plugin_name(&driver.name).as_ref() == Some(&self.driver)
+            }
         };
         *driver == DriverConfig::default()
             || is_same && (driver.options.is_empty() || driver.options == self.options)

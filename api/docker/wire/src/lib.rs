@@ -17,6 +17,7 @@ mod mount;
 pub mod network;
 pub mod node;
 mod omitted;
+pub mod plugin;
 pub mod release;
 pub mod service;
 pub mod swarm;

@@ -434,7 +434,7 @@ impl Write for ChunkWriter {
     }
 }
 
-fn credentials_of(json: &[u8]) -> Result<Option<Credentials>, Status> {
+pub(crate) fn credentials_of(json: &[u8]) -> Result<Option<Credentials>, Status> {
     if json.is_empty() {
         return Ok(None);
     }

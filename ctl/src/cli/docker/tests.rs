@@ -9,10 +9,12 @@ use super::*;
 use crate::cli::Cli;
 
 /// Commands and groups of Docker that have no equivalent, under any of their names.
-const MISSING: [&str; 11] = [
-    // Checkpoints, managed plugins and Notary do not exist.
+const MISSING: [&str; 13] = [
+    // Checkpoints and Notary do not exist, and plugins are only installed.
     "checkpoint",
-    "plugin",
+    "plugin create",
+    "plugin push",
+    "plugin upgrade",
     "trust",
     // These need the real buildx, which works with Docker's API of the daemon.
     "bake",

@@ -80,7 +80,7 @@ impl Pull {
 }
 
 /// The user's credentials for the registry of an image, as the daemon reads them.
-pub(super) fn user_credentials(image: &Reference) -> Vec<u8> {
+pub(crate) fn user_credentials(image: &Reference) -> Vec<u8> {
     let credentials = credentials::credentials(image.domain());
     let credentials = credentials.map(|it| credentials::json(&it));
     credentials.unwrap_or_default()

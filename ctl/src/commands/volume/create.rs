@@ -19,7 +19,7 @@ Services create missing volumes on the nodes of their tasks.")]
 pub(crate) struct Create {
     /// Volume name [default: a random name]
     name: Option<String>,
-    /// Volume driver: local, or a plugin in /run/docker/plugins
+    /// Volume driver: local, one of `swarmctl plugin ls`, or a socket in /run/docker/plugins
     #[arg(short, long, value_name = "DRIVER", default_value = "local")]
     driver: String,
     /// Driver option; the driver local has type, device and o (mount options)

@@ -95,6 +95,8 @@ async fn records_contain_names_and_failures_but_no_keys() {
         ),
         ("Images/Pull", ["image", "first", ""]),
         ("Images/Load", ["image", "", ""]),
+        ("Plugins/Install", ["daemon", "first", "second"]),
+        ("Plugins/Set", ["daemon", "first", ""]),
         ("Daemon/Unlock", ["daemon", "", ""]),
         ("Daemon/Join", ["daemon", "", ""]),
     ] {

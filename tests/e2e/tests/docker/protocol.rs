@@ -84,7 +84,10 @@ fn invalid_targets(node: &Node) {
             400,
             "invalid swarm version",
         ),
-        ("POST /plugins/pull", 501, "no managed plugins"),
+        ("POST /plugins/create", 501, "only installed"),
+        ("POST /plugins/pull", 400, "not a plugin name"),
+        ("POST /plugins/a/b/enable?timeout=-1", 400, "timeout"),
+        ("DELETE /plugins/a/b", 404, "not found"),
     ] {
         let response = request(node, call, "").unwrap();
         expect(&response, status, words);

@@ -9,6 +9,7 @@ mod dockerfiles;
 mod image_copies;
 mod images;
 mod node_commands;
+mod plugins;
 mod pulls;
 mod secrets;
 mod signatures;

@@ -147,6 +147,11 @@ pub(super) fn device_error(name: &str, reason: impl ToString) -> Error {
     }
 }
 
+/// Gives a container that is no task a device of the node, or all devices in a directory. Blocks.
+pub fn share_device(spec: &mut RuntimeSpec, path: &str) -> Result<(), String> {
+    add_devices(spec, path, path, "rwm", 0).map_err(|error| error.to_string())
+}
+
 /// Adds a device, or all devices in a directory.
 fn add_device(spec: &mut RuntimeSpec, device: &Device) -> Result<(), Error> {
     let source = &device.path_on_host;

@@ -11,6 +11,6 @@ mod transfer;
 pub use chunks::{ChunkReader, channel as chunk_channel};
 pub use image_sync::sync_images;
 pub use pull_error::PullError;
-pub use puller::{ImagePuller, OnProgress, Untrusted, node_image};
+pub use puller::{ImagePuller, OnProgress, RemotePlugin, Untrusted, node_image};
 pub use signatures::RegistrySignatures;
 pub use transfer::{ImagePermissions, ImageTransferService, PeerDialer};

@@ -21,6 +21,9 @@ pub enum PullError {
         #[source]
         source: image::Error,
     },
+    /// The registry has something else under the name of a plugin.
+    #[error("{name} is not a plugin: {reason}")]
+    NoPlugin { name: Reference, reason: String },
     /// The source sends too little.
     #[error("the download makes no progress")]
     Stalled,
@@ -65,6 +68,7 @@ impl PullError {
                 image::Error::Store { .. } | image::Error::NoSpace { .. }
             ),
             Self::Registry(_)
+            | Self::NoPlugin { .. }
             | Self::Stalled
             | Self::Slow
             | Self::Node { .. }
@@ -77,7 +81,11 @@ impl PullError {
         match self {
             Self::Registry(error) => error.is_unavailable(),
             Self::Slow => true,
-            Self::Image { .. } | Self::Stalled | Self::Node { .. } | Self::Lost { .. } => false,
+            Self::Image { .. }
+            | Self::NoPlugin { .. }
+            | Self::Stalled
+            | Self::Node { .. }
+            | Self::Lost { .. } => false,
         }
     }
 }

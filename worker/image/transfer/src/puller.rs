@@ -2,6 +2,7 @@
 
 mod copies;
 mod documents;
+mod plugins;
 mod trust;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,7 @@ use types::trust::TrustedKey;
 use types::{NodeId, Task, TaskId};
 
 use self::documents::documents;
+pub use self::plugins::RemotePlugin;
 pub use self::trust::Untrusted;
 use crate::chunks;
 use crate::limits::Limits;
@@ -410,13 +412,23 @@ async fn store_layer(
     archive: &mut Archive,
     progress: OnProgress,
 ) -> Result<(), PullError> {
-    let (chunks, reader) = chunks::channel();
     let from_registry = matches!(archive, Archive::Registry(_));
     let (pull, layer) = (pull.clone(), layer.clone());
-    let storing =
-        on_thread(move || pull.receive(&layer, from_registry, reader, &mut |step| progress(step)));
+    let receive =
+        move |reader| pull.receive(&layer, from_registry, reader, &mut |step| progress(step));
+    store_with(name, archive, receive).await
+}
+
+/// Lets `store` read an archive while it is being downloaded.
+async fn store_with<T: Send + 'static>(
+    name: &Reference,
+    archive: &mut Archive,
+    store: impl FnOnce(chunks::ChunkReader) -> Result<T, image::Error> + Send + 'static,
+) -> Result<T, PullError> {
+    let (chunks, reader) = chunks::channel();
+    let storing = on_thread(move || store(reader));
     let mut window = Window::new(Instant::now());
-    if from_registry {
+    if matches!(archive, Archive::Registry(_)) {
         window.start += CACHE_TIMEOUT;
     }
     let sent = loop {

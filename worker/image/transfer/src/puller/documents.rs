@@ -1,7 +1,7 @@
 //! Downloads the documents of an image from its registry.
 
 use image::Documents;
-use oci::manifest::{Descriptor, Document};
+use oci::manifest::{Descriptor, Document, Manifest};
 use registry::{Client, Credentials};
 use types::Platform;
 use types::image::Reference;
@@ -15,29 +15,36 @@ const DOCUMENTS_MAX: usize = 4;
 pub(super) async fn documents(
     client: &Client,
     name: &Reference,
-    mut descriptor: Descriptor,
+    descriptor: Descriptor,
     credentials: Option<&Credentials>,
 ) -> Result<Documents, PullError> {
+    let (manifest, manifests) = manifests(client, name, descriptor, credentials).await?;
+    // Artifacts have configurations of their own, which need not exist.
+    let checked = manifest.check(&name.to_string());
+    checked.map_err(|error| invalid(name, error))?;
+    let config = client.document(name, &manifest.config, credentials).await?;
+    Ok(Documents { manifests, config })
+}
+
+/// Downloads the manifest for this platform. Also returns its text, after those of its indexes.
+pub(super) async fn manifests(
+    client: &Client,
+    name: &Reference,
+    mut descriptor: Descriptor,
+    credentials: Option<&Credentials>,
+) -> Result<(Manifest, Vec<Vec<u8>>), PullError> {
     let mut manifests = Vec::new();
     while manifests.len() < DOCUMENTS_MAX {
         let bytes = client.manifest(name, &descriptor, credentials).await?;
         let document = Document::parse(&bytes, &descriptor.media_type, &name.to_string());
-        let invalid = |error: oci::manifest::Error| PullError::Image {
-            name: name.clone(),
-            source: error.into(),
-        };
+        let invalid = |error| invalid(name, error);
         manifests.push(bytes);
         match document.map_err(invalid)? {
             Document::Index(index) => {
                 let best = index.best(&Platform::current()).map_err(invalid)?;
                 descriptor = best.clone();
             }
-            Document::Manifest(manifest) => {
-                // Artifacts have configurations of their own, which need not exist.
-                manifest.check(&name.to_string()).map_err(invalid)?;
-                let config = client.document(name, &manifest.config, credentials).await?;
-                return Ok(Documents { manifests, config });
-            }
+            Document::Manifest(manifest) => return Ok((manifest, manifests)),
         }
     }
     Err(PullError::Image {
@@ -47,4 +54,11 @@ pub(super) async fn documents(
             reason: "it nests too many indexes".to_owned(),
         },
     })
+}
+
+fn invalid(name: &Reference, error: oci::manifest::Error) -> PullError {
+    PullError::Image {
+        name: name.clone(),
+        source: error.into(),
+    }
 }

@@ -1,0 +1,248 @@
+//! Managed plugins: the configuration that their authors write, and the privileges that follow from it.
+
+mod settings;
+
+use serde::{Deserialize, Serialize};
+use types::escape;
+use types::filter::Filters;
+
+pub use settings::Settings;
+
+/// The keys of the filters of a list.
+pub const FILTER_KEYS: &[&str] = &["capability", "enabled"];
+
+const VOLUME_DRIVER: &str = "docker.volumedriver/1.0";
+/// Maximum length of the name of a socket in bytes. Its whole path must fit into 108.
+const SOCKET_BYTES_MAX: usize = 64;
+
+/// An installed plugin.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Plugin {
+    pub config: Config,
+    pub enabled: bool,
+    pub id: String,
+    pub name: String,
+    /// Its name in the registry.
+    pub plugin_reference: String,
+    pub settings: Settings,
+    /// Why an enabled plugin does not run. Docker lacks this field.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub error: String,
+}
+
+impl Plugin {
+    pub fn matches(&self, filters: &Filters<'_>) -> bool {
+        filters.flag("enabled", self.enabled)
+            && filters.any("capability", |value| value == "volumedriver")
+    }
+}
+
+/// The `config.json` of a plugin. As in Docker, it runs as root, whatever `User` says.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Config {
+    pub args: Setting<Vec<String>>,
+    pub description: String,
+    pub documentation: String,
+    pub entrypoint: Vec<String>,
+    pub env: Vec<Setting<Option<String>>>,
+    pub interface: Interface,
+    pub ipc_host: bool,
+    pub linux: Linux,
+    pub mounts: Vec<Mount>,
+    pub network: Network,
+    pub pid_host: bool,
+    /// The directory in which the plugin mounts volumes.
+    pub propagated_mount: String,
+    pub work_dir: String,
+}
+
+/// A variable, or the arguments.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Setting<T: Default> {
+    pub description: String,
+    pub name: String,
+    /// The fields that users may change.
+    pub settable: Vec<String>,
+    pub value: T,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Interface {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub protocol_scheme: String,
+    /// Name of its socket in `/run/docker/plugins`.
+    pub socket: String,
+    pub types: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Linux {
+    pub allow_all_devices: bool,
+    pub capabilities: Vec<String>,
+    pub devices: Vec<Device>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Device {
+    pub description: String,
+    pub name: String,
+    pub path: Option<String>,
+    pub settable: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Mount {
+    pub description: String,
+    pub destination: String,
+    pub name: String,
+    pub options: Vec<String>,
+    pub settable: Vec<String>,
+    pub source: Option<String>,
+    #[serde(rename = "Type")]
+    pub kind: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Network {
+    #[serde(rename = "Type")]
+    pub kind: String,
+}
+
+/// Access to the node that a user must grant.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Privilege {
+    pub name: String,
+    pub description: String,
+    pub value: Vec<String>,
+}
+
+impl Privilege {
+    pub fn is_among(&self, granted: &[Self]) -> bool {
+        let covers = |other: &Self| self.value.iter().all(|it| other.value.contains(it));
+        granted.iter().any(|it| it.name == self.name && covers(it))
+    }
+}
+
+impl Config {
+    /// Reads the configuration of a volume plugin.
+    ///
+    /// # Errors
+    /// Why it is invalid or cannot be used, such as another kind of plugin.
+    pub fn parse(json: &[u8]) -> Result<Self, String> {
+        let invalid = |error: &dyn ToString| {
+            format!(
+                "invalid configuration: {}",
+                escape::value(&error.to_string())
+            )
+        };
+        let value = serde_json::from_slice(json).map_err(|error| invalid(&error))?;
+        let mut config: Self = crate::json::convert(value).map_err(|error| invalid(&error))?;
+        config.check_interface()?;
+        config.check_container()?;
+        // Docker's client prints them as they are.
+        for text in [&mut config.description, &mut config.documentation] {
+            *text = escape::value(text).into_owned();
+        }
+        Ok(config)
+    }
+
+    fn check_interface(&self) -> Result<(), String> {
+        let Interface {
+            protocol_scheme,
+            socket,
+            types,
+        } = &self.interface;
+        if !types.iter().any(|kind| kind == VOLUME_DRIVER) {
+            return Err(format!(
+                "Interface.Types is {types:?}, but only volume plugins ({VOLUME_DRIVER}) are \
+                 supported: networks, logs, metrics, secrets and authorization are built in, and \
+                 there are no cluster volumes"
+            ));
+        }
+        if !["", "moby.plugins.http/v1"].contains(&protocol_scheme.as_str()) {
+            return Err(format!(
+                "Interface.ProtocolScheme is {protocol_scheme:?}: only moby.plugins.http/v1 is supported"
+            ));
+        }
+        if !types::volume::is_valid_volume_name(socket) || socket.len() > SOCKET_BYTES_MAX {
+            return Err(format!(
+                "Interface.Socket is {socket:?}: it must be a file name of up to {SOCKET_BYTES_MAX} \
+                 letters, digits, '_', '.' and '-'"
+            ));
+        }
+        Ok(())
+    }
+
+    fn check_container(&self) -> Result<(), String> {
+        if self.entrypoint.is_empty() {
+            return Err("Entrypoint is empty: it must name the program of the plugin".to_owned());
+        }
+        let dir = &self.propagated_mount;
+        if !dir.starts_with('/') || dir.split('/').any(|part| part == "..") {
+            return Err(format!(
+                "PropagatedMount is {dir:?}: it must be the absolute path of the directory in which \
+                 the plugin mounts volumes"
+            ));
+        }
+        // Such characters could hide a privilege in the question to the user.
+        for Privilege { name, value, .. } in self.privileges() {
+            if let Some(text) = value.iter().find(|text| escape::value(text) != **text) {
+                return Err(format!(
+                    "the privilege {name} is {text:?}: it must not contain control characters"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The privileges, with Docker's names.
+    pub fn privileges(&self) -> Vec<Privilege> {
+        let mut all = vec![];
+        let mut add = |name: &str, description: &str, value: Vec<String>| {
+            if !value.is_empty() {
+                all.push(Privilege {
+                    name: name.to_owned(),
+                    description: description.to_owned(),
+                    value,
+                });
+            }
+        };
+        let when = |is_set: bool, value: &str| Vec::from_iter(is_set.then(|| value.to_owned()));
+        let network = when(self.has_host_network(), "host");
+        add("network", "the network of the node", network);
+        let ipc = when(self.ipc_host, "true");
+        add("host ipc namespace", "shared memory of the node", ipc);
+        let pid = when(self.pid_host, "true");
+        add("host pid namespace", "the processes of the node", pid);
+        for mount in &self.mounts {
+            let source = Vec::from_iter(mount.source.clone());
+            add("mount", "a path of the node", source);
+        }
+        for device in &self.linux.devices {
+            let path = Vec::from_iter(device.path.clone());
+            add("device", "a device of the node", path);
+        }
+        let devices = when(self.linux.allow_all_devices, "true");
+        add("allow-all-devices", "all devices of the node", devices);
+        let capabilities = self.linux.capabilities.clone();
+        add("capabilities", "additional capabilities", capabilities);
+        all
+    }
+
+    /// With any other type, a plugin only has a loopback interface, as in Docker.
+    pub fn has_host_network(&self) -> bool {
+        self.network.kind == "host"
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,119 @@
+//! The parts of a plugin's configuration that users can change.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Config, Device, Mount};
+
+/// The values with which a plugin runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Settings {
+    pub args: Vec<String>,
+    pub devices: Vec<Device>,
+    pub env: Vec<String>,
+    pub mounts: Vec<Mount>,
+}
+
+/// The place of a setting.
+#[derive(Clone, Copy)]
+enum Place {
+    Variable,
+    Mount(usize),
+    Device(usize),
+    Arguments,
+}
+
+impl Place {
+    fn field(self) -> &'static str {
+        match self {
+            Self::Variable | Self::Arguments => "value",
+            Self::Mount(_) => "source",
+            Self::Device(_) => "path",
+        }
+    }
+}
+
+impl Settings {
+    /// The defaults of a plugin.
+    pub fn of(config: &Config) -> Self {
+        let variables = config.env.iter();
+        let env = variables.filter_map(|it| Some(format!("{}={}", it.name, it.value.as_ref()?)));
+        Self {
+            args: config.args.value.clone(),
+            devices: config.linux.devices.clone(),
+            env: env.collect(),
+            mounts: config.mounts.clone(),
+        }
+    }
+
+    /// Applies changes of the form `NAME[.FIELD]=VALUE`.
+    ///
+    /// # Errors
+    /// The first invalid change. Only paths are quoted, because other values can be passwords.
+    pub fn with(mut self, config: &Config, changes: &[String]) -> Result<Self, String> {
+        let settable = settable(config);
+        for change in changes {
+            let (key, value) = change.split_once('=').unzip();
+            let key = key.unwrap_or(change);
+            let is_meant = |(name, place): &&(&str, Place)| {
+                key == *name || key.rsplit_once('.') == Some((name, place.field()))
+            };
+            let Some(&(name, place)) = settable.iter().find(is_meant) else {
+                let names: Vec<&str> = settable.iter().map(|(name, _)| *name).collect();
+                return Err(format!(
+                    "{key:?} is not settable: the plugin has the settings {names:?}"
+                ));
+            };
+            let value = value.ok_or_else(|| format!("{key:?} has no value: use KEY=VALUE"))?;
+            if value.contains('\0') {
+                return Err(format!("the value of {key:?} must not contain a null byte"));
+            }
+            let is_path = matches!(place, Place::Mount(_) | Place::Device(_));
+            if is_path && !value.is_empty() && !value.starts_with('/') {
+                return Err(format!(
+                    "{key:?} is {value:?}: it must be an absolute path, or empty for none"
+                ));
+            }
+            self.set(name, place, value);
+        }
+        Ok(self)
+    }
+
+    fn set(&mut self, name: &str, place: Place, value: &str) {
+        let path = match place {
+            Place::Variable => {
+                let start = format!("{name}=");
+                let variable = format!("{start}{value}");
+                match self.env.iter_mut().find(|it| it.starts_with(&start)) {
+                    Some(known) => *known = variable,
+                    None => self.env.push(variable),
+                }
+                None
+            }
+            Place::Arguments => {
+                self.args = value.split_whitespace().map(str::to_owned).collect();
+                None
+            }
+            Place::Mount(index) => self.mounts.get_mut(index).map(|it| &mut it.source),
+            Place::Device(index) => self.devices.get_mut(index).map(|it| &mut it.path),
+        };
+        if let Some(path) = path {
+            *path = Some(value.to_owned());
+        }
+    }
+}
+
+/// The names that the author of a plugin lets users set.
+fn settable(config: &Config) -> Vec<(&str, Place)> {
+    let variables = config.env.iter();
+    let variables = variables.map(|it| (&it.name, &it.settable, Place::Variable));
+    let mounts = config.mounts.iter().enumerate();
+    let mounts = mounts.map(|(index, it)| (&it.name, &it.settable, Place::Mount(index)));
+    let devices = config.linux.devices.iter().enumerate();
+    let devices = devices.map(|(index, it)| (&it.name, &it.settable, Place::Device(index)));
+    let arguments = (&config.args.name, &config.args.settable, Place::Arguments);
+    let all = variables.chain(mounts).chain(devices).chain([arguments]);
+    all.filter(|(_, fields, place)| fields.iter().any(|field| field == place.field()))
+        .map(|(name, _, place)| (name.as_str(), place))
+        .collect()
+}

@@ -1,0 +1,105 @@
+//! Tests of configurations, privileges and settings.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+/// Parses a configuration in which one field is replaced.
+fn parse(field: &str, value: Value) -> Result<Config, String> {
+    let mut config = json!({
+        "entrypoint": ["/driver"],
+        "interface": {"socket": "a.sock", "types": [VOLUME_DRIVER]},
+        "propagatedmount": "/mnt",
+        "network": {"type": "host"},
+        "pidhost": null,
+        "args": {"name": "args", "settable": ["value"], "value": null},
+        "env": [
+            {"name": "DEBUG", "settable": ["value"], "value": "0"},
+            {"name": "KEY", "settable": ["value"], "value": null},
+            {"name": "FIXED", "settable": null, "value": "1"},
+        ],
+        "mounts": [{"name": "state", "source": "/srv", "settable": ["source"]}],
+        "linux": {
+            "capabilities": ["CAP_SYS_ADMIN", "CAP_MKNOD"],
+            "devices": [{"name": "disk", "path": "/dev/fuse", "settable": ["path"]}],
+        },
+    });
+    config[field] = value;
+    Config::parse(config.to_string().as_bytes())
+}
+
+#[test]
+fn unusable_configurations_are_refused_with_the_reason() {
+    let interface = |socket: &str, kind: &str| json!({"socket": socket, "types": [kind]});
+    let network = interface("a.sock", "docker.networkdriver/1.0");
+    for (field, value, expected) in [
+        ("interface", network, "only volume plugins"),
+        ("interface", interface("../a", VOLUME_DRIVER), "file name"),
+        ("entrypoint", json!([]), "Entrypoint is empty"),
+        ("entrypoint", json!("\x1b"), "invalid configuration"),
+        ("propagatedmount", json!(""), "PropagatedMount"),
+        ("mounts", json!([{"source": "/\r\x1b[2K"}]), "control"),
+    ] {
+        let error = parse(field, value).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+        assert!(!error.contains(char::is_control), "{error:?}");
+    }
+    let described = parse("description", json!("a\x1b[2J\nb")).unwrap();
+    assert!(!described.description.contains(char::is_control));
+}
+
+#[test]
+fn each_access_to_the_node_is_a_privilege() {
+    let privileges = parse("ipchost", json!(true)).unwrap().privileges();
+    let line = |it: &Privilege| format!("{} {}", it.name, it.value.join(","));
+    let expected = [
+        "network host",
+        "host ipc namespace true",
+        "mount /srv",
+        "device /dev/fuse",
+        "capabilities CAP_SYS_ADMIN,CAP_MKNOD",
+    ];
+    assert_eq!(privileges.iter().map(line).collect::<Vec<_>>(), expected);
+    let mut granted = privileges.clone();
+    assert!(privileges.iter().all(|it| it.is_among(&granted)));
+    granted[4].value.pop();
+    assert!(!privileges[4].is_among(&granted));
+}
+
+#[test]
+fn only_settable_values_change() {
+    let config = parse("workdir", json!("/")).unwrap();
+    let set = |changes: &[&str]| {
+        let changes: Vec<String> = changes.iter().map(ToString::to_string).collect();
+        Settings::of(&config).with(&config, &changes)
+    };
+    let changes = [
+        "DEBUG=1",
+        "KEY.value=a=b",
+        "state.source=/x",
+        "disk=",
+        "args=-a -b",
+    ];
+    let settings = set(&changes).unwrap();
+    assert_eq!(settings.env, ["DEBUG=1", "FIXED=1", "KEY=a=b"]);
+    assert_eq!(settings.args, ["-a", "-b"]);
+    assert_eq!(settings.mounts[0].source.as_deref(), Some("/x"));
+    assert_eq!(settings.devices[0].path.as_deref(), Some(""));
+    for (change, expected) in [
+        ("FIXED=hunter2", "\"FIXED\" is not settable"),
+        (
+            "OTHER=hunter2",
+            "[\"DEBUG\", \"KEY\", \"state\", \"disk\", \"args\"]",
+        ),
+        ("state.destination=/x", "is not settable"),
+        ("state=x", "absolute path"),
+        ("KEY=hunter2\0", "null byte"),
+        ("DEBUG", "KEY=VALUE"),
+    ] {
+        let error = set(&[change]).unwrap_err();
+        assert!(
+            error.contains(expected) && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+}

@@ -1,0 +1,34 @@
+//! `swarmctl plugin inspect`
+
+use clap::Args;
+use proto::daemon::InspectPluginRequest;
+
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::output::format::Format;
+use crate::output::object::{parse, print_each};
+
+/// Display detailed information on one or more plugins
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl plugin inspect rclone
+  swarmctl plugin inspect --format '{{.Settings.Env}}' rclone")]
+pub(crate) struct Inspect {
+    /// Plugin name or ID
+    #[arg(required = true, value_name = "PLUGIN")]
+    plugins: Vec<String>,
+    /// Format output as json or a Go template such as {{.Enabled}}
+    #[arg(short, long)]
+    format: Option<Format>,
+}
+
+impl Inspect {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let mut plugins = host.connect().await?.plugins()?;
+        let find = async |name| {
+            let found = plugins.inspect(InspectPluginRequest { name }).await?;
+            parse(&found.get_ref().plugin)
+        };
+        print_each(self.plugins, self.format.as_ref(), find).await
+    }
+}

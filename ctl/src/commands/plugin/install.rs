@@ -1,0 +1,93 @@
+//! `swarmctl plugin install`
+
+use clap::Args;
+use proto::daemon::{
+    EnablePluginRequest, GetPluginPrivilegesRequest, InstallPluginRequest, PluginPrivilege,
+};
+use types::image::Reference;
+
+use crate::commands::image::user_credentials;
+use crate::connection::connect::Host;
+use crate::error::Error;
+use crate::flags::content_trust::ContentTrustFlag;
+use crate::output;
+
+/// Install a volume plugin from a registry
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  swarmctl plugin install --alias rclone rclone/docker-volume-rclone:amd64 RCLONE_VERBOSE=1
+  swarmctl plugin install --node worker-2 --grant-all-permissions vieux/sshfs")]
+pub(crate) struct Install {
+    /// Plugin, with a tag or a digest
+    #[arg(value_name = "NAME[:TAG|@DIGEST]")]
+    plugin: String,
+    /// Settings, as for `plugin set`
+    #[arg(value_name = "KEY=VALUE")]
+    settings: Vec<String>,
+    /// Local name for the plugin
+    #[arg(long)]
+    alias: Option<String>,
+    /// Do not enable the plugin
+    #[arg(long)]
+    disable: bool,
+    /// Grant all privileges that the plugin needs, without a prompt
+    #[arg(long)]
+    grant_all_permissions: bool,
+    #[command(flatten)]
+    _trust: ContentTrustFlag,
+}
+
+impl Install {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let remote = self.plugin.clone();
+        let reference = remote.parse::<Reference>();
+        let invalid = |error| Error::Usage(format!("{remote:?} is not a plugin name: {error}"));
+        let credentials = user_credentials(&reference.map_err(invalid)?);
+        let mut plugins = host.connect().await?.plugins()?;
+        let request = GetPluginPrivilegesRequest {
+            remote: remote.clone(),
+            credentials: credentials.clone(),
+        };
+        let granted = plugins.get_privileges(request).await?.into_inner();
+        self.confirm(&granted.privileges)?;
+        let request = InstallPluginRequest {
+            remote,
+            alias: self.alias.unwrap_or_default(),
+            credentials,
+            granted: granted.privileges,
+            settings: self.settings,
+        };
+        let name = plugins.install(request).await?.into_inner().name;
+        let request = EnablePluginRequest {
+            name: name.clone(),
+            timeout_seconds: 0,
+        };
+        if !self.disable
+            && let Err(status) = plugins.enable(request).await
+        {
+            output::note(format!(
+                "Plugin {name} is installed, but disabled: use `plugin set` and `plugin enable`"
+            ));
+            return Err(status.into());
+        }
+        Ok(output::line(format!("Installed plugin {name}"))?)
+    }
+
+    fn confirm(&self, privileges: &[PluginPrivilege]) -> Result<(), Error> {
+        if self.grant_all_permissions || privileges.is_empty() {
+            return Ok(());
+        }
+        let name = &self.plugin;
+        output::note(format!(
+            "Plugin {name:?} is requesting the following privileges:"
+        ));
+        for PluginPrivilege { name, values } in privileges {
+            output::note(format!(" - {name}: [{}]", values.join(" ")));
+        }
+        let warning = "They can give it full control of the node.";
+        match output::confirm_or(warning, "--grant-all-permissions")? {
+            true => Ok(()),
+            false => Err(Error::Failed("canceled".to_owned())),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! `swarmctl plugin ls`
+
+use clap::Args;
+use docker_wire::plugin::{FILTER_KEYS, Plugin};
+use proto::daemon::ListPluginsRequest;
+
+use crate::connection::connect::{Connection, Host};
+use crate::error::Error;
+use crate::flags::filter::Filters;
+use crate::flags::list::{ListFlags, help};
+use crate::flags::node::NodesFlags;
+use crate::output::format::{Column, Row, hidden, row, shown};
+use crate::output::task_list::truncate;
+
+const COLUMNS: [Column; 6] = [
+    shown("ID", "ID"),
+    shown("Name", "NAME"),
+    shown("Description", "DESCRIPTION"),
+    shown("Enabled", "ENABLED"),
+    shown("Error", "ERROR"),
+    hidden("PluginReference", "REFERENCE"),
+];
+/// Lengths of an ID and of other texts, unless they are shown completely.
+const ID_LEN: usize = 12;
+const TEXT_LEN: usize = 45;
+
+/// List plugins
+#[derive(Args, Debug)]
+#[command(mut_args(help("capability or enabled", "{{.Name}} {{.Enabled}}")))]
+#[command(after_help = "Examples:
+  swarmctl plugin ls
+  swarmctl plugin ls --all-nodes --filter enabled=true
+
+ERROR shows why an enabled plugin does not run.")]
+pub(crate) struct Ls {
+    #[command(flatten)]
+    list: ListFlags,
+    /// Do not truncate output
+    #[arg(long)]
+    no_trunc: bool,
+    #[command(flatten)]
+    nodes: NodesFlags,
+}
+
+impl Ls {
+    pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
+        let filters = Filters::new(&self.list.filters, FILTER_KEYS)?;
+        let read = async |connection: &Connection| -> Result<Vec<Row>, Error> {
+            let list = connection.plugins()?.list(ListPluginsRequest {}).await?;
+            let mut rows = vec![];
+            for json in list.into_inner().plugins {
+                let plugin: Plugin = serde_json::from_str(&json).map_err(|error| {
+                    Error::Failed(format!("invalid plugin in the daemon's response: {error}"))
+                })?;
+                rows.extend(plugin.matches(&filters).then(|| self.row(plugin)));
+            }
+            Ok(rows)
+        };
+        let print = |columns: &[Column], rows| self.list.print(columns, rows);
+        self.nodes
+            .list(host, COLUMNS.into(), false, read, print)
+            .await
+    }
+
+    fn row(&self, plugin: Plugin) -> Row {
+        let shorten = |text: String| match !self.no_trunc && text.chars().count() > TEXT_LEN {
+            true => truncate(&text, TEXT_LEN - 1) + "…",
+            false => text,
+        };
+        let id_len = if self.no_trunc { usize::MAX } else { ID_LEN };
+        let values = [
+            truncate(&plugin.id, id_len).into(),
+            plugin.name.into(),
+            shorten(plugin.config.description).into(),
+            plugin.enabled.into(),
+            shorten(plugin.error).into(),
+            plugin.plugin_reference.into(),
+        ];
+        row(&COLUMNS, values)
+    }
+}

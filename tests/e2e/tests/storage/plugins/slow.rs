@@ -1,0 +1,160 @@
+//! Plugins with Docker's client, with services on other nodes, and when they fail.
+
+use harness::{Node, eventually};
+use serde_json::json;
+use swarm_e2e::docker::Docker;
+use swarm_e2e::docker::http::request;
+
+use super::{Publisher, has_leftovers, start_writer};
+
+#[test]
+fn docker_manages_plugins_and_readers_only_see_them() {
+    let Some((lab, publisher)) = Publisher::with_swarm(0, &["--docker-listen=0.0.0.0:2376"]) else {
+        return;
+    };
+    let node = lab.node(0);
+    let Some(docker) = Docker::new(node) else {
+        return;
+    };
+    let name = publisher.name("team/rclone");
+    let refuses = |line: &str, expected: &str| {
+        let (_, error) = docker.fails(line).unwrap();
+        assert!(error.contains(expected), "{line}: {error}");
+    };
+    refuses(&format!("echo n | docker plugin install {name}"), "denied");
+    let granted = json!([{"Name": "network", "Value": ["host"]}]).to_string();
+    let pulled = request(node, &format!("POST /plugins/pull?remote={name}"), granted).unwrap();
+    assert!(pulled.status == 400 && pulled.text().contains("was not granted"));
+    assert!(!has_leftovers(node));
+
+    let install = format!("echo y | docker plugin install {name} TOKEN=hunter2");
+    let asked = docker.sh(&install).unwrap();
+    assert!(asked.contains("capabilities: [CAP_SYS_ADMIN]"), "{asked}");
+    refuses(&install, "already exists");
+    let list = docker.sh("docker plugin ls -f enabled=true -f capability=volumedriver");
+    let list = list.unwrap();
+    assert!(list.contains(&name) && !list.contains('\x1b'), "{list}");
+    assert_eq!(docker.sh("docker plugin ls -qf enabled=false").unwrap(), "");
+    let script = format!(
+        "docker volume create -d {name} -o remote=/remote media
+         docker run --rm -v media:/data busybox:1 /bin/busybox sh -c 'echo a >/data/log'"
+    );
+    docker.sh(&script).unwrap();
+    publisher.wait_for_lines(1);
+    refuses(&format!("docker plugin push {name}"), "only installed");
+
+    let [reader, operator] = ["reader", "operator"].map(|role| client(node, &docker, role));
+    for (client, sees_settings) in [(&reader, false), (&operator, true)] {
+        let shown = docker
+            .sh(&format!("{client} plugin inspect {name}"))
+            .unwrap();
+        assert_eq!(shown.contains("hunter2"), sees_settings, "{shown}");
+    }
+    for command in ["install --alias other", "enable", "disable", "rm -f"] {
+        refuses(&format!("{reader} plugin {command} {name}"), "may not call");
+    }
+    refuses(
+        &format!("{reader} plugin set {name} TOKEN=1"),
+        "may not call",
+    );
+    let script = format!(
+        "id=$(docker plugin ls -q); docker plugin disable $id; docker plugin set $id TOKEN=2
+         docker plugin enable $id; docker inspect -f '{{{{.Settings.Env}}}}' $id | grep TOKEN=2
+         docker volume rm media; {operator} plugin disable $id; {operator} plugin rm $id"
+    );
+    docker.sh(&script).unwrap();
+    assert!(!has_leftovers(node));
+    let audit = node.run("events -f type=audit --since=1h --until=0s");
+    assert!(audit.contains("POST /plugins/pull") && !audit.contains("hunter2"));
+}
+
+/// The start of a command of a remote client with this role.
+fn client(node: &Node, docker: &Docker, role: &str) -> String {
+    let dir = docker.dir().join(role).display().to_string();
+    node.run(&format!(
+        "client create {role} --role {role} --docker-certs {dir}"
+    ));
+    let host = format!("DOCKER_HOST=tcp://{}:2376", node.address());
+    format!("{host} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={dir} docker")
+}
+
+#[test]
+fn service_uses_the_plugin_of_another_node() {
+    let Some((mut lab, publisher)) = Publisher::with_swarm(1, &[]) else {
+        return;
+    };
+    let (manager, name) = (lab.node(0), publisher.name("team/rclone"));
+    let options =
+        "volume-opt=remote=/remote,volume-opt=vfs-cache-mode=writes,volume-opt=vfs-write-back=0s";
+    start_writer(
+        manager,
+        &format!(
+            "service create --detach --name web --restart-delay 1s --stop-grace-period 0s \
+         --constraint node.role==worker --mount source=media,target=/data,volume-driver={name},{options}"
+        ),
+    );
+    eventually("the reason", || {
+        let errors = manager.run("service ps --no-trunc --format {{.Error}} web");
+        Ok(errors.contains("it is not installed on this node"))
+    })
+    .unwrap();
+    let install = format!("plugin install --node n2 --grant-all-permissions {name}");
+    manager.run(&install);
+    publisher.wait_for_lines(1);
+    let list = manager.run("plugin ls --all-nodes --format {{.Node}},{{.Enabled}}");
+    assert_eq!(list, "n2,true\n");
+    let disable = format!("plugin disable --node n2 {name}");
+    manager.refuses(&disable, "in use by task web.1");
+
+    lab.node_mut(1).power_off();
+    lab.node_mut(1).power_on().unwrap();
+    lab.node(1).start_daemon().unwrap();
+    publisher.wait_for_lines(2);
+
+    lab.node(0).run("service rm web");
+    let worker = lab.node(1);
+    eventually("an unused volume", || {
+        Ok(worker.try_run("volume rm media").is_ok())
+    })
+    .unwrap();
+    worker.run("leave");
+    assert_eq!(worker.run("plugin ls --format {{.Enabled}}"), "true\n");
+}
+
+#[test]
+fn failures_of_a_plugin_are_reported_until_it_recovers() {
+    let Some((lab, publisher)) = Publisher::with_swarm(0, &[]) else {
+        return;
+    };
+    let node = lab.node(0);
+    let install = "plugin install --grant-all-permissions --disable --alias nas";
+    let name = publisher.name("team/rclone");
+    // After the configuration, twice, and the first layer.
+    publisher
+        .registry
+        .inner()
+        .add_fault("status=404 on=blob skip=3");
+    node.refuses(&format!("{install} {name}"), "not found");
+    assert!(!has_leftovers(node));
+    publisher.registry.inner().clear_faults();
+
+    node.run(&format!("{install} {name} args=--socket-addr=/other.sock"));
+    let silent = "did not open its socket rclone.sock within 1 s";
+    node.refuses("plugin enable --timeout 1 nas", silent);
+    assert!(node.pids_of("rclone").unwrap().is_empty());
+    node.run("plugin set nas args=");
+    node.run("plugin enable nas");
+
+    let (remote, away) = (&publisher.remote, lab.dir().join("away"));
+    std::fs::rename(remote, &away).unwrap();
+    node.signal(node.pids_of("rclone").unwrap()[0], 9).unwrap();
+    let error = || node.run("plugin ls --no-trunc --format {{.Error}}");
+    eventually("the missing path", || {
+        Ok(error().contains(remote.to_str().unwrap()))
+    })
+    .unwrap();
+    std::fs::rename(away, remote).unwrap();
+    // It waits for the next start.
+    node.run("volume create -d nas -o remote=/remote media");
+    assert_eq!(error(), "\n");
+}

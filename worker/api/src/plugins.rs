@@ -1,0 +1,62 @@
+//! The managed volume plugins of this machine.
+
+pub use plugin::{Installed, NewPlugin, Plugin, Privilege};
+use registry::Credentials;
+
+use crate::{ContainerParts, Error, required};
+
+/// The plugins of this machine. A `key` is a name, an ID, or a unique prefix of one.
+#[derive(Clone)]
+pub struct Plugins(pub(crate) Option<ContainerParts>);
+
+impl Plugins {
+    fn plugins(&self) -> Result<&plugin::Plugins, Error> {
+        Ok(&required(self.0.as_ref())?.plugins)
+    }
+
+    /// The privileges that a plugin in a registry needs.
+    #[boxed::future]
+    pub async fn privileges(
+        &self,
+        remote: &str,
+        credentials: Option<&Credentials>,
+    ) -> Result<Vec<Privilege>, Error> {
+        Ok(self.plugins()?.privileges(remote, credentials).await?)
+    }
+
+    /// Downloads a plugin, which is disabled afterwards.
+    #[boxed::future]
+    pub async fn install(&self, new: NewPlugin) -> Result<Installed, Error> {
+        Ok(self.plugins()?.install(new).await?)
+    }
+
+    /// All plugins by name.
+    pub fn list(&self) -> Vec<Plugin> {
+        self.plugins()
+            .map(plugin::Plugins::list)
+            .unwrap_or_default()
+    }
+
+    pub fn get(&self, key: &str) -> Result<Plugin, Error> {
+        let plugins = self.plugins();
+        let plugins = plugins.map_err(|_| plugin::Error::Unknown(key.to_owned()))?;
+        Ok(plugins.get(key)?)
+    }
+
+    /// Starts a plugin, and waits until it accepts requests. A timeout of 0 selects the default.
+    pub async fn enable(&self, key: &str, timeout_seconds: u32) -> Result<(), Error> {
+        Ok(self.plugins()?.enable(key, timeout_seconds).await?)
+    }
+
+    pub async fn disable(&self, key: &str, force: bool) -> Result<(), Error> {
+        Ok(self.plugins()?.disable(key, force).await?)
+    }
+
+    pub async fn set(&self, key: &str, settings: Vec<String>) -> Result<(), Error> {
+        Ok(self.plugins()?.set(key, settings).await?)
+    }
+
+    pub async fn remove(&self, key: &str, force: bool) -> Result<(), Error> {
+        Ok(self.plugins()?.remove(key, force).await?)
+    }
+}

@@ -1,0 +1,198 @@
+//! Starts and stops the containers of plugins.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use background::blocking;
+use failure::chain;
+use files::failed_to;
+use runtime::control::Phase;
+use runtime::log::{Reader, Start};
+use runtime::secrets::ContainerSecrets;
+use runtime::{Container, Runtime, RuntimeOptions, RuntimeSpec};
+use rustix::process::Signal;
+use tokio::net::UnixStream;
+use tokio::sync::OnceCell;
+use types::{Timestamp, escape};
+
+use crate::record::{Directories, Record};
+use crate::{Error, mounts, spec};
+
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+/// Interval between attempts to connect to a plugin that is starting.
+const CONNECT_PAUSE: Duration = Duration::from_millis(25);
+/// Time that a plugin has for its exit, as in Docker.
+const STOP_GRACE: Duration = Duration::from_secs(10);
+/// Number and length in characters of the last lines of output in an error.
+const LINES_MAX: usize = 3;
+const LINE_LEN_MAX: usize = 300;
+
+/// The containers of all plugins. Opens the runtime for the first one.
+pub(crate) struct Containers {
+    pub(crate) dirs: Directories,
+    options: RuntimeOptions,
+    runtime: OnceCell<Runtime>,
+}
+
+impl Containers {
+    pub(crate) fn new(dirs: Directories, options: RuntimeOptions) -> Self {
+        Self {
+            dirs,
+            options,
+            runtime: OnceCell::new(),
+        }
+    }
+
+    async fn runtime(&self) -> Result<&Runtime, runtime::Error> {
+        let options = self.options.clone();
+        let open = || {
+            let runtime = Runtime::new(options)?;
+            runtime.remove_unfinished().map(|()| runtime)
+        };
+        self.runtime.get_or_try_init(|| blocking(open)).await
+    }
+
+    async fn find(&self, record: &Record) -> Result<Option<Container>, runtime::Error> {
+        self.runtime().await?.attach(&record.plugin.id).await
+    }
+
+    pub(crate) fn socket(&self, record: &Record) -> PathBuf {
+        let plugin = &record.plugin;
+        let dir = self.dirs.sockets(&plugin.id);
+        dir.join(&plugin.config.interface.socket)
+    }
+
+    /// Starts a plugin unless it runs, and waits until it accepts connections.
+    ///
+    /// # Errors
+    /// The reason, in which the output of the plugin is escaped.
+    pub(crate) async fn start(&self, record: &Record) -> Result<Container, String> {
+        let began = Timestamp::now();
+        let container = self.launch(record).await;
+        let container = container.map_err(|reason| escape::value(&reason).into_owned())?;
+        let socket = self.socket(record);
+        let connected = async {
+            while UnixStream::connect(&socket).await.is_err() {
+                tokio::time::sleep(CONNECT_PAUSE).await;
+            }
+        };
+        let limit = match record.timeout_seconds {
+            0 => TIMEOUT_DEFAULT,
+            seconds => Duration::from_secs(seconds.into()),
+        };
+        tokio::select! {
+            () = connected => return Ok(container),
+            reason = ended(&container, began) => return Err(reason),
+            () = tokio::time::sleep(limit) => {}
+        }
+        // The next attempt finds a container that still runs.
+        drop(container.kill().await);
+        drop(container.wait().await);
+        let (name, seconds) = (&record.plugin.config.interface.socket, limit.as_secs());
+        let output = last_output(&container, began).await;
+        Err(format!(
+            "it did not open its socket {name} within {seconds} s{output}"
+        ))
+    }
+
+    async fn launch(&self, record: &Record) -> Result<Container, String> {
+        let text = |error: runtime::Error| match error.fault() {
+            Some(fault) => fault.to_string(),
+            None => chain(&error),
+        };
+        let earlier = self.find(record).await.map_err(text)?;
+        if let Some(container) = &earlier {
+            match container.phase().await.map_err(text)? {
+                Phase::Running => return Ok(container.clone()),
+                // An earlier daemon has stopped during the start.
+                Phase::Created => {
+                    container.start().await.map_err(text)?;
+                    return Ok(container.clone());
+                }
+                Phase::Exited => {}
+            }
+        }
+        let (dirs, planned, socket) = (self.dirs.clone(), record.clone(), self.socket(record));
+        let spec = blocking(move || prepare(&planned, &dirs, socket)).await?;
+        let (runtime, id) = (self.runtime().await.map_err(text)?, &record.plugin.id);
+        let container = match earlier {
+            Some(_) => {
+                runtime
+                    .restart(id, &spec, ContainerSecrets::default())
+                    .await
+            }
+            None => runtime.create(id, &spec).await,
+        };
+        let container = container.map_err(text)?;
+        container.start().await.map_err(text)?;
+        Ok(container)
+    }
+
+    /// Stops a plugin if it runs, and detaches its mounts from the node.
+    pub(crate) async fn stop(&self, record: &Record) -> Result<(), Error> {
+        if let Some(container) = self.find(record).await?
+            && container.exit_status()?.is_none()
+        {
+            container.stop(Signal::TERM.as_raw(), STOP_GRACE).await?;
+        }
+        let dir = self.dirs.mounts(&record.plugin.id);
+        Ok(blocking(move || mounts::detach_all(&dir)).await?)
+    }
+
+    /// Removes the container and the files of a plugin.
+    pub(crate) async fn remove(&self, record: &Record) -> Result<(), Error> {
+        if let Some(container) = self.find(record).await? {
+            container.remove().await?;
+        }
+        let (dirs, id) = (self.dirs.clone(), record.plugin.id.clone());
+        Ok(blocking(move || dirs.remove(&id)).await?)
+    }
+}
+
+/// Prepares the node for the container of a plugin, and plans it. Blocks.
+fn prepare(record: &Record, dirs: &Directories, socket: PathBuf) -> Result<RuntimeSpec, String> {
+    let hostname = rustix::system::uname();
+    let mut spec = spec::plan(record, dirs, hostname.nodename().to_string_lossy().into());
+    let devices = record.plugin.settings.devices.iter();
+    for path in devices.filter_map(|it| it.path.as_ref().filter(|path| !path.is_empty())) {
+        containers::share_device(&mut spec, path)?;
+    }
+    let sockets = dirs.sockets(&record.plugin.id);
+    files::create_private_dir(&sockets)
+        .and_then(|()| files::remove_tree(&socket))
+        .map_err(failed_to("prepare", &sockets))
+        .and_then(|()| mounts::share(&dirs.mounts(&record.plugin.id)))
+        .map_err(|error| chain(&error))?;
+    Ok(spec)
+}
+
+/// Waits for the exit of a plugin, and describes it with the output after `since`.
+pub(crate) async fn ended(container: &Container, since: Timestamp) -> String {
+    let reason = match container.wait().await {
+        Ok(status) => match status.error {
+            Some(error) => error.to_string(),
+            None => format!("it exited with code {}", status.code),
+        },
+        Err(error) => chain(&error),
+    };
+    let output = last_output(container, since).await;
+    format!("{}{output}", escape::value(&reason))
+}
+
+/// The last lines of a plugin, for the end of an error.
+async fn last_output(container: &Container, since: Timestamp) -> String {
+    let dir = container.log_dir();
+    blocking(move || {
+        let mut reader = Reader::open(&dir, Start::Tail(LINES_MAX), since.0).ok();
+        let records = std::iter::from_fn(|| reader.as_mut()?.next().ok()?);
+        let mut output = String::new();
+        for record in records.take(LINES_MAX) {
+            let line = String::from_utf8_lossy(&record.text);
+            let line: String = line.trim().chars().take(LINE_LEN_MAX).collect();
+            output += if output.is_empty() { ": " } else { "; " };
+            output += &escape::value(&line);
+        }
+        output
+    })
+    .await
+}

@@ -1,0 +1,104 @@
+//! The mount of the node through which the mounts of a plugin reach containers. All functions block.
+
+use std::ffi::OsString;
+use std::fs::Permissions;
+use std::io;
+use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use files::{FileError, failed_to};
+use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_change, unmount};
+
+const MOUNT_LIST: &str = "/proc/self/mounts";
+
+/// Makes `dir` a shared mount for a plugin that does not run. Mounts of its last run remain, except those whose
+/// FUSE server has ended with it: the plugin could not mount there again.
+pub(crate) fn share(dir: &Path) -> Result<(), FileError> {
+    let found = below(dir)?;
+    let is_dead = |kind: &str| matches!(kind.split('.').next(), Some("fuse" | "fuseblk"));
+    for (path, _) in found
+        .iter()
+        .filter(|(path, kind)| path != dir && is_dead(kind))
+    {
+        detach(path);
+    }
+    let share = || -> io::Result<()> {
+        if !found.iter().any(|(path, _)| path == dir) {
+            if !dir.exists() {
+                std::fs::create_dir(dir)?;
+                // The daemon's umask permits only root.
+                std::fs::set_permissions(dir, Permissions::from_mode(0o755))?;
+            }
+            mount_bind(dir, dir)?;
+            // As a peer of its parent, it would repeat each mount in the directory that it covers.
+            mount_change(dir, MountPropagationFlags::PRIVATE)?;
+        }
+        Ok(mount_change(dir, MountPropagationFlags::SHARED)?)
+    };
+    share().map_err(failed_to("mount", dir))
+}
+
+/// Detaches everything at and below `dir`. Containers keep their own mounts.
+pub(crate) fn detach_all(dir: &Path) -> Result<(), FileError> {
+    let mut found = below(dir)?;
+    while let Some((top, _)) = found.last() {
+        detach(top);
+        let left = below(dir)?;
+        if left.len() >= found.len() {
+            let problem = io::Error::other("it is still mounted");
+            return Err(failed_to("unmount", top)(problem));
+        }
+        found = left;
+    }
+    Ok(())
+}
+
+fn detach(path: &Path) {
+    if let Err(error) = unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
+        tracing::warn!(?path, %error, "failed to detach a mount of a plugin");
+    }
+}
+
+/// The mounts at and below `dir` with their types, the inner ones first.
+fn below(dir: &Path) -> Result<Vec<(PathBuf, String)>, FileError> {
+    let list = std::fs::read(MOUNT_LIST).map_err(failed_to("read", Path::new(MOUNT_LIST)))?;
+    Ok(select(&list, dir))
+}
+
+fn select(list: &[u8], dir: &Path) -> Vec<(PathBuf, String)> {
+    let mounts = list.split(|byte| *byte == b'\n').filter_map(|line| {
+        let mut fields = line.split(|byte| *byte == b' ').skip(1);
+        let (path, kind) = (unescape(fields.next()?), fields.next()?);
+        Some((path, String::from_utf8_lossy(kind).into_owned()))
+    });
+    let mut mounts: Vec<_> = mounts.filter(|(path, _)| path.starts_with(dir)).collect();
+    mounts.sort_by(|a, b| b.0.cmp(&a.0));
+    mounts
+}
+
+/// The kernel writes white space and backslashes as three octal digits.
+fn unescape(field: &[u8]) -> PathBuf {
+    let mut parts = field.split(|byte| *byte == b'\\');
+    let mut path = parts.next().unwrap_or_default().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at(part.len().min(3));
+        path.extend(u8::from_str_radix(&String::from_utf8_lossy(digits), 8));
+        path.extend(rest);
+    }
+    OsString::from_vec(path).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mounts_are_found_below_a_path_with_spaces() {
+        let list = b"/dev/a / ext4 rw 0 0\n/dev/a /a\\040b ext4 rw 0 0\n\
+                     x: /a\\040b/c\\134d fuse.rclone rw 0 0\nx /a\\040bc tmpfs rw 0 0\n";
+        let expected = [("/a b/c\\d", "fuse.rclone"), ("/a b", "ext4")];
+        let expected = expected.map(|(path, kind)| (PathBuf::from(path), kind.to_owned()));
+        assert_eq!(select(list, Path::new("/a b")), expected);
+    }
+}

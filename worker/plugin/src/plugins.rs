@@ -1,0 +1,312 @@
+//! The plugins of a node: their names and their installation.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use background::{TaskGroup, blocking};
+use docker_wire::plugin::{Config, Plugin, Privilege, Settings};
+use files::RemoveOnDrop;
+use image_transfer::{ImagePuller, RemotePlugin};
+use registry::Credentials;
+use runtime::{ProgramSource, RuntimeOptions};
+use types::id::{OsRandom, RandomSource as _};
+use types::image::Reference;
+use types::volume::{LOCAL_DRIVER, plugin_name};
+use volume::VolumeStore;
+
+use crate::Error;
+use crate::container::Containers;
+use crate::record::{Directories, Record};
+use crate::supervisor::{Command, Handle, Supervisor};
+
+const TIMEOUT_SECONDS_MAX: u32 = 600;
+
+/// Options of [`Plugins`].
+pub struct Options {
+    /// Directory for all files of plugins, in an existing one.
+    pub dir: PathBuf,
+    /// Directory for their sockets, on a tmpfs.
+    pub run_dir: PathBuf,
+    pub shim: ProgramSource,
+    /// Parent cgroup of the containers, which no other runtime uses.
+    pub cgroup_parent: String,
+    pub puller: ImagePuller,
+    pub volumes: VolumeStore,
+}
+
+/// A plugin to install.
+pub struct NewPlugin {
+    /// Its name in the registry.
+    pub remote: String,
+    /// Its name on this node; empty for the same.
+    pub alias: String,
+    pub credentials: Option<Credentials>,
+    /// Must include all privileges of the plugin, which can have changed since the user saw them.
+    pub granted: Vec<Privilege>,
+    /// `KEY=VALUE`
+    pub settings: Vec<String>,
+}
+
+/// The result of an installation.
+pub struct Installed {
+    pub name: String,
+    /// The digest under which the registry knows it.
+    pub digest: String,
+}
+
+/// The plugins of a node. A `key` is a name, an ID, or a unique prefix of one. Clones share all state.
+#[derive(Clone)]
+pub struct Plugins {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    containers: Arc<Containers>,
+    puller: ImagePuller,
+    volumes: VolumeStore,
+    tasks: Arc<TaskGroup>,
+    handles: Mutex<Vec<Handle>>,
+    /// Locked from the last check of a name until its plugin exists.
+    installing: Mutex<()>,
+}
+
+impl Plugins {
+    /// Opens the installed plugins, and starts the enabled ones in `tasks` unless they run. Blocks.
+    pub fn open(options: Options, tasks: &Arc<TaskGroup>) -> Result<Self, Error> {
+        let dirs = Directories::open(&options.dir, options.run_dir)?;
+        let records = dirs.read()?;
+        // Mounts for the node require its user namespace, and labels would forbid them.
+        let runtime = RuntimeOptions {
+            shim: options.shim,
+            state_dir: dirs.containers(),
+            cgroup_parent: options.cgroup_parent,
+            userns_remap: None,
+            selinux_enabled: false,
+        };
+        let shared = Arc::new(Shared {
+            containers: Arc::new(Containers::new(dirs, runtime)),
+            puller: options.puller,
+            volumes: options.volumes,
+            tasks: Arc::clone(tasks),
+            handles: Mutex::default(),
+            installing: Mutex::default(),
+        });
+        let this = Self { shared };
+        records.into_iter().for_each(|it| this.supervise(it));
+        Ok(this)
+    }
+
+    fn supervise(&self, record: Record) {
+        let shared = &self.shared;
+        let (containers, volumes) = (Arc::clone(&shared.containers), shared.volumes.clone());
+        let (supervisor, handle) = Supervisor::new(record, containers, volumes);
+        lock(&shared.handles).push(handle);
+        let stop = shared.tasks.stopping();
+        shared.tasks.spawn("plugin", async move {
+            stop.run_until_cancelled(Box::pin(supervisor.run())).await;
+            Ok(())
+        });
+    }
+
+    fn all(&self) -> Vec<(Plugin, Handle)> {
+        let mut all = vec![];
+        lock(&self.shared.handles).retain(|handle| {
+            let found = handle.plugin().map(|plugin| (plugin, handle.clone()));
+            found.map(|found| all.push(found)).is_some()
+        });
+        all
+    }
+
+    fn find(&self, key: &str) -> Result<(Plugin, Handle), Error> {
+        let (mut all, name) = (self.all(), plugin_name(key));
+        let has_name = |plugin: &Plugin| Some(&plugin.name) == name.as_ref();
+        if all.iter().any(|(plugin, _)| has_name(plugin)) {
+            all.retain(|(plugin, _)| has_name(plugin));
+        } else {
+            all.retain(|(plugin, _)| !key.is_empty() && plugin.id.starts_with(key));
+        }
+        if all.len() > 1 {
+            let problem = format!("{key:?} matches several plugins: use a complete ID");
+            return Err(Error::Invalid(problem));
+        }
+        all.pop().ok_or_else(|| Error::Unknown(key.to_owned()))
+    }
+
+    /// All plugins by name.
+    pub fn list(&self) -> Vec<Plugin> {
+        let mut all: Vec<Plugin> = self.all().into_iter().map(|(plugin, _)| plugin).collect();
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all
+    }
+
+    pub fn get(&self, key: &str) -> Result<Plugin, Error> {
+        Ok(self.find(key)?.0)
+    }
+
+    /// The privileges that a plugin in a registry needs.
+    pub async fn privileges(
+        &self,
+        remote: &str,
+        credentials: Option<&Credentials>,
+    ) -> Result<Vec<Privilege>, Error> {
+        let (_, config) = self.describe(&reference(remote)?, credentials).await?;
+        Ok(config.privileges())
+    }
+
+    async fn describe(
+        &self,
+        remote: &Reference,
+        credentials: Option<&Credentials>,
+    ) -> Result<(RemotePlugin, Config), Error> {
+        let found = Box::pin(self.shared.puller.find_plugin(remote, credentials)).await?;
+        let config = Config::parse(&found.config);
+        let refused = |reason| Error::Invalid(format!("cannot install plugin {remote}: {reason}"));
+        Ok((found, config.map_err(refused)?))
+    }
+
+    /// Downloads a plugin, which is disabled afterwards. Nothing remains after an error.
+    pub async fn install(&self, new: NewPlugin) -> Result<Installed, Error> {
+        let (remote, credentials) = (reference(&new.remote)?, new.credentials.as_ref());
+        let name = name(&remote, &new.alias)?;
+        self.check_unused(&name)?;
+        let (found, config) = self.describe(&remote, credentials).await?;
+        let mut required = config.privileges().into_iter();
+        if let Some(Privilege { name, value, .. }) = required.find(|it| !it.is_among(&new.granted))
+        {
+            return Err(Error::Invalid(format!(
+                "plugin {remote} needs the privilege {name}: {value:?}, which was not granted"
+            )));
+        }
+        let settings = Settings::of(&config).with(&config, &new.settings);
+        let plugin = Plugin {
+            settings: settings.map_err(Error::Invalid)?,
+            config,
+            id: random_id(),
+            name: name.clone(),
+            plugin_reference: remote.canonical(),
+            ..Plugin::default()
+        };
+        let (dirs, id) = (self.shared.containers.dirs.clone(), plugin.id.clone());
+        let dir = blocking(move || dirs.begin(&id).map(RemoveOnDrop::new)).await?;
+        let puller = &self.shared.puller;
+        let layers = Box::pin(puller.unpack_plugin(&found, credentials, dir.path())).await;
+        let this = self.clone();
+        // It continues if the client leaves.
+        let added = blocking(move || {
+            let _removed_after_an_error = dir;
+            this.add(Record {
+                plugin,
+                layers: layers?,
+                ..Record::default()
+            })
+        });
+        added.await?;
+        let digest = found.digest.to_string();
+        Ok(Installed { name, digest })
+    }
+
+    /// Adds a plugin that is in its temporary directory. Blocks.
+    fn add(&self, record: Record) -> Result<(), Error> {
+        let dirs = &self.shared.containers.dirs;
+        dirs.complete(&record)?;
+        let _installing = lock(&self.shared.installing);
+        self.check_unused(&record.plugin.name)?;
+        dirs.commit(&record.plugin.id)?;
+        self.supervise(record);
+        Ok(())
+    }
+
+    fn check_unused(&self, name: &str) -> Result<(), Error> {
+        match self.list().iter().any(|plugin| plugin.name == name) {
+            true => Err(Error::Exists(name.to_owned())),
+            false => Ok(()),
+        }
+    }
+
+    /// Starts a plugin, and waits until it accepts requests. A timeout of 0 selects the default.
+    pub async fn enable(&self, key: &str, timeout_seconds: u32) -> Result<(), Error> {
+        if timeout_seconds > TIMEOUT_SECONDS_MAX {
+            return Err(Error::Invalid(format!(
+                "the timeout is {timeout_seconds} seconds: it must be at most {TIMEOUT_SECONDS_MAX}"
+            )));
+        }
+        self.execute(key, Command::Enable { timeout_seconds }).await
+    }
+
+    /// Stops a plugin. With `force`, containers may lose their volumes.
+    pub async fn disable(&self, key: &str, force: bool) -> Result<(), Error> {
+        self.execute(key, Command::Disable { force }).await
+    }
+
+    /// Applies all of the changes to a disabled plugin, or none.
+    pub async fn set(&self, key: &str, settings: Vec<String>) -> Result<(), Error> {
+        self.execute(key, Command::Set(settings)).await
+    }
+
+    /// Removes a plugin. With `force`, it may be enabled and have volumes, which remain.
+    pub async fn remove(&self, key: &str, force: bool) -> Result<(), Error> {
+        self.execute(key, Command::Remove { force }).await
+    }
+
+    async fn execute(&self, key: &str, command: Command) -> Result<(), Error> {
+        let (_, handle) = self.find(key)?;
+        handle.execute(key, command).await
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code panics while it holds a lock, and each change is atomic.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn reference(text: &str) -> Result<Reference, Error> {
+    let invalid = |error| Error::Invalid(format!("{text:?} is not a plugin name: {error}"));
+    text.parse()
+        .map(Reference::with_default_tag)
+        .map_err(invalid)
+}
+
+/// The name of a new plugin, which has a tag and no digest.
+fn name(remote: &Reference, alias: &str) -> Result<String, Error> {
+    let name = match alias {
+        "" => remote.clone().without_digest().with_default_tag(),
+        alias => reference(alias)?,
+    };
+    let problem = if name.digest().is_some() {
+        "it must not have a digest"
+    } else if name.familiar_name() == LOCAL_DRIVER {
+        "the built-in driver has this name"
+    } else {
+        return Ok(name.to_string());
+    };
+    Err(Error::Invalid(format!(
+        "a plugin cannot be named {name}: {problem}"
+    )))
+}
+
+/// 64 hexadecimal digits, as in Docker.
+fn random_id() -> String {
+    let half = || u128::from_be_bytes(OsRandom.bytes());
+    format!("{:032x}{:032x}", half(), half())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_have_a_tag_and_no_digest() {
+        let pinned = format!("team/nas@sha256:{}", "a".repeat(64));
+        for (remote, alias, expected) in [
+            ("docker.io/team/nas", "", Some("team/nas:latest")),
+            (&pinned, "", Some("team/nas:latest")),
+            ("team/nas:2", "nas", Some("nas:latest")),
+            ("team/nas", &pinned, None),
+            ("team/nas", "local", None),
+            ("team/nas", "../nas", None),
+        ] {
+            let name = name(&reference(remote).unwrap(), alias).ok();
+            assert_eq!(name.as_deref(), expected, "{remote} {alias}");
+        }
+    }
+}

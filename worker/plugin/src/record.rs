@@ -1,0 +1,203 @@
+//! The stored description of a plugin, and the places of its files. All functions block.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use docker_wire::plugin::Plugin;
+use files::{FileError, failed_to};
+use serde::{Deserialize, Serialize};
+use types::FormatVersion;
+
+use crate::mounts;
+
+const FILE: &str = "plugin.json";
+/// Length of an ID in the path of a socket, which has a limit.
+const SHORT_ID_LEN: usize = 12;
+
+/// A plugin, as it is stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) version: FormatVersion<1>,
+    pub(crate) plugin: Plugin,
+    /// Names of the directories with its files, the topmost first.
+    pub(crate) layers: Vec<String>,
+    /// Time limit for its start; 0 for the default.
+    pub(crate) timeout_seconds: u32,
+}
+
+impl Record {
+    fn read(dir: &Path) -> Result<Self, FileError> {
+        let path = dir.join(FILE);
+        let read = || -> io::Result<Self> {
+            let record: Self = serde_json::from_slice(&fs::read(&path)?)?;
+            match dir.file_name().is_some_and(|it| *it == *record.plugin.id) {
+                true => Ok(record),
+                false => Err(io::Error::other("it has the ID of another plugin")),
+            }
+        };
+        read().map_err(failed_to("read", &path))
+    }
+
+    fn write(&self, dir: &Path) -> Result<(), FileError> {
+        let path = dir.join(FILE);
+        let json = serde_json::to_vec_pretty(self).expect("all keys are texts");
+        files::replace(&path, &json).map_err(failed_to("write", &path))
+    }
+}
+
+/// The directories of all plugins.
+#[derive(Clone, Debug)]
+pub(crate) struct Directories {
+    /// Without links, like the paths of mounts.
+    root: PathBuf,
+    run_dir: PathBuf,
+}
+
+impl Directories {
+    /// Opens them, and removes the files of interrupted operations. Creates nothing in `root`, so that a daemon
+    /// also starts on a full disk.
+    pub(crate) fn open(root: &Path, run_dir: PathBuf) -> Result<Self, FileError> {
+        let (parent, name) = (root.parent().unwrap_or(root), root.file_name());
+        let parent = parent.canonicalize().map_err(failed_to("open", parent))?;
+        let root = parent.join(name.unwrap_or_default());
+        remove(&root.join("tmp"));
+        Ok(Self { root, run_dir })
+    }
+
+    /// The installed plugins. A damaged one does not affect the others, and keeps its files.
+    pub(crate) fn read(&self) -> Result<Vec<Record>, FileError> {
+        let dir = self.installed();
+        let entries = match fs::read_dir(&dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(vec![]),
+            entries => entries.map_err(failed_to("read", &dir))?,
+        };
+        let mut records = vec![];
+        for entry in entries {
+            match Record::read(&entry.map_err(failed_to("read", &dir))?.path()) {
+                Ok(record) => records.push(record),
+                Err(error) => tracing::error!(
+                    error = failure::chain(&error),
+                    "failed to open a plugin: repair its file, or install the plugin again"
+                ),
+            }
+        }
+        Ok(records)
+    }
+
+    fn installed(&self) -> PathBuf {
+        self.root.join("installed")
+    }
+
+    pub(crate) fn containers(&self) -> PathBuf {
+        self.root.join("containers")
+    }
+
+    pub(crate) fn of(&self, id: &str) -> PathBuf {
+        self.installed().join(id)
+    }
+
+    /// The `PropagatedMount` of a plugin.
+    pub(crate) fn mounts(&self, id: &str) -> PathBuf {
+        self.of(id).join("mounts")
+    }
+
+    /// The directory with the socket of a plugin.
+    pub(crate) fn sockets(&self, id: &str) -> PathBuf {
+        self.run_dir.join(id.get(..SHORT_ID_LEN).unwrap_or(id))
+    }
+
+    /// The directory of a plugin that is being installed or removed.
+    pub(crate) fn temporary(&self, id: &str) -> PathBuf {
+        self.root.join("tmp").join(id)
+    }
+
+    /// Creates the temporary directory of a plugin.
+    pub(crate) fn begin(&self, id: &str) -> Result<PathBuf, FileError> {
+        let dir = self.temporary(id);
+        for dir in [&dir, &self.installed()] {
+            files::create_private_dir(dir).map_err(failed_to("create", dir))?;
+        }
+        Ok(dir)
+    }
+
+    /// Completes the temporary directory of a plugin, and writes all of its files to disk.
+    pub(crate) fn complete(&self, record: &Record) -> Result<(), FileError> {
+        let dir = self.temporary(&record.plugin.id);
+        record.write(&dir)?;
+        let sync = || -> io::Result<()> { Ok(rustix::fs::syncfs(File::open(&dir)?)?) };
+        sync().map_err(failed_to("write", &dir))
+    }
+
+    /// Installs a complete plugin.
+    pub(crate) fn commit(&self, id: &str) -> Result<(), FileError> {
+        self.rename(&self.temporary(id), &self.of(id))
+    }
+
+    pub(crate) fn save(&self, record: &Record) -> Result<(), FileError> {
+        record.write(&self.of(&record.plugin.id))
+    }
+
+    /// Removes the files of a plugin that does not run, but never those of a mounted volume.
+    pub(crate) fn remove(&self, id: &str) -> Result<(), FileError> {
+        mounts::detach_all(&self.of(id))?;
+        let trash = self.begin(id)?;
+        self.rename(&self.of(id), &trash)?;
+        remove(&trash);
+        remove(&self.sockets(id));
+        Ok(())
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> Result<(), FileError> {
+        fs::rename(from, to).map_err(failed_to("move", from))?;
+        // The change is visible, so the caller must continue with it.
+        if let Err(error) = files::sync_dir(&self.installed()) {
+            tracing::warn!(%error, "failed to write the list of plugins to disk");
+        }
+        Ok(())
+    }
+}
+
+fn remove(dir: &Path) {
+    if let Err(error) = files::remove_tree(dir) {
+        tracing::warn!(dir = %dir.display(), %error, "failed to remove files of a plugin");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// It must stay readable.
+    const FIRST_FORMAT: &str = r#"{"version": 1, "layers": ["layer-0"], "timeout_seconds": 5,
+        "plugin": {"Id": "a", "Name": "nas:1", "Enabled": true, "Settings": {"Env": ["A=1"]},
+            "Config": {"Interface": {"Socket": "nas.sock"}, "PropagatedMount": "/mnt"}}}"#;
+
+    #[test]
+    fn only_complete_plugins_of_known_formats_are_opened() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Directories::open(&dir.path().join("plugins"), dir.path().join("run"));
+        let dirs = open().unwrap();
+        let newer = FIRST_FORMAT.replace("\"version\": 1", "\"version\": 2");
+        for (id, text) in [
+            ("a", FIRST_FORMAT),
+            ("b", "{"),
+            ("c", FIRST_FORMAT),
+            ("d", &newer),
+        ] {
+            let text = text.replace("\"a\"", if id == "d" { "\"d\"" } else { "\"a\"" });
+            fs::write(dirs.begin(id).unwrap().join(FILE), text).unwrap();
+            dirs.commit(id).unwrap();
+        }
+        let interrupted = dirs.begin("e").unwrap();
+        let [record] = &open().unwrap().read().unwrap()[..] else {
+            panic!("only the first one is valid");
+        };
+        let plugin = &record.plugin;
+        assert!(plugin.enabled && plugin.name == "nas:1" && plugin.settings.env == ["A=1"]);
+        assert_eq!(plugin.config.interface.socket, "nas.sock");
+        assert!(!interrupted.exists() && dirs.of("d").exists());
+        dirs.remove("a").unwrap();
+        assert_eq!(dirs.read().unwrap(), []);
+    }
+}

@@ -1,0 +1,159 @@
+//! Plans the container of a plugin.
+
+use std::borrow::Cow;
+use std::path::PathBuf;
+
+use docker_wire::plugin::Mount;
+use runtime::RuntimeSpec;
+use runtime::spec::{
+    DeviceKind, DeviceRule, LogOptions, MountSource, Namespace, Propagation, Relabel, RuntimeMount,
+    Seccomp,
+};
+
+use crate::record::{Directories, Record};
+
+/// The directory in which plugins create their sockets.
+const SOCKETS: &str = "/run/docker/plugins";
+/// Size of each of the two files with the latest output.
+const LOG_FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Plans a container, without its device nodes.
+pub(crate) fn plan(record: &Record, dirs: &Directories, hostname: String) -> RuntimeSpec {
+    let plugin = &record.plugin;
+    let (config, settings) = (&plugin.config, &plugin.settings);
+    let namespace = |is_host| {
+        if is_host {
+            Namespace::Host
+        } else {
+            Namespace::Own
+        }
+    };
+    let own = dirs.of(&plugin.id);
+    let mut spec = RuntimeSpec {
+        layers: record.layers.iter().map(|name| own.join(name)).collect(),
+        args: [&config.entrypoint[..], &settings.args].concat(),
+        env: settings.env.clone(),
+        cwd: config.work_dir.clone(),
+        // Plugins identify their node by it.
+        hostname,
+        keeps_files: true,
+        mounts: settings.mounts.iter().filter_map(mount).collect(),
+        network: namespace(config.has_host_network()),
+        pid: namespace(config.pid_host),
+        ipc: namespace(config.ipc_host),
+        log: LogOptions {
+            file_bytes_max: LOG_FILE_BYTES_MAX,
+            files_max: 2,
+            ..LogOptions::default()
+        },
+        ..RuntimeSpec::default()
+    };
+    for (target, path, propagation) in [
+        (
+            &*config.propagated_mount,
+            dirs.mounts(&plugin.id),
+            Propagation::Shared,
+        ),
+        (SOCKETS, dirs.sockets(&plugin.id), Propagation::Private),
+    ] {
+        spec.mounts.push(RuntimeMount {
+            target: target.to_owned(),
+            source: bind(path, propagation, true),
+            readonly: false,
+        });
+    }
+    if !config.linux.capabilities.is_empty() {
+        spec.capabilities.add.clone_from(&config.linux.capabilities);
+        // Docker confines no plugin. The profiles would deny mounts, and the keys of file systems.
+        spec.without_apparmor = true;
+        spec.seccomp = Seccomp::Unconfined;
+    }
+    if config.linux.allow_all_devices {
+        let rules = [DeviceKind::Character, DeviceKind::Block].map(|kind| DeviceRule {
+            kind,
+            major: None,
+            minor: None,
+            access: Cow::Borrowed("rwm"),
+        });
+        spec.resources.devices.extend(rules);
+    }
+    spec
+}
+
+/// Converts a mount with the options of OCI. Optional ones have no source until a user sets it.
+fn mount(mount: &Mount) -> Option<RuntimeMount> {
+    let has = |names: &[&str]| mount.options.iter().any(|it| names.contains(&it.as_str()));
+    let source = mount.source.as_ref()?;
+    let source = if mount.kind == "bind" || has(&["bind", "rbind"]) {
+        let propagation = if has(&["shared", "rshared"]) {
+            Propagation::Shared
+        } else if has(&["slave", "rslave"]) {
+            Propagation::Slave
+        } else {
+            Propagation::Private
+        };
+        (!source.is_empty()).then(|| bind(source.into(), propagation, has(&["rbind"])))?
+    } else {
+        let mut options = mount.options.clone();
+        // The defaults of the runtime, which a file system does not know.
+        options.retain(|it| !["ro", "rw", "nosuid", "nodev", "exec"].contains(&it.as_str()));
+        MountSource::Filesystem {
+            fs_type: mount.kind.clone(),
+            source: source.clone(),
+            options,
+        }
+    };
+    Some(RuntimeMount {
+        target: mount.destination.clone(),
+        source,
+        readonly: has(&["ro"]),
+    })
+}
+
+fn bind(path: PathBuf, propagation: Propagation, recursive: bool) -> MountSource {
+    MountSource::Bind {
+        path,
+        propagation,
+        recursive,
+        writable_below: false,
+        relabel: Relabel::default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plugin_without_privileges_is_confined() {
+        let dirs = Directories::open("/plugins-of-a-test".as_ref(), "/run".into()).unwrap();
+        let mut record = Record::default();
+        let spec = plan(&record, &dirs, String::new());
+        assert_eq!([&spec.network, &spec.pid, &spec.ipc], [&Namespace::Own; 3]);
+        assert!(spec.seccomp == Seccomp::Default && !spec.without_apparmor);
+        assert!(spec.resources.devices.is_empty() && spec.capabilities.add.is_empty());
+        let config = &mut record.plugin.config;
+        (config.pid_host, config.linux.allow_all_devices) = (true, true);
+        config.linux.capabilities = vec!["CAP_SYS_ADMIN".to_owned()];
+        let spec = plan(&record, &dirs, String::new());
+        assert!(spec.pid == Namespace::Host && spec.without_apparmor);
+        assert_eq!(spec.resources.devices.len(), 2);
+    }
+
+    #[test]
+    fn options_of_mounts_are_converted() {
+        let convert = |source: &str, options: &str| {
+            let converted = mount(&Mount {
+                source: Some(source.to_owned()),
+                options: options.split(',').map(str::to_owned).collect(),
+                ..Mount::default()
+            });
+            converted.map(|it| (it.source, it.readonly))
+        };
+        let shared = bind("/a".into(), Propagation::Shared, true);
+        assert_eq!(convert("/a", "rbind,rshared"), Some((shared, false)));
+        let private = bind("/a".into(), Propagation::Private, false);
+        assert_eq!(convert("/a", "bind,ro"), Some((private, true)));
+        assert_eq!(convert("", "rbind"), None);
+    }
+}

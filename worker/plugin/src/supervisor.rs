@@ -1,0 +1,297 @@
+//! Executes the commands for one plugin in order, and starts it again when it exits.
+//!
+//! A plugin is stored as enabled after its start, and as disabled before its stop. The next daemon makes the
+//! container match what is stored.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use background::blocking;
+use docker_wire::plugin::Plugin;
+use failure::{Backoff, chain};
+use runtime::Container;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+use types::Timestamp;
+use volume::{ManagedPlugin, PluginState, VolumeStore};
+
+use crate::Error;
+use crate::container::{Containers, ended};
+use crate::record::Record;
+
+/// Mean delays between the starts of a plugin that keeps failing.
+const DELAY_MIN: Duration = Duration::from_millis(100);
+const DELAY_MAX: Duration = Duration::from_secs(20);
+/// Duration of a run after which the next delay is the shortest one.
+const STABLE_AFTER: Duration = Duration::from_secs(10);
+/// Maximum number of commands that wait for a plugin. Further clients wait for a place.
+const COMMANDS_MAX: usize = 8;
+
+pub(crate) enum Command {
+    Enable { timeout_seconds: u32 },
+    Disable { force: bool },
+    Set(Vec<String>),
+    Remove { force: bool },
+}
+
+type Request = (Command, oneshot::Sender<Result<(), Error>>);
+
+/// The access to a [`Supervisor`].
+#[derive(Clone)]
+pub(crate) struct Handle {
+    /// `None` after the removal.
+    plugin: watch::Receiver<Option<Plugin>>,
+    commands: mpsc::Sender<Request>,
+}
+
+impl Handle {
+    pub(crate) fn plugin(&self) -> Option<Plugin> {
+        self.plugin.borrow().clone()
+    }
+
+    /// Executes a command, which is completed even if the caller leaves.
+    pub(crate) async fn execute(&self, key: &str, command: Command) -> Result<(), Error> {
+        let (respond, response) = oneshot::channel();
+        // An error drops `respond`.
+        drop(self.commands.send((command, respond)).await);
+        response.await.unwrap_or_else(|_| match self.plugin() {
+            Some(_) => Err(Error::Stopping),
+            None => Err(Error::Unknown(key.to_owned())),
+        })
+    }
+}
+
+enum State {
+    Disabled,
+    /// It starts at this time.
+    Waiting(Instant),
+    Running {
+        container: Container,
+        since: Instant,
+    },
+    Removed,
+}
+
+pub(crate) struct Supervisor {
+    record: Record,
+    state: State,
+    /// Why an enabled plugin does not run.
+    problem: String,
+    backoff: Backoff,
+    containers: Arc<Containers>,
+    volumes: VolumeStore,
+    published: watch::Sender<Option<Plugin>>,
+    commands: mpsc::Receiver<Request>,
+}
+
+impl Supervisor {
+    /// Announces a plugin. It starts in [`Self::run`].
+    pub(crate) fn new(
+        record: Record,
+        containers: Arc<Containers>,
+        volumes: VolumeStore,
+    ) -> (Self, Handle) {
+        let (published, plugin) = watch::channel(None);
+        let (sender, commands) = mpsc::channel(COMMANDS_MAX);
+        let this = Self {
+            state: match record.plugin.enabled {
+                true => State::Waiting(Instant::now()),
+                false => State::Disabled,
+            },
+            record,
+            problem: String::new(),
+            backoff: Backoff::new(DELAY_MIN, DELAY_MAX),
+            containers,
+            volumes,
+            published,
+            commands,
+        };
+        this.publish();
+        let commands = sender;
+        (this, Handle { plugin, commands })
+    }
+
+    /// Ends after the removal of the plugin.
+    pub(crate) async fn run(mut self) {
+        if !self.record.plugin.enabled {
+            // An earlier daemon may have ended during a command.
+            self.clean_up().await;
+        }
+        while !matches!(self.state, State::Removed) {
+            tokio::select! {
+                biased;
+                request = self.commands.recv() => {
+                    let Some((command, respond)) = request else {
+                        return;
+                    };
+                    let result = Box::pin(self.execute(command)).await;
+                    self.publish();
+                    // The client may have left.
+                    drop(respond.send(result));
+                }
+                exit = change(&self.state) => {
+                    match exit {
+                        Some(reason) => self.retry_later(reason),
+                        None => Box::pin(self.restart()).await,
+                    }
+                    self.publish();
+                }
+            }
+        }
+    }
+
+    /// Shows the current state to users and to the store of volumes.
+    fn publish(&self) {
+        let plugin = &self.record.plugin;
+        let state = match self.state {
+            State::Disabled => Some(PluginState::Disabled),
+            State::Waiting(_) => Some(PluginState::Starting),
+            State::Running { .. } => Some(PluginState::Ready),
+            State::Removed => None,
+        };
+        let error = match self.state {
+            State::Waiting(_) if self.problem.is_empty() => "it is starting".to_owned(),
+            State::Waiting(_) => self.problem.clone(),
+            State::Disabled | State::Running { .. } | State::Removed => String::new(),
+        };
+        let managed = state.map(|state| ManagedPlugin {
+            socket: self.containers.socket(&self.record),
+            inner_dir: plugin.config.propagated_mount.clone().into(),
+            outer_dir: self.containers.dirs.mounts(&plugin.id),
+            state,
+        });
+        let shown = managed.is_some().then(|| Plugin {
+            error,
+            ..plugin.clone()
+        });
+        // In this order, because another plugin can take the name after the second step.
+        self.volumes.set_plugin(&plugin.name, managed);
+        self.published.send_replace(shown);
+    }
+
+    async fn restart(&mut self) {
+        match self.containers.start(&self.record).await {
+            Ok(container) => self.note_running(container),
+            Err(reason) => self.retry_later(reason),
+        }
+    }
+
+    fn note_running(&mut self, container: Container) {
+        tracing::info!(plugin = self.record.plugin.name, "plugin is running");
+        let since = Instant::now();
+        self.state = State::Running { container, since };
+    }
+
+    fn retry_later(&mut self, reason: String) {
+        if matches!(self.state, State::Running { since, .. } if since.elapsed() >= STABLE_AFTER) {
+            self.backoff.reset();
+        }
+        let (plugin, delay) = (
+            &self.record.plugin.name,
+            self.backoff.next_delay(failure::random()),
+        );
+        tracing::warn!(
+            plugin,
+            reason,
+            ?delay,
+            "plugin does not run, starting it again"
+        );
+        (self.state, self.problem) = (State::Waiting(Instant::now() + delay), reason);
+    }
+
+    async fn execute(&mut self, command: Command) -> Result<(), Error> {
+        match (command, self.record.plugin.enabled) {
+            (Command::Enable { .. }, true) => Err(self.conflict("is already enabled")),
+            (Command::Enable { timeout_seconds }, false) => self.enable(timeout_seconds).await,
+            (Command::Disable { .. }, false) => Err(self.conflict("is already disabled")),
+            (Command::Disable { force }, true) => self.disable(force).await,
+            (Command::Set(_) | Command::Remove { force: false }, true) => {
+                Err(self.conflict("is enabled: disable it first"))
+            }
+            (Command::Set(changes), false) => {
+                let mut record = self.record.clone();
+                let plugin = &mut record.plugin;
+                let settings = plugin.settings.clone().with(&plugin.config, &changes);
+                plugin.settings = settings.map_err(Error::Invalid)?;
+                self.save(record).await
+            }
+            (Command::Remove { force }, _) => self.remove(force).await,
+        }
+    }
+
+    async fn enable(&mut self, timeout_seconds: u32) -> Result<(), Error> {
+        let mut record = self.record.clone();
+        (record.plugin.enabled, record.timeout_seconds) = (true, timeout_seconds);
+        let enabled = match self.containers.start(&record).await {
+            Ok(container) => self.save(record).await.map(|()| container),
+            Err(reason) => {
+                let name = record.plugin.name;
+                Err(Error::Start { name, reason })
+            }
+        };
+        if enabled.is_err() {
+            self.clean_up().await;
+        }
+        self.backoff.reset();
+        enabled.map(|container| self.note_running(container))
+    }
+
+    async fn disable(&mut self, force: bool) -> Result<(), Error> {
+        if !force && let Err(error) = self.volumes.disable_unused_plugin(&self.record.plugin.name) {
+            return Err(self.conflict(&format!("is in use: {error}")));
+        }
+        let mut record = self.record.clone();
+        record.plugin.enabled = false;
+        self.save(record).await?;
+        self.state = State::Disabled;
+        self.publish();
+        self.containers.stop(&self.record).await
+    }
+
+    async fn remove(&mut self, force: bool) -> Result<(), Error> {
+        if !force && let Some(volume) = self.volumes.volume_of_plugin(&self.record.plugin.name) {
+            return Err(self.conflict(&format!(
+                "is in use by volume {volume}: enable it and remove its volumes, or use --force"
+            )));
+        }
+        if self.record.plugin.enabled {
+            self.disable(true).await?;
+        }
+        self.containers.remove(&self.record).await?;
+        self.state = State::Removed;
+        Ok(())
+    }
+
+    /// Stops a container that must not run.
+    async fn clean_up(&self) {
+        if let Err(error) = self.containers.stop(&self.record).await {
+            let (plugin, error) = (&self.record.plugin.name, chain(&error));
+            tracing::warn!(plugin, error, "failed to stop a disabled plugin");
+        }
+    }
+
+    async fn save(&mut self, record: Record) -> Result<(), Error> {
+        let dirs = self.containers.dirs.clone();
+        self.record = blocking(move || dirs.save(&record).map(|()| record)).await?;
+        Ok(())
+    }
+
+    fn conflict(&self, problem: &str) -> Error {
+        Error::Conflict {
+            name: self.record.plugin.name.clone(),
+            problem: problem.to_owned(),
+        }
+    }
+}
+
+/// Waits until a plugin has exited, with the reason, or until it must start.
+async fn change(state: &State) -> Option<String> {
+    match state {
+        State::Running { container, .. } => Some(ended(container, Timestamp::default()).await),
+        State::Waiting(until) => {
+            tokio::time::sleep_until(*until).await;
+            None
+        }
+        State::Disabled | State::Removed => std::future::pending().await,
+    }
+}

@@ -1,0 +1,49 @@
+//! Announces managed plugins to the store, and finds the volumes that need them.
+
+use crate::store::{Activity, VolumeStore};
+use crate::{Error, ManagedPlugin, PluginState};
+
+impl VolumeStore {
+    /// Adds, changes or removes a managed plugin.
+    pub fn set_plugin(&self, name: &str, plugin: Option<ManagedPlugin>) {
+        self.shared.plugins.managed.0.send_modify(|all| {
+            all.remove(name);
+            all.extend(plugin.map(|plugin| (name.to_owned(), plugin)));
+        });
+    }
+
+    /// Refuses further requests to a managed plugin.
+    ///
+    /// # Errors
+    /// If it has mounted a volume for a container that may run.
+    pub fn disable_unused_plugin(&self, name: &str) -> Result<(), Error> {
+        // Mounts are recorded under this lock before they are requested.
+        let state = self.shared.lock();
+        for volume in state.volumes.values().filter(|it| it.driver == name) {
+            let mut users = volume
+                .mounted_for
+                .iter()
+                .filter_map(|it| state.users.get(it));
+            if let Some(user) = users.find(|user| user.activity != Activity::Idle) {
+                return Err(Error::InUse {
+                    volume: volume.name.clone(),
+                    user: user.name.clone(),
+                    is_local: user.is_local,
+                });
+            }
+        }
+        self.shared.plugins.managed.0.send_modify(|all| {
+            if let Some(plugin) = all.get_mut(name) {
+                plugin.state = PluginState::Disabled;
+            }
+        });
+        Ok(())
+    }
+
+    /// The name of any volume of a plugin.
+    pub fn volume_of_plugin(&self, name: &str) -> Option<String> {
+        let state = self.shared.lock();
+        let volume = state.volumes.values().find(|it| it.driver == name);
+        volume.map(|volume| volume.name.clone())
+    }
+}

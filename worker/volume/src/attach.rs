@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use background::blocking;
 use runtime::volume::{VolumeData, VolumeMount};
+use tokio_util::sync::CancellationToken;
 use types::volume::VolumeOptions;
 use types::{Labels, TaskId};
 
-use crate::store::{Activity, Shared, User, VolumeStore, name_for_task};
+use crate::store::{Activity, Shared, Unmounting, User, VolumeStore, name_for_task};
 use crate::volume::{NewVolume, Volume};
 use crate::{Error, local};
 
@@ -107,6 +108,8 @@ impl VolumeStore {
         requests: &[VolumeRequest],
     ) -> Result<Vec<VolumeMount>, Error> {
         self.wait_for_arrival(requests).await;
+        // A local container that starts again has the same ID.
+        self.shared.finish_unmounts(|_, user| user == task).await;
         {
             let mut state = self.shared.lock();
             let volumes = requests.iter().map(|request| request.volume_name(task));
@@ -193,8 +196,9 @@ impl VolumeStore {
                 // Recorded first, so that the next daemon unmounts it if this one crashes.
                 let (shared, mounted) = (Arc::clone(&self.shared), name.clone());
                 blocking(move || shared.note_mounted(&mounted, task)).await?;
-                let path = self.shared.plugins.mount(driver, name, task.as_str());
-                of_plugins.insert(name.clone(), path.await?);
+                let plugins = &self.shared.plugins;
+                let mount = || plugins.mount(driver, name, task.as_str());
+                of_plugins.insert(name.clone(), plugins.remind(&volume, mount).await?);
             }
             let path = of_plugins[name].clone();
             return Ok(request.mount(VolumeData::Directory(path), &Labels::new(), copy));
@@ -253,12 +257,20 @@ impl VolumeStore {
         if let Some(user) = state.users.get_mut(&task) {
             user.activity = Activity::Idle;
         }
+        let state = &mut *state;
         for volume in state.volumes.values_mut() {
             // The file still contains the task until the plugin has responded.
             if volume.mounted_for.remove(&task) {
                 let (shared, volume) = (Arc::clone(&self.shared), volume.clone());
-                let unmount = async move { shared.unmount(volume, task).await };
-                self.shared.tasks.spawn(unmount);
+                let (key, unmounting) = ((volume.name.clone(), task), Unmounting::default());
+                state.unmounting.insert(key.clone(), unmounting.clone());
+                self.shared.tasks.spawn(async move {
+                    let _done = unmounting.done.drop_guard();
+                    Arc::clone(&shared)
+                        .unmount(volume, task, unmounting.hurry)
+                        .await;
+                    shared.lock().unmounting.remove(&key);
+                });
             }
         }
     }
@@ -339,7 +351,7 @@ impl Shared {
         Ok(self.directory.save(&volume)?)
     }
 
-    async fn unmount(self: Arc<Self>, volume: Volume, task: TaskId) {
+    async fn unmount(self: Arc<Self>, volume: Volume, task: TaskId, hurry: CancellationToken) {
         let (driver, name) = (&volume.driver, &volume.name);
         for attempt in 1..=UNMOUNT_ATTEMPTS {
             match self.plugins.unmount(driver, name, task.as_str()).await {
@@ -356,7 +368,9 @@ impl Shared {
                 }
                 Err(error) => {
                     tracing::warn!(volume = name, %error, "failed to unmount volume, retrying");
-                    tokio::time::sleep(UNMOUNT_PAUSE).await;
+                    hurry
+                        .run_until_cancelled(tokio::time::sleep(UNMOUNT_PAUSE))
+                        .await;
                 }
             }
         }

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::UnixStream;
 use types::{Labels, escape};
 
-use crate::Error;
+use crate::{Error, Volume};
 use managed::Managed;
 pub use managed::{ManagedPlugin, PluginState};
 
@@ -166,6 +166,46 @@ impl Plugins {
         let plugin = self.plugin(driver, doing).await?;
         let response = self.change(&plugin, "VolumeDriver.Remove", name, "", doing);
         response.await.map(drop)
+    }
+
+    /// Makes a request. If it fails because a managed plugin has forgotten the volume, as after its
+    /// reinstallation, creates the volume with its options and repeats the request.
+    pub(crate) async fn remind<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        volume: &Volume,
+        request: impl Fn() -> F,
+    ) -> Result<T, Error> {
+        let (driver, name) = (&volume.driver, &volume.name);
+        let error = match Box::pin(request()).await {
+            Err(error) if self.managed.is_ready(driver) => error,
+            result => return result,
+        };
+        let is_created = Box::pin(async {
+            self.is_unknown(driver, name).await
+                && self.create(driver, name, &volume.options).await.is_ok()
+        });
+        if !is_created.await {
+            return Err(error);
+        }
+        tracing::warn!(
+            volume = name,
+            driver,
+            "created a volume again that its plugin did not know"
+        );
+        Box::pin(request()).await
+    }
+
+    /// Whether a plugin responds to the query for a volume with an error of its own.
+    async fn is_unknown(&self, driver: &str, name: &str) -> bool {
+        let Ok(plugin) = self.plugin(driver, "find a volume").await else {
+            return false;
+        };
+        let body = serde_json::json!({"Name": name}).to_string().into_bytes();
+        let sent = tokio::time::timeout(
+            self.options.query_max,
+            plugin.send("VolumeDriver.Get", body),
+        );
+        matches!(sent.await, Ok(Ok(Response { err: Some(reason), .. })) if !reason.is_empty())
     }
 
     async fn change(

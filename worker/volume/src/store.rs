@@ -8,6 +8,7 @@ use background::blocking;
 use events::Journal;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use types::id::{OsRandom, RandomSource as _};
 use types::node::{NODE_VOLUMES_MAX, NodeVolume};
@@ -46,10 +47,20 @@ pub(crate) struct State {
     pub(crate) users: BTreeMap<TaskId, User>,
     /// Volumes to which a container that is being created copies the files of its image.
     pub(crate) copying: BTreeMap<String, TaskId>,
+    /// Volumes that a plugin is unmounting for a task.
+    pub(crate) unmounting: BTreeMap<(String, TaskId), Unmounting>,
     /// Volumes that an operation needs for itself.
     pub(crate) reserved: BTreeMap<String, Purpose>,
     /// The moves of this node by ID, with its progress. `None` until the managers have named them.
     pub(crate) moves: Option<BTreeMap<u64, MoveReport>>,
+}
+
+/// Requests to unmount a volume, which continue in the background.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Unmounting {
+    /// Ends the pauses between the attempts.
+    pub(crate) hurry: CancellationToken,
+    pub(crate) done: CancellationToken,
 }
 
 /// A task that uses volumes.
@@ -156,6 +167,17 @@ impl Shared {
     /// Waits until no other thread changes files.
     pub(crate) fn begin_write(&self) -> MutexGuard<'_, ()> {
         self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for the selected unmounts, so that they do not reach their plugins after a later request.
+    pub(crate) async fn finish_unmounts(&self, is_selected: impl Fn(&str, TaskId) -> bool) {
+        let all = self.lock().unmounting.clone();
+        for ((name, task), unmounting) in all {
+            if is_selected(&name, task) {
+                unmounting.hurry.cancel();
+                unmounting.done.cancelled().await;
+            }
+        }
     }
 
     pub(crate) fn notify(&self) {
@@ -391,7 +413,10 @@ impl VolumeStore {
             (volume, removal)
         };
         if volume.is_of_plugin() {
-            self.shared.plugins.remove(&volume.driver, name).await?;
+            self.shared.finish_unmounts(|other, _| other == name).await;
+            let plugins = &self.shared.plugins;
+            let remove = || plugins.remove(&volume.driver, name);
+            plugins.remind(&volume, remove).await?;
         }
         let this = self.clone();
         blocking(move || {

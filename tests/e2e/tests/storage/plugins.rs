@@ -55,7 +55,8 @@ impl Publisher {
         let mut config = json!({
             "description": "rclone\u{1b}[2J",
             "interface": {"socket": "rclone.sock", "types": ["docker.volumedriver/1.0"]},
-            "entrypoint": ["rclone", "serve", "docker", "--base-dir=/mnt", "--cache-dir=/cache"],
+            // Version 1.60 never opens its socket if its saved state has a mounted volume.
+            "entrypoint": ["rclone", "serve", "docker", "--base-dir=/mnt", "--forget-state"],
             "args": {"name": "args", "value": [], "settable": ["value"]},
             "env": [{"name": "TOKEN", "value": "", "settable": ["value"]}],
             "linux": {"capabilities": ["CAP_SYS_ADMIN"], "devices": [{"path": "/dev/fuse"}]},

@@ -50,6 +50,12 @@ impl Managed {
         !is_valid_volume_name(driver) && !self.0.borrow().contains_key(driver)
     }
 
+    pub(super) fn is_ready(&self, driver: &str) -> bool {
+        let all = self.0.borrow();
+        all.get(driver)
+            .is_some_and(|it| it.state == PluginState::Ready)
+    }
+
     /// Waits until a plugin accepts requests. Returns `None` for a plugin of the machine.
     pub(super) async fn ready(&self, driver: &str) -> Result<Option<ManagedPlugin>, String> {
         if is_valid_volume_name(driver) {

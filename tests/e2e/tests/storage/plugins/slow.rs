@@ -157,4 +157,13 @@ fn failures_of_a_plugin_are_reported_until_it_recovers() {
     // It waits for the next start.
     node.run("volume create -d nas -o remote=/remote media");
     assert_eq!(error(), "\n");
+
+    // An upgrade keeps the volume, which the new plugin does not know.
+    node.run("plugin rm --force nas");
+    node.run(&format!("{install} {name}"));
+    node.run("plugin enable nas");
+    std::fs::write(remote.join("kept"), "").unwrap();
+    let list = node.run("run --rm -v media:/data busybox:1 /bin/busybox ls /data");
+    assert_eq!(list, "kept\n");
+    node.run("volume rm media");
 }

@@ -287,6 +287,28 @@ async fn repeated_mount_is_unmounted_as_often() {
     assert!(changes.eq(&expected), "{requests:?}");
 }
 
+/// A container that restarts has the same ID, so a late unmount would remove its new mount.
+#[tokio::test]
+async fn unmount_precedes_the_next_mount_and_the_removal() {
+    let dir = tempfile::tempdir().unwrap();
+    let requests = start_plugin(dir.path(), "remote");
+    let store = open(dir.path());
+    let mut media = request("media");
+    media.options.driver_config.name = "remote".to_owned();
+    let task = TaskId::from_number(1);
+    for _ in 0..2 {
+        let attached = store.attach(task, "web", std::slice::from_ref(&media));
+        attached.await.unwrap();
+        store.unmount(task);
+    }
+    store.release(task).unwrap();
+    store.remove("media").await.unwrap();
+    let requests = requests.lock().unwrap();
+    let expected = ["Mount", "Unmount", "Mount", "Unmount", "Remove"];
+    let expected = expected.map(|it| format!("VolumeDriver.{it}"));
+    assert!(requests.ends_with(&expected), "{requests:?}");
+}
+
 /// A plugin can be off while tasks end. Otherwise other nodes could never mount the volume.
 #[tokio::test]
 async fn next_daemon_repeats_a_failed_unmount() {

@@ -163,6 +163,8 @@ fn managed_plugin_serves_volumes_across_restarts() {
     lab.node_mut(0).power_off();
     lab.node_mut(0).power_on().unwrap();
     let node = lab.node(0);
+    // From now on as with systemd.
+    harness::run(node.command("mount").unwrap().args(["--make-rshared", "/"])).unwrap();
     node.start_daemon().unwrap();
     publisher.wait_for_lines(3);
 

@@ -1,6 +1,8 @@
 //! Plugins with Docker's client, with services on other nodes, and when they fail.
 
-use harness::{Node, eventually};
+use std::process::Command;
+
+use harness::{Finished, Node, eventually, has_program, missing};
 use serde_json::json;
 use swarm_e2e::docker::Docker;
 use swarm_e2e::docker::http::request;
@@ -166,4 +168,30 @@ fn failures_of_a_plugin_are_reported_until_it_recovers() {
     let list = node.run("run --rm -v media:/data busybox:1 /bin/busybox ls /data");
     assert_eq!(list, "kept\n");
     node.run("volume rm media");
+}
+
+#[test]
+fn only_the_answer_yes_grants_privileges() {
+    if !has_program("script") {
+        return missing("needs `script` of the Debian package bsdutils");
+    }
+    let Some((lab, publisher)) = Publisher::with_swarm(0, &[]) else {
+        return;
+    };
+    let (node, name) = (lab.node(0), publisher.name("team/rclone"));
+    let ctl = node.ctl_command(&["plugin", "install", &name]);
+    let words = [ctl.get_program()].into_iter().chain(ctl.get_args());
+    let install = words
+        .map(|word| word.to_string_lossy())
+        .collect::<Vec<_>>()
+        .join(" ");
+    for (answer, code, list) in [("\n", 1, ""), ("y\n", 0, "true\n")] {
+        let mut terminal = Command::new("script");
+        let asked = Finished::run(terminal.args(["-qec", &install, "/dev/null"]), answer);
+        assert!(
+            asked.code == code && asked.output.contains("[y/N]"),
+            "{asked:?}"
+        );
+        assert_eq!(node.run("plugin ls --format {{.Enabled}}"), list);
+    }
 }

@@ -14,16 +14,16 @@ pub struct Settings {
     pub mounts: Vec<Mount>,
 }
 
-/// The place of a setting.
+/// The part of the configuration that a setting changes.
 #[derive(Clone, Copy)]
-enum Place {
+enum Target {
     Variable,
     Mount(usize),
     Device(usize),
     Arguments,
 }
 
-impl Place {
+impl Target {
     fn field(self) -> &'static str {
         match self {
             Self::Variable | Self::Arguments => "value",
@@ -55,10 +55,10 @@ impl Settings {
         for change in changes {
             let (key, value) = change.split_once('=').unzip();
             let key = key.unwrap_or(change);
-            let is_meant = |(name, place): &&(&str, Place)| {
-                key == *name || key.rsplit_once('.') == Some((name, place.field()))
+            let is_meant = |(name, target): &&(&str, Target)| {
+                key == *name || key.rsplit_once('.') == Some((name, target.field()))
             };
-            let Some(&(name, place)) = settable.iter().find(is_meant) else {
+            let Some(&(name, target)) = settable.iter().find(is_meant) else {
                 let names: Vec<&str> = settable.iter().map(|(name, _)| *name).collect();
                 return Err(format!(
                     "{key:?} is not settable: the plugin has the settings {names:?}"
@@ -68,20 +68,20 @@ impl Settings {
             if value.contains('\0') {
                 return Err(format!("the value of {key:?} must not contain a null byte"));
             }
-            let is_path = matches!(place, Place::Mount(_) | Place::Device(_));
+            let is_path = matches!(target, Target::Mount(_) | Target::Device(_));
             if is_path && !value.is_empty() && !value.starts_with('/') {
                 return Err(format!(
                     "{key:?} is {value:?}: it must be an absolute path, or empty for none"
                 ));
             }
-            self.set(name, place, value);
+            self.set(name, target, value);
         }
         Ok(self)
     }
 
-    fn set(&mut self, name: &str, place: Place, value: &str) {
-        let path = match place {
-            Place::Variable => {
+    fn set(&mut self, name: &str, target: Target, value: &str) {
+        let path = match target {
+            Target::Variable => {
                 let start = format!("{name}=");
                 let variable = format!("{start}{value}");
                 match self.env.iter_mut().find(|it| it.starts_with(&start)) {
@@ -90,12 +90,12 @@ impl Settings {
                 }
                 None
             }
-            Place::Arguments => {
+            Target::Arguments => {
                 self.args = value.split_whitespace().map(str::to_owned).collect();
                 None
             }
-            Place::Mount(index) => self.mounts.get_mut(index).map(|it| &mut it.source),
-            Place::Device(index) => self.devices.get_mut(index).map(|it| &mut it.path),
+            Target::Mount(index) => self.mounts.get_mut(index).map(|it| &mut it.source),
+            Target::Device(index) => self.devices.get_mut(index).map(|it| &mut it.path),
         };
         if let Some(path) = path {
             *path = Some(value.to_owned());
@@ -104,16 +104,16 @@ impl Settings {
 }
 
 /// The names that the author of a plugin lets users set.
-fn settable(config: &Config) -> Vec<(&str, Place)> {
+fn settable(config: &Config) -> Vec<(&str, Target)> {
     let variables = config.env.iter();
-    let variables = variables.map(|it| (&it.name, &it.settable, Place::Variable));
+    let variables = variables.map(|it| (&it.name, &it.settable, Target::Variable));
     let mounts = config.mounts.iter().enumerate();
-    let mounts = mounts.map(|(index, it)| (&it.name, &it.settable, Place::Mount(index)));
+    let mounts = mounts.map(|(index, it)| (&it.name, &it.settable, Target::Mount(index)));
     let devices = config.linux.devices.iter().enumerate();
-    let devices = devices.map(|(index, it)| (&it.name, &it.settable, Place::Device(index)));
-    let arguments = (&config.args.name, &config.args.settable, Place::Arguments);
+    let devices = devices.map(|(index, it)| (&it.name, &it.settable, Target::Device(index)));
+    let arguments = (&config.args.name, &config.args.settable, Target::Arguments);
     let all = variables.chain(mounts).chain(devices).chain([arguments]);
-    all.filter(|(_, fields, place)| fields.iter().any(|field| field == place.field()))
-        .map(|(name, _, place)| (name.as_str(), place))
+    all.filter(|(_, fields, target)| fields.iter().any(|field| field == target.field()))
+        .map(|(name, _, target)| (name.as_str(), target))
         .collect()
 }

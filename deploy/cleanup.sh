@@ -5,8 +5,8 @@ set -eu
 
 # The cgroups of the containers, below the default --cgroup-parent or that of the systemd unit.
 cgroups() {
-    find /sys/fs/cgroup -depth -type d \( -path '*/swarmd/*' -o -path '*/swarmd-containers.service/*' \) \
-        2> /dev/null || true
+    find /sys/fs/cgroup -depth -type d \( -path '*/swarmd/*' -o -path '*/swarmd-containers.service/*' \
+        -o -path '*/swarmd-builds/*' -o -path '*/swarmd-plugins/*' \) 2> /dev/null || true
 }
 
 # Prints the PIDs of containers and of the processes that outlive the daemon.

@@ -257,7 +257,11 @@ impl LocalContainers {
 
 /// Continues a paused container, so that it receives a signal.
 async fn thaw(entry: &Entry, container: &Container) -> Result<(), Error> {
-    container.pause(false).await?;
+    match container.pause(false).await {
+        // With cgroup version 2, SIGKILL also ends a paused container.
+        Ok(()) | Err(runtime::Error::Ended(_)) => {}
+        Err(error) => return Err(error.into()),
+    }
     entry
         .note(|container| container.status.is_paused = false)
         .await;

@@ -267,7 +267,8 @@ impl Cgroup {
             loop {
                 // With version 1, a process that was being created makes another attempt necessary.
                 member.write(file, value, Step::Cgroup)?;
-                if self.version.is_frozen(&member.dir) == Some(is_paused) {
+                // A thawed container can end at once, and its cgroup with it.
+                if self.version.is_frozen(&member.dir).unwrap_or(false) == is_paused {
                     break;
                 }
                 if waited >= KILL_MAX {

@@ -155,8 +155,12 @@ impl Container {
         let inner = Arc::clone(&self.inner);
         let changed = blocking(move || {
             let Inner { shared, id, .. } = &*inner;
-            let cgroup = Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id)?;
-            cgroup.map(|cgroup| change(&cgroup)).transpose()
+            let open = || Cgroup::open(&shared.hierarchies, &shared.cgroup_parent(id), id);
+            match open()?.map(|cgroup| change(&cgroup)).transpose() {
+                // The container has ended in between.
+                Err(_) if matches!(open(), Ok(None)) => Ok(None),
+                changed => changed,
+            }
         });
         match changed.await {
             Ok(Some(())) => Ok(()),

@@ -286,3 +286,20 @@ async fn container_has_the_requested_parent_cgroup() {
         std::fs::remove_dir(cgroup).unwrap();
     }
 }
+
+/// It can end before the request to continue it has returned.
+#[tokio::test]
+async fn paused_container_continues_to_its_end() {
+    let Some(host) = Host::new() else { return };
+    for _ in 0..test_machine::short_or_long(10, 100) {
+        let container = host.start("c", &host.sh("sleep 1000")).await;
+        with_timeout(container.pause(true)).await.unwrap();
+        with_timeout(container.signal(libc::SIGKILL)).await.unwrap();
+        let continued = with_timeout(container.pause(false)).await;
+        assert!(
+            matches!(continued, Ok(()) | Err(runtime::Error::Ended(_))),
+            "{continued:?}"
+        );
+        with_timeout(container.remove()).await.unwrap();
+    }
+}

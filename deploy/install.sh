@@ -1,7 +1,14 @@
 #!/bin/sh
 # Installs, upgrades or removes swarm on this machine: Debian, Ubuntu, Fedora, Alpine and other
 # distributions with systemd or OpenRC.
+#
+# The shell reads up to the closing brace before it runs anything, so an incomplete download does nothing.
+{
 set -eu
+
+# `cargo xtask release` sets the URL of the release, and the public key that verifies it.
+RELEASE_URL=''
+RELEASE_KEY=''
 
 usage() {
     cat << 'END'
@@ -16,7 +23,8 @@ Options:
   --force      Also remove a manager. The swarm can lose quorum
 
 Environment variables:
-  SWARM_ARCHIVE     Archive to install: a file or https URL [default: the files next to this script]
+  SWARM_ARCHIVE     Archive to install: a file or https URL [default: the files next to this script,
+                    or else the release that this script belongs to]
   SWARM_SHA256      SHA-256 checksum of the archive [default: from the file SWARM_ARCHIVE.sha256]
   SWARM_INIT        1 initializes a swarm if this node is not in one
   SWARM_JOIN        Address of the manager whose swarm this node joins if it is not in one
@@ -55,7 +63,7 @@ has() {
 download() {
     case $1 in
         https://* | http://127.0.0.1[:/]*) ;;
-        *) die "SWARM_ARCHIVE=$1: downloads need an https URL" ;;
+        *) die "$1: downloads need an https URL" ;;
     esac
     if has curl; then
         curl --fail --location --silent --show-error --output "$2" "$1"
@@ -66,13 +74,33 @@ download() {
     fi || die "failed to download $1"
 }
 
+# Downloads the archive for this machine from the release. Sets `archive` and its signed checksum.
+download_release() {
+    has openssl || die "verifying the release needs openssl: install it"
+    download "$RELEASE_URL/SHA256SUMS" "$work/sums"
+    download "$RELEASE_URL/SHA256SUMS.sig" "$work/signature"
+    echo "$RELEASE_KEY" > "$work/key"
+    openssl dgst -sha256 -verify "$work/key" -signature "$work/signature" "$work/sums" > /dev/null 2>&1 ||
+        die "$RELEASE_URL/SHA256SUMS is not signed with the key of this script: nothing was installed"
+    line=$(grep -- " swarmd-.*-$(uname -m)\.tar\.gz\$" "$work/sums") ||
+        die "$RELEASE_URL has no archive for this machine ($(uname -m))"
+    say "downloading $RELEASE_URL/${line##* }"
+    archive=$work/${line##* }
+    download "$RELEASE_URL/${line##* }" "$archive"
+    SWARM_SHA256=${SWARM_SHA256:-${line%% *}}
+}
+
 # Verifies and unpacks the archive. Sets `source` to the directory with the files.
 unpack() {
     archive=${SWARM_ARCHIVE:-}
     if [ -z "$archive" ]; then
         source=$(cd "$(dirname "$0")" && pwd)/root
-        [ -d "$source/usr" ] || die "no files next to this script: set SWARM_ARCHIVE to an archive of swarm"
-        return
+        # A script from a pipe has no directory: $0 is then the name of the shell.
+        if [ -d "$source/usr" ] && cmp -s "$0" "$source/../install.sh"; then
+            return
+        fi
+        [ -n "$RELEASE_URL" ] || die "no files next to this script: set SWARM_ARCHIVE to an archive of swarm"
+        download_release
     fi
     case $archive in
         *://*)
@@ -485,5 +513,5 @@ main() {
     fi
 }
 
-# At the end, so that an incomplete download runs nothing.
 main "$@"
+}

@@ -13,7 +13,9 @@ Environment variables:
   SWARM_WORKERS   Number of workers [default: 2]
   SWARM_CPUS      CPUs of each machine [default: 1]
   SWARM_MEMORY    Memory of each machine in GiB [default: 1]
-  SWARM_ARCHIVE   Archive of swarm for the machines' architecture [default: the one in target/dist]
+  SWARM_ARCHIVE   Archive of swarm: a file or https URL [default: the one in target/dist]
+
+Without an archive, the first machine gets at least 2 CPUs and 4 GiB, and builds it for target/dist.
 END
 }
 
@@ -27,28 +29,60 @@ address() {
     limactl shell --workdir / "$1" hostname -I | tr ' ' '\n' | grep -m1 '^192\.168\.104\.'
 }
 
-# Creates and starts a machine, and copies the files for its installation.
+# Creates a machine with a number of CPUs and GiB of memory unless it exists, and starts it.
 create() {
     limactl list --quiet | grep -qxF "$1" ||
-        limactl create --tty=false --name "$1" --cpus "${SWARM_CPUS:-1}" \
-            --memory "${SWARM_MEMORY:-1}" "$here/swarm.yaml"
+        limactl create --tty=false --name "$1" --cpus "$2" --memory "$3" "$here/swarm.yaml"
     limactl start --tty=false "$1"
-    limactl copy "$archive" "$1:/tmp/swarm.tar.gz"
-    limactl copy "$archive.sha256" "$1:/tmp/swarm.tar.gz.sha256"
-    limactl copy "$here/../install.sh" "$1:/tmp/install.sh"
+}
+
+# Prints the larger of two numbers. Memory can have a fraction.
+larger() {
+    awk -v a="$1" -v b="$2" 'BEGIN { print (a > b ? a : b) }'
+}
+
+# Builds the archive in the first machine, and sets `archive` to its file on the host.
+build() {
+    echo "No archive in $dist: building it once. Set SWARM_ARCHIVE to use a finished one."
+    create "$first" "$(larger "$cpus" 2)" "$(larger "$memory" 4)"
+    mkdir -p "$dist"
+    work=$(mktemp -d "$dist/incomplete.XXXXXX")
+    trap 'rm -rf "$work"' EXIT
+    trap 'exit 1' HUP INT TERM
+    # Otherwise, macOS adds a file with attributes for each file.
+    COPYFILE_DISABLE=1 tar -czf "$work/sources.tar.gz" --exclude=./target --exclude=./.git -C "$root" .
+    limactl copy "$work/sources.tar.gz" "$root/deploy/build.sh" "$first:/tmp/"
+    limactl shell --workdir / "$first" sudo sh -c \
+        'rm -rf /tmp/dist && sh /tmp/build.sh /tmp/sources.tar.gz /tmp/dist'
+    name=$(limactl shell --workdir / "$first" sh -c 'cd /tmp/dist && echo swarmd-*.tar.gz')
+    # The archive appears last, and only if it is complete.
+    for file in "$name.sha256" "$name"; do
+        limactl copy "$first:/tmp/dist/$file" "$work/$file"
+        mv "$work/$file" "$dist/$file"
+    done
+    archive=$dist/$name
+    echo "Kept $archive for other machines. Remove it to build again."
 }
 
 # Installs swarm on a machine. Further arguments are variables for install.sh.
 install() {
     name=$1
     shift
-    limactl shell --workdir / "$name" sudo env SWARM_ARCHIVE=/tmp/swarm.tar.gz \
-        SWARM_ARGS="--advertise-addr $(address "$name")" "$@" sh /tmp/install.sh
+    source=$archive
+    if [ -f "$archive" ]; then
+        source=/tmp/swarm.tar.gz
+        limactl copy "$archive" "$name:$source"
+        limactl copy "$archive.sha256" "$name:$source.sha256"
+    fi
+    limactl copy "$root/deploy/install.sh" "$name:/tmp/install.sh"
+    own=$(address "$name") || die "$name has no address in the network user-v2"
+    limactl shell --workdir / "$name" sudo env SWARM_ARCHIVE="$source" \
+        SWARM_ARGS="--advertise-addr=$own" "$@" sh /tmp/install.sh
 }
 
 # Creates a machine that joins the swarm with a role.
 member() {
-    create "$1"
+    create "$1" "$cpus" "$memory"
     # The token is only in pipes and in a file that root can read.
     limactl shell --workdir / "$first" sudo swarmctl join-token -q "$2" |
         limactl shell --workdir / "$1" sudo sh -c 'umask 077; cat > /run/swarm-token'
@@ -57,14 +91,30 @@ member() {
 }
 
 up() {
+    cpus=${SWARM_CPUS:-1}
+    memory=${SWARM_MEMORY:-1}
+    dist=${CARGO_TARGET_DIR:-$root/target}/dist
     archive=${SWARM_ARCHIVE:-}
     if [ -z "$archive" ]; then
-        target=${CARGO_TARGET_DIR:-$here/../../target}
         machine=$(uname -m | sed 's/arm64/aarch64/')
-        archive=$(find "$target/dist" -name "swarmd-*-$machine.tar.gz" 2> /dev/null | head -n 1)
+        for file in "$dist"/swarmd-*-"$machine".tar.gz; do
+            [ ! -f "$file" ] || archive=$file
+        done
     fi
-    [ -r "$archive" ] || die "no archive of swarm: run \`cargo xtask dist\` on Linux or set SWARM_ARCHIVE"
-    create "$first"
+    case $archive in
+        '' | https://*) ;;
+        *://*) die "SWARM_ARCHIVE=$archive is not valid: use an https URL" ;;
+        *)
+            for file in "$archive" "$archive.sha256"; do
+                [ -f "$file" ] || die "$file: no such file"
+            done
+            ;;
+    esac
+    if [ -z "$archive" ]; then
+        build
+    else
+        create "$first" "$cpus" "$memory"
+    fi
     install "$first" SWARM_INIT=1
     i=2
     while [ "$i" -le "${SWARM_MANAGERS:-1}" ]; do
@@ -87,6 +137,7 @@ down() {
 }
 
 here=$(cd "$(dirname "$0")" && pwd)
+root=$(cd "$here/../.." && pwd)
 first=swarm-manager-1
 case ${1:-} in
     up | down)

@@ -6,10 +6,12 @@
 
 mod deb;
 mod help;
+pub(crate) mod site;
 #[cfg(test)]
 mod tests;
 mod tree;
 
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -28,6 +30,12 @@ const PROGRAMS: [&str; 5] = [
     "swarm-proxy",
 ];
 
+/// The programs that only the demo needs, and their packages.
+const DEMO_PROGRAMS: [&str; 3] = ["demo", "node-init", "web"];
+const DEMO_PACKAGES: [&str; 2] = ["swarm-harness", "web-example"];
+
+const ARCHITECTURES: [&str; 2] = ["x86_64", "aarch64"];
+
 /// Name of the Debian package and prefix of the archives. Debian has a package `swarm`.
 const NAME: &str = "swarmd";
 
@@ -43,9 +51,29 @@ struct Release {
     time: u64,
     /// Compression level, from 0 (none) to 9.
     compression: u8,
+    /// Whether to omit the Debian package and the debug information.
+    is_archive_only: bool,
+    /// Content of `install.sh`.
+    installer: String,
 }
 
 impl Release {
+    fn new(architecture: &str) -> Result<Self> {
+        Ok(Self {
+            version: env!("CARGO_PKG_VERSION"),
+            architecture: architecture.to_owned(),
+            time: release_time()?,
+            compression: 6,
+            is_archive_only: false,
+            installer: std::fs::read_to_string(build::root().join("deploy/install.sh"))?,
+        })
+    }
+
+    /// Rust's name of the architecture.
+    fn target(&self) -> String {
+        format!("{}-unknown-linux-gnu", self.architecture)
+    }
+
     /// Debian's name of the architecture.
     fn debian_architecture(&self) -> Result<&'static str> {
         match self.architecture.as_str() {
@@ -81,48 +109,61 @@ impl Release {
     }
 }
 
-/// Builds a release for this machine, or for another architecture such as `aarch64`.
-pub(crate) fn run(architecture: Option<&str>) -> Result<()> {
-    packages::install(packages::DIST);
-    let release = Release {
-        version: env!("CARGO_PKG_VERSION"),
-        architecture: architecture.unwrap_or(std::env::consts::ARCH).to_owned(),
-        time: release_time()?,
-        compression: 6,
-    };
+/// Runs `dist [ARCHITECTURE] [--archive]`.
+pub(crate) fn run(options: &[&str]) -> Result<()> {
+    let mut release = Release::new(std::env::consts::ARCH)?;
+    for &option in options {
+        match option {
+            "--archive" => release.is_archive_only = true,
+            _ if ARCHITECTURES.contains(&option) => option.clone_into(&mut release.architecture),
+            _ => bail!("unknown option {option:?}: valid are x86_64, aarch64 and --archive"),
+        }
+    }
+    let files = create(&release, &target_directory()?.join(OUTPUT))?;
+    print_sizes(&files)
+}
+
+fn target_directory() -> Result<PathBuf> {
+    let xtask = std::env::current_exe()?;
+    // target/<triple>/<profile>/xtask
+    let target = xtask.ancestors().nth(3).context("xtask is in target")?;
+    Ok(target.to_owned())
+}
+
+fn print_sizes(files: &[PathBuf]) -> Result<()> {
+    for file in files {
+        let megabytes = megabytes(std::fs::metadata(file)?.len());
+        println!("{megabytes:6.1} MB  {}", file.display());
+    }
+    Ok(())
+}
+
+/// Builds, packs and checks the programs for one architecture. Returns the created files.
+fn create(release: &Release, directory: &Path) -> Result<Vec<PathBuf>> {
+    packages::install(match release.is_archive_only {
+        true => packages::ARCHIVE,
+        false => packages::DIST,
+    });
     if release.architecture == "aarch64" && release.is_foreign() {
         packages::install(packages::AARCH64);
     }
     let programs = match std::env::var_os(BIN_DIR_VAR) {
         Some(dir) => PathBuf::from(dir),
-        None => compile(&release)?,
+        None => compile(release)?,
     };
-    let target = std::env::current_exe()?;
-    // target/<triple>/<profile>/xtask
-    let target = target.ancestors().nth(3).context("xtask is in target")?;
-    let files = pack(&programs, &target.join(OUTPUT), &release)?;
-    for file in &files {
-        let megabytes = megabytes(std::fs::metadata(file)?.len());
-        println!("{megabytes:6.1} MB  {}", file.display());
+    let files = pack(&programs, directory, release)?;
+    if !release.is_archive_only {
+        check_package(&files)?;
     }
-    let mut lintian = Command::new("lintian");
-    match lintian.arg("--version").output() {
-        Ok(_) => check_package(&files),
-        Err(error) => {
-            eprintln!("skipped: checking the Debian package needs lintian: {error}");
-            Ok(())
-        }
-    }
+    Ok(files)
 }
 
 /// Builds a Debian package from the programs of the tests. Packs it without compression, which an
 /// emulated machine would spend minutes on.
 pub(crate) fn test_package(programs: &Path, directory: &Path) -> Result<PathBuf> {
     let release = Release {
-        version: env!("CARGO_PKG_VERSION"),
-        architecture: std::env::consts::ARCH.to_owned(),
-        time: release_time()?,
         compression: 0,
+        ..Release::new(std::env::consts::ARCH)?
     };
     let files = directory.join("files");
     if files.exists() {
@@ -139,6 +180,10 @@ pub(crate) fn test_package(programs: &Path, directory: &Path) -> Result<PathBuf>
 
 /// Checks that the Debian package follows Debian's rules.
 fn check_package(files: &[PathBuf]) -> Result<()> {
+    if let Err(error) = Command::new("lintian").arg("--version").output() {
+        eprintln!("skipped: checking the Debian package needs lintian: {error}");
+        return Ok(());
+    }
     let packages = files
         .iter()
         .filter(|file| file.extension() == Some("deb".as_ref()));
@@ -153,7 +198,7 @@ fn check_package(files: &[PathBuf]) -> Result<()> {
 /// Builds the programs and returns their directory.
 fn compile(release: &Release) -> Result<PathBuf> {
     eprintln!("Building {} with the release profile", PROGRAMS.join(", "));
-    let target = format!("{}-unknown-linux-gnu", release.architecture);
+    let target = release.target();
     let mut build = build::cargo_with_progress("build");
     build.args(["--target", &target]);
     // The result must not depend on the directories of this machine.
@@ -171,12 +216,19 @@ fn compile(release: &Release) -> Result<PathBuf> {
         let linker = format!("target.{target}.linker={:?}", release.tool("gcc"));
         build.args(["--config", &linker]);
     }
-    // These change no optimization. `pack` moves the debug information to separate files.
-    build.args(["--config", "profile.release.debug='line-tables-only'"]);
-    build.args(["--config", "profile.release.strip=false"]);
-    build.args(["--bins", "--release"]);
-    build.args(PROGRAMS.iter().flat_map(|name| ["-p", name]));
+    if !release.is_archive_only {
+        // These change no optimization. `pack` moves the debug information to separate files.
+        build.args(["--config", "profile.release.debug='line-tables-only'"]);
+        build.args(["--config", "profile.release.strip=false"]);
+    }
+    build.args(["--bins", "--release"]).args(package_options());
     build::directory(&build::executables(&mut build)?)
+}
+
+/// Selects the packages of all programs in the archive for cargo.
+fn package_options() -> impl Iterator<Item = &'static str> {
+    let packages = PROGRAMS.into_iter().chain(DEMO_PACKAGES);
+    packages.flat_map(|name| ["-p", name])
 }
 
 /// The time given by `SOURCE_DATE_EPOCH`, or the time of the last commit.
@@ -210,7 +262,6 @@ fn pack(programs: &Path, output: &Path, release: &Release) -> Result<Vec<PathBuf
     let archive = output.join(&name);
     tree::write(&archive.join("root"), &stripped, &Layout::LOCAL, release)?;
     for (from, to, mode) in [
-        ("deploy/install.sh", "install.sh", 0o755),
         ("deploy/openrc/swarmd", "root/etc/init.d/swarmd", 0o755),
         (
             "deploy/openrc/swarmd.logrotate",
@@ -220,14 +271,17 @@ fn pack(programs: &Path, output: &Path, release: &Release) -> Result<Vec<PathBuf
     ] {
         tree::copy(from, &archive.join(to), mode)?;
     }
-    let package = temporary.join("deb");
-    tree::write(&package, &stripped, &Layout::DEBIAN, release)?;
+    let installer = release.installer.as_bytes();
+    tree::create(&archive.join("install.sh"), installer, 0o755)?;
+    add_demo(programs, &archive, release)?;
 
-    let files = vec![
-        compress(&archive, release)?,
-        deb::build(&package, output, release)?,
-        compress(&debug, release)?,
-    ];
+    let mut files = vec![compress(&archive, release)?];
+    if !release.is_archive_only {
+        let package = temporary.join("deb");
+        tree::write(&package, &stripped, &Layout::DEBIAN, release)?;
+        files.push(deb::build(&package, output, release)?);
+        files.push(compress(&debug, release)?);
+    }
     for file in &files {
         write_checksum(file)?;
     }
@@ -235,6 +289,22 @@ fn pack(programs: &Path, output: &Path, release: &Release) -> Result<Vec<PathBuf
         std::fs::remove_dir_all(directory)?;
     }
     Ok(files)
+}
+
+/// Adds the command `demo` to the archive. It finds all programs next to its own file.
+fn add_demo(programs: &Path, archive: &Path, release: &Release) -> Result<()> {
+    let directory = archive.join("demo-programs");
+    std::fs::create_dir_all(&directory)?;
+    for name in DEMO_PROGRAMS {
+        let mut strip = Command::new(release.tool("objcopy"));
+        strip.arg("--strip-all").arg(programs.join(name));
+        build::run(strip.arg(directory.join(name)))?;
+    }
+    for name in PROGRAMS {
+        let program = format!("../root/usr/local/bin/{name}");
+        symlink(program, directory.join(name))?;
+    }
+    Ok(symlink("demo-programs/demo", archive.join("demo"))?)
 }
 
 /// Removes earlier results for the same architecture.

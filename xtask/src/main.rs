@@ -55,6 +55,12 @@ Usage: cargo xtask COMMAND
   dist            Build the programs for a release and pack them in target/dist
                     aarch64        Build for 64-bit ARM; needs `rustup target add
                                    aarch64-unknown-linux-gnu`
+                    --archive      Only the archive, without package and debug information
+  release         Write target/release-site, which a web server or release page can offer: the files
+                  of `dist` for each installed Rust target, signed checksums and the installer
+                    --url URL      Address at which the files will be available (required)
+                    --key FILE     Private key for the signature [default: ~/.config/swarm/release.key,
+                                   which the first release creates]
   bench           Measure speed and memory
                     NAME...        Run these measurements instead of the main ones
                     --all          Run all measurements
@@ -97,8 +103,8 @@ fn run(args: &[&str]) -> Result<()> {
         ["fuzz", words @ ..] => fuzz::fuzz(words),
         ["bench", options @ ..] => bench::run_all(options),
         ["vm", options @ ..] => vm::run(options),
-        ["dist"] => dist::run(None),
-        ["dist", architecture @ ("aarch64" | "x86_64")] => dist::run(Some(architecture)),
+        ["dist", options @ ..] => dist::run(options),
+        ["release", options @ ..] => dist::site::run(options),
         [] | ["help" | "--help" | "-h"] => {
             println!("{USAGE}");
             Ok(())

@@ -125,7 +125,7 @@ const DPKG: Tool = Tool {
 };
 
 /// The tools of `cargo xtask vm`.
-pub(crate) const VM: &[Tool] = &[IP, BUSYBOX, MMDEBSTRAP, OBJCOPY, DPKG];
+pub(crate) const VM: &[Tool] = &[IP, BUSYBOX, MMDEBSTRAP, OBJCOPY, DPKG, OPENSSL];
 
 /// The tools of `cargo xtask test`.
 pub(crate) const TEST: &[Tool] = &[
@@ -196,6 +196,12 @@ pub(crate) const SLOW_TEST: &[Tool] = &[
         purpose: "validates user data",
     },
 ];
+
+/// The tools of `cargo xtask dist --archive`.
+pub(crate) const ARCHIVE: &[Tool] = &[OBJCOPY];
+
+/// The additional tools of `cargo xtask release`.
+pub(crate) const RELEASE: &[Tool] = &[OPENSSL];
 
 /// The tools of `cargo xtask dist`.
 pub(crate) const DIST: &[Tool] = &[

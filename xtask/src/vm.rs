@@ -12,6 +12,9 @@ use crate::{dist, packages};
 /// Debian 12, 11 and 13.
 const RELEASES: [&str; 3] = ["bookworm", "bullseye", "trixie"];
 
+/// The machines find the release here: `tests/vm` serves it in their network.
+const SITE_URL: &str = "https://10.0.0.254";
+
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     packages::require_root("vm")?;
     packages::install(packages::VM);
@@ -41,6 +44,8 @@ pub(crate) struct Tests {
     /// Directory of the programs.
     programs: PathBuf,
     package: PathBuf,
+    /// Directory with a release of the same programs.
+    site: PathBuf,
     /// The tests of the container runtime, which run in the machines.
     runtime: PathBuf,
 }
@@ -57,6 +62,7 @@ impl Tests {
         let directory = target.context("programs are in target")?.join("vm");
         Ok(Self {
             package: dist::test_package(&programs, &directory)?,
+            site: dist::site::for_tests(&programs, &directory, SITE_URL)?,
             runtime: runtime.context("the runtime has tests")?.path.clone(),
             programs,
         })
@@ -75,7 +81,7 @@ impl Tests {
     /// The command that runs the tests.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(self.programs.join("swarm-vm"));
-        command.args([&self.package, &self.runtime]);
+        command.args([&self.package, &self.runtime, &self.site]);
         command.env(build::BIN_DIR_VAR, &self.programs);
         command
     }

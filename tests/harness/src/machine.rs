@@ -4,6 +4,7 @@
 //! kernel removes the machines, their network and their disks, even if the caller was killed.
 
 mod channel;
+pub mod hypervisor;
 pub mod system;
 
 use std::ffi::CStr;
@@ -284,7 +285,7 @@ impl Machine {
 
     /// Fetches a page from outside the cluster, through the network of the machine.
     pub fn fetch(&self, port: u16, path: &str) -> Result<String> {
-        http::get((self.address(), port).into(), path, FETCH_MAX)
+        fetch(self.address(), port, path)
     }
 
     fn emulator(&self) -> Result<&Emulator> {
@@ -297,6 +298,11 @@ impl Drop for Machine {
     fn drop(&mut self) {
         self.power_off();
     }
+}
+
+/// Fetches a page from a virtual machine.
+pub fn fetch(address: std::net::IpAddr, port: u16, path: &str) -> Result<String> {
+    http::get((address, port).into(), path, FETCH_MAX)
 }
 
 /// Whether this host can run machines without emulating their processor. Some virtual machines have

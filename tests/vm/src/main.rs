@@ -2,33 +2,37 @@
 //! releases of Debian.
 //!
 //! `cargo xtask vm` starts this program. To add a test, write a function that
-//! receives a [`Cluster`] and list it below. Each test starts with a healthy cluster.
+//! receives a [`Cluster`] and list it below. Each test starts with a healthy cluster. Tests of the
+//! installation receive [`Fresh`] and create their own machines.
 
 mod cluster;
 mod containers;
 mod encryption;
 mod failures;
+mod installer;
 mod runtime;
 mod service;
+mod vagrant;
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use harness::Programs;
 use harness::busybox::PROGRAM as BUSYBOX;
 use harness::image::{ImageRecipe, write_archive, write_example_image};
-use harness::machine::isolate;
 use harness::machine::system::{Base, RELEASES, Release, System};
+use harness::machine::{hypervisor, isolate};
 use signal_hook::iterator::Signals;
 
 use cluster::Cluster;
+use installer::Fresh;
 
-struct Test {
+struct Test<T = Cluster> {
     name: &'static str,
-    /// Whether `cargo xtask test --all` runs it, which has five minutes for all of them.
+    /// Whether `cargo xtask test --all` runs it.
     is_basic: bool,
-    run: fn(&mut Cluster) -> Result<()>,
+    run: fn(&mut T) -> Result<()>,
 }
 
 /// Tests before there is a swarm, which needs processor time.
@@ -113,6 +117,20 @@ const ON_THREE_NODES: &[Test] = &[
     },
 ];
 
+/// Tests on machines without swarm. Vagrant is last, because its machines remain after a failure.
+const ON_FRESH_MACHINES: &[Test<Fresh>] = &[
+    Test {
+        name: "installer_verifies_installs_and_upgrades",
+        is_basic: true,
+        run: installer::installer_verifies_installs_and_upgrades,
+    },
+    Test {
+        name: "vagrant_creates_a_swarm_that_heals",
+        is_basic: true,
+        run: vagrant::vagrant_creates_a_swarm_that_heals,
+    },
+];
+
 /// Options of the daemon. Emulated machines are too slow for the default timing.
 const DAEMON_OPTIONS: &str =
     "--raft-heartbeat 500 --raft-election-min 3000 --raft-election-max 5000";
@@ -122,6 +140,8 @@ struct Options {
     package: PathBuf,
     /// The test program of the container runtime.
     runtime: PathBuf,
+    /// The directory of `cargo xtask release`. Its key is next to it.
+    site: PathBuf,
     release: Release,
     /// Only create the disk of the machines.
     create_disk: bool,
@@ -135,11 +155,12 @@ impl Options {
         let mut file = || {
             words
                 .next()
-                .context("usage: swarm-vm PACKAGE RUNTIME-TESTS")
+                .context("usage: swarm-vm PACKAGE RUNTIME-TESTS RELEASE-SITE")
         };
         let mut options = Self {
             package: file()?.into(),
             runtime: file()?.into(),
+            site: file()?.into(),
             release: RELEASES[0],
             create_disk: false,
             keep: false,
@@ -159,11 +180,11 @@ impl Options {
                 "--create-disk" => options.create_disk = true,
                 "--keep" => options.keep = true,
                 "--basic" => options.basic = true,
-                name if all_tests().any(|test| test.name.contains(name)) => {
+                name if all_tests().any(|test| test.contains(name)) => {
                     options.names.push(word);
                 }
                 _ => {
-                    let names: Vec<&str> = all_tests().map(|test| test.name).collect();
+                    let names: Vec<&str> = all_tests().collect();
                     bail!(
                         "unknown test {word:?}: valid are --keep, --basic, --release=NAME and {}",
                         names.join(", ")
@@ -174,7 +195,11 @@ impl Options {
         Ok(options)
     }
 
-    fn selects(&self, test: &Test) -> bool {
+    fn select<T>(&self, tests: &'static [Test<T>]) -> Vec<&'static Test<T>> {
+        tests.iter().filter(|test| self.selects(test)).collect()
+    }
+
+    fn selects<T>(&self, test: &Test<T>) -> bool {
         let is_named = self
             .names
             .iter()
@@ -201,21 +226,45 @@ fn main() -> Result<()> {
             return results.finish();
         }
     };
-    let system = install(&base, &options, dir)?;
+    let (system, fresh) = install(&base, &options, dir)?;
+    let on_fresh = options.select(ON_FRESH_MACHINES);
+    // Downloads need the network of the host.
+    let needs_vagrant = on_fresh.iter().any(|test| test.name.starts_with("vagrant"));
+    let hypervisor = needs_vagrant.then(|| hypervisor::download(dir));
     if options.create_disk {
         return Ok(());
     }
     let machines = dir.join("machines");
     isolate(&machines)?;
     exit_on_signal()?;
-    let selected = |tests: &'static [Test]| -> Vec<&Test> {
-        tests.iter().filter(|test| options.selects(test)).collect()
-    };
-    let without_swarm = selected(WITHOUT_SWARM);
-    let (on_one, on_three) = (selected(ON_ONE_NODE), selected(ON_THREE_NODES));
-    let needs_one = !options.keep && without_swarm.is_empty() && on_three.is_empty();
-    let mut cluster = Cluster::boot(&system, &machines, if needs_one { 1 } else { 3 })?;
     let mut results = Results::default();
+    run_on_cluster(&options, &system, &machines, &mut results)?;
+    let mut fresh = Fresh {
+        system: fresh,
+        site: options.site.clone(),
+        hypervisor,
+        dir: machines,
+    };
+    for test in on_fresh {
+        results.record(test.name, || (test.run)(&mut fresh));
+    }
+    results.finish()
+}
+
+/// Runs the tests that share machines with the package.
+fn run_on_cluster(
+    options: &Options,
+    system: &System,
+    dir: &Path,
+    results: &mut Results,
+) -> Result<()> {
+    let [without_swarm, on_one, on_three] =
+        [WITHOUT_SWARM, ON_ONE_NODE, ON_THREE_NODES].map(|tests| options.select(tests));
+    let needs_one = !options.keep && without_swarm.is_empty() && on_three.is_empty();
+    if needs_one && on_one.is_empty() {
+        return Ok(());
+    }
+    let mut cluster = Cluster::boot(system, dir, if needs_one { 1 } else { 3 })?;
     results.run(&without_swarm, &mut cluster);
     if options.keep || on_one.len() + on_three.len() > 0 {
         cluster.init()?;
@@ -228,12 +277,14 @@ fn main() -> Result<()> {
     if options.keep {
         cluster.wait_for_user()?;
     }
-    results.finish()
+    Ok(())
 }
 
-fn all_tests() -> impl Iterator<Item = &'static Test> {
+/// The names of all tests.
+fn all_tests() -> impl Iterator<Item = &'static str> {
     let lists = [WITHOUT_SWARM, ON_ONE_NODE, ON_THREE_NODES];
-    lists.into_iter().flatten()
+    let names = lists.into_iter().flatten().map(|test| test.name);
+    names.chain(ON_FRESH_MACHINES.iter().map(|test| test.name))
 }
 
 /// Results in the format of Rust's test harness, which `cargo xtask test` reads.
@@ -246,19 +297,25 @@ struct Results {
 impl Results {
     fn run(&mut self, tests: &[&Test], cluster: &mut Cluster) {
         for test in tests {
-            let start = Instant::now();
-            let result = cluster.restore().and_then(|()| (test.run)(cluster));
-            let seconds = start.elapsed().as_secs();
-            match result {
-                Ok(()) => {
-                    println!("test {} ... ok ({seconds} s)", test.name);
-                    self.passed += 1;
-                }
-                Err(error) => {
-                    println!("test {} ... FAILED ({seconds} s)", test.name);
-                    let error = format!("{error:#}\n{}", cluster.diagnosis());
-                    self.failed.push((test.name, error));
-                }
+            self.record(test.name, || {
+                let result = cluster.restore().and_then(|()| (test.run)(cluster));
+                result.map_err(|error| anyhow!("{error:#}\n{}", cluster.diagnosis()))
+            });
+        }
+    }
+
+    fn record(&mut self, name: &'static str, test: impl FnOnce() -> Result<()>) {
+        let start = Instant::now();
+        let result = test();
+        let seconds = start.elapsed().as_secs();
+        match result {
+            Ok(()) => {
+                println!("test {name} ... ok ({seconds} s)");
+                self.passed += 1;
+            }
+            Err(error) => {
+                println!("test {name} ... FAILED ({seconds} s)");
+                self.failed.push((name, format!("{error:#}")));
             }
         }
     }
@@ -296,8 +353,8 @@ fn exit_on_signal() -> Result<()> {
     Ok(())
 }
 
-/// Creates the disk of the machines, with the package and the files of the tests in `/root`.
-fn install(base: &Base, options: &Options, dir: &Path) -> Result<System> {
+/// Creates the disks of the machines with and without the package. The files of the tests are in `/root`.
+fn install(base: &Base, options: &Options, dir: &Path) -> Result<(System, System)> {
     let [web, busybox, runtime] =
         ["web.tar", "busybox.tar", runtime::PROGRAM].map(|name| dir.join(name));
     write_example_image(&Programs::find()?.web, "1", &web)?;
@@ -310,6 +367,10 @@ fn install(base: &Base, options: &Options, dir: &Path) -> Result<System> {
     };
     write_archive(&recipe, &busybox)?;
     std::fs::copy(&options.runtime, &runtime)?;
+    let fresh = base.fresh(std::slice::from_ref(&web))?;
     let files = [web, busybox, runtime, service::install_script()];
-    base.install(&options.package, &files, DAEMON_OPTIONS)
+    Ok((
+        base.install(&options.package, &files, DAEMON_OPTIONS)?,
+        fresh,
+    ))
 }

@@ -5,6 +5,8 @@ use std::process::Command;
 
 use super::*;
 
+mod installer;
+mod lima;
 mod slow;
 mod systemd;
 
@@ -27,9 +29,9 @@ impl Drop for Directory {
 fn release() -> Release {
     Release {
         version: "1.2.3",
-        architecture: std::env::consts::ARCH.to_owned(),
         time: 1_700_000_000,
         compression: 1,
+        ..Release::new(std::env::consts::ARCH).unwrap()
     }
 }
 

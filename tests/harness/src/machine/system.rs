@@ -41,7 +41,7 @@ const EMULATOR: &str = "qemu-system-x86,qemu-utils";
 
 /// Packages of the machines. The smallest initial RAM disk makes them boot faster.
 const PACKAGES: &str = "tiny-initramfs,systemd-sysv,udev,kmod,iproute2,nftables,procps,apparmor,\
-                        ca-certificates,openssh-server,qemu-guest-agent,busybox-static";
+                        ca-certificates,openssh-server,qemu-guest-agent,busybox-static,curl,sudo";
 
 const KERNEL_PACKAGE: &str = "linux-image-cloud-amd64";
 
@@ -50,6 +50,12 @@ const PREPARE: &str = include_str!("prepare.sh");
 
 /// Runs after all packages are installed.
 const CUSTOMIZE: &str = include_str!("customize.sh");
+
+/// Adds a user, DHCP and a trusted certificate to a system without swarm.
+const FRESH: &str = include_str!("fresh.sh");
+
+/// The files that [`FRESH`] leaves for the host.
+const SECRETS: [&str; 3] = ["ssh.key", "server.key", "server.crt"];
 
 /// Size of the disk. The file is sparse.
 const DISK_SIZE: &str = "4G";
@@ -124,23 +130,51 @@ impl Base {
 
     /// Installs the swarm package and copies `files` to `/root`.
     pub fn install(&self, package: &Path, files: &[PathBuf], options: &str) -> Result<System> {
+        let files = [files, &[package.to_owned()]].concat();
+        self.system("system", &files, options, |root| {
+            eprintln!("Installing swarm on the disk of the virtual machines");
+            let package = Path::new("/root").join(package.file_name().context("a file name")?);
+            run(Command::new("chroot")
+                .arg(root)
+                .args(["dpkg", "--install"])
+                .arg(package))?;
+            let settings = format!("SWARMD_OPTIONS=\"{options}\"\n");
+            Ok(fs::write(root.join("etc/default/swarmd"), settings)?)
+        })
+    }
+
+    /// A system without swarm, as a cloud or a Vagrant box provides it. Copies `files` to `/root`.
+    pub fn fresh(&self, files: &[PathBuf]) -> Result<System> {
+        self.system("fresh", files, FRESH, |root| {
+            run(Command::new("chroot").arg(root).args(["sh", "-euc", FRESH]))?;
+            for name in SECRETS {
+                fs::rename(root.join("tmp").join(name), root.with_file_name(name))?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Creates a disk with `files` in `/root`. The result of `change` depends on them and on `settings`.
+    fn system(
+        &self,
+        name: &str,
+        files: &[PathBuf],
+        settings: &str,
+        change: impl FnOnce(&Path) -> Result<()>,
+    ) -> Result<System> {
         let mut inputs = vec![
             self.archive.as_os_str().as_encoded_bytes().to_vec(),
-            options.into(),
+            settings.into(),
         ];
-        for file in [package]
-            .into_iter()
-            .chain(files.iter().map(PathBuf::as_path))
-        {
+        for file in files {
             inputs.push(fs::read(file).with_context(|| file.display().to_string())?);
         }
         let parent = self
             .archive
             .parent()
             .context("the archive has a directory")?;
-        let name = format!("{}-system", self.release.name);
+        let name = format!("{}-{name}", self.release.name);
         let dir = keep(parent, &name, &inputs, |dir| {
-            eprintln!("Installing swarm on the disk of the virtual machines");
             let root = dir.join("root");
             fs::create_dir_all(&root)?;
             run(Command::new("tar")
@@ -148,15 +182,8 @@ impl Base {
                 .arg(&self.archive)
                 .arg("-C")
                 .arg(&root))?;
-            let home = root.join("root");
-            run(Command::new("cp").arg(package).args(files).arg(home))?;
-            let package = Path::new("/root").join(package.file_name().context("a file name")?);
-            run(Command::new("chroot")
-                .arg(&root)
-                .args(["dpkg", "--install"])
-                .arg(package))?;
-            let settings = format!("SWARMD_OPTIONS=\"{options}\"\n");
-            fs::write(root.join("etc/default/swarmd"), settings)?;
+            run(Command::new("cp").args(files).arg(root.join("root")))?;
+            change(&root)?;
             for name in [KERNEL, INITRD] {
                 // Links to the files of the installed kernel.
                 fs::copy(root.join(name), dir.join(name))?;
@@ -188,6 +215,12 @@ const KERNEL: &str = "vmlinuz";
 const INITRD: &str = "initrd.img";
 
 impl System {
+    /// Contains the disk. That of [`Base::fresh`] also has `ssh.key` for the user `vagrant`, and
+    /// `server.key` and `server.crt`, which the machines trust for the address of the hub.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     pub(super) fn disk(&self) -> PathBuf {
         self.dir.join(DISK)
     }
@@ -217,7 +250,7 @@ impl System {
 }
 
 /// Creates a file or directory from these inputs unless it exists. Removes the one from other inputs.
-fn keep(
+pub(super) fn keep(
     dir: &Path,
     name: &str,
     inputs: &[impl AsRef<[u8]>],

@@ -12,27 +12,30 @@ const SYSTEM_PACKAGES: &str = "openrc,iproute2,kmod,procps";
 /// The releases that `test --all` does not boot: systemd 247 and 257, and AppArmor 2.13 and 4.1.
 const RELEASES: [&str; 2] = ["bullseye", "trixie"];
 
-#[test]
-fn installation_upgrade_and_removal() {
+/// The directory of the programs, if this machine can run a test with them. Otherwise prints why not.
+fn programs_for_root() -> Option<PathBuf> {
     if std::fs::metadata("/proc/self").unwrap().uid() != 0 {
         println!("skipped: needs root");
-        return;
-    }
-    if !has("mmdebstrap") {
-        return;
+        return None;
     }
     // target/<triple>/<profile>/deps/<test>
     let exe = std::env::current_exe().unwrap();
     let beside = exe.ancestors().nth(2).unwrap().to_owned();
     let programs = std::env::var_os(BIN_DIR_VAR).map_or(beside, PathBuf::from);
-    if let Some(missing) = PROGRAMS
-        .iter()
-        .chain(&["web"])
-        .find(|name| !programs.join(name).exists())
-    {
+    let mut names = PROGRAMS.iter().chain(&DEMO_PROGRAMS);
+    if let Some(missing) = names.find(|name| !programs.join(name).exists()) {
         println!("missing: {missing} is not built; run `cargo xtask test`");
-        return;
+        return None;
     }
+    Some(programs)
+}
+
+#[test]
+fn installation_upgrade_and_removal() {
+    let Some(programs) = programs_for_root().filter(|_| has("mmdebstrap")) else {
+        return;
+    };
+    let exe = std::env::current_exe().unwrap();
     let system = exe.ancestors().nth(4).unwrap().join("debian-openrc.tar");
     if let Err(error) = create_system(&system) {
         println!("missing: cannot create a Debian system: {error:#}");
@@ -94,6 +97,73 @@ fn create_system(archive: &Path) -> Result<()> {
         .arg(&incomplete);
     output(&mut create)?;
     Ok(std::fs::rename(&incomplete, archive)?)
+}
+
+/// Runs `deploy/build.sh` in the system `root`, with the network of this host for its downloads.
+const BUILD_IN_ROOT: &str = r#"
+    tar -czf root/sources.tar.gz --exclude=./target --exclude=./.git -C "$SOURCES" .
+    cp "$SOURCES/deploy/build.sh" root
+    # A proxy between this host and the crates can have its own authority.
+    cp /etc/ssl/certs/ca-certificates.crt root/authorities.crt
+    mount -t proc proc root/proc
+    mount --bind -o ro "$PROGRAMS" root/mnt
+    chroot root env -i HOME=/root PATH=/usr/sbin:/usr/bin CARGO_HTTP_CAINFO=/authorities.crt \
+        $SETTINGS sh /build.sh /sources.tar.gz /dist 2>&1
+    cd root/dist
+    sha256sum --check swarmd-*.sha256
+    tar -xzf swarmd-*.tar.gz -C ../..
+    ls . ../var/tmp"#;
+
+/// Debian's Rust compiles xtask, which packs the programs of the tests. With `COMPILE=1`, it also
+/// compiles the programs, which takes as long as all other tests.
+#[test]
+fn build_script_creates_an_archive_whose_demo_runs() {
+    let Some(programs) = programs_for_root().filter(|_| has("mmdebstrap")) else {
+        return;
+    };
+    let directory = Directory::new("build");
+    let mut create = Command::new("mmdebstrap");
+    create.args(["--quiet", "--variant=apt", "--dpkgopt=force-unsafe-io"]);
+    if let Err(error) = output(create.arg("bookworm").arg(directory.0.join("root"))) {
+        println!("missing: cannot create a Debian system: {error:#}");
+        return;
+    }
+    let settings = match std::env::var_os("COMPILE") {
+        Some(_) => String::new(),
+        None => format!("{BIN_DIR_VAR}=/mnt"),
+    };
+    let mut build = Command::new("unshare");
+    build.args(["--mount", "--pid", "--fork", "--kill-child"]);
+    build
+        .args(["sh", "-ec", BUILD_IN_ROOT])
+        .current_dir(&directory.0);
+    build
+        .env("SOURCES", build::root())
+        .env("PROGRAMS", programs);
+    let log = successful(build.env("SETTINGS", settings));
+    assert!(log.contains(" minutes\n"), "{log}");
+    let name = format!(
+        "swarmd-{}-{}",
+        env!("CARGO_PKG_VERSION"),
+        release().architecture
+    );
+    let files = format!(".:\n{name}.tar.gz\n{name}.tar.gz.sha256\n\n../var/tmp:\n");
+    assert!(log.ends_with(&files), "{log}");
+
+    let mut demo = Command::new(directory.0.join(name).join("demo"));
+    let log = successful(
+        demo.env_clear()
+            .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"),
+    );
+    assert!(log.contains("All services kept running."), "{log}");
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn successful(command: &mut Command) -> String {
+    let result = command.output().unwrap();
+    let [output, errors] = [&result.stdout, &result.stderr].map(|it| String::from_utf8_lossy(it));
+    assert!(result.status.success(), "{output}{errors}");
+    output.into_owned()
 }
 
 #[test]
@@ -186,19 +256,6 @@ fn vagrantfile_is_valid() {
     } else {
         &["validate", "-p"]
     });
-}
-
-#[test]
-fn vagrant_machines_join_once() {
-    if !has("ruby") {
-        return;
-    }
-    let mut ruby = Command::new("ruby");
-    ruby.arg("xtask/src/dist/vagrant_test.rb")
-        .arg("./deploy/vagrant/Vagrantfile")
-        .current_dir(build::root())
-        .env("SWARM_ARCHIVE", "/swarmd.tar.gz");
-    output(&mut ruby).unwrap();
 }
 
 #[test]

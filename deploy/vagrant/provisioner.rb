@@ -1,0 +1,130 @@
+# The provisioner `swarm`: installs swarm on a machine, and adds it to the swarm of the first machine.
+
+require "fileutils"
+require "shellwords"
+require "tmpdir"
+
+module Swarm
+  ROOT = File.expand_path("../..", __dir__)
+  DIST = File.join(ENV.fetch("CARGO_TARGET_DIR", File.join(ROOT, "target")), "dist")
+
+  # The file or URL of the archive, or nil if it has to be built.
+  def self.archive
+    return ENV["SWARM_ARCHIVE"] unless ENV.fetch("SWARM_ARCHIVE", "").empty?
+
+    cpu = RbConfig::CONFIG["host_cpu"].match?(/arm|aarch/) ? "aarch64" : "x86_64"
+    Dir[File.join(DIST, "swarmd-*-#{cpu}.tar.gz")].max_by { |file| File.mtime(file) }
+  end
+
+  class Error < Vagrant::Errors::VagrantError
+    def initialize(text)
+      @text = text
+      super()
+    end
+
+    def error_message = @text
+  end
+
+  class Config < Vagrant.plugin("2", :config)
+    # The address and role of this machine, and the name and address of the first one.
+    attr_accessor :address, :role, :first, :first_address
+  end
+
+  class Provisioner < Vagrant.plugin("2", :provisioner)
+    # Contains the files of one run. /tmp can be in memory.
+    WORK = "/var/tmp/swarm-provision".freeze
+
+    def provision
+      check_archive(Swarm.archive) if Swarm.archive
+      guest.sudo("rm -rf #{WORK}")
+      guest.execute("mkdir -m 700 #{WORK}")
+      begin
+        install(Swarm.archive || build)
+      ensure
+        guest.sudo("rm -rf #{WORK}", error_check: false)
+      end
+    end
+
+    private
+
+    def guest = machine.communicate
+
+    def check_archive(archive)
+      if archive.include?("://")
+        raise Error, "SWARM_ARCHIVE=#{archive} is not valid: use an https URL" unless archive.start_with?("https://")
+      elsif (missing = [archive, "#{archive}.sha256"].find { |file| !File.file?(file) })
+        raise Error, "#{missing}: no such file"
+      end
+    end
+
+    # Runs a script as root and shows its output.
+    def run(script)
+      status = guest.sudo(script, error_check: false) do |_, text|
+        machine.ui.detail(text.chomp) unless text.strip.empty?
+      end
+      raise Error, "failed to provision #{machine.name}: correct the above, and run `vagrant provision`" if status != 0
+    end
+
+    # Builds the archive in this machine, and returns its file on the host.
+    def build
+      machine.ui.info("No archive in #{DIST}: building it once. Set SWARM_ARCHIVE to use a finished one.")
+      FileUtils.mkdir_p(DIST)
+      Dir.mktmpdir("incomplete", DIST) do |dir|
+        sources = File.join(dir, "sources.tar.gz")
+        excluded = %w[./target ./.git ./deploy/vagrant/.vagrant].map { |path| "--exclude=#{path}" }
+        # Otherwise, macOS adds a file with attributes for each file.
+        system({ "COPYFILE_DISABLE" => "1" }, "tar", "-czf", sources, *excluded, "-C", ROOT, ".") ||
+          raise(Error, "failed to pack the sources in #{ROOT}")
+        guest.upload(sources, "#{WORK}/sources.tar.gz")
+        guest.upload(File.join(ROOT, "deploy/build.sh"), "#{WORK}/build.sh")
+        run("sh #{WORK}/build.sh #{WORK}/sources.tar.gz #{WORK}/dist < /dev/null")
+        name = output(machine, "cd #{WORK}/dist && echo swarmd-*.tar.gz")
+        # The archive appears last, and only if it is complete.
+        ["#{name}.sha256", name].each do |file|
+          guest.download("#{WORK}/dist/#{file}", File.join(dir, file))
+          File.rename(File.join(dir, file), File.join(DIST, file))
+        end
+        machine.ui.info("Kept #{File.join(DIST, name)} for other machines. Remove it to build again.")
+        File.join(DIST, name)
+      end
+    end
+
+    def install(archive)
+      unless archive.include?("://")
+        guest.upload(archive, "#{WORK}/swarm.tar.gz")
+        guest.upload("#{archive}.sha256", "#{WORK}/swarm.tar.gz.sha256")
+        archive = "#{WORK}/swarm.tar.gz"
+      end
+      guest.upload(File.join(ROOT, "deploy/install.sh"), "#{WORK}/install.sh")
+      variables = { SWARM_ARCHIVE: archive, SWARM_ARGS: "--advertise-addr #{config.address}", **membership }
+      run("#{variables.map { |name, value| "#{name}=#{value.shellescape}" }.join(" ")} sh #{WORK}/install.sh")
+    end
+
+    # The variables with which install.sh initializes or joins the swarm.
+    def membership
+      return { SWARM_INIT: "1" } if machine.name.to_s == config.first
+      # A member needs no token, so the first machine can be off.
+      return {} if guest.test("test -e /var/lib/swarmd/swarm.json", sudo: true)
+
+      first = machine.env.machine(config.first.to_sym, machine.provider_name)
+      raise Error, "#{machine.name} cannot join: run `vagrant up #{first.name}` first" unless first.state.id == :running
+
+      token = output(first, "swarmctl join-token -q #{config.role}")
+      # The command reaches the shell through its standard input, not as an argument.
+      run("(umask 077; printf %s #{token.shellescape} > #{WORK}/token)")
+      { SWARM_JOIN: config.first_address, SWARM_TOKEN_FILE: "#{WORK}/token" }
+    end
+
+    def output(machine, script)
+      output = +""
+      machine.communicate.sudo(script) { |type, text| output << text if type == :stdout }
+      output.strip
+    end
+  end
+
+  class Plugin < Vagrant.plugin("2")
+    name "swarm"
+    config(:swarm, :provisioner) { Config }
+    provisioner(:swarm) { Provisioner }
+  end
+end

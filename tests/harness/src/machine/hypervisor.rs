@@ -1,0 +1,89 @@
+//! A computer with Vagrant and libvirt. It is a Debian system of its own, so that this host gets neither
+//! libvirt's services nor its networks. It needs the namespaces of [`super::isolate`], and ends with them.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use test_machine::{run, wait_for};
+
+use super::KERNEL_OPTIONS;
+use super::system::{RELEASES, System, keep};
+
+const PACKAGES: &str = "vagrant,vagrant-libvirt,libvirt-daemon-system,libvirt-clients,qemu-system-x86,\
+                        qemu-utils,dnsmasq-base,iproute2,iptables,openssh-client,procps,tini";
+
+/// The name of the box.
+const BOX: &str = "debian";
+
+/// Timeout of a command, for `timeout`.
+const COMMAND_MAX: &str = "25m";
+
+/// Creates the system in `dir` unless it exists.
+pub fn download(dir: &Path) -> Result<PathBuf> {
+    keep(dir, "hypervisor", &[PACKAGES], |to| {
+        eprintln!("Creating a Debian system with Vagrant and libvirt: about a minute");
+        let mut create = Command::new("mmdebstrap");
+        create.args(["--quiet", "--variant=essential", "--format=directory"]);
+        create.args(["--dpkgopt=force-unsafe-io", "--include", PACKAGES]);
+        run(create.arg(RELEASES[0].name).arg(to)).map(drop)
+    })
+}
+
+/// A running libvirt, and Vagrant with a box.
+pub struct Hypervisor {
+    root: PathBuf,
+}
+
+impl Hypervisor {
+    /// Starts a copy of a system from [`download`] in `dir`, and makes a box from the disk of `guest`.
+    pub fn start(system: &Path, guest: &System, dir: &Path) -> Result<Self> {
+        let root = dir.join("hypervisor");
+        let mut prepare = Command::new("sh");
+        prepare.args(["-euc", include_str!("hypervisor.sh"), "hypervisor.sh"]);
+        run(prepare
+            .args([system, &root, guest.dir()])
+            .arg(KERNEL_OPTIONS))?;
+        let hypervisor = Self { root };
+        // libvirt waits until a stopped QEMU has been reaped, which the test does not do as PID 1.
+        hypervisor.run("setsid -f tini -s libvirtd > /libvirtd.log 2>&1")?;
+        wait_for("libvirt", || {
+            let answer = hypervisor.run("virsh uri");
+            Ok(answer.map_err(|error| error.to_string()))
+        })?;
+        hypervisor.run(&format!(
+            "vagrant box add {BOX} /debian.box; rm /debian.box"
+        ))?;
+        Ok(hypervisor)
+    }
+
+    /// The root directory.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Runs a shell script, which ends at the first error, and returns its output and error output.
+    pub fn run(&self, script: &str) -> Result<String> {
+        // Programs that remain would keep a pipe open.
+        let path = self.root.join("command.log");
+        let log = File::create(&path)?;
+        let mut command = Command::new("chroot");
+        command.arg(&self.root).env_clear().envs([
+            ("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"),
+            ("HOME", "/root"),
+            ("LANG", "C.UTF-8"),
+            ("VAGRANT_CHECKPOINT_DISABLE", "1"),
+            ("SWARM_BOX", BOX),
+        ]);
+        command.args(["timeout", COMMAND_MAX, "sh", "-ec", script]);
+        command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log);
+        let status = command.status().context("failed to run chroot")?;
+        let output = String::from_utf8_lossy(&fs::read(path)?).into_owned();
+        ensure!(status.success(), "{script}: {status}\n{output}");
+        Ok(output)
+    }
+}

@@ -1,0 +1,149 @@
+//! `curl URL/install.sh | sudo sh` on a machine without swarm, from a release on a server of the test.
+
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Result, bail, ensure};
+use harness::image::WEB_PORT;
+use harness::machine::Machine;
+use harness::machine::system::System;
+use harness::server::Server;
+use harness::{eventually, run};
+
+use crate::cluster::{CHANGE_MAX, report};
+
+/// The server of the release, on the hub. `cargo xtask` puts it into the installer.
+pub(crate) const SERVER: &str = "10.0.0.254";
+
+/// The input of tests that start without swarm.
+pub(crate) struct Fresh {
+    pub(crate) system: System,
+    /// The directory of the release.
+    pub(crate) site: PathBuf,
+    /// The system with Vagrant, if a selected test needs it.
+    pub(crate) hypervisor: Option<Result<PathBuf>>,
+    /// For temporary files.
+    pub(crate) dir: PathBuf,
+}
+
+impl Fresh {
+    /// Serves a directory with HTTPS.
+    pub(crate) fn serve(&self, site: &Path) -> Result<Server> {
+        let (site, keys) = (site.display(), self.system.dir().display());
+        let line = format!(
+            "cd '{site}' && openssl s_server -WWW -accept {SERVER}:443 \
+             -cert '{keys}/server.crt' -key '{keys}/server.key'"
+        );
+        let server = Server::start(&self.dir, "server", &line)?;
+        eventually("the server", || {
+            Ok(TcpStream::connect((SERVER, 443)).is_ok())
+        })?;
+        Ok(server)
+    }
+}
+
+/// Turns the release into a later one, in which one file differs.
+const NEXT_RELEASE: &str = "
+    tar -xzf swarmd-*.tar.gz
+    rm swarmd-*.tar.gz*
+    next=swarmd-99.0.0-$(uname -m)
+    mv swarmd-* $next
+    echo '# next release' >> $next/root/etc/sysctl.d/60-swarmd.conf
+    tar -c $next | gzip -1 > $next.tar.gz
+    sha256sum $next.tar.gz > SHA256SUMS
+    openssl dgst -sha256 -sign \"$1/../release.key\" -out SHA256SUMS.sig SHA256SUMS";
+
+/// Signs the release with another key, and offers that key.
+const OTHER_KEY: &str = "
+    openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out other.key
+    openssl pkey -in other.key -pubout -out release.pub
+    openssl dgst -sha256 -sign other.key -out SHA256SUMS.sig SHA256SUMS";
+
+pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Result<()> {
+    let site = fresh.dir.join("site");
+    std::fs::create_dir(&site)?;
+    // Offers the release with changes.
+    let publish = |change: &str| {
+        let script = format!("rm -rf ./*; cp \"$1\"/* .; {change}");
+        let mut shell = Command::new("sh");
+        run(shell
+            .current_dir(&site)
+            .args(["-ec", &script, "sh"])
+            .arg(&fresh.site))
+    };
+    let _server = fresh.serve(&site)?;
+    // The machines of the cluster have the first numbers.
+    let mut machine = Machine::new(4, &fresh.system, &fresh.dir)?;
+    machine.power_on()?;
+    machine.wait_booted()?;
+    let download = format!("curl -fsSL https://{SERVER}/install.sh");
+    let install = format!("su - vagrant -c '{download} | sudo sh' 2>&1");
+    publish("")?;
+    machine.wait_until(&download, CHANGE_MAX)?;
+
+    let files = "find /etc /usr/local /var/lib /tmp -path /var/lib/sudo -prune -o -print | sort";
+    let before = machine.run(files)?;
+    let on_other_machine = format!("{{ echo 'uname() {{ echo riscv64; }}'; {download}; }} | sh");
+    expect_error(
+        &machine,
+        &on_other_machine,
+        "no archive for this machine (riscv64)",
+    )?;
+    for (change, message) in [
+        ("truncate -s -2 install.sh", "Syntax error"),
+        ("echo >> SHA256SUMS", "is not signed"),
+        (
+            "truncate -s 1M swarmd-*.tar.gz",
+            "download the archive again",
+        ),
+    ] {
+        publish(change)?;
+        expect_error(&machine, &install, message)?;
+    }
+    ensure!(
+        machine.run(files)? == before,
+        "a failed installation left files"
+    );
+
+    publish("")?;
+    let start = Instant::now();
+    let output = machine.run(&install)?;
+    report("curl | sudo sh", start);
+    ensure!(output.contains("and started the daemon"), "{output}");
+    machine.run(&format!(
+        "set -e
+         systemctl is-enabled swarmd
+         swarmctl init --dispatcher-heartbeat 5s
+         swarmctl image load /root/web.tar
+         swarmctl service create --quiet --name web --publish {WEB_PORT}:{WEB_PORT} web:1"
+    ))?;
+    let serves = || eventually("the service", || Ok(machine.fetch(WEB_PORT, "/").is_ok()));
+    serves()?;
+
+    // The installed script has the address and the key of its release.
+    publish(OTHER_KEY)?;
+    expect_error(
+        &machine,
+        "/usr/local/lib/swarmd/install.sh",
+        "is not signed",
+    )?;
+    let processes = || anyhow::Ok((machine.run("pidof swarmd")?, machine.run("pidof web")?));
+    let (daemon, container) = processes()?;
+    publish(NEXT_RELEASE)?;
+    machine.run(&install)?;
+    machine.run("grep 'next release' /etc/sysctl.d/60-swarmd.conf")?;
+    let after = processes()?;
+    ensure!(after.0 != daemon, "the upgrade kept the daemon");
+    ensure!(after.1 == container, "the upgrade replaced the container");
+    serves()
+}
+
+fn expect_error(machine: &Machine, script: &str, message: &str) -> Result<()> {
+    match machine.run(script) {
+        Ok(output) => bail!("{script} succeeded, but should report {message:?}: {output}"),
+        Err(error) if error.to_string().contains(message) => Ok(()),
+        Err(error) => Err(error.context(format!("expected {message:?}"))),
+    }
+}

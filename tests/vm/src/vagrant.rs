@@ -1,0 +1,158 @@
+//! `vagrant up` with libvirt, in a checkout without an archive.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use harness::image::WEB_PORT;
+use harness::machine;
+use harness::machine::hypervisor::Hypervisor;
+use harness::{run, wait_for};
+
+use crate::cluster::{CHANGE_MAX, report};
+use crate::installer::{Fresh, SERVER};
+
+/// Replaces `deploy/build.sh`, which would take a day with emulation, and has a test of its own. It
+/// checks what the build needs, and downloads the finished archive.
+const BUILD: &str = "
+    set -eux
+    tar -tzf \"$1\" | grep -x ./deploy/build.sh
+    [ \"$(tar -tzf \"$1\" | grep -c target)\" = 0 ]
+    [ \"$(nproc)\" = 2 ]
+    [ \"$(awk '/MemTotal/ { print $2 }' /proc/meminfo)\" -gt 3700000 ]
+    mkdir \"$2\"
+    cd \"$2\"
+    curl -fsS -O URL -O URL.sha256";
+
+pub(crate) fn vagrant_creates_a_swarm_that_heals(fresh: &mut Fresh) -> Result<()> {
+    let system = match fresh.hypervisor.take().context("Vagrant was downloaded")? {
+        Ok(system) => system,
+        Err(error) => {
+            println!("missing: cannot download Debian packages: {error:#} (Vagrant)");
+            return Ok(());
+        }
+    };
+    let server = fresh.serve(&fresh.site)?;
+    let archive = run(Command::new("sh")
+        .args(["-c", "echo swarmd-*.tar.gz"])
+        .current_dir(&fresh.site))?;
+    let archive = archive.trim();
+    let url = format!("https://{SERVER}/{archive}");
+    let host = Hypervisor::start(&system, &fresh.system, &fresh.dir)?;
+    let checkout = host.root().join("swarm");
+    create_checkout(&checkout, &url)?;
+    let vagrant = Vagrant(&host);
+
+    let output = vagrant.step("vagrant up")?;
+    ensure!(output.matches("building it once").count() == 1, "{output}");
+    let kept = checkout.join("target/dist").join(archive);
+    run(Command::new("cmp").arg(kept).arg(fresh.site.join(archive)))?;
+    // Emulated machines miss heartbeats every second.
+    vagrant.on_manager("sudo swarmctl update --dispatcher-heartbeat 5s")?;
+    vagrant.wait_for_nodes("manager-1 Ready worker-1 Ready worker-2 Ready")?;
+    vagrant.on_manager(&format!(
+        "sudo swarmctl image load /root/web.tar && sudo swarmctl service create --quiet --name web \
+         --replicas 3 --publish {WEB_PORT}:{WEB_PORT} web:1"
+    ))?;
+    vagrant.wait_for_tasks("uniq", "manager-1 worker-1 worker-2")?;
+    serves(&[11, 12, 13])?;
+
+    vagrant.step("vagrant halt -f worker-2")?;
+    let start = Instant::now();
+    vagrant.wait_for_nodes("manager-1 Ready worker-1 Ready worker-2 Down")?;
+    vagrant.wait_for_tasks("grep -cv worker-2", "3")?;
+    serves(&[11, 12])?;
+    report("three tasks on the other machines", start);
+
+    // The machine returns as the same node, and downloads its archive.
+    let downloads = || server.output().matches(&format!("{archive}\n")).count();
+    let before = downloads();
+    let output = vagrant.step(&format!(
+        "SWARM_ARCHIVE={url} vagrant up --provision worker-2"
+    ))?;
+    ensure!(output.contains("is already installed"), "{output}");
+    ensure!(downloads() == before + 1, "{}", server.output());
+    vagrant.wait_for_nodes("manager-1 Ready worker-1 Ready worker-2 Ready")?;
+    serves(&[13])?;
+
+    vagrant.step("vagrant destroy -f")?;
+    let left =
+        host.run("virsh -q list --all; virsh -q vol-list default | sed /vagrant_box_image/d")?;
+    ensure!(left.trim().is_empty(), "{left}");
+    Ok(())
+}
+
+/// Copies `deploy`, with a build that downloads `url`.
+fn create_checkout(checkout: &Path, url: &str) -> Result<()> {
+    std::fs::create_dir_all(checkout.join("target/debug"))?;
+    let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
+    run(Command::new("cp").args(["-r", deploy]).arg(checkout))?;
+    // The developer's own machines.
+    run(Command::new("rm")
+        .arg("-rf")
+        .arg(checkout.join("deploy/vagrant/.vagrant")))?;
+    Ok(std::fs::write(
+        checkout.join("deploy/build.sh"),
+        BUILD.replace("URL", url),
+    )?)
+}
+
+/// Waits until these machines answer several requests in a row at the published port.
+fn serves(machines: &[u8]) -> Result<()> {
+    for &number in machines {
+        let address = IpAddr::from([192, 168, 56, number]);
+        wait_for("the published port", || {
+            let answers = (0..6).try_for_each(|_| machine::fetch(address, WEB_PORT, "/").map(drop));
+            Ok(answers.map_err(|error| format!("{error:#}")))
+        })?;
+    }
+    Ok(())
+}
+
+/// Runs commands in the directory of the Vagrantfile.
+struct Vagrant<'a>(&'a Hypervisor);
+
+impl Vagrant<'_> {
+    fn run(&self, command: &str) -> Result<String> {
+        self.0.run(&format!("cd /swarm/deploy/vagrant; {command}"))
+    }
+
+    /// Runs a command and prints its duration.
+    fn step(&self, command: &str) -> Result<String> {
+        let start = Instant::now();
+        let output = self.run(command)?;
+        report(command, start);
+        Ok(output)
+    }
+
+    fn on_manager(&self, script: &str) -> Result<()> {
+        let script = script.replace('\'', "'\\''");
+        self.run(&format!("vagrant ssh manager-1 -c '{script}' -- -T"))
+            .map(drop)
+    }
+
+    /// Waits until a command prints these words. The machine repeats it, because Vagrant starts slowly.
+    fn wait_for(&self, command: &str, words: &str) -> Result<()> {
+        self.on_manager(&format!(
+            "until [ \"$({command} | xargs)\" = '{words}' ]; do
+                 [ $SECONDS -lt {} ] || {{ sudo swarmctl node ls; sudo swarmctl service ps web; exit 1; }}
+                 sleep 1
+             done",
+            CHANGE_MAX.as_secs()
+        ))
+    }
+
+    fn wait_for_nodes(&self, expected: &str) -> Result<()> {
+        let list = "sudo swarmctl node ls --format '{{.Hostname}} {{.Status}}' | sort";
+        self.wait_for(list, expected)
+    }
+
+    /// `filter` receives the sorted nodes of the running tasks.
+    fn wait_for_tasks(&self, filter: &str, expected: &str) -> Result<()> {
+        let list = "sudo swarmctl service ps web --filter desired-state=running \
+                    --format '{{.Node}} {{.CurrentState}}' | awk '$2 == \"Running\" { print $1 }' | sort";
+        self.wait_for(&format!("{list} | {filter}"), expected)
+    }
+}

@@ -1,0 +1,254 @@
+//! `release`: the files of `dist` with signed checksums and the installer, for any web server.
+//!
+//! The directory is flat, because release pages have no subdirectories. The signature is ECDSA, which
+//! every version of `openssl` verifies; Debian and Ubuntu install that program together with curl.
+
+use std::collections::BTreeSet;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::{ARCHITECTURES, Release, output, tree};
+use crate::build::{self, BIN_DIR_VAR};
+use crate::packages;
+
+/// The name of the directory with the results. Cargo uses `release`.
+const OUTPUT: &str = "release-site";
+
+/// The default key, in the home directory. A key in `target` would be lost with `cargo clean`.
+const KEY: &str = ".config/swarm/release.key";
+
+/// Parts of the programs that are not crates.
+const LINKED: &str = "\
+GNU C Library, linked statically: LGPL-2.1-or-later
+GCC runtime library, linked statically: GPL-3.0-or-later WITH GCC-exception-3.1
+Rust standard library: MIT OR Apache-2.0
+";
+
+/// The address of a release, and the key that signs it.
+pub(super) struct Site {
+    url: String,
+    key: PathBuf,
+    public_key: String,
+}
+
+/// Runs `release --url URL [--key FILE]`.
+pub(crate) fn run(options: &[&str]) -> Result<()> {
+    let (url, key) = parse(options)?;
+    packages::install(packages::RELEASE);
+    let key = key.map_or_else(default_key, |file| Ok(file.into()))?;
+    let site = Site::new(url, &key)?;
+    let directory = super::target_directory()?.join(OUTPUT);
+    site.write(&directory, |directory| {
+        for architecture in ARCHITECTURES {
+            let release = site.release(architecture)?;
+            match obstacle(&release) {
+                Some(reason) => eprintln!("skipped: {architecture} needs {reason}"),
+                None => drop(super::create(&release, directory)?),
+            }
+        }
+        Ok(())
+    })?;
+    super::print_sizes(&files(&directory)?)?;
+    println!("Upload these files to {url}. Then this command installs or upgrades swarm:");
+    println!("    curl -fsSL {url}/install.sh | sudo sh");
+    Ok(())
+}
+
+/// Writes a release of the programs of the tests below `parent`, and returns its directory.
+pub(crate) fn for_tests(programs: &Path, parent: &Path, url: &str) -> Result<PathBuf> {
+    let key = parent.join("release.key");
+    create_key(&key)?;
+    let site = Site::new(url, &key)?;
+    let release = Release {
+        compression: 1,
+        is_archive_only: true,
+        ..site.release(std::env::consts::ARCH)?
+    };
+    let directory = parent.join(OUTPUT);
+    site.write(&directory, |to| {
+        super::pack(programs, to, &release).map(drop)
+    })?;
+    Ok(directory)
+}
+
+/// Returns the URL and the file of the key.
+pub(super) fn parse<'a>(mut options: &[&'a str]) -> Result<(&'a str, Option<&'a str>)> {
+    let (mut url, mut key) = (None, None);
+    while let [option, rest @ ..] = options {
+        let (name, value, rest) = match (option.split_once('='), rest) {
+            (Some((name, value)), _) => (name, Some(value), rest),
+            (None, [value, rest @ ..]) => (*option, Some(*value), rest),
+            (None, []) => (*option, None, rest),
+        };
+        let setting = match name {
+            "--url" => &mut url,
+            "--key" => &mut key,
+            _ => bail!("unknown option {name:?}: valid are --url URL and --key FILE"),
+        };
+        *setting = Some(value.with_context(|| format!("{name} needs a value"))?);
+        options = rest;
+    }
+    let url = url.context("release needs --url URL, the address at which its files will be")?;
+    let base = url.trim_end_matches('/');
+    // The rule of the installer.
+    let is_local = base == "http://127.0.0.1"
+        || ["http://127.0.0.1:", "http://127.0.0.1/"]
+            .iter()
+            .any(|start| base.starts_with(start));
+    // Users paste the URL into a shell, and the installer appends file names to it.
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._~:/%+=".contains(it);
+    ensure!(
+        (base.starts_with("https://") || is_local) && base.chars().all(is_plain),
+        "--url {url:?} is not valid: use the https URL of a directory without a query, or \
+         http://127.0.0.1:PORT for a trial"
+    );
+    Ok((base, key))
+}
+
+fn default_key() -> Result<PathBuf> {
+    let home = std::env::home_dir().context("there is no home directory: use --key FILE")?;
+    let key = home.join(KEY);
+    if create_key(&key)? {
+        let key = key.display();
+        eprintln!("Created {key}. Keep it: installed machines only accept releases with this key");
+    }
+    Ok(key)
+}
+
+/// Creates a private key unless the file exists. Returns whether it is new.
+pub(super) fn create_key(file: &Path) -> Result<bool> {
+    if file.exists() {
+        return Ok(false);
+    }
+    let directory = file.parent().context("a key has a directory")?;
+    let created = DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory);
+    created.with_context(|| directory.display().to_string())?;
+    let mut create = Command::new("openssl");
+    create.args(["genpkey", "-algorithm", "EC", "-pkeyopt"]);
+    // Only the owner can read the file.
+    output(create.args(["ec_paramgen_curve:P-256", "-out"]).arg(file))?;
+    Ok(true)
+}
+
+/// The missing requirement for a build of this architecture.
+fn obstacle(release: &Release) -> Option<String> {
+    if !release.is_foreign() {
+        return None;
+    }
+    if std::env::var_os(BIN_DIR_VAR).is_some() {
+        return Some(format!("a run without {BIN_DIR_VAR}"));
+    }
+    if release.architecture != "aarch64" {
+        return Some("a machine of this architecture".to_owned());
+    }
+    let target = release.target();
+    let mut rustc = Command::new("rustc");
+    let library = output(rustc.args(["--print", "target-libdir", "--target", &target]));
+    let is_installed = library.is_ok_and(|path| Path::new(path.trim()).exists());
+    (!is_installed).then(|| format!("`rustup target add {target}`"))
+}
+
+impl Site {
+    /// Fails unless the key can sign: the build that follows takes long.
+    pub(super) fn new(url: &str, key: &Path) -> Result<Self> {
+        let openssl = |arguments: &[&str]| {
+            let result = output(Command::new("openssl").args(arguments).arg(key));
+            let key = key.display();
+            result.with_context(|| format!("{key} is not a private ECDSA or RSA key in PEM format"))
+        };
+        // `output` gives it an empty input.
+        openssl(&["dgst", "-sha256", "-hex", "-sign"])?;
+        Ok(Self {
+            url: url.to_owned(),
+            key: key.to_owned(),
+            public_key: openssl(&["pkey", "-pubout", "-in"])?,
+        })
+    }
+
+    /// The archive has the same installer as the site, so its installed copy upgrades the machine.
+    fn release(&self, architecture: &str) -> Result<Release> {
+        let mut release = Release::new(architecture)?;
+        for (name, value) in [("URL", &self.url), ("KEY", &self.public_key)] {
+            let empty = format!("\nRELEASE_{name}=''\n");
+            ensure!(
+                release.installer.contains(&empty),
+                "install.sh lacks {empty:?}"
+            );
+            let filled = format!("\nRELEASE_{name}='{}'\n", value.trim());
+            release.installer = release.installer.replace(&empty, &filled);
+        }
+        Ok(release)
+    }
+
+    /// Replaces `directory` with a release of the files that `pack` creates. After a failure, the
+    /// previous release remains.
+    pub(super) fn write(
+        &self,
+        directory: &Path,
+        pack: impl FnOnce(&Path) -> Result<()>,
+    ) -> Result<()> {
+        let new = directory.with_extension("incomplete");
+        remove(&new)?;
+        let installer = self.release(std::env::consts::ARCH)?.installer;
+        tree::create(&new.join("install.sh"), installer.as_bytes(), 0o755)?;
+        tree::create(&new.join("release.pub"), self.public_key.as_bytes(), 0o644)?;
+        tree::create(
+            &new.join("DEPENDENCIES.txt"),
+            dependencies()?.as_bytes(),
+            0o644,
+        )?;
+        pack(&new)?;
+
+        let files = files(&new)?;
+        let names = files.iter().filter_map(|file| file.file_name());
+        let names = names.filter(|name| !name.as_encoded_bytes().ends_with(b".sha256"));
+        let sums = output(Command::new("sha256sum").current_dir(&new).args(names))?;
+        tree::create(&new.join("SHA256SUMS"), sums.as_bytes(), 0o644)?;
+        let mut sign = Command::new("openssl");
+        sign.args(["dgst", "-sha256", "-sign"]).arg(&self.key);
+        sign.arg("-out").arg(new.join("SHA256SUMS.sig"));
+        output(sign.arg(new.join("SHA256SUMS")))?;
+        remove(directory)?;
+        Ok(std::fs::rename(new, directory)?)
+    }
+}
+
+/// One line for each crate in the programs that is not ours, with its version and license.
+fn dependencies() -> Result<String> {
+    let mut list = build::cargo("tree");
+    list.args(["--locked", "--edges", "normal,no-proc-macro"]);
+    list.args(["--prefix", "none", "--format", "{p}: {l}"]);
+    let list = output(list.args(super::package_options()))?;
+    let own = format!("({}", build::root().display());
+    let lines = list.lines().map(|line| line.trim_end_matches(" (*)"));
+    let lines = lines.filter(|line| !line.is_empty() && !line.contains(&own));
+    let mut text = LINKED.to_owned();
+    for line in lines.collect::<BTreeSet<_>>() {
+        ensure!(!line.trim_end().ends_with(':'), "{line} names no license");
+        text += line;
+        text += "\n";
+    }
+    Ok(text)
+}
+
+/// The sorted files of a directory.
+fn files(directory: &Path) -> Result<Vec<PathBuf>> {
+    let entries = std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path()));
+    let mut files = entries.collect::<Result<Vec<_>>>()?;
+    files.sort();
+    Ok(files)
+}
+
+fn remove(directory: &Path) -> Result<()> {
+    if directory.exists() {
+        std::fs::remove_dir_all(directory).with_context(|| directory.display().to_string())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Tests of the directory of a release and of its installer. `tests/vm` installs from it.
+
+use std::os::unix::fs::PermissionsExt as _;
+
+use super::site::{self, Site};
+use super::*;
+
+#[test]
+fn release_needs_a_plain_https_url() {
+    let parsed = site::parse(&["--key=k", "--url", "https://example.org/v1/"]).unwrap();
+    assert_eq!(parsed, ("https://example.org/v1", Some("k")));
+    assert!(site::parse(&["--url=http://127.0.0.1:8000"]).is_ok());
+    for (options, message) in [
+        (&[][..], "needs --url"),
+        (&["--url"], "needs a value"),
+        (&["aarch64"], "unknown option"),
+        (&["--url", "https://"], "not valid"),
+        (&["--url", "http://example.org"], "not valid"),
+        (&["--url", "http://127.0.0.1.example.org"], "not valid"),
+        (&["--url", "https://example.org/a?b"], "not valid"),
+        (&["--url", "https://example.org/it's"], "not valid"),
+    ] {
+        let error = site::parse(options).unwrap_err().to_string();
+        assert!(error.contains(message), "{options:?}: {error}");
+    }
+}
+
+#[test]
+fn release_is_signed_and_lists_licenses() {
+    if Command::new("openssl").arg("version").output().is_err() {
+        println!("missing: needs openssl");
+        return;
+    }
+    let directory = Directory::new("site");
+    let (key, files) = (directory.0.join("key"), directory.0.join("files"));
+    assert!(site::create_key(&key).unwrap());
+    assert!(!site::create_key(&key).unwrap());
+    assert_eq!(key.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    let site = Site::new("https://example.org/v1", &key).unwrap();
+    let write = |name: &str| site.write(&files, |to| tree::create(&to.join(name), b"a", 0o644));
+    write("old.deb").unwrap();
+    write("new.deb").unwrap();
+    assert!(site.write(&files, |_| bail!("the build failed")).is_err());
+
+    let verify = "openssl dgst -sha256 -verify release.pub -signature SHA256SUMS.sig SHA256SUMS
+                  LC_ALL=C sha256sum --check SHA256SUMS";
+    let verified = output(Command::new("sh").args(["-ec", verify]).current_dir(&files)).unwrap();
+    let names = "DEPENDENCIES.txt: OK\ninstall.sh: OK\nnew.deb: OK\nrelease.pub: OK\n";
+    assert_eq!(verified, format!("Verified OK\n{names}"));
+    let read = |name: &str| std::fs::read_to_string(files.join(name)).unwrap();
+    assert!(read("install.sh").contains("RELEASE_URL='https://example.org/v1'"));
+    assert!(read("install.sh").contains(read("release.pub").trim()));
+    let list = read("DEPENDENCIES.txt");
+    let is_tokio = |line: &str| line.starts_with("tokio v1.") && line.ends_with(": MIT");
+    assert!(list.lines().any(is_tokio), "{list}");
+    assert!(!list.contains("swarm") && !list.contains("(*)"), "{list}");
+    assert!(Site::new("https://example.org", &files.join("release.pub")).is_err());
+}
+
+/// Without the braces around the script, most parts are valid, and some run programs such as `w`.
+#[test]
+fn incomplete_installer_runs_nothing() {
+    let script = release().installer;
+    let start = script.find("\n{\n").unwrap() + 1;
+    assert!(script[..start].lines().all(|line| line.starts_with('#')));
+    let end = script.trim_end().len();
+    let lines = script.match_indices('\n').map(|(index, _)| index);
+    for length in lines.chain(end - 20..=end).filter(|&it| it > start) {
+        // The shell runs nothing with -n.
+        let mut parse = Command::new("sh");
+        let is_valid = output(parse.args(["-n", "-c", &script[..length]])).is_ok();
+        assert_eq!(is_valid, length >= end, "after {length} bytes");
+    }
+}

@@ -1,0 +1,59 @@
+//! The calls of `deploy/lima/swarm.sh`. No release of Debian has Lima, so a script records them.
+
+use super::*;
+
+const LIMACTL: &str = r#"#!/bin/sh
+echo "$*" >> "$CALLS"
+case $* in
+    *'hostname -I') echo 10.0.2.15 192.168.104.3 ;;
+    *'echo swarmd-'*) echo "swarmd-1.2.3-$(uname -m).tar.gz" ;;
+    'copy swarm-manager-1:'*) echo built > "$3" ;;
+    *build.sh*/tmp/dist) exit "${BUILD_RESULT:-0}" ;;
+esac
+"#;
+
+#[test]
+fn lima_builds_the_archive_once() {
+    let directory = Directory::new("lima");
+    let dir = &directory.0;
+    tree::create(&dir.join("limactl"), LIMACTL.as_bytes(), 0o755).unwrap();
+    // A checkout with few files is packed quickly.
+    let mut copy = Command::new("cp");
+    output(copy.arg("-r").arg(build::root().join("deploy")).arg(dir)).unwrap();
+    let up = |variables: &[(&str, &str)]| {
+        let calls = dir.join("calls");
+        std::fs::write(&calls, "").unwrap();
+        let mut up = Command::new("sh");
+        up.arg(dir.join("deploy/lima/swarm.sh")).arg("up");
+        up.env_clear().envs(variables.iter().copied());
+        up.env("PATH", format!("{}:/usr/bin:/bin", dir.display()));
+        let result = output(up.env("CALLS", &calls));
+        (result.is_ok(), std::fs::read_to_string(calls).unwrap())
+    };
+
+    for invalid in ["/missing.tar.gz", "http://example.org/a.tar.gz"] {
+        assert_eq!(up(&[("SWARM_ARCHIVE", invalid)]), (false, String::new()));
+    }
+    let (is_ok, calls) = up(&[("SWARM_ARCHIVE", "https://example.org/a.tar.gz")]);
+    let downloads = calls.matches("SWARM_ARCHIVE=https://example.org/a.tar.gz");
+    assert!(is_ok && downloads.count() == 3, "{calls}");
+    assert!(!calls.contains("build.sh"), "{calls}");
+
+    let (is_ok, calls) = up(&[("BUILD_RESULT", "1")]);
+    assert!(!is_ok && !calls.contains("install.sh"), "{calls}");
+    assert_eq!(dir.join("target/dist").read_dir().unwrap().count(), 0);
+
+    for (size, builds) in [("2 --memory 4", true), ("1 --memory 1", false)] {
+        let (is_ok, calls) = up(&[]);
+        assert!(is_ok && calls.contains("build.sh") == builds, "{calls}");
+        assert!(
+            calls.contains(&format!("manager-1 --cpus {size} ")),
+            "{calls}"
+        );
+        assert!(calls.contains("worker-2 --cpus 1 --memory 1 "), "{calls}");
+        assert!(
+            calls.contains(".tar.gz swarm-worker-2:/tmp/swarm.tar.gz"),
+            "{calls}"
+        );
+    }
+}

@@ -9,10 +9,11 @@ module Swarm
   DIST = File.join(ENV.fetch("CARGO_TARGET_DIR", File.join(ROOT, "target")), "dist")
 
   # The file or URL of the archive, or nil if it has to be built.
-  def self.archive
-    return ENV["SWARM_ARCHIVE"] unless ENV.fetch("SWARM_ARCHIVE", "").empty?
+  def self.archive(cpu = RbConfig::CONFIG["host_cpu"].match?(/arm|aarch/) ? "aarch64" : "x86_64")
+    given = ENV.fetch("SWARM_ARCHIVE", "")
+    return given if given.include?("://")
+    return File.expand_path(given, __dir__) unless given.empty?
 
-    cpu = RbConfig::CONFIG["host_cpu"].match?(/arm|aarch/) ? "aarch64" : "x86_64"
     Dir[File.join(DIST, "swarmd-*-#{cpu}.tar.gz")].max_by { |file| File.mtime(file) }
   end
 
@@ -28,6 +29,18 @@ module Swarm
   class Config < Vagrant.plugin("2", :config)
     # The address and role of this machine, and the name and address of the first one.
     attr_accessor :address, :role, :first, :first_address
+
+    # Vagrant calls this before it creates a machine.
+    def validate(_machine)
+      archive = Swarm.archive
+      errors = _detected_errors
+      if archive&.include?("://")
+        errors << "SWARM_ARCHIVE=#{archive} is not valid: use an https URL" unless archive.start_with?("https://")
+      elsif archive
+        [archive, "#{archive}.sha256"].each { |file| errors << "#{file}: no such file" unless File.file?(file) }
+      end
+      { "swarm" => errors }
+    end
   end
 
   class Provisioner < Vagrant.plugin("2", :provisioner)
@@ -35,11 +48,10 @@ module Swarm
     WORK = "/var/tmp/swarm-provision".freeze
 
     def provision
-      check_archive(Swarm.archive) if Swarm.archive
       guest.sudo("rm -rf #{WORK}")
       guest.execute("mkdir -m 700 #{WORK}")
       begin
-        install(Swarm.archive || build)
+        install(Swarm.archive(output(machine, "uname -m")) || build)
       ensure
         guest.sudo("rm -rf #{WORK}", error_check: false)
       end
@@ -49,19 +61,14 @@ module Swarm
 
     def guest = machine.communicate
 
-    def check_archive(archive)
-      if archive.include?("://")
-        raise Error, "SWARM_ARCHIVE=#{archive} is not valid: use an https URL" unless archive.start_with?("https://")
-      elsif (missing = [archive, "#{archive}.sha256"].find { |file| !File.file?(file) })
-        raise Error, "#{missing}: no such file"
-      end
-    end
-
     # Runs a script as root and shows its output.
     def run(script)
+      rest = ""
       status = guest.sudo(script, error_check: false) do |_, text|
-        machine.ui.detail(text.chomp) unless text.strip.empty?
+        lines, _, rest = (rest + text).rpartition("\n")
+        machine.ui.detail(lines) unless lines.empty?
       end
+      machine.ui.detail(rest) unless rest.empty?
       raise Error, "failed to provision #{machine.name}: correct the above, and run `vagrant provision`" if status != 0
     end
 

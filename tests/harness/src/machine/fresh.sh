@@ -3,7 +3,8 @@
 
 useradd --create-home --shell /bin/bash --password '*' vagrant
 echo 'vagrant ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/vagrant
-ssh-keygen -q -t ecdsa -N '' -f /tmp/ssh.key
+# The SSH library of Debian's Vagrant fails with ECDSA.
+ssh-keygen -q -t ed25519 -N '' -f /tmp/ssh.key
 install -D -o vagrant -m 600 /tmp/ssh.key.pub /home/vagrant/.ssh/authorized_keys
 
 # An address from the options of the kernel takes precedence.

@@ -82,7 +82,11 @@ impl Hypervisor {
             .stdout(log.try_clone()?)
             .stderr(log);
         let status = command.status().context("failed to run chroot")?;
-        let output = String::from_utf8_lossy(&fs::read(path)?).into_owned();
+        let output = fs::read(path)?;
+        let output = String::from_utf8_lossy(&output);
+        // Only the last state of a progress bar.
+        let lines = output.lines().filter_map(|line| line.rsplit('\r').next());
+        let output = lines.collect::<Vec<_>>().join("\n");
         ensure!(status.success(), "{script}: {status}\n{output}");
         Ok(output)
     }

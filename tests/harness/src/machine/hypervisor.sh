@@ -34,6 +34,8 @@ echo '{"provider": "libvirt", "format": "qcow2", "virtual_size": 4}' > box/metad
 cat > box/Vagrantfile << END_OF_FILE
 Vagrant.configure("2") do |config|
   config.ssh.private_key_path = "/system/ssh.key"
+  # Otherwise, the plugin presses the power button even with --force, and waits for a shutdown.
+  config.vm.graceful_halt_timeout = 0
   config.vm.provider :libvirt do |vm|
     vm.driver = "qemu"
     vm.cpu_mode, vm.cpu_model = "custom", "Haswell-noTSX"

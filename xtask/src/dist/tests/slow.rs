@@ -238,24 +238,31 @@ fn vagrantfile_is_valid() {
     for file in [&archive, &directory.0.join("swarmd.tar.gz.sha256")] {
         std::fs::write(file, "").unwrap();
     }
-    let vagrant = |arguments: &[&str]| {
+    let vagrant = |arguments: &[&str], archive: &Path| {
         let mut vagrant = Command::new("vagrant");
         vagrant
             .args(arguments)
             .current_dir(build::root().join("deploy/vagrant"))
             .env("VAGRANT_HOME", directory.0.join("home"))
             .env("VAGRANT_DOTFILE_PATH", directory.0.join("state"))
-            .env("SWARM_ARCHIVE", &archive)
+            .env("SWARM_ARCHIVE", archive)
             .env("SWARM_MANAGERS", "3");
-        output(&mut vagrant).unwrap()
+        output(&mut vagrant)
     };
     // The plugin also validates the settings of its virtual machines.
-    let has_plugin = vagrant(&["plugin", "list"]).contains("vagrant-libvirt");
-    vagrant(if has_plugin {
-        &["validate"]
-    } else {
-        &["validate", "-p"]
-    });
+    let plugins = vagrant(&["plugin", "list"], &archive).unwrap();
+    let validate = match plugins.contains("vagrant-libvirt") {
+        true => &["validate"][..],
+        false => &["validate", "-p"],
+    };
+    vagrant(validate, &archive).unwrap();
+    for (invalid, message) in [
+        ("/missing.tar.gz", "no such file"),
+        ("http://example.org/a.tar.gz", "use an https URL"),
+    ] {
+        let error = vagrant(validate, invalid.as_ref()).unwrap_err().to_string();
+        assert!(error.contains(message), "{error}");
+    }
 }
 
 #[test]

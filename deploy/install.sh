@@ -228,6 +228,12 @@ daemon_option() {
     echo "${value:-$2}"
 }
 
+# Prints the state directory that a daemon.json selects.
+data_root() {
+    value=$(tr -d '\r\n' 2> /dev/null < "$1" | sed -n 's/.*"data-root"[[:space:]]*:[[:space:]]*"\([^"]*\)".*/\1/p')
+    echo "${value:-/var/lib/swarmd}"
+}
+
 # Prints inactive, pending, active, locked or error.
 node_state() {
     "$bin/swarmctl" -H "$socket" info --format '{{.Swarm.LocalNodeState}}' 2> /dev/null
@@ -500,7 +506,7 @@ main() {
     bin=/usr/local/bin
     socket=unix://$(daemon_option socket /run/swarm/swarmd.sock)
     docker_socket=$(daemon_option docker-socket '')
-    state_dir=$(daemon_option state-dir /var/lib/swarmd)
+    state_dir=$(daemon_option state-dir "$(data_root "$(daemon_option config-file /etc/swarmd/daemon.json)")")
     work=$(mktemp -d)
     trap 'rm -rf "$work"' EXIT
     # Otherwise, some shells do not run the line above.

@@ -11,6 +11,7 @@ use types::FormatVersion;
 
 use crate::mounts;
 
+const VERSION: u32 = 1;
 const FILE: &str = "plugin.json";
 /// Length of an ID in the path of a socket, which has a limit.
 const SHORT_ID_LEN: usize = 12;
@@ -18,7 +19,7 @@ const SHORT_ID_LEN: usize = 12;
 /// A plugin, as it is stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    pub(crate) version: FormatVersion<1>,
+    pub(crate) version: FormatVersion<VERSION>,
     pub(crate) plugin: Plugin,
     /// Names of the directories with its files, the topmost first.
     pub(crate) layers: Vec<String>,

@@ -73,3 +73,23 @@ fn install_script_reads_options_like_systemd() {
         }
     }
 }
+
+#[test]
+fn installer_finds_the_state_directory_in_daemon_json() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("daemon.json");
+    std::fs::write(
+        &file,
+        "\u{feff}{\"data-root\" :\r\n\t\"/my data\", \"group\": \"a\"}\r\n",
+    )
+    .unwrap();
+    let script = std::fs::read_to_string(build::root().join("deploy/install.sh")).unwrap();
+    let function = &script[script.find("data_root() {").unwrap()..];
+    let function = &function[..function.find("\n}\n").unwrap()];
+    let script = format!(
+        "set -eu\n{function}\n}}\ndata_root {0}\ndata_root {0}.missing",
+        file.display()
+    );
+    let found = output(Command::new("sh").args(["-c", &script])).unwrap();
+    assert_eq!(found, "/my data\n/var/lib/swarmd\n");
+}

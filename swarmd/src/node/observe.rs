@@ -50,6 +50,10 @@ impl NodeActor {
             self.stop_agent(false).await;
             self.facts.agent_failed(Timestamp::now());
         }
+        if (self.manager.as_ref()).is_some_and(|manager| *manager.settled().borrow()) {
+            self.facts.membership = Membership::Member;
+        }
+        // A manager that was replaced is still a member of its old group, so this has the last word.
         self.observe_announcements();
         let Some(manager) = &self.manager else {
             return;
@@ -68,9 +72,6 @@ impl NodeActor {
                 .is_some_and(|leader| leader != status.member_id),
             has_peers: status.members.iter().filter(|it| it.voter).count() > 1,
         };
-        if *manager.settled().borrow() {
-            self.facts.membership = Membership::Member;
-        }
         match condition {
             None | Some(MemberState::Running) => return,
             Some(MemberState::Stopped) => {}

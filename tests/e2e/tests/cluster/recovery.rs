@@ -428,6 +428,19 @@ fn workers_reconnect_to_a_restored_swarm_at_another_address() {
         new,
         &[(0, false), (1, false), (2, false), (new, true)],
     );
+    wait_until_worker(lab.node(0));
+}
+
+/// Alone, it has a quorum of its old group, and would accept writes that are lost.
+fn wait_until_worker(node: &Node) {
+    let stopped = wait_for("the old manager to stop", || {
+        let text = node.finish("node ls", "").text();
+        Ok(text
+            .contains("not a swarm manager")
+            .then_some(())
+            .ok_or(text))
+    });
+    stopped.unwrap();
 }
 
 /// The daemon is killed at several moments after the machine has received its identity.

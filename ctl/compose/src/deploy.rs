@@ -24,6 +24,7 @@ pub(crate) fn deploy(
     let (mut policy, mut local) = (None, None);
     if let Some(mut deploy) = fields.get("deploy").and_then(|item| item.fields()) {
         spec.labels = deploy.labels("labels");
+        crate::own_labels::check_service(&deploy.item, &spec.labels);
         spec.mode = mode(&mut deploy, scale);
         if deploy.choice("endpoint_mode", &["vip", "dnsrr"]) == Some("dnsrr") {
             spec.endpoint.mode = EndpointMode::Dnsrr;

@@ -109,5 +109,6 @@ pub(crate) fn labels(fields: &mut Fields) -> types::Labels {
         }
     }
     labels.extend(fields.labels("labels"));
+    crate::own_labels::check_container(&fields.item, &labels);
     labels
 }

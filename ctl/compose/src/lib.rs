@@ -28,6 +28,7 @@ mod node;
 mod objects;
 mod order;
 mod origin;
+mod own_labels;
 mod ports;
 mod print;
 mod problem;

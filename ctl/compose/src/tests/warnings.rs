@@ -77,3 +77,23 @@ fn mode_without_a_leading_zero_is_decimal() {
     let spec = project.stack().services.remove(0);
     assert_eq!(spec.task.container.mounts[0].tmpfs_mode, 0o620);
 }
+
+#[test]
+fn misplaced_labels_of_swarm_are_reported() {
+    for (keys, expected) in [
+        (
+            "labels: [swarm.route=a.example]",
+            "move it to deploy.labels",
+        ),
+        ("labels: [swarm.network-sent-bps=1m]", "use swarm.network-"),
+        (
+            "deploy: {labels: [swarm.network-send-bps=1m]}",
+            "outside of deploy",
+        ),
+    ] {
+        let text = warnings(&stack(keys, &[]));
+        assert!(text.contains(expected), "{keys}: {text}");
+    }
+    let keys = "labels: [swarm.network-send-bps=1m], deploy: {labels: [swarm.route=a.example]}";
+    assert_eq!(warnings(&stack(keys, &[])), "");
+}

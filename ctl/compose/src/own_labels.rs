@@ -1,0 +1,45 @@
+//! Labels that are settings of swarm. Some belong to the container and others to the service, which is easy to
+//! confuse.
+
+use types::Labels;
+use types::bandwidth::{Bandwidth, RECEIVE_LABEL, SEND_LABEL};
+use types::service::labels;
+
+use crate::fields::Item;
+
+const OF_CONTAINER: [&str; 2] = [RECEIVE_LABEL, SEND_LABEL];
+const OF_SERVICE: [&str; 6] = [
+    labels::ROUTE,
+    labels::UPDATE_STEPS,
+    labels::UPDATE_MATCH,
+    labels::UPDATE_MAX_ERROR_RATE,
+    labels::AUTOSCALE,
+    labels::REBALANCE,
+];
+
+/// Checks the key `labels` of a service.
+pub(crate) fn check_container(service: &Item, labels: &Labels) {
+    if let Err(problem) = Bandwidth::of(labels) {
+        service.error(problem);
+    }
+    for key in labels.keys().map(String::as_str) {
+        if OF_SERVICE.contains(&key) {
+            service.warning(format_args!(
+                "label {key} has no effect: move it to deploy.labels"
+            ));
+        } else if key.starts_with("swarm.network-") && !OF_CONTAINER.contains(&key) {
+            service.warning(format_args!(
+                "label {key:?} has no effect: use {RECEIVE_LABEL} or {SEND_LABEL}"
+            ));
+        }
+    }
+}
+
+/// Checks the key `deploy.labels`.
+pub(crate) fn check_service(deploy: &Item, labels: &Labels) {
+    for key in OF_CONTAINER.iter().filter(|key| labels.contains_key(**key)) {
+        deploy.warning(format_args!(
+            "label {key} has no effect: move it to the labels outside of deploy"
+        ));
+    }
+}

@@ -78,6 +78,11 @@ impl ConfigFile {
             (_, Meaning::Option(option)) => option,
             (_, Meaning::Unnecessary("")) => return Ok(()),
             (_, Meaning::Unnecessary(why) | Meaning::Different(why) | Meaning::Refused(why)) => {
+                if is_restriction(key, value) {
+                    return Err(format!(
+                        "this restriction would have no effect, so remove it: {why}"
+                    ));
+                }
                 self.ignore(key, why);
                 return Ok(());
             }
@@ -125,6 +130,18 @@ impl ConfigFile {
 
     fn ignore(&mut self, key: &str, why: &str) {
         self.ignored.push((key.to_owned(), why.to_owned()));
+    }
+}
+
+/// Whether containers or clients could do more without this setting.
+fn is_restriction(key: &str, value: &Value) -> bool {
+    match key {
+        "icc" => *value == false,
+        "seccomp-profile" if *value == "builtin" || *value == "unconfined" => false,
+        "no-new-privileges" | "seccomp-profile" | "authorization-plugins" => {
+            !daemon_json::values(value).is_empty()
+        }
+        _ => false,
     }
 }
 

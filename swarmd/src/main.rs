@@ -52,7 +52,7 @@ Environment:
   OTEL_EXPORTER_OTLP_ENDPOINT=http://HOST:4317       Send traces to an OpenTelemetry collector"
 )]
 struct Arguments {
-    /// File with the keys of Docker's daemon.json; options win over it
+    /// Docker's daemon.json; options win, and the log names the keys that have no effect
     #[arg(long, value_name = "FILE", env = "SWARMD_CONFIG_FILE", default_value = config_file::PATH_DEFAULT)]
     config_file: PathBuf,
 
@@ -376,6 +376,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     // Registered first, so that a signal never interrupts a partial start.
     let mut terminate = signal(SignalKind::terminate()).context("listening for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("listening for SIGINT")?;
+    let mut hangup = signal(SignalKind::hangup()).context("listening for SIGHUP")?;
     if let Err(error) = trace::start("swarmd") {
         tracing::warn!(%error, "traces are off");
     }
@@ -394,6 +395,14 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     let mut watchdog = JoinSet::new();
     watchdog.spawn(daemon.feed_watchdog());
     watchdog.spawn(memory::release_when_idle());
+    // Users of Docker send it after they have changed daemon.json.
+    watchdog.spawn(async move {
+        while hangup.recv().await.is_some() {
+            tracing::warn!(
+                "ignored SIGHUP: restart the daemon to apply settings; containers keep running"
+            );
+        }
+    });
     let stopped = tokio::select! {
         _ = terminate.recv() => {
             tracing::info!("received SIGTERM, stopping");
@@ -446,7 +455,7 @@ mod tests {
             (r#""log-opts": {"max-size": "1m"}"#, "", "--log-opt=max-size=1m", ""),
             (r#""log-opts": {"max-size": "1m"}"#, "--log-driver none", "", "log-opts"),
             (r#""hosts": ["fd://", "unix:///run/d.sock"]"#, "", "--docker-socket=/run/d.sock", "hosts: fd://"),
-            (r#""bip": "10.0.0.1/24", "icc": false, "typo": 1"#, "", "", "bip icc typo"),
+            (r#""bip": "10.0.0.1/24", "typo": 1"#, "", "", "bip typo"),
         ];
         for (settings, given, options, ignored) in table {
             let (_, file) = with_file(settings, given).unwrap();
@@ -480,6 +489,9 @@ mod tests {
                 r#"invalid "selinux-enabled""#,
             ),
             (r#""userns-remap": "alice""#, r#"invalid "userns-remap""#),
+            (r#""icc": false"#, "restriction"),
+            (r#""no-new-privileges": true"#, "restriction"),
+            (r#""authorization-plugins": ["a"]"#, "restriction"),
             (r#""log-level": "loud""#, "is not debug, info"),
             (r#""data-root": "swarm""#, "is not an absolute path"),
             (&of_docker, "is Docker's directory"),

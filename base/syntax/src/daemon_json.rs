@@ -42,7 +42,7 @@ const POOLS: &str =
 const PER_SERVICE: &str = "set it for each service or container";
 
 /// Settings with another equivalent. A name that ends with `*` is a prefix.
-const DIFFERENT: [(&str, &str); 17] = [
+const DIFFERENT: [(&str, &str); 18] = [
     ("bip", POOLS),
     (
         "data-root",
@@ -63,6 +63,10 @@ const DIFFERENT: [(&str, &str); 17] = [
     (
         "hosts",
         "swarmd --docker-socket PATH, and --docker-listen IP:PORT with TLS only",
+    ),
+    (
+        "icc",
+        "set com.docker.network.bridge.enable_icc for each network",
     ),
     ("init", PER_SERVICE),
     ("no-new-privileges", PER_SERVICE),

@@ -189,6 +189,15 @@ fn daemon_reads_dockers_settings() {
     };
     lab.form_swarm(1, 0).unwrap();
     let node = lab.node(0);
+    node.signal(node.pids_of("swarmd").unwrap()[0], 1).unwrap();
+    let logged = || {
+        Ok(node
+            .log_tail(9)
+            .contains("ignored SIGHUP")
+            .then_some(())
+            .ok_or(node.log_tail(9)))
+    };
+    harness::wait_for("the advice to restart", logged).unwrap();
     let labels = node.run("node inspect --format {{.Description.Engine.Labels.disk}} self");
     assert_eq!(labels.trim(), "ssd");
     let log = node.log_tail(1000);

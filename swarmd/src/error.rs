@@ -139,7 +139,8 @@ pub enum Error {
     Timeout { addr: String, after: Duration },
     /// The node has a certificate but is not ready: it has no session, or is not in the Raft group.
     #[error(
-        "the node did not become ready within {} s; it keeps trying, see `swarmctl info`", after.as_secs()
+        "the node did not become ready within {} s; it keeps trying, see `swarmctl info`. The other \
+         managers must reach a new one at its --advertise-addr", after.as_secs()
     )]
     StillJoining { after: Duration },
     /// The manager's root CA is not cross-signed by a trusted one.

@@ -11,6 +11,9 @@ pub(crate) fn warning(status: &Status) -> String {
         .filter(|it| it.id != status.member_id && it.reachable)
         .count();
     let mut text = "this node is a manager, and leaving removes it from the Raft group".to_owned();
+    if voters.iter().all(|it| it.id != status.member_id) {
+        return "this node is joining as a manager, and has no vote yet: use --force".to_owned();
+    }
     if others == 0 {
         text.push_str("; it is the last manager, so all state of the swarm is erased: use --force");
         return text;
@@ -54,6 +57,7 @@ mod tests {
     fn warning_names_the_consequences() {
         let table = [
             (status(1, &[(1, true)], true), "last manager"),
+            (status(1, &[], false), "no vote yet"),
             (
                 status(1, &[(1, true), (2, false), (3, true)], true),
                 "without a quorum",

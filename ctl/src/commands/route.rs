@@ -60,7 +60,8 @@ pub(crate) struct Retry {
   swarmctl route ls
   swarmctl route ls --format '{{.Route}} {{.Expires}}'
 
-Services get routes with `service create --route` and `service update --route-add`.")]
+Services get routes with `service create --route` and `service update --route-add`, or in
+compose files with `swarm.route: ROUTE` in `deploy.labels`. `update --acme` enables certificates.")]
 pub(crate) struct Ls {
     /// Format output as table, json or a Go template such as {{.Route}}
     #[arg(long)]

@@ -48,10 +48,10 @@ pub(crate) struct ContainerFlags {
     /// Signal to stop the container
     #[arg(long, value_name = "SIGNAL")]
     stop_signal: Option<Text<Signal>>,
-    /// Limit bytes received per second on all networks (0 = unlimited)
+    /// Limit bytes received per second (0 = unlimited); the container label swarm.network-receive-bps
     #[arg(long, value_name = "BYTES", value_parser = rate, help_heading = "Resources")]
     network_receive_bps: Option<String>,
-    /// Limit bytes sent per second on all networks (0 = unlimited)
+    /// Limit bytes sent per second (0 = unlimited); the container label swarm.network-send-bps
     #[arg(long, value_name = "BYTES", value_parser = rate, help_heading = "Resources")]
     network_send_bps: Option<String>,
 }

@@ -30,7 +30,7 @@ impl State {
         };
         let name = &network.spec.name;
         let for_services = match task.is_local() {
-            true => String::new(),
+            true => ", or with `--driver bridge` for one node".to_owned(),
             false => format!(", or update the service with --network-add {name}"),
         };
         if !network.spec.driver.is_global() {

@@ -3,7 +3,7 @@
 //! Installation loads the profile (`deploy/apparmor/swarmd-container`), because only
 //! `apparmor_parser` can compile it. Without the profile, containers run without AppArmor.
 
-use crate::error::{ErrorContext, Result, Step};
+use crate::error::{ErrorContext, Result, RuntimeError, Step};
 use crate::spec::RuntimeSpec;
 use rustix::fs::{CWD, Mode, OFlags, openat};
 use rustix::io::Errno;
@@ -19,11 +19,13 @@ const ON_EXEC: &str = "/proc/self/attr/apparmor/exec";
 pub(crate) fn confine_next_program(spec: &RuntimeSpec) -> Result<()> {
     let own = &spec.apparmor_profile;
     if !own.is_empty() {
-        let advice = "which the kernel must support and `apparmor_parser -r` must have loaded";
-        return change_on_exec(own).during(
-            Step::Privileges,
-            format!("AppArmor profile {own}, {advice}"),
-        );
+        let subject = format!("with AppArmor profile {own}");
+        let reason = match change_on_exec(own) {
+            Err(Errno::NOENT | Errno::INVAL) if !is_enabled() => "this node has no AppArmor",
+            Err(Errno::NOENT) => "it is not loaded on this node: run `apparmor_parser -r FILE`",
+            changed => return changed.during(Step::Privileges, subject),
+        };
+        return Err(RuntimeError::refuse(Step::Privileges, subject, reason));
     }
     if spec.without_apparmor {
         return Ok(());
@@ -44,13 +46,15 @@ fn change_on_exec(profile: &str) -> rustix::io::Result<()> {
 
 /// Whether containers run without the profile although the kernel supports it.
 pub(crate) fn is_profile_missing() -> bool {
-    let read = std::fs::read_to_string;
-    let is_enabled = read("/sys/module/apparmor/parameters/enabled");
     // The list is only readable for root, and contains lines such as `name (enforce)`.
-    let profiles = read("/sys/kernel/security/apparmor/profiles");
-    let (Ok(is_enabled), Ok(profiles)) = (is_enabled, profiles) else {
+    let Ok(profiles) = std::fs::read_to_string("/sys/kernel/security/apparmor/profiles") else {
         return false;
     };
     let mut names = profiles.lines().filter_map(|line| line.split(' ').next());
-    is_enabled.trim() == "Y" && !names.any(|name| name == PROFILE)
+    is_enabled() && !names.any(|name| name == PROFILE)
+}
+
+fn is_enabled() -> bool {
+    let enabled = std::fs::read_to_string("/sys/module/apparmor/parameters/enabled");
+    enabled.is_ok_and(|text| text.trim() == "Y")
 }

@@ -214,8 +214,9 @@ fn blocked(checks: &[NodeCheck], nodes: &[(Node, bool)]) -> Vec<OfNode> {
                     }
                 ),
                 format!(
-                    "allow {port} from {} in the firewall",
-                    address(nodes, path.from)
+                    "allow {port} from {} in the firewall, and check the route to {}, which must have no NAT",
+                    address(nodes, path.from),
+                    address(nodes, path.to)
                 ),
             ),
             bytes => Finding::error(

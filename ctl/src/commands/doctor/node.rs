@@ -33,7 +33,10 @@ pub(crate) fn check(status: &GetStatusResponse) -> Vec<Finding> {
 /// Managers to which this machine cannot connect.
 pub(super) async fn unreachable_managers(status: &GetStatusResponse) -> Vec<Finding> {
     let mut findings = vec![];
-    for address in &status.managers {
+    // A load balancer or NAT need not serve the machine behind it.
+    let is_own =
+        |address: &str| address == status.advertise_addr && status.state() == State::Active;
+    for address in status.managers.iter().filter(|it| !is_own(it)) {
         let connecting = TcpStream::connect(address);
         let problem = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(_)) => continue,
@@ -41,7 +44,7 @@ pub(super) async fn unreachable_managers(status: &GetStatusResponse) -> Vec<Find
             Err(_) => "no response".to_owned(),
         };
         let remedy = format!(
-            "check that swarmd runs there, and that its firewall accepts connections to {address}"
+            "check that swarmd runs there, and that firewalls and NAT pass connections to {address}"
         );
         let problem = format!("cannot connect to the manager at {address}: {problem}");
         findings.push(Finding::error("managers", problem, remedy));

@@ -322,6 +322,12 @@ impl Page {
         self.line("Resources:");
         self.amounts("Reservations", &task.resources.reservations, 0);
         self.amounts("Limits", &most, limits.pids);
+        let bandwidth = types::bandwidth::Bandwidth::of(&task.container.labels).unwrap_or_default();
+        for (title, rate) in [("Receives", bandwidth.receive), ("Sends", bandwidth.send)] {
+            if rate > 0 {
+                self.line(format_args!(" {title}:\t{rate} bytes per second at most"));
+            }
+        }
     }
 
     fn amounts(&mut self, title: &str, amounts: &Resources, pids: u64) {

@@ -111,32 +111,17 @@ impl Update {
             let updated = control.update_cluster(request).await?.into_inner().cluster;
             let updated = updated.and_then(|it| it.spec).unwrap_or_default();
             if spec.routes.is_some() {
-                super::routes::confirm(stored.routes.as_ref(), updated.routes)?;
+                super::routes::confirm(stored.routes.as_ref(), updated.routes.clone())?;
             }
-            let ignored = match () {
-                () if self.replace_after.is_some() && updated.replace_after.is_none() => {
-                    "--replace-after"
-                }
-                () if self.trusted_keys.is_used()
-                    && updated.trusted_keys.len() != spec.trusted_keys.len() =>
-                {
-                    "trusted keys"
-                }
-                () if spec.verifies_local_images() && updated.verify_local_images.is_none() => {
-                    "--verify-local-images"
-                }
-                () => "",
-            };
-            if !ignored.is_empty() {
-                return Err(Error::Failed(format!(
-                    "this manager does not support {ignored}: upgrade all managers first"
-                )));
-            }
+            self.confirm(&spec, &updated)?;
         }
         if self.replace_after.or(self.disconnect_grace).is_some() {
             replace_after_warning(&spec)
                 .into_iter()
                 .for_each(output::note);
+        }
+        if spec.verifies_local_images() && spec.trusted_keys.is_empty() {
+            output::note("warning: --verify-local-images has no effect without a --trusted-key");
         }
         output::line("Swarm updated.")?;
         if spec.routes != stored.routes
@@ -152,6 +137,34 @@ impl Update {
         if spec.autolock_managers && !stored.autolock_managers {
             let key = control.get_unlock_key(GetUnlockKeyRequest {}).await?;
             output::text(unlock_instructions(&key.into_inner().unlock_key))?;
+        }
+        Ok(())
+    }
+
+    /// Fails if an older manager has dropped a setting.
+    fn confirm(
+        &self,
+        spec: &ClusterSpec,
+        updated: &proto::objects::ClusterSpec,
+    ) -> Result<(), Error> {
+        let ignored = match () {
+            () if self.replace_after.is_some() && updated.replace_after.is_none() => {
+                "--replace-after"
+            }
+            () if self.trusted_keys.is_used()
+                && updated.trusted_keys.len() != spec.trusted_keys.len() =>
+            {
+                "trusted keys"
+            }
+            () if spec.verifies_local_images() && updated.verify_local_images.is_none() => {
+                "--verify-local-images"
+            }
+            () => "",
+        };
+        if !ignored.is_empty() {
+            return Err(Error::Failed(format!(
+                "this manager does not support {ignored}: upgrade all managers first"
+            )));
         }
         Ok(())
     }

@@ -76,8 +76,8 @@ fn install_script_reads_options_like_systemd() {
 
 #[test]
 fn installer_finds_the_state_directory_in_daemon_json() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("daemon.json");
+    let directory = Directory::new("data-root");
+    let file = directory.0.join("daemon.json");
     std::fs::write(
         &file,
         "\u{feff}{\"data-root\" :\r\n\t\"/my data\", \"group\": \"a\"}\r\n",

@@ -57,7 +57,7 @@ impl Untrusted {
     }
 
     fn after(mut self, action: &str, error: impl std::fmt::Display) -> Self {
-        self.problem = format!("; failed to {action}: {error}");
+        self.problem = format!("{}; failed to {action}: {error}", self.problem);
         self
     }
 }
@@ -158,7 +158,8 @@ impl ImagePuller {
         let Err(reason) = verify(&signed.digests, &signed.signatures, &keys) else {
             return Ok(());
         };
-        let untrusted = Untrusted::new(reason, name, &keys);
+        let mut untrusted = Untrusted::new(reason, name, &keys);
+        untrusted.problem = " (add one with `swarmctl image sign`)".to_owned();
         // An image that was built here has no digest, and no registry has a signature for an ID.
         let (Ok(ImageName::Reference(image)), false) = (name.parse(), signed.digests.is_empty())
         else {

@@ -17,6 +17,10 @@ use crate::cluster::{CHANGE_MAX, report};
 /// The server of the release, on the hub. `cargo xtask` puts it into the installer.
 pub(crate) const SERVER: &str = "10.0.0.254";
 
+/// Settings of the swarm. On a busy host, emulated machines are silent for many seconds.
+pub(crate) const PATIENCE: &str =
+    "--dispatcher-heartbeat 5s --replace-after 30s --disconnect-grace 45s";
+
 /// The input of tests that start without swarm.
 pub(crate) struct Fresh {
     pub(crate) system: System,
@@ -115,7 +119,7 @@ pub(crate) fn installer_verifies_installs_and_upgrades(fresh: &mut Fresh) -> Res
     machine.run(&format!(
         "set -e
          systemctl is-enabled swarmd
-         swarmctl init --dispatcher-heartbeat 5s
+         swarmctl init {PATIENCE}
          swarmctl image load /root/web.tar
          swarmctl service create --quiet --name web --publish {WEB_PORT}:{WEB_PORT} web:1"
     ))?;

@@ -135,6 +135,9 @@ const ON_FRESH_MACHINES: &[Test<Fresh>] = &[
 const DAEMON_OPTIONS: &str =
     "--raft-heartbeat 500 --raft-election-min 3000 --raft-election-max 5000";
 
+/// The file with the example image.
+const WEB_IMAGE: &str = "web.tar";
+
 struct Options {
     /// The Debian package of swarm.
     package: PathBuf,
@@ -226,8 +229,14 @@ fn main() -> Result<()> {
             return results.finish();
         }
     };
-    let (system, fresh) = install(&base, &options, dir)?;
-    let on_fresh = options.select(ON_FRESH_MACHINES);
+    let system = install(&base, &options, dir)?;
+    let mut on_fresh = options.select(ON_FRESH_MACHINES);
+    if options.release.name != RELEASES[0].name && !on_fresh.is_empty() {
+        println!("The installer and Vagrant only run on {}", RELEASES[0].name);
+        on_fresh.clear();
+    }
+    let fresh = (!on_fresh.is_empty()).then(|| base.fresh(&[dir.join(WEB_IMAGE)]));
+    let fresh = fresh.transpose()?;
     // Downloads need the network of the host.
     let needs_vagrant = on_fresh.iter().any(|test| test.name.starts_with("vagrant"));
     let hypervisor = needs_vagrant.then(|| hypervisor::download(dir));
@@ -239,8 +248,11 @@ fn main() -> Result<()> {
     exit_on_signal()?;
     let mut results = Results::default();
     run_on_cluster(&options, &system, &machines, &mut results)?;
+    let Some(system) = fresh else {
+        return results.finish();
+    };
     let mut fresh = Fresh {
-        system: fresh,
+        system,
         site: options.site.clone(),
         hypervisor,
         dir: machines,
@@ -353,10 +365,10 @@ fn exit_on_signal() -> Result<()> {
     Ok(())
 }
 
-/// Creates the disks of the machines with and without the package. The files of the tests are in `/root`.
-fn install(base: &Base, options: &Options, dir: &Path) -> Result<(System, System)> {
+/// Creates the disk of the machines, with the package and the files of the tests in `/root`.
+fn install(base: &Base, options: &Options, dir: &Path) -> Result<System> {
     let [web, busybox, runtime] =
-        ["web.tar", "busybox.tar", runtime::PROGRAM].map(|name| dir.join(name));
+        [WEB_IMAGE, "busybox.tar", runtime::PROGRAM].map(|name| dir.join(name));
     write_example_image(&Programs::find()?.web, "1", &web)?;
     let recipe = ImageRecipe {
         name: "busybox:1",
@@ -367,10 +379,6 @@ fn install(base: &Base, options: &Options, dir: &Path) -> Result<(System, System
     };
     write_archive(&recipe, &busybox)?;
     std::fs::copy(&options.runtime, &runtime)?;
-    let fresh = base.fresh(std::slice::from_ref(&web))?;
     let files = [web, busybox, runtime, service::install_script()];
-    Ok((
-        base.install(&options.package, &files, DAEMON_OPTIONS)?,
-        fresh,
-    ))
+    base.install(&options.package, &files, DAEMON_OPTIONS)
 }

@@ -12,7 +12,7 @@ use harness::machine::hypervisor::Hypervisor;
 use harness::{run, wait_for};
 
 use crate::cluster::{CHANGE_MAX, report};
-use crate::installer::{Fresh, SERVER};
+use crate::installer::{Fresh, PATIENCE, SERVER};
 
 /// Replaces `deploy/build.sh`, which would take a day with emulation, and has a test of its own. It
 /// checks what the build needs, and downloads the finished archive.
@@ -49,8 +49,7 @@ pub(crate) fn vagrant_creates_a_swarm_that_heals(fresh: &mut Fresh) -> Result<()
     ensure!(output.matches("building it once").count() == 1, "{output}");
     let kept = checkout.join("target/dist").join(archive);
     run(Command::new("cmp").arg(kept).arg(fresh.site.join(archive)))?;
-    // Emulated machines miss heartbeats every second.
-    vagrant.on_manager("sudo swarmctl update --dispatcher-heartbeat 5s")?;
+    vagrant.on_manager(&format!("sudo swarmctl update {PATIENCE}"))?;
     vagrant.wait_for_nodes("manager-1 Ready worker-1 Ready worker-2 Ready")?;
     vagrant.on_manager(&format!(
         "sudo swarmctl image load /root/web.tar && sudo swarmctl service create --quiet --name web \

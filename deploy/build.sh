@@ -24,7 +24,7 @@ die() {
     exit 1
 }
 
-# Processor time of the build.
+# Estimated processor time of the build.
 MINUTES=40
 # Memory in MiB for each compiler that runs at the same time.
 JOB_MEMORY=1800

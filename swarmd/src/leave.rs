@@ -73,7 +73,7 @@ mod tests {
             let text = warning(&status);
             assert!(text.contains(words), "{text}");
             assert!(text.ends_with("--force"), "{text}");
-            let can_demote = !words.contains("last manager");
+            let can_demote = !["last manager", "no vote yet"].contains(&words);
             assert_eq!(text.contains("demote it first"), can_demote, "{text}");
         }
     }

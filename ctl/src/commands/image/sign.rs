@@ -19,7 +19,8 @@ use crate::output;
   swarmctl image sign --key cosign.key shop:1
 
 Other nodes receive the signature when they run the image for a service. `image push --sign-by`
-signs an image in a registry. The password of the key is read from the terminal or from COSIGN_PASSWORD.")]
+signs an image in a registry. The password of the key is read from the terminal or from
+COSIGN_PASSWORD.")]
 pub(crate) struct Sign {
     /// Image on this node
     #[arg(value_name = "NAME[:TAG|@DIGEST]")]

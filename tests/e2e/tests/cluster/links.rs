@@ -43,14 +43,13 @@ mod slow {
             reader.ctl(&["network", "inspect", &name]).unwrap();
         }
         assert_eq!(elections(&lab), before);
-        let format = "{{.Status}} {{.ManagerStatus}}";
-        let nodes = lab.node(0).ctl(&["node", "ls", "--format", format]);
-        let nodes = nodes.unwrap();
-        let mut nodes: Vec<_> = nodes.lines().collect();
-        nodes.sort_unstable();
-        assert_eq!(
-            nodes,
-            ["Ready Leader", "Ready Reachable", "Ready Reachable"]
-        );
+        let list = |format| lab.node(0).ctl(&["node", "ls", "--format", format]);
+        let managers = list("{{.ManagerStatus}}").unwrap();
+        let mut managers: Vec<_> = managers.lines().collect();
+        managers.sort_unstable();
+        assert_eq!(managers, ["Leader", "Reachable", "Reachable"]);
+        // Gossip is too fast for this link, so a lost heartbeat makes a node unknown for a moment.
+        let are_ready = || Ok(list("{{.Status}}")? == "Ready\n".repeat(MANAGERS));
+        eventually("all nodes to be ready", are_ready).unwrap();
     }
 }

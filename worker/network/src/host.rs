@@ -33,12 +33,15 @@ pub(crate) fn settings() -> KernelSettings {
     }
 }
 
-/// Enables forwarding in the network namespace of the calling thread, if it is off.
-pub(crate) fn enable_forwarding(has_ipv6: bool) -> io::Result<()> {
-    if read(IPV4, "all", "forwarding")? == OFF {
+/// Enables forwarding in the network namespace of the calling thread, if it is off. `allowed` is what the
+/// firewall permits over IPv4 and IPv6: if an administrator has just disabled forwarding, that is still
+/// everything, and the node would be an open router until the next pass.
+pub(crate) fn enable_forwarding(has_ipv6: bool, allowed: [&Forwarding; 2]) -> io::Result<()> {
+    let [guards_v4, guards_v6] = allowed.map(|it| *it != Forwarding::Everything);
+    if guards_v4 && read(IPV4, "all", "forwarding")? == OFF {
         set_forwarding_v4(BY_DAEMON)?;
     }
-    if has_ipv6 && is(IPV6, "all", "forwarding", OFF) {
+    if has_ipv6 && guards_v6 && is(IPV6, "all", "forwarding", OFF) {
         enable_forwarding_v6()?;
     }
     Ok(())
@@ -181,5 +184,29 @@ fn write(family: &str, interface: &str, parameter: &str, value: &str) -> io::Res
     match std::fs::write(format!("{family}/{interface}/{parameter}"), value) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use test_machine::{Namespace, has_namespaces};
+
+    use super::*;
+
+    #[test]
+    fn forwarding_waits_for_the_firewall() {
+        if !has_namespaces() {
+            return;
+        }
+        let checked = Namespace::new().unwrap().inside(|| {
+            write(IPV4, "all", "forwarding", OFF)?;
+            enable_forwarding(false, [&Forwarding::Everything; 2])?;
+            assert_eq!(read(IPV4, "all", "forwarding")?, OFF);
+            let (v4, v6) = forwarding_of_others(&[].into())?;
+            enable_forwarding(false, [&v4, &v6])?;
+            assert_eq!(read(IPV4, "all", "forwarding")?, BY_DAEMON);
+            Ok(())
+        });
+        checked.unwrap();
     }
 }

@@ -311,7 +311,7 @@ impl Reconciler {
         self.filter.encryption.publish(tunnels);
         let (balancing, journal) = (&mut self.filter.balancing, &mut self.journal);
         let subnets = &self.reservations.records.subnets;
-        balancing.update_node(view, running, subnets, journal);
+        balancing.update_node(view, running, subnets, &self.filter.host.facts, journal);
     }
 
     /// Finishes the last update of the node's published ports.

@@ -13,6 +13,7 @@ use types::{NetworkId, TaskId};
 use super::journal::Journal;
 use crate::ended::{EndedEndpoints, Endpoint};
 use crate::filter::{BalancerInputs, node_bridges};
+use crate::host_policy::MachineFacts;
 use crate::inputs::NetworkInputs;
 use crate::local::LocalSubnets;
 use crate::records::{Record, Records};
@@ -144,6 +145,7 @@ impl Filters {
         view: &Arc<NetworkInputs>,
         running: &[Arc<Record>],
         subnets: &LocalSubnets,
+        facts: &MachineFacts,
         journal: &mut Journal,
     ) {
         let sandboxes: Vec<&Sandbox> = running.iter().map(|record| &record.sandbox).collect();
@@ -156,7 +158,7 @@ impl Filters {
             .extend(ended.flat_map(|(_, addresses)| addresses));
         let publishing = publishers(sandboxes.iter().copied());
         self.publishers.extend(publishing);
-        if let Err(error) = forward(view, &sandboxes) {
+        if let Err(error) = forward(view, &sandboxes, facts) {
             journal.filter_failed(format!("IP forwarding: {error}"));
         }
         let bridges = node_bridges(view, &sandboxes, subnets);
@@ -361,7 +363,11 @@ fn publishers<'a>(
 }
 
 /// Enables IP forwarding if published ports or outbound connections require it.
-fn forward(view: &NetworkInputs, sandboxes: &[&Sandbox]) -> std::io::Result<()> {
+fn forward(
+    view: &NetworkInputs,
+    sandboxes: &[&Sandbox],
+    facts: &MachineFacts,
+) -> std::io::Result<()> {
     let interfaces = || sandboxes.iter().flat_map(|sandbox| &sandbox.interfaces);
     let has_external_access = |one: &Interface| {
         !one.gateways.is_empty() && matches!(one.base, InterfaceKind::Bridge { .. })
@@ -372,7 +378,7 @@ fn forward(view: &NetworkInputs, sandboxes: &[&Sandbox]) -> std::io::Result<()> 
     }
     let has_ipv6 = ingress.is_some_and(|network| network.spec.ipv6)
         || interfaces().any(|one| has_external_access(one) && one.address(false).is_some());
-    host::enable_forwarding(has_ipv6)
+    host::enable_forwarding(has_ipv6, [&facts.forwarding_v4, &facts.forwarding_v6])
 }
 
 /// Start of the round-robin sequence, different in each namespace.

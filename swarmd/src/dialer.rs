@@ -54,8 +54,7 @@ pub(crate) enum Rejection {
 #[derive(Clone)]
 pub(crate) struct AgentDialer {
     tls: Tls,
-    /// The advertised address of this node, and the address at which it reaches its own manager.
-    own: (String, String),
+    settings: Settings,
     rejected: watch::Sender<Option<Rejection>>,
 }
 
@@ -66,9 +65,11 @@ impl AgentDialer {
         settings: &Settings,
         rejected: watch::Sender<Option<Rejection>>,
     ) -> Self {
-        let advertised = settings.advertise_addr.clone();
-        let own = (advertised, own_addr(settings));
-        Self { tls, own, rejected }
+        Self {
+            tls,
+            settings: settings.clone(),
+            rejected,
+        }
     }
 
     fn report_rejection(&self, error: &(dyn std::error::Error + 'static)) {
@@ -86,17 +87,7 @@ impl worker::ManagerDialer for AgentDialer {
 
     async fn dial(&self, addr: &str) -> Result<Channel, worker::DialError> {
         let options = DialOptions::default();
-        // A worker can advertise the same public address as a manager.
-        let is_manager = self
-            .tls
-            .identity()
-            .is_some_and(|own| own.role() == NodeRole::Manager);
-        let (advertised, direct) = &self.own;
-        let addr = if is_manager && addr == advertised {
-            direct
-        } else {
-            addr
-        };
+        let addr = &reachable_addr(addr, &self.tls, &self.settings);
         let connected = self.tls.connect(addr, ExpectRole::Manager, &options).await;
         let channel = connected.inspect_err(|error| self.report_rejection(error))?;
         // Permitted for everyone except removed nodes, which distinguishes the two cases.
@@ -118,14 +109,18 @@ impl worker::ManagerDialer for AgentDialer {
     }
 }
 
-/// The address at which a manager reaches itself.
-pub(crate) fn own_addr(settings: &Settings) -> String {
-    let (advertised, machine) = (
-        &settings.advertise_addr,
-        interface_addresses().unwrap_or_default(),
-    );
-    let direct = direct_addr(advertised, &settings.listen_addr, &machine);
-    direct.map_or_else(|| advertised.clone(), |addr| addr.to_string())
+/// The address at which this node reaches the manager that advertises `addr`.
+pub(crate) fn reachable_addr(addr: &str, tls: &Tls, settings: &Settings) -> String {
+    // A worker can advertise the same public address as a manager.
+    let is_manager = tls
+        .identity()
+        .is_some_and(|own| own.role() == NodeRole::Manager);
+    if !is_manager || addr != settings.advertise_addr {
+        return addr.to_owned();
+    }
+    let machine = interface_addresses().unwrap_or_default();
+    let direct = direct_addr(addr, &settings.listen_addr, &machine);
+    direct.map_or_else(|| addr.to_owned(), |direct| direct.to_string())
 }
 
 /// The address of the own listener if another port or machine is advertised. A forwarded port often does not

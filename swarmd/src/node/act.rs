@@ -18,6 +18,7 @@ use crate::advertise::{self, listen};
 use crate::certificate::{self, Issued, RenewError};
 use crate::containers::PermittedContainers;
 use crate::dialer::AgentDialer;
+use crate::dialer::reachable_addr;
 use crate::environment::blocking;
 use crate::image_transfer::Services;
 use crate::running_manager::{Bootstrap, Context, RunningManager};
@@ -133,13 +134,8 @@ impl NodeActor {
     // --- Certificate ---
 
     async fn renew(&mut self) {
-        let mut managers = self.managers();
-        if let Some(own) = managers
-            .iter_mut()
-            .find(|it| **it == self.settings.advertise_addr && self.manager.is_some())
-        {
-            *own = crate::dialer::own_addr(&self.settings);
-        }
+        let reachable = |addr: &String| reachable_addr(addr, &self.tls, &self.settings);
+        let managers: Vec<String> = self.managers().iter().map(reachable).collect();
         match certificate::renew(&self.tls, &managers).await {
             Ok(issued) => self.adopt_issued(issued).await,
             Err(RenewError::Removed(reason)) => {

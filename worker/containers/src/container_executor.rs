@@ -26,12 +26,13 @@ use crate::controller::ContainerController;
 use crate::health::Probe;
 use crate::health_log::HealthLogs;
 use crate::inspect::ContainerDocument;
+use crate::local_keys::LocalKeys;
 use crate::records::Records;
 use crate::resources::RESOURCES;
 use crate::shared::Shared;
 use crate::turns::Turns;
 use crate::volume_tasks::VolumeTasks;
-use crate::{Error, Options, local_keys, machine};
+use crate::{Error, Options, machine};
 
 /// Number of unknown containers removed in parallel; each one mostly waits for the kernel.
 const REMOVALS_MAX: usize = 16;
@@ -64,9 +65,7 @@ impl ContainerExecutor {
             events,
         } = options;
         files::create_private_dir(&state_dir).map_err(failed_to("create", &state_dir))?;
-        if let Some(puller) = &puller {
-            local_keys::restore(&state_dir, puller)?;
-        }
+        let local_keys = LocalKeys::open(&state_dir, puller.as_ref())?;
         let runtime = Runtime::new(RuntimeOptions {
             shim,
             state_dir: state_dir.join("containers"),
@@ -87,6 +86,7 @@ impl ContainerExecutor {
             described_images: Mutex::new(images.watch()),
             images,
             puller,
+            local_keys,
             image_permissions,
             records,
             described_volumes: Mutex::new(volumes.watch()),
@@ -307,7 +307,7 @@ impl Executor for ContainerExecutor {
 
     fn set_local_keys(&self, keys: Vec<types::trust::TrustedKey>) {
         if let Some(puller) = &self.shared.puller {
-            local_keys::set(&self.shared.state_dir, puller, keys);
+            self.shared.local_keys.set(puller, keys);
         }
     }
 

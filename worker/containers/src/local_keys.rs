@@ -2,7 +2,8 @@
 //! while no manager is reachable.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use files::{FileError, failed_to};
 use image_transfer::ImagePuller;
@@ -11,29 +12,47 @@ use types::trust::TrustedKey;
 /// Only exists while there are keys.
 const FILE: &str = "trusted-keys.json";
 
-pub(crate) fn restore(state_dir: &Path, puller: &ImagePuller) -> Result<(), FileError> {
-    let path = state_dir.join(FILE);
-    let read = std::fs::read(&path).and_then(|json| Ok(serde_json::from_slice(&json)?));
-    match read {
-        Ok(keys) => puller.set_local_keys(keys),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(failed_to("read", &path)(error)),
-    }
-    Ok(())
+pub(crate) struct LocalKeys {
+    path: PathBuf,
+    /// The content of the file.
+    stored: Mutex<Vec<TrustedKey>>,
 }
 
-/// Blocks for one small file if the keys have changed.
-pub(crate) fn set(state_dir: &Path, puller: &ImagePuller, keys: Vec<TrustedKey>) {
-    let path = state_dir.join(FILE);
-    let json = serde_json::to_vec(&keys).expect("keys are texts");
-    let stored = match std::fs::read(&path) {
-        Ok(stored) if stored == json => Ok(()),
-        Err(_) if keys.is_empty() => Ok(()),
-        _ if keys.is_empty() => files::remove(&path),
-        _ => files::replace(&path, &json),
-    };
-    if let Err(error) = stored {
-        tracing::error!(%error, path = %path.display(), "failed to store the trusted keys");
+impl LocalKeys {
+    /// Gives the stored keys to the puller.
+    pub(crate) fn open(state_dir: &Path, puller: Option<&ImagePuller>) -> Result<Self, FileError> {
+        let path = state_dir.join(FILE);
+        let read = std::fs::read(&path).and_then(|json| Ok(serde_json::from_slice(&json)?));
+        let keys: Vec<TrustedKey> = match read {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => vec![],
+            read => read.map_err(failed_to("read", &path))?,
+        };
+        if let Some(puller) = puller {
+            puller.set_local_keys(keys.clone());
+        }
+        Ok(Self {
+            path,
+            stored: Mutex::new(keys),
+        })
     }
-    puller.set_local_keys(keys);
+
+    /// Blocks for one small file, and only if the keys have changed.
+    pub(crate) fn set(&self, puller: &ImagePuller, keys: Vec<TrustedKey>) {
+        let mut stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = match &keys {
+            keys if *keys == *stored => Ok(()),
+            keys if keys.is_empty() => files::remove(&self.path),
+            keys => files::replace(
+                &self.path,
+                &serde_json::to_vec(keys).expect("keys are texts"),
+            ),
+        };
+        match written {
+            Ok(()) => stored.clone_from(&keys),
+            Err(error) => {
+                tracing::error!(%error, path = %self.path.display(), "failed to store the trusted keys")
+            }
+        }
+        puller.set_local_keys(keys);
+    }
 }

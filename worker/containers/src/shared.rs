@@ -19,6 +19,7 @@ use volume::VolumeStore;
 use crate::NodeResources;
 use crate::container_event::{container_event, container_id};
 use crate::health_log::HealthLogs;
+use crate::local_keys::LocalKeys;
 use crate::records::Records;
 use crate::turns::Turns;
 use crate::volume_tasks::VolumeTasks;
@@ -27,6 +28,7 @@ use crate::volume_tasks::VolumeTasks;
 pub(crate) struct Shared {
     /// Directory of the containers' writable layers.
     pub(crate) state_dir: PathBuf,
+    pub(crate) local_keys: LocalKeys,
     pub(crate) runtime: Runtime,
     pub(crate) images: ImageStore,
     pub(crate) puller: Option<ImagePuller>,

@@ -8,6 +8,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use serde_json::{Map, Value};
 use syntax::daemon_json::{self, Meaning};
+use types::host_check::Finding;
 
 /// Only this file may be missing.
 pub const PATH_DEFAULT: &str = "/etc/swarmd/daemon.json";
@@ -59,6 +60,20 @@ impl ConfigFile {
         Ok(file)
     }
 
+    /// The ignored settings of the file at `path`, as problems of the node.
+    #[must_use]
+    pub fn warnings(&self, path: &Path) -> Vec<Finding> {
+        let warning = |(key, why): &(String, String)| {
+            let problem = format!("{key:?} in {} has no effect: {why}", path.display());
+            Finding::warning(
+                "settings",
+                problem,
+                "correct or remove it, and restart swarmd",
+            )
+        };
+        self.ignored.iter().map(warning).collect()
+    }
+
     fn add(
         &mut self,
         key: &str,
@@ -67,17 +82,12 @@ impl ConfigFile {
         given: &ArgMatches,
     ) -> Result<(), String> {
         let mut values = daemon_json::values(value);
-        let option = match (key, daemon_json::meaning(key, value)) {
-            ("debug", _) if value.is_boolean() => return Ok(()),
-            ("data-root", _) => "--state-dir",
-            ("userns-remap", _) => "--userns-remap",
-            ("hosts", _) => {
-                values = self.socket_of(values).into_iter().map(Some).collect();
-                "--docker-socket"
-            }
-            (_, Meaning::Option(option)) => option,
-            (_, Meaning::Unnecessary("")) => return Ok(()),
-            (_, Meaning::Unnecessary(why) | Meaning::Different(why) | Meaning::Refused(why)) => {
+        let option = match daemon_json::meaning(key, value) {
+            Meaning::Adapted("--log", _) if value.is_boolean() || value.is_null() => return Ok(()),
+            Meaning::Adapted("--log", _) => return Err(format!("{value} is not true or false")),
+            Meaning::Option(option) | Meaning::Adapted(option, _) => option,
+            Meaning::Unnecessary("") => return Ok(()),
+            Meaning::Unnecessary(why) | Meaning::Different(why) | Meaning::Refused(why) => {
                 if is_restriction(key, value) {
                     return Err(format!(
                         "this restriction would have no effect, so remove it: {why}"
@@ -86,7 +96,16 @@ impl ConfigFile {
                 self.ignore(key, why);
                 return Ok(());
             }
+            Meaning::Unknown => {
+                let proposal = daemon_json::similar(key).map(|it| format!(" (did you mean {it}?)"));
+                let proposal = proposal.unwrap_or_default();
+                self.ignore(key, &format!("swarmd has no such setting{proposal}"));
+                return Ok(());
+            }
         };
+        if key == "hosts" {
+            values = self.socket_of(values).into_iter().map(Some).collect();
+        }
         if !values.is_empty() && given_value(command, given, option).is_some() {
             self.ignore(key, &format!("{option} is given"));
             return Ok(());

@@ -86,6 +86,7 @@ impl Daemon {
             agent_activity: Activity::default(),
             log_levels: options.log_levels,
             recent_log: options.recent_log,
+            warnings: options.warnings,
             tasks,
         });
         if let Some(listener) = monitoring {

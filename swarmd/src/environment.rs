@@ -56,6 +56,8 @@ pub(crate) struct Environment {
     pub(crate) agent_activity: Activity,
     pub(crate) log_levels: LogLevels,
     pub(crate) recent_log: RecentLog,
+    /// Problems of the configuration.
+    pub(crate) warnings: Vec<Finding>,
     /// Tasks without which the daemon must restart.
     pub(crate) tasks: Arc<TaskGroup>,
 }

@@ -151,7 +151,11 @@ impl Rpc for DaemonService {
             wireguard: environment
                 .wireguard
                 .map_or_else(String::new, |wireguard| wireguard.to_string()),
-            problems: problems.iter().map(Into::into).collect(),
+            problems: problems
+                .iter()
+                .chain(&environment.warnings)
+                .map(Into::into)
+                .collect(),
             ..GetStatusResponse::default()
         };
         if let Some(member) = view.member {

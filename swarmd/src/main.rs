@@ -314,7 +314,10 @@ fn run(unhardened: &[String]) -> anyhow::Result<()> {
     if !file.options.is_empty() {
         options = options.with_context(|| format!("with the settings of {}", path.display()));
     }
-    runtime.block_on(serve(options?))
+    runtime.block_on(serve(Options {
+        warnings: file.warnings(&path),
+        ..options?
+    }))
 }
 
 impl Arguments {
@@ -368,6 +371,7 @@ impl Arguments {
             metrics_addr: self.metrics_addr,
             log_levels,
             recent_log,
+            warnings: vec![],
         })
     }
 }
@@ -489,6 +493,7 @@ mod tests {
                 r#"invalid "selinux-enabled""#,
             ),
             (r#""userns-remap": "alice""#, r#"invalid "userns-remap""#),
+            (r#""debug": "yes""#, "is not true or false"),
             (r#""icc": false"#, "restriction"),
             (r#""no-new-privileges": true"#, "restriction"),
             (r#""authorization-plugins": ["a"]"#, "restriction"),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use manager::TaskGroup;
+use types::host_check::Finding;
 use types::{Labels, LogDriver};
 use worker::events::Journal;
 use worker::{
@@ -58,6 +59,8 @@ pub struct Options {
     pub log_levels: LogLevels,
     /// The latest lines of the log.
     pub recent_log: RecentLog,
+    /// Problems of the configuration. The status lists them, but the node is ready.
+    pub warnings: Vec<Finding>,
 }
 
 /// Raft timing. Should be equal on all managers.

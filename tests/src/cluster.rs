@@ -279,6 +279,7 @@ impl Machine {
             metrics_addr: None,
             log_levels: LogLevels::default(),
             recent_log: RecentLog::default(),
+            warnings: vec![],
         }
     }
 

@@ -222,7 +222,7 @@ const EXTERNAL: &[(&str, &[&str])] = &[
     ),
     // Nothing for I/O.
     ("swarm-oci", &["serde", "serde_json", "sha2", "thiserror"]),
-    ("swarm-syntax", &["serde_json"]),
+    ("swarm-syntax", &["serde_json", "strsim"]),
     ("swarm-selection", &["regex-lite", "thiserror"]),
     (
         "swarm-docker-wire",

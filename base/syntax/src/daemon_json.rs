@@ -23,6 +23,29 @@ const OPTIONS: [(&str, &str); 12] = [
     ("selinux-enabled", "--selinux-enabled"),
 ];
 
+/// Settings whose options of `swarmd` take other values, with the difference.
+const ADAPTED: [(&str, (&str, &str)); 4] = [
+    (
+        "data-root",
+        (
+            "--state-dir",
+            "needs its own directory: images and volumes are not shared",
+        ),
+    ),
+    ("debug", ("--log", "debug")),
+    (
+        "hosts",
+        (
+            "--docker-socket",
+            "PATH, and --docker-listen IP:PORT with TLS only",
+        ),
+    ),
+    (
+        "userns-remap",
+        ("--userns-remap", "takes `default` or START:COUNT"),
+    ),
+];
+
 /// Settings that need nothing here, with the reason.
 const UNNECESSARY: [(&str, &str); 5] = [
     ("experimental", "no feature depends on it"),
@@ -42,13 +65,8 @@ const POOLS: &str =
 const PER_SERVICE: &str = "set it for each service or container";
 
 /// Settings with another equivalent. A name that ends with `*` is a prefix.
-const DIFFERENT: [(&str, &str); 18] = [
+const DIFFERENT: [(&str, &str); 14] = [
     ("bip", POOLS),
-    (
-        "data-root",
-        "swarmd --state-dir needs its own directory: images and volumes are not shared",
-    ),
-    ("debug", "swarmd --log debug"),
     ("default-address-pools", POOLS),
     ("default-shm-size", PER_SERVICE),
     ("default-ulimits", PER_SERVICE),
@@ -59,10 +77,6 @@ const DIFFERENT: [(&str, &str); 18] = [
     (
         "exec-opts",
         "the daemon manages the cgroups of containers itself",
-    ),
-    (
-        "hosts",
-        "swarmd --docker-socket PATH, and --docker-listen IP:PORT with TLS only",
     ),
     (
         "icc",
@@ -81,10 +95,6 @@ const DIFFERENT: [(&str, &str); 18] = [
         "swarmctl init or join --advertise-addr",
     ),
     ("tls*", TLS),
-    (
-        "userns-remap",
-        "swarmd --userns-remap takes `default` or START:COUNT",
-    ),
 ];
 
 const RUNTIMES: &str = "there is one runtime; GPUs are devices of the Container Device Interface";
@@ -108,12 +118,16 @@ const REFUSED: [(&str, &str); 4] = [
 pub enum Meaning {
     /// This option of `swarmd` takes the same values.
     Option(&'static str),
+    /// This option takes other values; the text describes them after its name.
+    Adapted(&'static str, &'static str),
     /// It needs nothing, for this reason; empty if it is what always happens.
     Unnecessary(&'static str),
     /// It has this other equivalent.
     Different(&'static str),
-    /// It has none.
+    /// It has none, and this is the advice.
     Refused(&'static str),
+    /// It has none, or is misspelled.
+    Unknown,
 }
 
 /// Reads the settings. An empty file has none.
@@ -130,24 +144,37 @@ pub fn read(file: impl Read) -> io::Result<Map<String, Value>> {
 
 #[must_use]
 pub fn meaning(name: &str, value: &Value) -> Meaning {
-    let find = |table: &[(&str, &'static str)]| {
-        let is_named = |key: &str| {
-            key.strip_suffix('*')
-                .map_or(key == name, |it| name.starts_with(it))
-        };
-        table.iter().find(|it| is_named(it.0)).map(|it| it.1)
-    };
     if let ("iptables" | "ip6tables" | "ip-forward" | "ip-masq" | "icc", Value::Bool(true)) =
         (name, value)
     {
         return Meaning::Unnecessary("");
     }
-    (find(&OPTIONS).map(Meaning::Option))
-        .or(find(&UNNECESSARY).map(Meaning::Unnecessary))
-        .or(find(&DIFFERENT).map(Meaning::Different))
-        .unwrap_or(Meaning::Refused(
-            find(&REFUSED).unwrap_or("swarmd has no such setting"),
-        ))
+    let is_named = |key: &str| {
+        key.strip_suffix('*')
+            .map_or(key == name, |it| name.starts_with(it))
+    };
+    let found = known().find(|(key, _)| is_named(key));
+    found.map_or(Meaning::Unknown, |(_, meaning)| meaning)
+}
+
+/// The known setting that differs from this name in at most two characters.
+#[must_use]
+pub fn similar(name: &str) -> Option<&'static str> {
+    let names = known().map(|(known, _)| known.trim_end_matches('*'));
+    let near = names.filter(|known| known.len().abs_diff(name.len()) <= 2);
+    let (distance, known) = near
+        .map(|known| (strsim::levenshtein(name, known), known))
+        .min()?;
+    (distance <= 2).then_some(known)
+}
+
+fn known() -> impl Iterator<Item = (&'static str, Meaning)> {
+    let options = OPTIONS.map(|(name, it)| (name, Meaning::Option(it)));
+    (options.into_iter())
+        .chain(ADAPTED.map(|(name, (option, text))| (name, Meaning::Adapted(option, text))))
+        .chain(UNNECESSARY.map(|(name, it)| (name, Meaning::Unnecessary(it))))
+        .chain(DIFFERENT.map(|(name, it)| (name, Meaning::Different(it))))
+        .chain(REFUSED.map(|(name, it)| (name, Meaning::Refused(it))))
 }
 
 /// One value for each use of an option: `None` for a switch. Empty for the default.

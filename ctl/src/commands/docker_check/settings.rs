@@ -32,7 +32,9 @@ fn setting(name: &str, value: &Value, all: &Map<String, Value>) -> (Verdict, Str
         Meaning::Option(option) => (Verdict::Same, command(option, value)),
         Meaning::Unnecessary(text) => (Verdict::Same, text.to_owned()),
         Meaning::Different(text) => (Verdict::Different, text.to_owned()),
+        Meaning::Adapted(option, text) => (Verdict::Different, format!("swarmd {option} {text}")),
         Meaning::Refused(text) => (Verdict::Refused, text.to_owned()),
+        Meaning::Unknown => (Verdict::Refused, "swarmd has no such setting".to_owned()),
     }
 }
 

@@ -181,7 +181,8 @@ fn service_runs_in_a_user_namespace() {
 #[test]
 fn daemon_reads_dockers_settings() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let settings = r#"{"bip": "10.9.0.1/24", "cgroup-parent": "other", "labels": ["disk=ssd"]}"#;
+    let settings = r#"{"bip": "10.9.0.1/24", "cgroup-parent": "other", "labels": ["disk=ssd"],
+        "log-levle": "warn"}"#;
     std::fs::write(&file, settings).unwrap();
     let Some(mut lab) = swarm_e2e::lab_with(&["--config-file", file.path().to_str().unwrap()])
     else {
@@ -206,7 +207,12 @@ fn daemon_reads_dockers_settings() {
         .filter(|it| it.contains("ignored a setting"))
         .collect();
     assert!(
-        matches!(ignored[..], [one, two] if one.contains("bip") && two.contains("--cgroup-parent is given")),
+        matches!(ignored[..], [one, two, _] if one.contains("bip") && two.contains("--cgroup-parent is given")),
         "{log}"
     );
+    let info = node.run("info");
+    assert!(info.contains("\"bip\" in /"), "{info}");
+    let doctor = node.ctl_command(&["doctor"]).output().unwrap();
+    let doctor = String::from_utf8_lossy(&doctor.stdout);
+    assert!(doctor.contains("(did you mean log-level?)"), "{doctor}");
 }

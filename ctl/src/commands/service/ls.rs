@@ -115,6 +115,9 @@ fn replicas(service: &Service, running: u64, desired: u64, completed: u64) -> St
         ServiceMode::GlobalJob {} => Some(desired + completed),
         ServiceMode::Replicated { .. } | ServiceMode::Global {} => None,
     };
+    if let Some(position) = service.trial_position() {
+        return format!("{running}/{desired} (trial {position})");
+    }
     let most = service.spec.task.placement.max_replicas;
     match total {
         Some(total) => format!("{running}/{desired} ({completed}/{total} completed)"),

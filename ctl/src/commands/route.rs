@@ -1,5 +1,8 @@
 //! `swarmctl route`
 
+use std::net::IpAddr;
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use proto::control::{ListRoutesRequest, RetryCertificateRequest};
 use types::route::{RouteList, RouteSettings, RouteStatus, Tls};
@@ -19,6 +22,9 @@ const COLUMNS: [Column; 6] = [
     hidden("TLS", "TLS"),
     hidden("Expires", "EXPIRES"),
 ];
+
+/// Time between two requests for the state of certificates.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The subcommands of `swarmctl route`.
 #[derive(Debug, Subcommand)]
@@ -92,9 +98,19 @@ impl Ls {
         print_list(&COLUMNS, rows.collect(), self.format.as_ref(), self.quiet)?;
         if self.format.is_none() && !self.quiet && !list.proxies.is_empty() {
             output::text(format!("\nAddresses for DNS: {}", addresses(&list)))?;
+            if list.proxies.iter().filter_map(|it| it.addr).any(is_private) {
+                output::line("Behind NAT or a load balancer, use its public address instead.")?;
+            }
         }
         warn_of_proxies(&list);
         Ok(())
+    }
+}
+
+fn is_private(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => address.is_private(),
+        IpAddr::V6(address) => address.is_unique_local(),
     }
 }
 
@@ -134,6 +150,38 @@ pub(crate) async fn report(connection: &Connection, specs: &[ServiceSpec]) {
             ));
         }
         warn_of_proxies(&list);
+    }
+}
+
+/// Waits until each route of these services has a certificate, or one order has failed.
+pub(crate) async fn wait(connection: &Connection, specs: &[ServiceSpec]) -> Result<(), Error> {
+    if !specs.iter().any(ServiceSpec::has_routes) {
+        return Ok(());
+    }
+    let mut is_announced = false;
+    loop {
+        let mut routes = list(connection, false).await?.routes;
+        routes.retain(|it| {
+            it.route.tls != Tls::Off
+                && !it.not_after.is_set()
+                && specs.iter().any(|spec| spec.name == it.service)
+        });
+        if let Some(failed) = routes.iter().find(|it| !it.certificate_problem.is_empty()) {
+            return Err(Error::Failed(format!(
+                "the services run, but {} has no certificate: {}; `swarmctl doctor` shows the remedy",
+                failed.route.host, failed.certificate_problem
+            )));
+        }
+        let Some(first) = routes.first() else {
+            return Ok(());
+        };
+        if !std::mem::replace(&mut is_announced, true) {
+            output::note(format!(
+                "waiting for the certificate of {}",
+                first.route.host
+            ));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -6,6 +6,7 @@ use super::progress::WaitFlags;
 use super::report;
 use super::request::{DeployFlags, outcome};
 use crate::commands::build::project::{BuiltServices, build, needs_build};
+use crate::commands::route;
 use crate::commands::service::Operation;
 use crate::connection::connect::Host;
 use crate::error::Error;
@@ -46,8 +47,11 @@ impl Deploy {
         let plan = outcome(&project, response.into_inner())?;
         let name = &project.name;
         report::changes(&connection, name, &plan).await?;
-        crate::commands::route::report(&connection, &services).await;
+        route::report(&connection, &services).await;
         let wait = self.wait.wait(&connection, name, &plan, Operation::Update);
-        wait.await
+        Box::pin(wait).await?;
+        self.wait
+            .wait_for(name, route::wait(&connection, &services))
+            .await
     }
 }

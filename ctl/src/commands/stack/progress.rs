@@ -43,10 +43,19 @@ impl WaitFlags {
         plan: &ChangePlan,
         operation: Operation,
     ) -> Result<(), Error> {
+        let watch = self.watch_all(connection, stack, plan, operation);
+        self.wait_for(stack, watch).await
+    }
+
+    /// Waits for a part of the operation within the time limit, unless the user wants to return immediately.
+    pub(super) async fn wait_for(
+        self,
+        stack: &str,
+        watch: impl Future<Output = Result<(), Error>>,
+    ) -> Result<(), Error> {
         if !self.detach.waits() {
             return Ok(());
         }
-        let watch = self.watch_all(connection, stack, plan, operation);
         let check = format!("stack ps {stack}");
         tokio::select! {
             result = self.detach.timeout.limit(watch, &check) => result,

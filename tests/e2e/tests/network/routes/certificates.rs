@@ -71,6 +71,24 @@ fn leader_killed_at_each_phase_leaves_one_certificate_on_all_nodes() {
             "{phase}"
         );
     }
+    let manager = lab.node(leader(&lab));
+    Authority::point(&lab, HOST, manager.address()).unwrap();
+    manager.run(&format!("{} --wait", deploy_command(&lab)));
+    let states = manager.run("route ls --format {{.Service}}={{.Certificate}}");
+    assert!(states.contains("shop_web:8080=valid"), "{states}");
+}
+
+/// The command that deploys a stack with a route for [`HOST`].
+fn deploy_command(lab: &Lab) -> String {
+    let file = lab.dir().join("shop.yaml");
+    let text = format!(
+        "services: {{web: {{image: 'web:1', deploy: {{labels: {{swarm.route: '{HOST},port=8080'}}}}}}}}"
+    );
+    std::fs::write(&file, text).unwrap();
+    format!(
+        "stack deploy --resolve-image never -c {} shop",
+        file.display()
+    )
 }
 
 #[test]
@@ -80,11 +98,7 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     };
     let authority = Authority::start(&lab, &[HOST], lab.outside_addresses()[0]).unwrap();
     let (manager, dir) = (lab.node(0), lab.dir().display().to_string());
-    let file = format!(
-        "services: {{web: {{image: 'web:1', deploy: {{labels: {{swarm.route: '{HOST},port=8080'}}}}}}}}"
-    );
-    std::fs::write(format!("{dir}/shop.yaml"), file).unwrap();
-    let deploy = format!("stack deploy --resolve-image never -c {dir}/shop.yaml shop");
+    let deploy = deploy_command(&lab);
     manager.refuses(&deploy, "swarmctl update --acme");
     assert_eq!(authority.count("POST"), 0);
     manager.run(&authority.consent);
@@ -96,7 +110,9 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
             .unwrap()
             .status
     };
+    manager.refuses(&format!("{deploy} --wait"), "has no certificate");
     wait_output(manager, "route ls", "failed: ");
+    wait_output(manager, "route ls", "Behind NAT");
     wait_output(manager, "doctor", "point its records to 10.0.0.1");
     wait_output(
         manager,

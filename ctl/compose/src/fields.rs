@@ -5,6 +5,9 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use types::Text;
+use types::service::labels::{
+    AUTOSCALE, REBALANCE, ROUTE, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
+};
 use types::text::Value as Parsed;
 
 use crate::context::Context;
@@ -322,9 +325,28 @@ impl<'a> Fields<'a> {
                 strsim::jaro_winkler(a, key).total_cmp(&strsim::jaro_winkler(b, key))
             };
             let known = self.known.iter().filter(similar).max_by(by_similarity);
-            let hint = known.map_or_else(String::new, |known| format!(": did you mean {known:?}?"));
+            let hint = match (label_for(key), known) {
+                (Some(label), _) => format!(": use the label {label} in deploy.labels"),
+                (None, Some(known)) => format!(": did you mean {known:?}?"),
+                (None, None) => String::new(),
+            };
             let item = self.item.child(key, node);
             item.unsupported(format_args!("unknown key{hint}"));
         }
     }
+}
+
+/// The label of a service whose flag has the name of this key.
+fn label_for(key: &str) -> Option<&'static str> {
+    let name = format!("swarm.{}", key.replace('_', "-"));
+    let is_meant = |label: &&str| *label == name || name.strip_suffix('s') == Some(label);
+    let labels = [
+        ROUTE,
+        UPDATE_STEPS,
+        UPDATE_MATCH,
+        UPDATE_MAX_ERROR_RATE,
+        AUTOSCALE,
+        REBALANCE,
+    ];
+    labels.into_iter().find(is_meant)
 }

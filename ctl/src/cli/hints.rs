@@ -76,6 +76,11 @@ pub(crate) fn flag(flag: &str, command: &Command) -> Option<String> {
     if is_of_containers && command.get_name() == "update" && has("task-history-limit") {
         return Some("use 'swarmctl container update' for a container".to_owned());
     }
+    let is_bandwidth = matches!(flag, "--network-receive-bps" | "--network-send-bps");
+    if is_bandwidth && command.get_name() == "update" {
+        let advice = "a container keeps its bandwidth limits: run a new one, or use 'swarmctl service update'";
+        return Some(advice.to_owned());
+    }
     let of_services = FLAGS.iter().find(|(known, _)| *known == flag);
     let of_services = of_services.map_or(flag, |(_, equivalent)| equivalent);
     let of_run = FLAGS.iter().find(|(_, known)| *known == flag);
@@ -132,5 +137,11 @@ mod tests {
                 "{word}: {equivalent} does not exist"
             );
         }
+        let container = root.find_subcommand("container").unwrap();
+        let advice = flag(
+            "--network-send-bps",
+            container.find_subcommand("update").unwrap(),
+        );
+        assert!(advice.unwrap().contains("run a new one"));
     }
 }

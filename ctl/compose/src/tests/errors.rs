@@ -18,6 +18,14 @@ fn refusals_of_docker_name_their_cause() {
             "version: \"1\"\nservices: {a: {image: x}}",
             "compose.yaml:1:1: version: invalid value \"1\": use 2.0 to",
         ),
+        (
+            "services: {a: {image: x, deploy: {routes: a.example}}}",
+            "use the label swarm.route in deploy.labels",
+        ),
+        (
+            "services: {a: {image: x, deploy: {update_steps: 5%}}}",
+            "use the label swarm.update-steps",
+        ),
         ("services: [a]", "services: it must be a map"),
         (
             "services: {a: {image: x, deploy: {replicas: \"many\"}}}",

@@ -1,6 +1,8 @@
 #!/bin/sh
 # Removes the containers, mounts and networks of this node after its daemon has stopped. Keeps the
 # files of the node, so that a new daemon continues with the same identity.
+#
+# Usage: cleanup [STATE_DIRECTORY]
 set -eu
 
 # The cgroups of the containers, below the default --cgroup-parent or that of the systemd unit.
@@ -40,11 +42,17 @@ cgroups | while read -r cgroup; do
     rmdir "$cgroup" 2> /dev/null || true
 done
 
-# Inner mounts are listed last.
-sed -n 's|^[^ ]* \(/\(run/swarm\|var/lib/swarmd\)/[^ ]*\) .*|\1|p' /proc/self/mounts | sort -r |
-    while read -r mount; do
-        umount -l "$mount"
+# The removal of the state must not reach into a share that a plugin has mounted. The kernel lists
+# paths without links and with octal escapes. Inner mounts come first.
+for directory in /run/swarm /var/lib/swarmd "${1:-/var/lib/swarmd}/plugins"; do
+    directory=$(cd "$directory" 2> /dev/null && pwd -P) || continue
+    cut -d ' ' -f 2 /proc/self/mounts | sed 's/\\/\\0/g' | sort -r | while read -r mount; do
+        mount=$(printf %b "$mount")
+        case $mount in
+            "$directory"/*) umount -l "$mount" ;;
+        esac
     done
+done
 
 if command -v apparmor_parser > /dev/null && [ -d /sys/kernel/security/apparmor ]; then
     apparmor_parser --remove /etc/apparmor.d/swarmd-container 2> /dev/null || true

@@ -25,7 +25,8 @@ Options:
 Environment variables:
   SWARM_ARCHIVE     Archive to install: a file or https URL [default: the files next to this script,
                     or else the release that this script belongs to]
-  SWARM_SHA256      SHA-256 checksum of the archive [default: from the file SWARM_ARCHIVE.sha256]
+  SWARM_SHA256      SHA-256 checksum of the archive [default: from the file SWARM_ARCHIVE.sha256].
+                    SWARM_ARCHIVE is not checked against a signature
   SWARM_INIT        1 initializes a swarm if this node is not in one
   SWARM_JOIN        Address of the manager whose swarm this node joins if it is not in one
   SWARM_TOKEN_FILE  File with the join token. Remove it after the installation
@@ -66,7 +67,7 @@ download() {
         *) die "$1: downloads need an https URL" ;;
     esac
     if has curl; then
-        curl --fail --location --silent --show-error --output "$2" "$1"
+        curl --fail --location --proto-redir =https --silent --show-error --output "$2" "$1"
     elif has wget; then
         wget -q -O "$2" "$1"
     else
@@ -405,6 +406,9 @@ enter_swarm() {
 }
 
 check_request() {
+    case ${SWARM_INIT:-} in
+        0 | false | no) SWARM_INIT= ;;
+    esac
     [ -z "${SWARM_INIT:-}" ] || [ -z "${SWARM_JOIN:-}" ] || die "set SWARM_INIT or SWARM_JOIN, not both"
     if [ -n "${SWARM_JOIN:-}" ]; then
         [ -r "${SWARM_TOKEN_FILE:-}" ] ||
@@ -462,7 +466,7 @@ uninstall() {
         esac
     fi
     remove_service
-    [ ! -e "$LIB/cleanup" ] || "$LIB/cleanup"
+    [ ! -e "$LIB/cleanup" ] || "$LIB/cleanup" "$state_dir"
     # A daemon that was killed leaves this socket. The list contains that of a running Docker.
     if [ -S "$docker_socket" ] && [ ! -L "$docker_socket" ] &&
         ! grep -q "/${docker_socket##*/}\$" /proc/net/unix; then

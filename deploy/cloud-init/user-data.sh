@@ -53,6 +53,10 @@ case ${SWARM_ARCHIVE:-} in
     https://*) ;;
     *) die "SWARM_ARCHIVE=${SWARM_ARCHIVE:-} is not valid: use the https URL of an archive of swarm" ;;
 esac
+case ${SWARM_INIT:-} in
+    '' | 0 | false | no) ;;
+    *) [ -z "${SWARM_JOIN:-}" ] || die "set SWARM_INIT or SWARM_JOIN, not both" ;;
+esac
 if [ -n "${SWARM_JOIN:-}" ] && [ ! -r "${SWARM_TOKEN_FILE:-}" ]; then
     die "SWARM_JOIN needs SWARM_TOKEN_FILE, a file with a join token"
 fi

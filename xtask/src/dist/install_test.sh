@@ -70,6 +70,8 @@ mv /run/openrc/softlevel /run/softlevel
 sh "$installer"
 [ ! -e /usr/local/lib/swarmd/incomplete ] || fail "the installation is reported as interrupted"
 mv /run/softlevel /run/openrc/softlevel
+SWARM_INIT=0 sh "$installer"
+[ ! -e /var/lib/swarmd/swarm.json ] || fail "SWARM_INIT=0 initialized a swarm"
 
 # Each attempt to join takes at least 4 s, because the daemon tries three times.
 (umask 077 && echo SWMTKN-1-49nj1cmql0jkz5s954yi3oex3nedyz0fb0xx14ie39trti4wxv-8vxv8rssmk743ojnwacrr2e7c > /run/token && ln -s /run/token /tmp/link)
@@ -172,6 +174,10 @@ rm -r /run/fake /run/systemd
 mkdir /tmp/disk
 touch /tmp/disk/lock
 ln -s /tmp/disk /var/lib/swarmd
+mkdir -p /tmp/share '/tmp/disk/plugins/a 1/mounts'
+touch /tmp/share/data
+mount --bind /tmp/share '/tmp/disk/plugins/a 1/mounts'
 dpkg --purge swarmd
+[ -e /tmp/share/data ] || fail "the files of a mounted share were removed"
 [ -z "$(ls -A /tmp/disk)" ] || fail "the state was not removed"
 state | diff /tmp/before -

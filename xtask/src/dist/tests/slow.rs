@@ -7,7 +7,7 @@ use std::process::Stdio;
 use super::*;
 
 /// Packages of the system in which swarm is installed.
-const SYSTEM_PACKAGES: &str = "openrc,iproute2,kmod,procps";
+const SYSTEM_PACKAGES: &str = "openrc,iproute2,kmod,mount,procps";
 
 /// The releases that `test --all` does not boot: systemd 247 and 257, and AppArmor 2.13 and 4.1.
 const RELEASES: [&str; 2] = ["bullseye", "trixie"];
@@ -36,7 +36,11 @@ fn installation_upgrade_and_removal() {
         return;
     };
     let exe = std::env::current_exe().unwrap();
-    let system = exe.ancestors().nth(4).unwrap().join("debian-openrc.tar");
+    let system = exe
+        .ancestors()
+        .nth(4)
+        .unwrap()
+        .join(format!("debian-{}.tar", SYSTEM_PACKAGES.replace(',', "-")));
     if let Err(error) = create_system(&system) {
         println!("missing: cannot create a Debian system: {error:#}");
         return;

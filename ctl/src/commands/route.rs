@@ -153,26 +153,32 @@ pub(crate) async fn report(connection: &Connection, specs: &[ServiceSpec]) {
     }
 }
 
-/// Waits until each route of these services has a certificate, or one order has failed.
+/// Waits until each route of these services has a valid certificate, or one cannot get it.
 pub(crate) async fn wait(connection: &Connection, specs: &[ServiceSpec]) -> Result<(), Error> {
     if !specs.iter().any(ServiceSpec::has_routes) {
         return Ok(());
     }
     let mut is_announced = false;
     loop {
-        let mut routes = list(connection, false).await?.routes;
+        let (mut routes, now) = (list(connection, false).await?.routes, Timestamp::now());
         routes.retain(|it| {
             it.route.tls != Tls::Off
-                && !it.not_after.is_set()
+                && it.not_after <= now
                 && specs.iter().any(|spec| spec.name == it.service)
         });
-        if let Some(failed) = routes.iter().find(|it| !it.certificate_problem.is_empty()) {
+        let is_final =
+            |it: &&RouteStatus| it.route.tls != Tls::Auto || !it.certificate_problem.is_empty();
+        if let Some(failed) = routes.iter().find(is_final) {
             return Err(Error::Failed(format!(
-                "the services run, but {} has no certificate: {}; `swarmctl doctor` shows the remedy",
-                failed.route.host, failed.certificate_problem
+                "the services run, but {} has no certificate ({}): `swarmctl doctor` shows the remedy",
+                failed.route.host,
+                certificate(failed, now)
             )));
         }
         let Some(first) = routes.first() else {
+            if is_announced {
+                output::note("all certificates are valid");
+            }
             return Ok(());
         };
         if !std::mem::replace(&mut is_announced, true) {

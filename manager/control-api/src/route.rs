@@ -77,6 +77,8 @@ impl ControlApi {
         }
         let mut changed = Certificate::clone(failed);
         changed.failures.next_at = Timestamp::default();
+        // A client that waits for the new order must not take this for its result.
+        changed.failures.error.clear();
         self.propose(vec![Action::Update(changed.into())])
             .await
             .map(drop)

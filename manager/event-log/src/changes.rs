@@ -104,7 +104,9 @@ fn certificate_update(
     let expiry = |it: &Certificate| it.issued.as_ref().map(|it| it.not_after.to_string());
     let visible = |it: &Certificate| (expiry(it), it.failures.count, it.failures.error.clone());
     let (_, service) = state.routes_of_host(&new.host).next()?;
-    (old.map(visible).unwrap_or_default() != visible(new)).then(|| {
+    // A retry removes the error, which is no success.
+    let is_retry = new.failures.count > 0 && new.failures.error.is_empty();
+    (!is_retry && old.map(visible).unwrap_or_default() != visible(new)).then(|| {
         Event::of_cluster(now, EventKind::Service, "certificate", service.id)
             .with("name", &service.spec.name)
             .with("host", &new.host)

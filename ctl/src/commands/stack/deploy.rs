@@ -51,7 +51,7 @@ impl Deploy {
         let wait = self.wait.wait(&connection, name, &plan, Operation::Update);
         Box::pin(wait).await?;
         self.wait
-            .wait_for(name, route::wait(&connection, &services))
+            .wait_for(route::wait(&connection, &services), "route ls")
             .await
     }
 }

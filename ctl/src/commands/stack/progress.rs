@@ -44,23 +44,23 @@ impl WaitFlags {
         operation: Operation,
     ) -> Result<(), Error> {
         let watch = self.watch_all(connection, stack, plan, operation);
-        self.wait_for(stack, watch).await
+        self.wait_for(watch, &format!("stack ps {stack}")).await
     }
 
     /// Waits for a part of the operation within the time limit, unless the user wants to return immediately.
+    /// `check` is the command that shows its progress.
     pub(super) async fn wait_for(
         self,
-        stack: &str,
         watch: impl Future<Output = Result<(), Error>>,
+        check: &str,
     ) -> Result<(), Error> {
         if !self.detach.waits() {
             return Ok(());
         }
-        let check = format!("stack ps {stack}");
         tokio::select! {
-            result = self.detach.timeout.limit(watch, &check) => result,
+            result = self.detach.timeout.limit(watch, check) => result,
             _ = tokio::signal::ctrl_c() => Err(Error::Interrupted(format!(
-                "\nOperation continuing in background.\nUse `swarmctl stack ps {stack}` to check progress."
+                "\nOperation continuing in background.\nUse `swarmctl {check}` to check progress."
             ))),
         }
     }

@@ -122,6 +122,7 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     assert_eq!(status(), 503);
     Authority::point(&lab, HOST, manager.address()).unwrap();
     manager.run(&format!("route retry {HOST}"));
+    manager.run(&format!("{deploy} --wait"));
     let site = Site::https(HOST, &authority.root).unwrap();
     site.wait(&lab, [0]).unwrap();
     wait_output(manager, "route ls", "valid, renewal in");

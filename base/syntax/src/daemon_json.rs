@@ -157,9 +157,14 @@ pub fn meaning(name: &str, value: &Value) -> Meaning {
     found.map_or(Meaning::Unknown, |(_, meaning)| meaning)
 }
 
-/// The known setting that differs from this name in at most two characters.
+/// The known setting whose option has this name, or that differs from it in at most two characters.
 #[must_use]
 pub fn similar(name: &str) -> Option<&'static str> {
+    let has_name = |option: &str| option.strip_prefix("--") == Some(name);
+    let of_option = known().find(|(_, meaning)| matches!(meaning, Meaning::Option(it) | Meaning::Adapted(it, _) if has_name(it)));
+    if let Some((known, _)) = of_option {
+        return Some(known);
+    }
     let names = known().map(|(known, _)| known.trim_end_matches('*'));
     let near = names.filter(|known| known.len().abs_diff(name.len()) <= 2);
     let (distance, known) = near
@@ -197,4 +202,21 @@ pub fn plain(value: &Value) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn misspelled_settings_and_options_lead_to_their_setting() {
+        for (name, expected) in [
+            ("log-drivr", Some("log-driver")),
+            ("insecure-registry", Some("insecure-registries")),
+            ("state-dir", Some("data-root")),
+            ("max-concurrent-downloads", None),
+        ] {
+            assert_eq!(similar(name), expected, "{name}");
+        }
+    }
 }

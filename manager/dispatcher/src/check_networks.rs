@@ -35,7 +35,7 @@ impl Dispatcher {
                 (None, NodeState::Disconnected) => {
                     Err("swarmd is not connected, but the machine answers")
                 }
-                (None, NodeState::Unknown) => Err("the node has not connected to the leader yet"),
+                (None, NodeState::Unknown) => Err("the leader is waiting for the node to connect"),
                 (None, NodeState::Ready) => Err("the node is not connected"),
             };
             callers.push((node.id, node.hostname(), response));

@@ -38,8 +38,8 @@ pub(super) fn line(
     };
     let more = match problems.len() - 1 {
         0 => String::new(),
-        1 => " (and 1 more problem)".to_owned(),
-        more => format!(" (and {more} more problems)"),
+        1 => " (and 1 more problem: see `swarmctl doctor`)".to_owned(),
+        more => format!(" (and {more} more problems: see `swarmctl doctor`)"),
     };
     format!("{}: {}{more}", first.problem, first.remedy)
 }
@@ -182,7 +182,7 @@ mod tests {
         let problems = summary(problems);
         assert_eq!(
             line(&status, problems.as_ref()),
-            "c: d (and 1 more problem)"
+            "c: d (and 1 more problem: see `swarmctl doctor`)"
         );
         let failed = Some(Err(Error::Failed("no leader".to_owned())));
         let expected = "no leader: run `swarmctl doctor`";

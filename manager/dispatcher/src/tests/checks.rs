@@ -20,7 +20,7 @@ async fn nodes_without_a_session_are_listed_with_the_reason() {
     let expected = [
         "the node is down",
         "swarmd is not connected, but the machine answers",
-        "the node has not connected to the leader yet",
+        "the leader is waiting for the node to connect",
     ];
     assert_eq!(problems, expected);
 }

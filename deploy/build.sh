@@ -24,10 +24,13 @@ die() {
     exit 1
 }
 
-# Estimated processor time of the build.
+# Minutes of processor time that all cores share, and those that swarmctl needs on one core at the end.
 MINUTES=40
-# Memory in MiB for each compiler that runs at the same time.
-JOB_MEMORY=1800
+LAST_MINUTES=6
+# Memory in MiB for each compiler that runs at the same time, and for the rest. The largest one, that of
+# swarmctl, needs 2900.
+JOB_MEMORY=2400
+RESERVED_MEMORY=1000
 
 install_compiler() {
     command -v apt-get > /dev/null || die "the build needs Debian 12: use it, or set SWARM_ARCHIVE"
@@ -54,11 +57,11 @@ esac
 [ -r "$1" ] || die "$1: no such file"
 [ "$(id -u)" = 0 ] || die "must run as root: use sudo"
 memory=$(awk '$1 == "MemTotal:" { print int($2 / 1024) }' /proc/meminfo)
-jobs=$((memory / JOB_MEMORY))
+jobs=$(((memory - RESERVED_MEMORY) / JOB_MEMORY))
 [ "$jobs" -gt 0 ] ||
-    die "the build needs 2 GiB of memory, but this machine has $memory MiB: create it again, or set SWARM_ARCHIVE"
+    die "the build needs 4 GiB of memory, but this machine has $memory MiB: create it again, or set SWARM_ARCHIVE"
 [ "$jobs" -le "$(nproc)" ] || jobs=$(nproc)
-say "building swarm on $jobs of $(nproc) cores: about $((MINUTES / jobs + 2)) minutes"
+say "building swarm on $jobs of $(nproc) cores: about $((MINUTES / jobs + LAST_MINUTES)) minutes"
 
 # /tmp can be in memory.
 work=$(mktemp -d -p /var/tmp)

@@ -15,7 +15,7 @@ Environment variables:
   SWARM_MEMORY    Memory of each machine in GiB [default: 1]
   SWARM_ARCHIVE   Archive of swarm: a file or https URL [default: the one in target/dist]
 
-Without an archive, the first machine gets at least 2 CPUs and 4 GiB, and builds it for target/dist.
+Without an archive, the first machine gets at least 2 CPUs and 6 GiB, and builds it for target/dist.
 END
 }
 
@@ -44,7 +44,7 @@ larger() {
 # Builds the archive in the first machine, and sets `archive` to its file on the host.
 build() {
     echo "No archive in $dist: building it once. Set SWARM_ARCHIVE to use a finished one."
-    create "$first" "$(larger "$cpus" 2)" "$(larger "$memory" 4)"
+    create "$first" "$(larger "$cpus" 2)" "$(larger "$memory" 6)"
     mkdir -p "$dist"
     work=$(mktemp -d "$dist/incomplete.XXXXXX")
     trap 'rm -rf "$work"' EXIT

@@ -43,7 +43,7 @@ fn lima_builds_the_archive_once() {
     assert!(!is_ok && !calls.contains("install.sh"), "{calls}");
     assert_eq!(dir.join("target/dist").read_dir().unwrap().count(), 0);
 
-    for (size, builds) in [("2 --memory 4", true), ("1 --memory 1", false)] {
+    for (size, builds) in [("2 --memory 6", true), ("1 --memory 1", false)] {
         let (is_ok, calls) = up(&[]);
         assert!(is_ok && calls.contains("build.sh") == builds, "{calls}");
         assert!(

@@ -33,6 +33,12 @@ const LONGEST: &[&str] = &[
     "swarm-tests",
     "examples::stacks_are_deployed_updated_rolled_back_and_removed",
     "swarm-raft",
+    "swarmctl",
+    "swarm-network",
+    "swarm-nft",
+    "swarm-builder",
+    "swarm-containers",
+    "swarm-proxy",
 ];
 
 /// Time limits of a job. The longest ones take less than half of them on 2 slow and busy cores.

@@ -215,6 +215,7 @@ const EXTERNAL: &[(&str, &[&str])] = &[
             "regex-lite",
             "serde",
             "serde_json",
+            "strsim",
             "thiserror",
             "time",
             "zeroize",
@@ -222,7 +223,7 @@ const EXTERNAL: &[(&str, &[&str])] = &[
     ),
     // Nothing for I/O.
     ("swarm-oci", &["serde", "serde_json", "sha2", "thiserror"]),
-    ("swarm-syntax", &["serde_json", "strsim"]),
+    ("swarm-syntax", &["serde_json"]),
     ("swarm-selection", &["regex-lite", "thiserror"]),
     (
         "swarm-docker-wire",
@@ -232,7 +233,7 @@ const EXTERNAL: &[(&str, &[&str])] = &[
         "swarm-compose",
         &["granit-parser", "indexmap", "ipnet", "serde_json", "strsim"],
     ),
-    ("swarm-dockerfile", &["serde_json", "strsim", "thiserror"]),
+    ("swarm-dockerfile", &["serde_json", "thiserror"]),
     // Neither tokio nor tonic.
     (
         "swarm-identity",

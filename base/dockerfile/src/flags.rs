@@ -1,6 +1,6 @@
 //! Flags of instructions, such as `--from=build`.
 
-use crate::similar::proposal;
+use types::similar::proposal;
 
 /// The kind of value that a flag accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -4,9 +4,10 @@ mod copy;
 mod healthcheck;
 mod run;
 
+use types::similar::proposal;
+
 use crate::flags::{Flags, Takes};
 use crate::scanner::RawInstruction;
-use crate::similar::proposal;
 use crate::words::pairs;
 pub use copy::Copy;
 pub use run::{Mount, MountKind, MountOptions, Network, Run, Sharing};

@@ -17,7 +17,6 @@ mod instruction;
 mod pattern;
 mod rule;
 mod scanner;
-mod similar;
 mod words;
 
 pub use check::{Warning, check, is_sensitive};
@@ -33,4 +32,3 @@ pub use instruction::{
 pub use pattern::{PathPattern, is_pattern};
 pub use rule::{CheckOptions, Rule};
 pub use scanner::decode;
-pub use similar::{proposal, similar};

@@ -157,7 +157,7 @@ pub fn meaning(name: &str, value: &Value) -> Meaning {
     found.map_or(Meaning::Unknown, |(_, meaning)| meaning)
 }
 
-/// The known setting whose option has this name, or that differs from it in at most two characters.
+/// The known setting whose option has this name, or that has a similar name.
 #[must_use]
 pub fn similar(name: &str) -> Option<&'static str> {
     let has_name = |option: &str| option.strip_prefix("--") == Some(name);
@@ -165,12 +165,7 @@ pub fn similar(name: &str) -> Option<&'static str> {
     if let Some((known, _)) = of_option {
         return Some(known);
     }
-    let names = known().map(|(known, _)| known.trim_end_matches('*'));
-    let near = names.filter(|known| known.len().abs_diff(name.len()) <= 2);
-    let (distance, known) = near
-        .map(|known| (strsim::levenshtein(name, known), known))
-        .min()?;
-    (distance <= 2).then_some(known)
+    types::similar::similar(name, known().map(|(known, _)| known.trim_end_matches('*')))
 }
 
 fn known() -> impl Iterator<Item = (&'static str, Meaning)> {

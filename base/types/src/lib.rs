@@ -44,6 +44,7 @@ pub mod seccomp;
 pub mod secret;
 pub mod secret_bytes;
 pub mod service;
+pub mod similar;
 pub mod size;
 pub mod stack;
 pub mod system;

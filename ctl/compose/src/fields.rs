@@ -5,9 +5,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use types::Text;
-use types::service::labels::{
-    AUTOSCALE, REBALANCE, ROUTE, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
-};
+use types::service::labels;
 use types::text::Value as Parsed;
 
 use crate::context::Context;
@@ -340,13 +338,5 @@ impl<'a> Fields<'a> {
 fn label_for(key: &str) -> Option<&'static str> {
     let name = format!("swarm.{}", key.replace('_', "-"));
     let is_meant = |label: &&str| *label == name || name.strip_suffix('s') == Some(label);
-    let labels = [
-        ROUTE,
-        UPDATE_STEPS,
-        UPDATE_MATCH,
-        UPDATE_MAX_ERROR_RATE,
-        AUTOSCALE,
-        REBALANCE,
-    ];
-    labels.into_iter().find(is_meant)
+    labels::ALL.into_iter().find(is_meant)
 }

@@ -11,8 +11,9 @@ mod scope;
 
 use std::collections::BTreeMap;
 
-use dockerfile::{CheckOptions, Dockerfile, Error, Lines, Rule, Warning, proposal};
+use dockerfile::{CheckOptions, Dockerfile, Error, Lines, Rule, Warning};
 use image::{ImageConfig, ImageParts};
+use types::similar::proposal;
 
 use crate::step::{HistoryText, ImageRequest, PlanOptions, Source, Step};
 use evaluate::Planner;

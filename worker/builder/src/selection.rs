@@ -107,7 +107,7 @@ fn missing(source: &LayerMount, path: String) -> Error {
     for name in path.split('/') {
         let known = children(source, &parent).unwrap_or_default();
         if !known.iter().any(|known| known == name) {
-            let found = dockerfile::similar(name, known.iter().map(String::as_str));
+            let found = types::similar::similar(name, known.iter().map(String::as_str));
             similar = found.map(|found| joined(&parent, found));
             break;
         }

@@ -2,11 +2,12 @@
 
 use std::str::FromStr;
 
+use types::similar::proposal;
+
 use super::{Command, Problem, unsupported};
 use crate::Heredoc;
 use crate::flags::{Flags, Takes};
 use crate::scanner::RawInstruction;
-use crate::similar::proposal;
 
 /// Directory of the documents that are programs.
 const DOCUMENTS: &str = "/dev/pipes";

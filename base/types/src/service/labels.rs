@@ -13,6 +13,15 @@ pub const ROUTE: &str = "swarm.route";
 pub const AUTOSCALE: &str = "swarm.autoscale";
 pub const REBALANCE: &str = "swarm.rebalance";
 
+pub const ALL: [&str; 6] = [
+    ROUTE,
+    UPDATE_STEPS,
+    UPDATE_MATCH,
+    UPDATE_MAX_ERROR_RATE,
+    AUTOSCALE,
+    REBALANCE,
+];
+
 /// Checks the value of a label. An empty one is the same as none, and other labels can have any value.
 pub fn check(key: &str, value: &str) -> Result<(), String> {
     match key {

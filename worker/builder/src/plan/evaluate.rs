@@ -9,11 +9,11 @@ use std::rc::Rc;
 
 use dockerfile::{
     Dockerfile, Error, Expander, Instruction, Lines, Located, Rule, Warning, parse_trigger,
-    proposal,
 };
 use image::{ImageConfig, ImageParts};
 use types::Platform;
 use types::image::Reference;
+use types::similar::{proposal, similar};
 
 use super::names::{self, Found};
 use super::scope::{self, Scope};
@@ -282,7 +282,7 @@ impl<'a> Planner<'a> {
         for unset in expander.unset {
             let name = unset.0;
             if self.warnings.len() < limits::WARNINGS_MAX && !state.scope.is_declared(&name) {
-                let known = dockerfile::similar(&name, state.scope.names());
+                let known = similar(&name, state.scope.names());
                 let known = known.map(|known| format!(" (did you mean ${known}?)"));
                 let known = known.unwrap_or_default();
                 let message = format!("Usage of undefined variable '${name}'{known}");

@@ -7,7 +7,11 @@ const DISTANCE_MAX: usize = 2;
 pub fn similar<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let name = name.to_lowercase();
     let distance = |known: &str| strsim::levenshtein(&name, &known.to_lowercase());
-    let known = known.into_iter().map(|known| (distance(known), known));
+    let length = name.chars().count();
+    let known = known
+        .into_iter()
+        .filter(|known| known.chars().count().abs_diff(length) <= DISTANCE_MAX)
+        .map(|known| (distance(known), known));
     let near = known.filter(|(distance, known)| {
         *distance <= DISTANCE_MAX && *distance < name.len().max(known.len()).max(2)
     });

@@ -92,8 +92,11 @@ impl Forward {
     /// Draws the consequences of a failure. Returns the answer for the case that no other task helps.
     fn note(&mut self, task: &Task, failure: &Failure) -> Refusal {
         let (refusal, is_final) = match failure {
-            Failure::Connect(_) | Failure::Closed(_) | Failure::Lost => {
+            Failure::Connect(_) | Failure::Closed(_) if !failure.is_silence() => {
                 (Refusal::NoResponse, false)
+            }
+            Failure::Connect(_) | Failure::Closed(_) | Failure::Lost => {
+                (Refusal::Unreachable, false)
             }
             Failure::Invalid(_) => (Refusal::NoResponse, true),
             Failure::Refused(refusal) => (*refusal, true),

@@ -23,6 +23,8 @@ pub enum Refusal {
     LargeHeaders,
     #[error("the service does not listen on the port of this route, or sent no valid response")]
     NoResponse,
+    #[error("the tasks of the service cannot be reached: their nodes may be down")]
+    Unreachable,
     #[error("the service has no running task")]
     NoTask,
     #[error("the host has no certificate yet")]
@@ -42,7 +44,7 @@ impl Refusal {
             Self::SlowUpload => StatusCode::REQUEST_TIMEOUT,
             Self::Misdirected => StatusCode::MISDIRECTED_REQUEST,
             Self::LargeHeaders => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
-            Self::NoResponse => StatusCode::BAD_GATEWAY,
+            Self::NoResponse | Self::Unreachable => StatusCode::BAD_GATEWAY,
             Self::NoTask | Self::NoCertificate | Self::Unavailable => {
                 StatusCode::SERVICE_UNAVAILABLE
             }

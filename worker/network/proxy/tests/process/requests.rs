@@ -101,6 +101,8 @@ async fn requests_leave_silent_nodes_before_gossip_notices() {
     for _ in 0..30 {
         has(&get("/", "").await, "task: 2");
     }
+    node.change(|service| service.tasks.truncate(1)).await;
+    has(&get("/", "").await, "their nodes may be down");
 }
 
 #[tokio::test]

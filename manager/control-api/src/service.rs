@@ -265,8 +265,13 @@ impl ServiceView {
 fn is_running(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     task.status.state == TaskState::Running
-        && node
-            .is_some_and(|node| node.status.state != NodeState::Down && !node.status.is_unreachable)
+        && node.is_some_and(|node| match node.status.state {
+            _ if node.status.is_unreachable => false,
+            NodeState::Down => false,
+            // The node cannot confirm that a replaced task has stopped.
+            NodeState::Unknown => task.desired_state <= TaskState::Running,
+            NodeState::Ready | NodeState::Disconnected => true,
+        })
 }
 
 #[cfg(test)]

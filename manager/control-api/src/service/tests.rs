@@ -192,7 +192,7 @@ async fn update_resumes_paused_update() {
 }
 
 #[tokio::test]
-async fn tasks_on_nodes_that_are_down_are_not_running() {
+async fn tasks_that_may_have_stopped_unnoticed_are_not_running() {
     let fixture = Fixture::new(1, 2).await;
     let web = fixture
         .api
@@ -200,7 +200,7 @@ async fn tasks_on_nodes_that_are_down_are_not_running() {
         .await
         .unwrap()
         .service;
-    fixture.task(1, &web, 1, 2, TaskState::Running).await;
+    let task = fixture.task(1, &web, 1, 2, TaskState::Running).await;
     fixture.task(2, &web, 2, 3, TaskState::Running).await;
     fixture.task(3, &web, 3, 3, TaskState::Starting).await;
     let counts = || {
@@ -209,6 +209,13 @@ async fn tasks_on_nodes_that_are_down_are_not_running() {
     };
     assert_eq!(counts(), (2, 3));
     fixture.node_state(3, NodeState::Down).await;
+    assert_eq!(counts(), (1, 3));
+    fixture.node_state(2, NodeState::Unknown).await;
+    assert_eq!(counts(), (1, 3));
+    let desired = TaskState::Shutdown;
+    fixture.act(Action::TaskDesired { task, desired }).await;
+    assert_eq!(counts(), (0, 3));
+    fixture.node_state(2, NodeState::Ready).await;
     assert_eq!(counts(), (1, 3));
 }
 

@@ -60,7 +60,8 @@ impl ConfigFile {
         Ok(file)
     }
 
-    /// The ignored settings of the file at `path`, as problems of the node.
+    /// The ignored settings of the file at `path`, as problems of the node. Those that ask for
+    /// what happens anyway are no problem.
     #[must_use]
     pub fn warnings(&self, path: &Path) -> Vec<Finding> {
         let warning = |(key, why): &(String, String)| {
@@ -71,7 +72,13 @@ impl ConfigFile {
                 "correct or remove it, and restart swarmd",
             )
         };
-        self.ignored.iter().map(warning).collect()
+        let is_missed = |(key, _): &&(String, String)| {
+            !matches!(
+                daemon_json::meaning(key, &Value::Null),
+                Meaning::Unnecessary(_)
+            )
+        };
+        self.ignored.iter().filter(is_missed).map(warning).collect()
     }
 
     fn add(

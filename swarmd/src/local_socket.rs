@@ -151,11 +151,8 @@ impl Rpc for DaemonService {
             wireguard: environment
                 .wireguard
                 .map_or_else(String::new, |wireguard| wireguard.to_string()),
-            problems: problems
-                .iter()
-                .chain(&environment.warnings)
-                .map(Into::into)
-                .collect(),
+            problems: problems.iter().map(Into::into).collect(),
+            ignored_settings: environment.warnings.iter().map(Into::into).collect(),
             ..GetStatusResponse::default()
         };
         if let Some(member) = view.member {

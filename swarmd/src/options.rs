@@ -123,7 +123,7 @@ impl EngineChoice {
         self,
         state_dir: &StateDir,
         (images, volumes): (&Images, &VolumeStore),
-        engine_labels: Labels,
+        (engine_labels, warnings): (Labels, Vec<Finding>),
         events: &Journal,
         tasks: &Arc<TaskGroup>,
     ) -> Result<Engine, Error> {
@@ -153,6 +153,7 @@ impl EngineChoice {
                 resources,
                 log_driver,
                 events: events.clone(),
+                warnings,
             },
         };
         Ok(Engine::open(options, images, tasks)?)

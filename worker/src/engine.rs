@@ -16,6 +16,7 @@ use network_services::{KeyTiming, Networks, Wireguard};
 use plugin::Plugins;
 use runtime::ProgramSource;
 use runtime::user_namespace::IdRange;
+use types::host_check::Finding;
 use types::id::OsRandom;
 use types::network::MANAGER_PORT_DEFAULT;
 use types::{Labels, LogDriver, NodeId};
@@ -66,6 +67,8 @@ pub struct EngineOptions {
     pub log_driver: LogDriver,
     /// Receives the events of containers and networks.
     pub events: Journal,
+    /// Problems of the daemon's configuration, which each check of the host reports.
+    pub warnings: Vec<Finding>,
 }
 
 impl Engine {
@@ -120,6 +123,7 @@ impl Engine {
             resources: options.resources,
             log_driver: options.log_driver,
             events: options.events,
+            warnings: options.warnings,
         })?;
         let local = LocalContainers::open(&local_dir, executor.clone(), tasks)?;
         local.resume();

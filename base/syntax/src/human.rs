@@ -12,6 +12,12 @@ pub fn ago(now: Timestamp, then: Timestamp) -> String {
     }
 }
 
+/// A number with its noun: `1 node`, `2 nodes`.
+pub fn count(number: impl std::fmt::Display, noun: &str) -> String {
+    let number = number.to_string();
+    format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
+}
+
 /// A size in decimal units with three digits: `1.23MB`.
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];

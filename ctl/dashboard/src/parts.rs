@@ -48,10 +48,6 @@ pub(crate) fn clock(at: Timestamp) -> Markup {
     html! { time datetime=(at) {} }
 }
 
-pub(crate) fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
 /// An image without its digest.
 pub(crate) fn image(image: &str) -> Markup {
     html! { span title=(image) { (image.split('@').next().unwrap_or_default()) } }

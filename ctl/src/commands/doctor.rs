@@ -22,6 +22,7 @@ use crate::connection::daemon_address::DaemonAddress;
 use crate::error::Error;
 use crate::output;
 use crate::output::format::{Column, Format, print_list, row, shown};
+use crate::output::human::count;
 
 /// State directory of a daemon that does not run.
 const STATE_DIR_DEFAULT: &str = "/var/lib/swarmd";
@@ -171,6 +172,8 @@ async fn check(connection: &Connection) -> Result<(usize, Vec<OfNode>), Error> {
             }
         }
     }
+    let ignored = status.ignored_settings.iter().cloned().map(Finding::from);
+    findings.extend(of_node(ignored.collect()));
     let is_free = status.state() == State::Inactive;
     findings.extend(of_node(machine(status.state_dir, is_free).await));
     Ok((1, findings))
@@ -205,11 +208,7 @@ fn page(nodes: usize, findings: &[OfNode]) -> String {
         output::push_line(&mut page, line);
         output::push_line(&mut page, format!("    {remedy}"));
     }
-    let plural = |count: usize, word: &str| {
-        let ending = if count == 1 { "" } else { "s" };
-        format!("{count} {word}{ending}")
-    };
-    let (problems, nodes) = (plural(findings.len(), "problem"), plural(nodes, "node"));
+    let (problems, nodes) = (count(findings.len(), "problem"), count(nodes, "node"));
     output::push_line(&mut page, format!("Checked {nodes}: {problems}"));
     page
 }

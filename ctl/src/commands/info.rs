@@ -172,40 +172,7 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
         ));
         lines.push(format!(" ClusterID: {}", status.cluster_id));
     }
-    if let Some(summary) = summary {
-        lines.push(format!(" Managers: {}", summary.managers));
-        lines.push(format!(" Nodes: {}", summary.nodes));
-        lines.push(" Orchestration:".to_owned());
-        lines.push(format!(
-            "  Task History Retention Limit: {}",
-            summary.history_limit
-        ));
-        lines.extend(summary.routes.iter().flat_map(super::route::settings));
-        lines.push(" Raft:".to_owned());
-        lines.push(format!("  Timeout Factor: {}", summary.timeout_factor));
-        lines.push(" Dispatcher:".to_owned());
-        for (name, time) in [
-            ("Heartbeat Period", summary.heartbeat),
-            ("Replace After", summary.replace_after),
-            ("Disconnect Grace", summary.disconnect_grace),
-        ] {
-            lines.push(format!(
-                "  {name}: {}",
-                crate::output::human::go_duration(time)
-            ));
-        }
-        if !summary.trusted_keys.is_empty() {
-            lines.push(" Trusted Keys:".to_owned());
-            let keys = summary
-                .trusted_keys
-                .iter()
-                .map(crate::flags::signing_keys::describe);
-            lines.extend(keys.map(|key| format!("  {key}")));
-        }
-        if summary.verifies_local_images {
-            lines.push(" Verify Local Images: true".to_owned());
-        }
-    }
+    lines.extend(summary.into_iter().flat_map(cluster_lines));
     if !status.advertise_addr.is_empty() {
         lines.push(format!(" Node Address: {}", status.advertise_addr));
     }
@@ -216,11 +183,51 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
     if !status.wireguard.is_empty() {
         lines.push(format!("WireGuard: {}", status.wireguard));
     }
+    let ignored = status.ignored_settings.iter();
+    lines.extend(ignored.map(|it| format!("WARNING: {}", it.problem)));
     let mut page = String::new();
     lines
         .iter()
         .for_each(|line| output::push_line(&mut page, line));
     page
+}
+
+fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
+    let mut lines = vec![
+        format!(" Managers: {}", summary.managers),
+        format!(" Nodes: {}", summary.nodes),
+        " Orchestration:".to_owned(),
+    ];
+    lines.push(format!(
+        "  Task History Retention Limit: {}",
+        summary.history_limit
+    ));
+    lines.extend(summary.routes.iter().flat_map(super::route::settings));
+    lines.push(" Raft:".to_owned());
+    lines.push(format!("  Timeout Factor: {}", summary.timeout_factor));
+    lines.push(" Dispatcher:".to_owned());
+    for (name, time) in [
+        ("Heartbeat Period", summary.heartbeat),
+        ("Replace After", summary.replace_after),
+        ("Disconnect Grace", summary.disconnect_grace),
+    ] {
+        lines.push(format!(
+            "  {name}: {}",
+            crate::output::human::go_duration(time)
+        ));
+    }
+    if !summary.trusted_keys.is_empty() {
+        lines.push(" Trusted Keys:".to_owned());
+        let keys = summary
+            .trusted_keys
+            .iter()
+            .map(crate::flags::signing_keys::describe);
+        lines.extend(keys.map(|key| format!("  {key}")));
+    }
+    if summary.verifies_local_images {
+        lines.push(" Verify Local Images: true".to_owned());
+    }
+    lines
 }
 
 /// The status in the format of Docker's API.

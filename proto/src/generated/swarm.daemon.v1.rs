@@ -42,6 +42,9 @@ pub struct GetStatusResponse {
     /// `swarm-node` in requests for images, volumes, networks and local containers.
     #[prost(uint32, tag = "16")]
     pub feature_level: u32,
+    /// Settings of `daemon.json` that have no effect. They do not make the node unhealthy.
+    #[prost(message, repeated, tag = "17")]
+    pub ignored_settings: ::prost::alloc::vec::Vec<super::super::objects::v1::Finding>,
 }
 /// Nested message and enum types in `GetStatusResponse`.
 pub mod get_status_response {

@@ -62,6 +62,7 @@ impl ContainerExecutor {
             engine_labels,
             resources,
             log_driver,
+            warnings,
             events,
         } = options;
         files::create_private_dir(&state_dir).map_err(failed_to("create", &state_dir))?;
@@ -101,6 +102,7 @@ impl ContainerExecutor {
             engine_labels,
             resources,
             log_driver,
+            warnings,
             events,
             contents: Mutex::default(),
             locals: Mutex::default(),
@@ -241,6 +243,7 @@ impl Executor for ContainerExecutor {
         let shared = Arc::clone(&self.shared);
         blocking(move || {
             let mut findings = host_check::check(&shared.state_dir, Timestamp::now());
+            findings.extend_from_slice(&shared.warnings);
             if shared.runtime.lacks_selinux_labels() {
                 findings.push(Finding::warning(
                     "selinux",

@@ -9,6 +9,7 @@ use image_transfer::{ImagePermissions, ImagePuller};
 use network_services::Networks;
 use runtime::ProgramSource;
 use runtime::user_namespace::IdRange;
+use types::host_check::Finding;
 use types::{Labels, LogDriver};
 use volume::VolumeStore;
 
@@ -46,4 +47,6 @@ pub struct Options {
     pub events: Journal,
     /// Log driver of tasks without their own.
     pub log_driver: LogDriver,
+    /// Problems of the daemon's configuration, which each check of the host reports.
+    pub warnings: Vec<Finding>,
 }

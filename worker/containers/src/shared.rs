@@ -13,6 +13,7 @@ use runtime::Runtime;
 use template::task::TaskNode;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
+use types::host_check::Finding;
 use types::{Event, EventKind, Labels, LogDriver, NetworkId, Platform, Task, TaskId, Timestamp};
 use volume::VolumeStore;
 
@@ -50,6 +51,7 @@ pub(crate) struct Shared {
     pub(crate) engine_labels: Labels,
     pub(crate) resources: NodeResources,
     pub(crate) log_driver: LogDriver,
+    pub(crate) warnings: Vec<Finding>,
     pub(crate) events: Journal,
     pub(crate) contents: Mutex<Contents>,
     /// Containers without a service.

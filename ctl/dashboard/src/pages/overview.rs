@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 
 use maud::{Markup, html};
-use syntax::human;
+use syntax::human::{self, count};
 use types::Task;
 use types::host_check::Finding;
 
 use super::{charts, machine, states};
-use crate::parts::{Tone, badge, command, count, link, node_link, prose, section};
+use crate::parts::{Tone, badge, command, link, node_link, prose, section};
 use crate::snapshot::NodeView;
 use crate::view::View;
 

@@ -58,7 +58,7 @@ async fn collect(connection: &Connection) -> Result<Value, Error> {
     let (topics, info) = super::fetch(connection).await?;
     let status = connection.daemon()?.get_status(GetStatusRequest {}).await?;
     let status = status.into_inner();
-    let problems = status.problems.iter();
+    let problems = status.problems.iter().chain(&status.ignored_settings);
     // A bundle of a swarm without a leader is especially useful.
     let cluster = match status.state() {
         State::Active => cluster(connection).await,

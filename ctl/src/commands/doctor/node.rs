@@ -14,11 +14,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn check(status: &GetStatusResponse) -> Vec<Finding> {
     // A machine can be checked before it joins a swarm, and its disk is checked with the machine.
-    let is_shown = |it: &Finding| match it.check.as_str() {
-        "disk" => false,
-        "settings" => true,
-        _ => status.state() != State::Inactive,
-    };
+    let is_shown = |it: &Finding| it.check != "disk" && status.state() != State::Inactive;
     let problems = status.problems.iter().cloned().map(Finding::from);
     let mut findings: Vec<Finding> = problems.filter(is_shown).collect();
     if status.version != RELEASE {
@@ -66,17 +62,17 @@ mod tests {
         let mut status = GetStatusResponse {
             state: State::Active.into(),
             version: RELEASE.to_owned(),
-            problems: vec![problem("managers"), problem("disk"), problem("settings")],
+            problems: vec![problem("managers"), problem("disk")],
             ..GetStatusResponse::default()
         };
         let found = |status: &GetStatusResponse| -> Vec<String> {
             let findings = check(status).into_iter();
             findings.map(|finding| finding.check).collect()
         };
-        assert_eq!(found(&status), ["managers", "settings"]);
+        assert_eq!(found(&status), ["managers"]);
         status.version = "0.0.1".to_owned();
         status.state = State::Inactive.into();
-        assert_eq!(found(&status), ["settings", "version"]);
+        assert_eq!(found(&status), ["version"]);
     }
 
     #[tokio::test]

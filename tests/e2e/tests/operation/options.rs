@@ -182,13 +182,13 @@ fn service_runs_in_a_user_namespace() {
 fn daemon_reads_dockers_settings() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let settings = r#"{"bip": "10.9.0.1/24", "cgroup-parent": "other", "labels": ["disk=ssd"],
-        "log-levle": "warn"}"#;
+        "live-restore": true, "log-levle": "warn"}"#;
     std::fs::write(&file, settings).unwrap();
     let Some(mut lab) = swarm_e2e::lab_with(&["--config-file", file.path().to_str().unwrap()])
     else {
         return;
     };
-    lab.form_swarm(1, 0).unwrap();
+    lab.form_swarm(1, 1).unwrap();
     let node = lab.node(0);
     node.signal(node.pids_of("swarmd").unwrap()[0], 1).unwrap();
     let logged = || {
@@ -207,12 +207,18 @@ fn daemon_reads_dockers_settings() {
         .filter(|it| it.contains("ignored a setting"))
         .collect();
     assert!(
-        matches!(ignored[..], [one, two, _] if one.contains("bip") && two.contains("--cgroup-parent is given")),
+        matches!(ignored[..], [one, two, _, _] if one.contains("bip") && two.contains("--cgroup-parent is given")),
         "{log}"
     );
-    let info = node.run("info");
-    assert!(info.contains("\"bip\" in /"), "{info}");
-    let doctor = node.ctl_command(&["doctor"]).output().unwrap();
-    let doctor = String::from_utf8_lossy(&doctor.stdout);
-    assert!(doctor.contains("(did you mean log-level?)"), "{doctor}");
+    let proposals = |node: &harness::Node, command| {
+        let output = node.ctl_command(&[command]).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(!text.contains("live-restore"), "{text}");
+        text.matches("(did you mean log-level?)").count()
+    };
+    assert_eq!(proposals(node, "doctor"), 2, "one for each node");
+    let worker = lab.node(1);
+    worker.run("leave");
+    assert_eq!(proposals(worker, "doctor"), 1);
+    assert_eq!(proposals(worker, "info"), 1);
 }

@@ -78,6 +78,7 @@ impl Start {
             engine_labels: Labels::new(),
             resources: NodeResources::parse(&["gpu=gpu0".to_owned()]).unwrap(),
             log_driver: types::LogDriver::default(),
+            warnings: vec![],
             events: events::Journal::default(),
         };
         let executor = ContainerExecutor::open(options).unwrap();

@@ -24,14 +24,29 @@ pub(super) fn check(node: &Node, nodes: &[Node], users: &[User]) -> Vec<Finding>
         if is_running(node) {
             unused_copy(node, volume, nodes, users)
         } else {
-            unreachable(node, &volume.name, nodes, users)
+            unreachable(node, volume, nodes, users)
         }
     });
     findings.collect()
 }
 
-fn unreachable(node: &Node, name: &str, nodes: &[Node], users: &[User]) -> Option<Finding> {
+fn unreachable(
+    node: &Node,
+    volume: &NodeVolume,
+    nodes: &[Node],
+    users: &[User],
+) -> Option<Finding> {
+    let name = &volume.name;
     let user = users.iter().find(|user| user.lacks(name, nodes))?;
+    // Another import would not help a task that does not use the last one.
+    let is_import = |copy: &NodeVolume| copy.name == *name && copy.imported_at > volume.imported_at;
+    let has_free_import = |other: &Node| {
+        let is_there = |task: &Task| task.is_runnable() && uses(task, other, name);
+        is_running(other) && own_volumes(other).any(is_import) && !user.tasks.iter().any(is_there)
+    };
+    if nodes.iter().any(has_free_import) {
+        return None;
+    }
     let (service, state) = (&user.service.spec.name, node.status.state);
     let problem = format!("volume {name} of service {service} is on this node, which is {state}");
     let remedy = format!(
@@ -190,13 +205,13 @@ mod tests {
     }
 
     #[test]
-    fn volume_is_not_missing_once_its_task_uses_an_import() {
+    fn volume_is_not_missing_once_its_task_has_an_import() {
         for (source, name, placed, expected) in [
             ("db", "db", vec![Some(2)], 0),
-            ("db", "db", vec![None], 1),
+            ("db", "db", vec![None], 0),
             ("db", "db", vec![None, Some(2)], 1),
             ("db-{{.Task.Slot}}", "db-1", vec![Some(2), None], 0),
-            ("db-{{.Task.Slot}}", "db-1", vec![None, Some(2)], 1),
+            ("db-{{.Task.Slot}}", "db-1", vec![None, Some(2)], 0),
         ] {
             let mut nodes = [holder(1, &[name], 0), holder(2, &[name], 5)];
             nodes[0].status.state = NodeState::Down;

@@ -186,14 +186,16 @@ async fn download(
 /// The content of a backup in one line.
 fn summary(header: &BackupHeader) -> String {
     let images = header.images.as_ref();
-    let images = images.map_or_else(String::new, |images| format!("{} images, ", images.count));
+    let images = images.map_or_else(String::new, |images| {
+        human::count(images.count, "image") + ", "
+    });
     format!(
-        "swarm {} with {} services, {images}{} networks, {} secrets, {} configs and {} nodes",
+        "swarm {} with {}, {images}{}, {}, {} and {}",
         header.cluster_id,
-        header.services,
-        header.networks,
-        header.secrets,
-        header.configs,
-        header.nodes
+        human::count(header.services, "service"),
+        human::count(header.networks, "network"),
+        human::count(header.secrets, "secret"),
+        human::count(header.configs, "config"),
+        human::count(header.nodes, "node")
     )
 }

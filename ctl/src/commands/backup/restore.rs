@@ -95,6 +95,12 @@ impl Restore {
             restored.node_id,
             restored.advertise_addr
         ))?;
+        if header.nodes > 1 {
+            output::text(
+                "The other nodes are Unknown until they connect or are Down. Until then, their tasks \
+                 have the state from the backup.\n",
+            )?;
+        }
         Ok(output::line(
             "To add managers, run 'swarmctl node promote NODE', or 'swarmctl join-token manager' and \
              follow the instructions.",

@@ -48,7 +48,7 @@ impl Verify {
             return Err(file::other_cluster(&self.file, &header.cluster_id, &own));
         }
         images::check_complete(&header)?;
-        let created = human::ago(Timestamp::now(), Timestamp(header.created_at));
+        let created = human::ago(Timestamp::now(), Timestamp(header.created_at)).to_lowercase();
         Ok(output::line(format!(
             "{}: valid, created {created} by version {}, {}",
             self.file.display(),

@@ -45,7 +45,7 @@ fn backup_restores_built_images_and_lost_ones_are_named() {
     let arguments = format!("--key-file {} {}", key.display(), file.display());
     lab.node(0).run(&format!("backup --images {arguments}"));
     let verified = lab.node(0).run(&format!("backup verify {arguments}"));
-    assert!(verified.contains("1 images"), "{verified}");
+    assert!(verified.contains(" 1 image, "), "{verified}");
 
     let new = restore(&mut lab, &format!("--no-images {arguments}"));
     let error = wait_for("the image to be reported as lost", || {

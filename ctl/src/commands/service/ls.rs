@@ -53,10 +53,10 @@ impl Ls {
 }
 
 pub(crate) fn print(list: &ListFlags, views: Vec<ServiceView>) -> Result<(), Error> {
-    list.print(&COLUMNS, rows(views, list.quiet)?)
+    list.print(&COLUMNS, rows(views, list)?)
 }
 
-fn rows(views: Vec<ServiceView>, no_trunc: bool) -> Result<Vec<Row>, Error> {
+fn rows(views: Vec<ServiceView>, list: &ListFlags) -> Result<Vec<Row>, Error> {
     let mut services = vec![];
     for ServiceView {
         service,
@@ -67,7 +67,11 @@ fn rows(views: Vec<ServiceView>, no_trunc: bool) -> Result<Vec<Row>, Error> {
     } in views
     {
         let service = Service::try_from(service.unwrap_or_default())?;
-        let replicas = replicas(&service, running_tasks, desired_tasks, completed_tasks);
+        // Programs expect only Docker's additions to the numbers.
+        let replicas = match service.trial_position().filter(|_| list.format.is_none()) {
+            Some(position) => format!("{running_tasks}/{desired_tasks} (trial {position})"),
+            None => replicas(&service, running_tasks, desired_tasks, completed_tasks),
+        };
         services.push((service, replicas));
     }
     services.sort_by(|a, b| natural::order(&a.0.spec.name, &b.0.spec.name));
@@ -77,7 +81,12 @@ fn rows(views: Vec<ServiceView>, no_trunc: bool) -> Result<Vec<Row>, Error> {
         row(
             &COLUMNS,
             [
-                if no_trunc { id } else { truncate(&id, ID_LEN) }.into(),
+                if list.quiet {
+                    id
+                } else {
+                    truncate(&id, ID_LEN)
+                }
+                .into(),
                 spec.name.as_str().into(),
                 spec.mode.as_str().into(),
                 replicas.into(),
@@ -115,9 +124,6 @@ fn replicas(service: &Service, running: u64, desired: u64, completed: u64) -> St
         ServiceMode::GlobalJob {} => Some(desired + completed),
         ServiceMode::Replicated { .. } | ServiceMode::Global {} => None,
     };
-    if let Some(position) = service.trial_position() {
-        return format!("{running}/{desired} (trial {position})");
-    }
     let most = service.spec.task.placement.max_replicas;
     match total {
         Some(total) => format!("{running}/{desired} ({completed}/{total} completed)"),
@@ -168,7 +174,13 @@ mod tests {
             view(4, "migrate", job, 0),
         ];
         assert_eq!(
-            list(&COLUMNS, rows(views, false).unwrap(), None, false).unwrap(),
+            list(
+                &COLUMNS,
+                rows(views, &ListFlags::default()).unwrap(),
+                None,
+                false
+            )
+            .unwrap(),
             "ID             NAME      MODE             REPLICAS               IMAGE                 PORTS\n\
              000000000000   agent     global           1/3                    registry:5000/web:1\n\
              000000000000   migrate   replicated-job   1/3 (2/10 completed)   registry:5000/web:1\n\

@@ -123,8 +123,10 @@ fn trials_divide_connections_and_lose_no_request() {
 fn check_canary(lab: &Lab, clients: &[Probe]) {
     let manager = lab.node(0);
     manager.run("service update --env-add VERSION=2 --update-steps 5% web");
-    let replicas = manager.run("service ls --format {{.Replicas}}");
-    assert!(replicas.contains(" (trial step 1/1: 5%)"), "{replicas}");
+    let table = manager.run("service ls");
+    assert!(table.contains(" (trial step 1/1: 5%)"), "{table}");
+    let json = manager.run("service ls --format json");
+    assert!(!json.contains("trial"), "{json}");
     wait_share(lab, 5);
     let virtual_ip = SocketAddr::new(clients[0].addresses_of("web").unwrap()[0], 8080);
     let count = harness::short_or_long(600, 10_000);

@@ -8,7 +8,7 @@ use types::Timestamp;
 use types::change_plan::{FieldChange, ObjectEffect, ObjectPlan};
 use types::deployment::{DeploymentView, Outcome};
 
-use crate::connection::connect::{Connection, Host};
+use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output::format::{
     Column, Format, Row, hidden, json, print_list, print_objects, row, shown,
@@ -43,9 +43,9 @@ pub(crate) struct HistoryFlags {
 }
 
 impl HistoryFlags {
-    pub(crate) async fn run(self, host: &Host, of: Of) -> Result<(), Error> {
+    pub(crate) async fn run(self, connection: &Connection, of: Of) -> Result<(), Error> {
         let is_service = matches!(of, Of::Service(_));
-        let views = deployments(&host.connect().await?, of).await?;
+        let views = deployments(connection, of).await?;
         let format = self.format.as_ref();
         let Some(number) = self.diff else {
             let rows = rows(&views, is_service, Timestamp::now());

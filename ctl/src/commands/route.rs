@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use proto::control::{ListRoutesRequest, RetryCertificateRequest};
+use proto::control::{ListRoutesRequest, ListRoutesResponse, RetryCertificateRequest};
+use tonic::{Response, Status};
 use types::route::{RouteList, RouteSettings, RouteStatus, Tls};
 use types::{ServiceSpec, Timestamp};
 
@@ -114,13 +115,17 @@ fn is_private(address: IpAddr) -> bool {
     }
 }
 
+async fn request(
+    connection: &Connection,
+    checks_dns: bool,
+) -> Result<Response<ListRoutesResponse>, Status> {
+    let request = ListRoutesRequest { checks_dns };
+    connection.control().list_routes(request).await
+}
+
 /// Managers of earlier versions have no routes.
 pub(crate) async fn list(connection: &Connection, checks_dns: bool) -> Result<RouteList, Error> {
-    match connection
-        .control()
-        .list_routes(ListRoutesRequest { checks_dns })
-        .await
-    {
+    match request(connection, checks_dns).await {
         Err(status)
             if matches!(
                 status.code(),
@@ -153,19 +158,44 @@ pub(crate) async fn report(connection: &Connection, specs: &[ServiceSpec]) {
     }
 }
 
+/// The routes of these services that have no valid certificate. Fails if the manager does not tell.
+async fn without_certificate(
+    connection: &Connection,
+    specs: &[ServiceSpec],
+    now: Timestamp,
+) -> Result<Vec<RouteStatus>, Error> {
+    if !specs.iter().any(ServiceSpec::has_routes) {
+        return Ok(vec![]);
+    }
+    let listed = request(connection, false).await?.into_inner();
+    let mut routes = RouteList::try_from(listed)?.routes;
+    routes.retain(|it| {
+        it.route.tls != Tls::Off
+            && it.not_after <= now
+            && specs.iter().any(|spec| spec.name == it.service)
+    });
+    Ok(routes)
+}
+
+/// Names the routes of these services that cannot serve HTTPS.
+pub(crate) async fn warn_of_certificates(
+    connection: &Connection,
+    specs: &[ServiceSpec],
+) -> Result<(), Error> {
+    let now = Timestamp::now();
+    for it in without_certificate(connection, specs, now).await? {
+        let (host, state) = (&it.route.host, certificate(&it, now));
+        output::note(format!("warning: {host} has no certificate ({state})"));
+    }
+    Ok(())
+}
+
 /// Waits until each route of these services has a valid certificate, or one cannot get it.
 pub(crate) async fn wait(connection: &Connection, specs: &[ServiceSpec]) -> Result<(), Error> {
-    if !specs.iter().any(ServiceSpec::has_routes) {
-        return Ok(());
-    }
     let mut is_announced = false;
     loop {
-        let (mut routes, now) = (list(connection, false).await?.routes, Timestamp::now());
-        routes.retain(|it| {
-            it.route.tls != Tls::Off
-                && it.not_after <= now
-                && specs.iter().any(|spec| spec.name == it.service)
-        });
+        let now = Timestamp::now();
+        let routes = without_certificate(connection, specs, now).await?;
         let is_final =
             |it: &&RouteStatus| it.route.tls != Tls::Auto || !it.certificate_problem.is_empty();
         if let Some(failed) = routes.iter().find(is_final) {

@@ -2,8 +2,10 @@
 
 use clap::Args;
 use proto::control::list_deployments_request::Of;
+use types::Service;
 
 use crate::commands::history::HistoryFlags;
+use crate::commands::route;
 use crate::connection::connect::Host;
 use crate::error::Error;
 
@@ -11,7 +13,9 @@ use crate::error::Error;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl stack history shop
-  swarmctl stack history --diff 3 shop")]
+  swarmctl stack history --diff 3 shop
+
+RESULT tells whether the services ran. Routes without a certificate are listed as warnings.")]
 pub(crate) struct History {
     /// Stack name
     #[arg(value_name = "STACK")]
@@ -22,6 +26,12 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
-        self.flags.run(host, Of::Stack(self.name)).await
+        let (connection, of) = (host.connect().await?, Of::Stack(self.name.clone()));
+        self.flags.run(&connection, of).await?;
+        let mut specs = vec![];
+        for view in super::services(&connection, &self.name, vec![]).await? {
+            specs.push(Service::try_from(view.service.unwrap_or_default())?.spec);
+        }
+        route::warn_of_certificates(&connection, &specs).await
     }
 }

@@ -111,9 +111,13 @@ impl WaitFlags {
         // The first failure ends it, because services that depend on that one would wait forever.
         let watches: FuturesUnordered<_> = watches.collect();
         let mut watches = std::pin::pin!(watches.try_collect::<()>());
-        let watched = std::future::poll_fn(|context| match watches.as_mut().poll(context) {
-            Poll::Pending if board.borrow().is_held(&pending) => Poll::Ready(Ok(())),
-            result => result,
+        let watched = std::future::poll_fn(|context| {
+            let result = watches.as_mut().poll(context);
+            board.borrow_mut().start();
+            match result {
+                Poll::Pending if board.borrow().is_held(&pending) => Poll::Ready(Ok(())),
+                result => result,
+            }
         });
         let Err(error) = watched.await else {
             return Box::pin(image_copies::wait(connection, images, self.quiet)).await;
@@ -139,6 +143,9 @@ struct Board {
     held: BTreeMap<String, String>,
     /// The services that are in a rolling update.
     rolling: BTreeSet<usize>,
+    /// The services whose state has arrived.
+    known: BTreeSet<usize>,
+    is_shown: bool,
 }
 
 impl Board {
@@ -152,6 +159,16 @@ impl Board {
             count: services.len(),
             held: BTreeMap::new(),
             rolling: BTreeSet::new(),
+            known: BTreeSet::new(),
+            is_shown: false,
+        }
+    }
+
+    /// Shows it once the state of all services is known. Before, it would miss those that run.
+    fn start(&mut self) {
+        if !self.is_shown && self.count > 0 && self.known.len() == self.count {
+            self.is_shown = true;
+            self.show();
         }
     }
 
@@ -179,6 +196,9 @@ impl Board {
     }
 
     fn show(&mut self) {
+        if !self.is_shown {
+            return;
+        }
         let running = self.count - self.lines.len();
         let sum = format!("{running} of {} services run", self.count);
         let lines = self
@@ -224,6 +244,7 @@ impl Display for Line<'_> {
             line += &format!(", {reason}");
         }
         let mut board = self.board.borrow_mut();
+        board.known.insert(self.index);
         if progress.service.is_changing()
             && progress.service.trial.is_none()
             && !progress.is_rolling_back()

@@ -111,6 +111,8 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
             .status
     };
     manager.refuses(&format!("{deploy} --wait"), "has no certificate");
+    let history = manager.finish("stack history shop", "").errors;
+    assert!(history.contains("has no certificate (failed"), "{history}");
     wait_output(manager, "route ls", "failed: ");
     wait_output(manager, "route ls", "Behind NAT");
     wait_output(manager, "doctor", "point its records to 10.0.0.1");
@@ -123,6 +125,11 @@ fn certificate_follows_a_corrected_record_and_outlives_stack_and_swarm() {
     Authority::point(&lab, HOST, manager.address()).unwrap();
     manager.run(&format!("route retry {HOST}"));
     manager.run(&format!("{deploy} --wait"));
+    let unchanged = manager.finish(&format!("{deploy} --wait"), "").errors;
+    assert!(
+        unchanged.contains(" services run") && !unchanged.contains("0 of "),
+        "{unchanged}"
+    );
     let site = Site::https(HOST, &authority.root).unwrap();
     site.wait(&lab, [0]).unwrap();
     wait_output(manager, "route ls", "valid, renewal in");

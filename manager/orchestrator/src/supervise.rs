@@ -32,10 +32,16 @@ pub(crate) fn supervise(
     let (draining, live): (Vec<_>, Vec<_>) = slot.live().partition(|task| view.is_draining(task));
     let needs_stand_in = |task: &&Task| unreachable::needs_stand_in(view, task);
     let (absent, live): (Vec<_>, Vec<_>) = live.into_iter().partition(needs_stand_in);
+    // An outdated task that does not run is no replacement for a current one.
+    let current = absent.iter().rfind(|task| !view.is_dirty(task));
+    let (useless, live): (Vec<_>, Vec<_>) = live.into_iter().partition(|task| {
+        current.is_some() && view.is_dirty(task) && task.status.state != TaskState::Running
+    });
+    plan.add(useless.iter().map(|task| view.cancel(slot, task)).collect());
     let Some(kept) = best(view, &live) else {
         if let Some(old) = draining.last() {
             drain::begin(view, key, slot, old, plan);
-        } else if let Some(old) = absent.last() {
+        } else if let Some(old) = current.or(absent.last()) {
             unreachable::begin(view, key, slot, old, plan);
         }
         return;

@@ -41,12 +41,13 @@ mod tests {
     use std::sync::Arc;
 
     use types::TaskSpec;
-    use types::TaskState::{Failed, Shutdown, Starting};
+    use types::TaskState::{Assigned, Failed, Ready, Running, Shutdown, Starting};
     use types::container_spec::{Mount, MountKind};
     use types::node::NodeState;
     use types::task::RestartCondition;
+    use types::update::{UpdateOrder, UpdateState, UpdateStatus};
 
-    use crate::fixture::{Fixture, slot};
+    use crate::fixture::{Fixture, at, slot};
 
     fn separated(fixture: Fixture) -> Fixture {
         fixture.node(1, |node| {
@@ -90,6 +91,29 @@ mod tests {
         ];
         for (what, fixture, expected) in table {
             assert_eq!(fixture.lines(), expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn outdated_task_that_does_not_run_is_no_replacement() {
+        for (state, desired, expected) in [
+            (Ready, Ready, &["1 shutdown", "create 1 running"][..]),
+            (Starting, Running, &["1 shutdown", "create 1 running"]),
+            (Failed, Running, &["1 shutdown", "create 1 running"]),
+            (Running, Running, &[]),
+        ] {
+            let outdated = slot(1).on(2).outdated().is(state).wanted(desired);
+            let fixture = Fixture::replicated(1, 3).service(|service| {
+                service.spec.rollback_config.order = UpdateOrder::StartFirst;
+                service.update_status = Some(UpdateStatus {
+                    state: UpdateState::RollbackStarted,
+                    started_at: at(0),
+                    completed_at: at(0),
+                    message: String::new(),
+                });
+            });
+            let fixture = fixture.task(outdated).task(slot(1).is(Assigned));
+            assert_eq!(separated(fixture).lines(), expected, "{state:?}");
         }
     }
 

@@ -183,13 +183,19 @@ fn page(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: &s
     if !status.wireguard.is_empty() {
         lines.push(format!("WireGuard: {}", status.wireguard));
     }
-    let ignored = status.ignored_settings.iter();
-    lines.extend(ignored.map(|it| format!("WARNING: {}", it.problem)));
+    lines.extend(warnings(status));
     let mut page = String::new();
     lines
         .iter()
         .for_each(|line| output::push_line(&mut page, line));
     page
+}
+
+fn warnings(status: &GetStatusResponse) -> Vec<String> {
+    let warnings = status.ignored_settings.iter();
+    warnings
+        .map(|it| format!("WARNING: {}", it.problem))
+        .collect()
 }
 
 fn cluster_lines(summary: &ClusterSummary) -> Vec<String> {
@@ -242,6 +248,7 @@ fn object(status: &GetStatusResponse, summary: Option<&ClusterSummary>, health: 
         "Architecture": architecture,
         "OSType": "linux",
         "ServerVersion": status.version,
+        "Warnings": warnings(status),
         "WireGuard": status.wireguard,
         "Swarm": {
             "NodeID": status.node_id,

@@ -30,11 +30,13 @@ pub(super) async fn read(
     if let Ok(mut daemon) = connection.daemon() {
         let status = daemon.get_status(GetStatusRequest {}).await?.into_inner();
         swarm.own_node = status.node_id.parse().ok();
-        swarm.findings.extend(
-            doctor::node::check(&status)
-                .into_iter()
-                .map(|it| ("swarmd".to_owned(), it)),
-        );
+        let mut findings = doctor::node::check(&status);
+        // A manager gets them with the check of all machines.
+        if !is_manager {
+            findings.extend(status.ignored_settings.into_iter().map(Into::into));
+        }
+        let findings = findings.into_iter().map(|it| ("swarmd".to_owned(), it));
+        swarm.findings.extend(findings);
     }
     if is_manager {
         Box::pin(add_objects(connection, &mut swarm)).await?;

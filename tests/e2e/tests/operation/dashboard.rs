@@ -299,7 +299,10 @@ fn reader_cannot_act(lab: &Lab, browser: &Browser) {
 
 #[test]
 fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
-    let Some(mut lab) = Browser::is_installed().then(swarm_e2e::lab).flatten() else {
+    let settings = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&settings, r#"{"log-levle": "warn"}"#).unwrap();
+    let lab = || swarm_e2e::lab_with(&["--config-file", settings.path().to_str().unwrap()]);
+    let Some(mut lab) = Browser::is_installed().then(lab).flatten() else {
         return;
     };
     lab.add_node().unwrap();
@@ -311,6 +314,7 @@ fn machine_without_a_swarm_is_shown_only_with_token_and_origin() {
         "run -d --name solo -p 80:8080 --label note={MARKUP} web:1"
     ));
     inspect(&browser, "machine", "80 → 8080");
+    inspect(&browser, "machine", "did you mean log-level?");
     browser.click("td a").unwrap();
     inspect(&browser, "container", "listens on 8080");
     dashboard.open("volumes").unwrap();

@@ -221,4 +221,6 @@ fn daemon_reads_dockers_settings() {
     worker.run("leave");
     assert_eq!(proposals(worker, "doctor"), 1);
     assert_eq!(proposals(worker, "info"), 1);
+    let warnings = worker.run("info --format {{.Warnings}}");
+    assert!(warnings.contains("did you mean log-level?"), "{warnings}");
 }

@@ -11,7 +11,7 @@ use types::deployment::{DeploymentView, Outcome};
 use crate::connection::connect::Connection;
 use crate::error::Error;
 use crate::output::format::{
-    Column, Format, Row, hidden, json, print_list, print_objects, row, shown,
+    Column, Format, Row, hidden, is_default_table, json, print_list, print_objects, row, shown,
 };
 use crate::output::{self, change_plan, human};
 
@@ -43,7 +43,12 @@ pub(crate) struct HistoryFlags {
 }
 
 impl HistoryFlags {
-    pub(crate) async fn run(self, connection: &Connection, of: Of) -> Result<(), Error> {
+    /// Whether the output is the table for people.
+    pub(crate) fn is_table(&self) -> bool {
+        self.diff.is_none() && is_default_table(self.format.as_ref())
+    }
+
+    pub(crate) async fn run(&self, connection: &Connection, of: Of) -> Result<(), Error> {
         let is_service = matches!(of, Of::Service(_));
         let views = deployments(connection, of).await?;
         let format = self.format.as_ref();

@@ -119,6 +119,11 @@ pub(crate) fn print_list(
     Ok(output::write(&list(columns, rows, format, quiet)?)?)
 }
 
+/// Whether a list is printed as the table for people, which may have more than programs expect.
+pub(crate) fn is_default_table(format: Option<&Format>) -> bool {
+    matches!(format, None | Some(Format::Table(None)))
+}
+
 /// The text of a list.
 pub(crate) fn list(
     columns: &[Column],
@@ -126,7 +131,7 @@ pub(crate) fn list(
     format: Option<&Format>,
     quiet: bool,
 ) -> Result<String, Error> {
-    if !matches!(format, None | Some(Format::Table(None))) {
+    if !is_default_table(format) {
         for column in columns
             .iter()
             .filter(|column| column.visibility == Visibility::TableOnly)

@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::flags::filter::checked;
 use crate::flags::list::{ListFlags, help};
 use crate::flags::parse::port;
-use crate::output::format::{Column, Row, row, shown};
+use crate::output::format::{Column, Row, is_default_table, row, shown};
 use crate::output::natural;
 use crate::output::task_list::{truncate, without_digest};
 
@@ -57,6 +57,7 @@ pub(crate) fn print(list: &ListFlags, views: Vec<ServiceView>) -> Result<(), Err
 }
 
 fn rows(views: Vec<ServiceView>, list: &ListFlags) -> Result<Vec<Row>, Error> {
+    let is_for_people = is_default_table(list.format.as_ref());
     let mut services = vec![];
     for ServiceView {
         service,
@@ -68,7 +69,7 @@ fn rows(views: Vec<ServiceView>, list: &ListFlags) -> Result<Vec<Row>, Error> {
     {
         let service = Service::try_from(service.unwrap_or_default())?;
         // Programs expect only Docker's additions to the numbers.
-        let replicas = match service.trial_position().filter(|_| list.format.is_none()) {
+        let replicas = match service.trial_position().filter(|_| is_for_people) {
             Some(position) => format!("{running_tasks}/{desired_tasks} (trial {position})"),
             None => replicas(&service, running_tasks, desired_tasks, completed_tasks),
         };

@@ -6,7 +6,7 @@ use types::Service;
 
 use crate::commands::history::HistoryFlags;
 use crate::commands::route;
-use crate::connection::connect::Host;
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 
 /// List the last deployments of a stack
@@ -28,10 +28,18 @@ impl History {
     pub(crate) async fn run(self, host: &Host) -> Result<(), Error> {
         let (connection, of) = (host.connect().await?, Of::Stack(self.name.clone()));
         self.flags.run(&connection, of).await?;
-        let mut specs = vec![];
-        for view in super::services(&connection, &self.name, vec![]).await? {
-            specs.push(Service::try_from(view.service.unwrap_or_default())?.spec);
+        if self.flags.is_table() {
+            // The history is complete without it.
+            let _ = warn_of_certificates(&connection, &self.name).await;
         }
-        route::warn_of_certificates(&connection, &specs).await
+        Ok(())
     }
+}
+
+async fn warn_of_certificates(connection: &Connection, stack: &str) -> Result<(), Error> {
+    let mut specs = vec![];
+    for view in super::services(connection, stack, vec![]).await? {
+        specs.push(Service::try_from(view.service.unwrap_or_default())?.spec);
+    }
+    route::warn_of_certificates(connection, &specs).await
 }

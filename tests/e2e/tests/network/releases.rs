@@ -123,8 +123,9 @@ fn trials_divide_connections_and_lose_no_request() {
 fn check_canary(lab: &Lab, clients: &[Probe]) {
     let manager = lab.node(0);
     manager.run("service update --env-add VERSION=2 --update-steps 5% web");
-    let table = manager.run("service ls");
-    assert!(table.contains(" (trial step 1/1: 5%)"), "{table}");
+    for table in ["service ls", "service ls --format table"].map(|it| manager.run(it)) {
+        assert!(table.contains(" (trial step 1/1: 5%)"), "{table}");
+    }
     let json = manager.run("service ls --format json");
     assert!(!json.contains("trial"), "{json}");
     wait_share(lab, 5);

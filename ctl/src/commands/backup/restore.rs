@@ -97,8 +97,8 @@ impl Restore {
         ))?;
         if header.nodes > 1 {
             output::text(
-                "The other nodes are Unknown until they connect or are Down. Until then, their tasks \
-                 have the state from the backup.\n",
+                "The other nodes are Down or Unknown until they connect. Tasks on Unknown nodes have \
+                 the state from the backup.\n",
             )?;
         }
         Ok(output::line(

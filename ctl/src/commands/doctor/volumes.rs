@@ -37,16 +37,7 @@ fn unreachable(
     users: &[User],
 ) -> Option<Finding> {
     let name = &volume.name;
-    let user = users.iter().find(|user| user.lacks(name, nodes))?;
-    // Another import would not help a task that does not use the last one.
-    let is_import = |copy: &NodeVolume| copy.name == *name && copy.imported_at > volume.imported_at;
-    let has_free_import = |other: &Node| {
-        let is_there = |task: &Task| task.is_runnable() && uses(task, other, name);
-        is_running(other) && own_volumes(other).any(is_import) && !user.tasks.iter().any(is_there)
-    };
-    if nodes.iter().any(has_free_import) {
-        return None;
-    }
+    let user = users.iter().find(|user| user.lacks(volume, nodes))?;
     let (service, state) = (&user.service.spec.name, node.status.state);
     let problem = format!("volume {name} of service {service} is on this node, which is {state}");
     let remedy = format!(
@@ -92,16 +83,20 @@ impl User {
     }
 
     /// Whether the service needs a volume, and has no replacement for it on the nodes that run.
-    fn lacks(&self, volume: &str, nodes: &[Node]) -> bool {
-        let is_served = |task: &Task| {
-            let mut running = nodes.iter().filter(|node| is_running(node));
-            running.any(|node| uses(task, node, volume))
-        };
+    fn lacks(&self, lost: &NodeVolume, nodes: &[Node]) -> bool {
+        let volume = lost.name.as_str();
+        let running = || nodes.iter().filter(|node| is_running(node));
+        let is_served = |task: &Task| running().any(|node| uses(task, node, volume));
         let tasks = || self.tasks.iter().filter(|task| task.is_runnable());
         // A name with placeholders belongs to one slot. Otherwise each slot needs such a volume.
         let is_of_all = mounts(&self.service).any(|mount| mount.source == volume);
         let is_replaced = tasks().any(is_served) && (!is_of_all || tasks().all(is_served));
-        self.mounts(volume) && !is_replaced
+        // Another import would not help a task that does not use the last one.
+        let is_import = |it: &NodeVolume| it.name == volume && it.imported_at > lost.imported_at;
+        let has_free_import = |node: &Node| {
+            own_volumes(node).any(is_import) && !tasks().any(|task| uses(task, node, volume))
+        };
+        self.mounts(volume) && !is_replaced && !running().any(has_free_import)
     }
 }
 

@@ -20,8 +20,16 @@ const DOCKER_FILE: &str = "engine-id";
 pub struct ConfigFile {
     /// Options that the command line and the environment do not have.
     pub options: Vec<String>,
-    /// Settings without an effect, with the reason.
-    pub ignored: Vec<(String, String)>,
+    pub ignored: Vec<Ignored>,
+}
+
+/// A setting without an effect.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Ignored {
+    pub key: String,
+    pub reason: String,
+    /// It asks for what happens anyway.
+    is_harmless: bool,
 }
 
 impl ConfigFile {
@@ -60,25 +68,19 @@ impl ConfigFile {
         Ok(file)
     }
 
-    /// The ignored settings of the file at `path`, as problems of the node. Those that ask for
-    /// what happens anyway are no problem.
+    /// The ignored settings of the file at `path` that are problems of the node.
     #[must_use]
     pub fn warnings(&self, path: &Path) -> Vec<Finding> {
-        let warning = |(key, why): &(String, String)| {
-            let problem = format!("{key:?} in {} has no effect: {why}", path.display());
+        let warning = |Ignored { key, reason, .. }: &Ignored| {
+            let problem = format!("{key:?} in {} has no effect: {reason}", path.display());
             Finding::warning(
                 "settings",
                 problem,
                 "correct or remove it, and restart swarmd",
             )
         };
-        let is_missed = |(key, _): &&(String, String)| {
-            !matches!(
-                daemon_json::meaning(key, &Value::Null),
-                Meaning::Unnecessary(_)
-            )
-        };
-        self.ignored.iter().filter(is_missed).map(warning).collect()
+        let missed = self.ignored.iter().filter(|it| !it.is_harmless);
+        missed.map(warning).collect()
     }
 
     fn add(
@@ -89,7 +91,8 @@ impl ConfigFile {
         given: &ArgMatches,
     ) -> Result<(), String> {
         let mut values = daemon_json::values(value);
-        let option = match daemon_json::meaning(key, value) {
+        let meaning = daemon_json::meaning(key, value);
+        let option = match meaning {
             Meaning::Adapted("--log", _) if value.is_boolean() || value.is_null() => return Ok(()),
             Meaning::Adapted("--log", _) => return Err(format!("{value} is not true or false")),
             Meaning::Option(option) | Meaning::Adapted(option, _) => option,
@@ -100,7 +103,11 @@ impl ConfigFile {
                         "this restriction would have no effect, so remove it: {why}"
                     ));
                 }
-                self.ignore(key, why);
+                self.ignored.push(Ignored {
+                    key: key.to_owned(),
+                    reason: why.to_owned(),
+                    is_harmless: matches!(meaning, Meaning::Unnecessary(_)),
+                });
                 return Ok(());
             }
             Meaning::Unknown => {
@@ -154,8 +161,12 @@ impl ConfigFile {
         socket
     }
 
-    fn ignore(&mut self, key: &str, why: &str) {
-        self.ignored.push((key.to_owned(), why.to_owned()));
+    fn ignore(&mut self, key: &str, reason: &str) {
+        self.ignored.push(Ignored {
+            key: key.to_owned(),
+            reason: reason.to_owned(),
+            is_harmless: false,
+        });
     }
 }
 

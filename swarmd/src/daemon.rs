@@ -51,11 +51,9 @@ impl Daemon {
         let (dir, events) = (state_dir.images(), journal.clone());
         let images = Images::open(&dir, options.registries, peers, &tasks, events)?;
         let volumes = open_volumes(&state_dir, &journal)?;
-        let (engine, settings) = (
-            options.engine,
-            (options.engine_labels, options.warnings.clone()),
-        );
-        let engine = engine.open(&state_dir, (&images, &volumes), settings, &journal, &tasks)?;
+        let (engine, stores) = (options.engine, (&images, &volumes));
+        let (labels, warnings) = (options.engine_labels, options.warnings.clone());
+        let engine = engine.open(&state_dir, stores, labels, warnings, &journal, &tasks)?;
         let image_service = images.service_for_nodes();
         let registry = wireguard.is_some().then(|| images.registry().clone());
         let records = Files::in_dir(state_dir.task_records());

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use sd_notify::NotifyState;
-use swarmd::config_file::{self, ConfigFile};
+use swarmd::config_file::{self, ConfigFile, Ignored};
 use swarmd::{
     Daemon, EngineChoice, LocalNodeState, LogLevels, LogOutput, NodeResources, Options,
     RUN_DIR_DEFAULT, RaftTiming, RecentLog, SOCKET_DEFAULT, STATE_DIR_DEFAULT, harden, memory,
@@ -289,7 +289,7 @@ fn run(unhardened: &[String]) -> anyhow::Result<()> {
         .with(output)
         .init();
     let path = arguments.config_file.clone();
-    for (key, reason) in &file.ignored {
+    for Ignored { key, reason, .. } in &file.ignored {
         tracing::warn!(file = %path.display(), key, reason, "ignored a setting");
     }
     if let Err(error) = memory::lock() {
@@ -463,7 +463,7 @@ mod tests {
         ];
         for (settings, given, options, ignored) in table {
             let (_, file) = with_file(settings, given).unwrap();
-            let keys: Vec<&str> = file.ignored.iter().map(|it| it.0.as_str()).collect();
+            let keys: Vec<&str> = file.ignored.iter().map(|it| it.key.as_str()).collect();
             assert_eq!(
                 (&*file.options.join(" "), &*keys.join(" ")),
                 (options, ignored),

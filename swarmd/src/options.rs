@@ -123,7 +123,8 @@ impl EngineChoice {
         self,
         state_dir: &StateDir,
         (images, volumes): (&Images, &VolumeStore),
-        (engine_labels, warnings): (Labels, Vec<Finding>),
+        engine_labels: Labels,
+        warnings: Vec<Finding>,
         events: &Journal,
         tasks: &Arc<TaskGroup>,
     ) -> Result<Engine, Error> {

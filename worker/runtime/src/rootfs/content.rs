@@ -7,6 +7,7 @@
 
 use std::io::Write as _;
 use std::os::fd::{AsFd, OwnedFd};
+use std::time::Duration;
 
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, chownat, fchmod, fchown, mkdirat, openat};
 use rustix::io::Errno;
@@ -18,6 +19,10 @@ use crate::syscall::{MountAttributes, mount_setattr};
 use crate::user_namespace::{IdRange, host_id};
 
 const PAGE_BYTES: usize = 4096;
+
+/// How long other processes may keep a file open for writing, and the time between two checks.
+const WRITERS_WAIT_MAX: Duration = Duration::from_secs(30);
+const WRITERS_POLL: Duration = Duration::from_millis(1);
 
 /// A file to create.
 #[derive(Debug)]
@@ -46,12 +51,25 @@ pub(crate) fn content_mount(
         let owner = (host_id(ids, file.uid)?, host_id(ids, file.gid)?);
         write(&mount, file, owner, root).during(Step::Mount, &file.path)?;
     }
+    make_read_only(&mount, WRITERS_WAIT_MAX).during(Step::Mount, "secrets read-only")?;
+    Ok(mount)
+}
+
+/// The kernel refuses this while a file is open for writing. If another thread has forked during
+/// [`write`], its child has the file open until it executes its program.
+fn make_read_only(mount: &OwnedFd, wait_max: Duration) -> rustix::io::Result<()> {
     let attributes = MountAttributes {
         set: u64::from(MountAttrFlags::MOUNT_ATTR_RDONLY.bits()),
         ..MountAttributes::default()
     };
-    mount_setattr(&mount, attributes, false).during(Step::Mount, "secrets read-only")?;
-    Ok(mount)
+    let mut waited = Duration::ZERO;
+    loop {
+        match mount_setattr(mount, attributes, false) {
+            Err(Errno::BUSY) if waited < wait_max => std::thread::sleep(WRITERS_POLL),
+            result => return result,
+        }
+        waited += WRITERS_POLL;
+    }
 }
 
 fn make(files: &[ContentFile<'_>], label: Option<&str>) -> rustix::io::Result<OwnedFd> {
@@ -111,4 +129,33 @@ fn write(
     chown(&made, uid, gid)?;
     fchmod(&made, Mode::from_raw_mode(file.mode))?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn mount_becomes_read_only_when_a_child_has_closed_its_file() {
+        if !test_machine::has_containers() {
+            return;
+        }
+        let mount = make(&[], None).unwrap();
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC;
+        let open = || openat(&mount, "secret", flags, Mode::RUSR);
+        // It keeps the file until a moment after the end of its input.
+        let mut child = Command::new("sh")
+            .args(["-c", "cat; sleep 0.1"])
+            .stdin(Stdio::piped())
+            .stdout(open().unwrap())
+            .spawn()
+            .unwrap();
+        assert_eq!(make_read_only(&mount, WRITERS_POLL), Err(Errno::BUSY));
+        drop(child.stdin.take());
+        assert_eq!(make_read_only(&mount, WRITERS_WAIT_MAX), Ok(()));
+        assert_eq!(open().err(), Some(Errno::ROFS));
+        child.wait().unwrap();
+    }
 }

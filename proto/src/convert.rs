@@ -20,8 +20,6 @@ mod route;
 mod service;
 mod stack;
 mod task;
-#[cfg(test)]
-mod tests;
 mod volume_move;
 
 pub use event::{decode_event, encode_event};

@@ -214,6 +214,3 @@ control_service! {
         service_logs(ServiceLogsRequest) -> ServiceLogsStream<ServiceLogsResponse> = service::logs;
     }
 }
-
-#[cfg(test)]
-mod tests;

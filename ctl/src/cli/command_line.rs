@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn every_boolean_flag_accepts_a_value() {
-        fn check(command: &Command, path: &str, count: &mut usize) {
+        fn check(parser: &mut Command, command: &Command, path: &str, count: &mut usize) {
             for argument in command.get_arguments() {
                 let long = argument.get_long().map(|long| format!("--{long}"));
                 let short = argument.get_short().map(|short| format!("-{short}"));
@@ -174,7 +174,7 @@ mod tests {
                 for flag in long.into_iter().chain(short) {
                     for value in ["", "=true", "=false", "=1", "=F"] {
                         let line = format!("{path} {flag}{value}");
-                        if let Err(error) = parse(line.trim_start()) {
+                        if let Err(error) = parser.try_get_matches_from_mut(line.split(' ')) {
                             let is_complete = [
                                 ErrorKind::MissingRequiredArgument,
                                 ErrorKind::MissingSubcommand,
@@ -188,11 +188,12 @@ mod tests {
             }
             for command in command.get_subcommands() {
                 let path = format!("{path} {}", command.get_name());
-                check(command, path.trim_start(), count);
+                check(parser, command, &path, count);
             }
         }
         let mut count = 0;
-        check(&Cli::command(), "", &mut count);
+        let mut parser = with_boolean_values(Cli::command());
+        check(&mut parser, &Cli::command(), "swarmctl", &mut count);
         assert!(count > 50, "only {count} flags were found");
         let error = parse("service update -d=maybe web")
             .unwrap_err()

@@ -65,33 +65,3 @@ pub fn decode_event(bytes: &[u8]) -> Result<Event, ConvertError> {
     let message = message.map_err(|error| ConvertError::new("", error.to_string()))?;
     message.try_into()
 }
-
-#[cfg(test)]
-mod tests {
-    use types::{NodeId, TaskId, Timestamp};
-
-    use super::*;
-
-    #[test]
-    fn requests_and_events_roundtrip() {
-        for task in [None, Some(TaskId::from_number(7))] {
-            let request = ContainerRequest {
-                method: "Exec".to_owned(),
-                task,
-                user: "client ci".to_owned(),
-                origin: "192.0.2.1:5".to_owned(),
-                certificate: "c1".to_owned(),
-                subject: "ls".to_owned(),
-            };
-            let message = dispatcher::ContainerRequest::from(&request);
-            assert_eq!(ContainerRequest::try_from(message), Ok(request));
-        }
-        let event = Event::local(Timestamp(7), EventKind::Container, "attach", "a");
-        let event = Event {
-            index: "9.3".parse().unwrap(),
-            node: Some(NodeId::from_number(3)),
-            ..event.with("name", "web.1")
-        };
-        assert_eq!(decode_event(&encode_event(&event)), Ok(event));
-    }
-}

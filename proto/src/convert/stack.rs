@@ -46,32 +46,3 @@ impl Field<StackConfig> for StackContent {
         Ok(Self { spec, data })
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use types::{NetworkSpec, ServiceSpec};
-
-    use super::*;
-
-    #[test]
-    fn stack_roundtrips() {
-        let content = |name: &str, data: Option<&[u8]>| StackContent {
-            spec: SecretSpec {
-                name: name.into(),
-                ..SecretSpec::default()
-            },
-            data: data.map(|data| SecretBytes::new(data.to_vec())),
-        };
-        let stack = StackSpec {
-            name: "shop".into(),
-            networks: vec![NetworkSpec::default()],
-            secrets: vec![content("key", Some(b"k")), content("external", None)],
-            configs: vec![content("site", Some(b""))],
-            services: vec![ServiceSpec::default()],
-        };
-        assert_eq!(
-            StackSpec::try_from(objects::StackSpec::from(&stack)),
-            Ok(stack)
-        );
-    }
-}

@@ -1,4 +1,5 @@
 //! Tests for the gRPC service on a Unix socket.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use proto::control as wire;
 use proto::control::control_client::ControlClient;
 use store::testing::LocalProposer;
 use store::{Action, Propose as _, Store};
+use swarm_api_grpc::ControlService;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::UnixListenerStream;
@@ -19,8 +21,6 @@ use tonic::transport::{Channel, Endpoint, Server};
 use types::logs::{LogBatch, LogLine, LogOptions, LogSelector, LogStreamName, TaskLogLine};
 use types::network_check::NodeCheck;
 use types::{ContainerRequest, NodeId, ServiceId, ServiceSpec, TaskId, Timestamp};
-
-use crate::ControlService;
 
 struct SingleManager;
 

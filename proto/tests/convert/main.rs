@@ -1,7 +1,9 @@
 //! Round trips of complete objects, and errors for invalid fields.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod cluster;
 mod errors;
+mod messages;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +34,7 @@ use types::{
     TaskState, TaskStatus, Timestamp, Version,
 };
 
-use crate::objects;
+use swarm_proto::objects;
 
 fn meta() -> Meta {
     let at = |n| Timestamp(n);

@@ -1,0 +1,155 @@
+//! Round trips of messages that are no objects.
+
+use swarm_proto::convert::{decode_event, encode_event};
+use swarm_proto::{control, dispatcher, logs, objects};
+use types::host_check::{BlockedPath, CheckedNode, Finding, HostCheck, HostCheckOrder};
+use types::logs::{LogBatch, LogLine, LogOptions, LogSelector, LogStreamName, TaskLogLine};
+use types::network_check::{NetworkCheck, NetworkDifference, NodeCheck};
+use types::stack::{StackContent, StackSpec};
+use types::{
+    ContainerRequest, Event, EventKind, NetworkId, NetworkSpec, NodeId, SecretBytes, SecretSpec,
+    ServiceId, ServiceSpec, TaskId, Timestamp,
+};
+
+#[test]
+fn stack_roundtrips() {
+    let content = |name: &str, data: Option<&[u8]>| StackContent {
+        spec: SecretSpec {
+            name: name.into(),
+            ..SecretSpec::default()
+        },
+        data: data.map(|data| SecretBytes::new(data.to_vec())),
+    };
+    let stack = StackSpec {
+        name: "shop".into(),
+        networks: vec![NetworkSpec::default()],
+        secrets: vec![content("key", Some(b"k")), content("external", None)],
+        configs: vec![content("site", Some(b""))],
+        services: vec![ServiceSpec::default()],
+    };
+    assert_eq!(
+        StackSpec::try_from(objects::StackSpec::from(&stack)),
+        Ok(stack)
+    );
+}
+
+#[test]
+fn requests_and_events_roundtrip() {
+    for task in [None, Some(TaskId::from_number(7))] {
+        let request = ContainerRequest {
+            method: "Exec".to_owned(),
+            task,
+            user: "client ci".to_owned(),
+            origin: "192.0.2.1:5".to_owned(),
+            certificate: "c1".to_owned(),
+            subject: "ls".to_owned(),
+        };
+        let message = dispatcher::ContainerRequest::from(&request);
+        assert_eq!(ContainerRequest::try_from(message), Ok(request));
+    }
+    let event = Event::local(Timestamp(7), EventKind::Container, "attach", "a");
+    let event = Event {
+        index: "9.3".parse().unwrap(),
+        node: Some(NodeId::from_number(3)),
+        ..event.with("name", "web.1")
+    };
+    assert_eq!(decode_event(&encode_event(&event)), Ok(event));
+}
+
+#[test]
+fn network_check_roundtrips() {
+    let check = NodeCheck {
+        node: NodeId::from_number(1),
+        hostname: "n1".into(),
+        problem: String::new(),
+        stale: vec!["service web".into()],
+        records: 7,
+        fingerprint: 99,
+        check: NetworkCheck {
+            networks: vec![NetworkId::from_number(3)],
+            differences: vec![
+                NetworkDifference {
+                    kind: "link".into(),
+                    network: Some(NetworkId::from_number(3)),
+                    description: "add link sw-x1".into(),
+                },
+                NetworkDifference::default(),
+            ],
+            unrepaired: vec!["no".into()],
+            passes: 1,
+            pass_last_us: 2,
+            repairs: [("link".to_owned(), 1)].into(),
+            failed_changes: 3,
+        },
+        host: HostCheck {
+            findings: vec![Finding::error("disk", "full", "clean up")],
+            blocked: vec![BlockedPath {
+                from: NodeId::from_number(1),
+                to: NodeId::from_number(2),
+                port: "4789/udp".into(),
+                packet_bytes: 1500,
+            }],
+            time: Timestamp(7),
+            clock_offset_ms: -8,
+        },
+    };
+    let message = control::NodeCheck::from(&check);
+    assert_eq!(NodeCheck::try_from(message), Ok(check));
+}
+
+#[test]
+fn host_check_order_roundtrips() {
+    let order = HostCheckOrder {
+        nodes: vec![CheckedNode {
+            node: NodeId::from_number(1),
+            data_path: vec!["10.0.0.1".parse().unwrap()],
+            manager: Some("10.0.0.1:2377".parse().unwrap()),
+        }],
+        data_path_port: 4789,
+    };
+    let message = dispatcher::HostCheckOrder::from(&order);
+    assert_eq!(HostCheckOrder::try_from(message), Ok(order));
+}
+
+#[test]
+fn logs_roundtrip() {
+    let selector = LogSelector {
+        services: [ServiceId::from_number(1)].into(),
+        tasks: [TaskId::from_number(2)].into(),
+        nodes: [NodeId::from_number(3)].into(),
+    };
+    assert_eq!(
+        LogSelector::from(logs::LogSelector::from(&selector)),
+        selector
+    );
+    let options = LogOptions {
+        follow: true,
+        tail: Some(4),
+        since: Timestamp(5),
+        until: Timestamp(6),
+        details: true,
+        stdout: false,
+        stderr: true,
+    };
+    assert_eq!(LogOptions::from(logs::LogOptions::from(options)), options);
+    let all = LogOptions::from(logs::LogOptions::default());
+    assert_eq!(all, LogOptions::default());
+    let line = |stream| TaskLogLine {
+        service_id: ServiceId::from_number(1),
+        task_id: TaskId::from_number(2),
+        node_id: NodeId::from_number(3),
+        line: LogLine {
+            timestamp: Timestamp(6),
+            stream,
+            text: b"\xff".to_vec(),
+            is_partial: true,
+            details: [("a".to_owned(), "b".to_owned())].into(),
+        },
+    };
+    let batch = LogBatch {
+        lines: vec![line(LogStreamName::Stdout), line(LogStreamName::Stderr)],
+        incomplete: vec!["node x".to_owned()],
+    };
+    let response = control::ServiceLogsResponse::from(batch.clone());
+    assert_eq!(LogBatch::from(response), batch);
+}

@@ -30,7 +30,7 @@ Usage: cargo xtask COMMAND
   demo            Run a five-node swarm on this machine and remove it
                     --image FILE   Run this image archive instead of the example service
                     --keep         Leave the swarm running and print how to use it
-  test            Run the checks and a test of every feature, as CI does
+  test            Run the checks and all but the slow tests, as CI does
                     --all          Add the virtual machines, the tests named slow:: and more
                                    repetitions
                     NAME...        Only run the tests whose names contain NAME

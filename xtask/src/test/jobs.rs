@@ -20,18 +20,20 @@ const SWARMS: &str = "swarm-e2e";
 /// The package whose test runs as many daemons as the cores allow. No other job runs beside it.
 const EXCLUSIVE: &str = "swarm-conformance";
 
-/// Part of the name of tests that download much or take minutes. Each of them is a job.
+/// Part of the name of tests that download much, or for which a short run has no time. Each of them
+/// is a job.
 const SLOW: &str = "slow::";
 
 /// The packages and tests that take the longest. They start first, so that none of them runs alone
 /// at the end.
 const LONGEST: &[&str] = &[
-    "membership::five_daemons_survive_random_membership_commands",
+    "slow::upgrade::running_swarm_is_upgraded_and_downgraded",
+    "membership::slow::five_daemons_survive_random_membership_commands",
     "swarm-chaos",
     "swarm-shim",
-    "partition::cluster_converges_after_every_partition",
+    "partition::slow::cluster_converges_after_every_partition",
     "swarm-tests",
-    "examples::stacks_are_deployed_updated_rolled_back_and_removed",
+    "examples::slow::stacks_are_deployed_updated_rolled_back_and_removed",
     "swarm-raft",
     "swarmctl",
     "swarm-network",
@@ -39,6 +41,7 @@ const LONGEST: &[&str] = &[
     "swarm-builder",
     "swarm-containers",
     "swarm-proxy",
+    "xtask",
 ];
 
 /// Time limits of a job. The longest ones take less than half of them on 2 slow and busy cores.
@@ -328,7 +331,7 @@ mod tests {
         let (swarms, other) = (program(SWARMS), program("other"));
         let mut all = jobs(&other, &["a"]);
         all.extend(jobs(&swarms, &["b", LONGEST[0]]));
-        select(&mut all, Size::Short);
+        select(&mut all, Size::Long);
         assert_eq!(names(&all), [LONGEST[0], "b", "other"]);
     }
 

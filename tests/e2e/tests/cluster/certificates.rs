@@ -48,120 +48,124 @@ fn secret(node: &Node, verb: &str, text: &str) {
     assert_eq!(finished.code, 0, "secret {verb}: {finished:?}");
 }
 
-#[test]
-#[expect(clippy::too_many_lines, reason = "one scenario in sequential steps")]
-fn two_root_rotations_restart_no_task() {
-    let Some(mut lab) = swarm_e2e::lab() else {
-        return;
-    };
-    lab.form_swarm(MANAGERS, WORKERS).unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(NODES).unwrap();
-    demo.load_images().unwrap();
-    let first = roots(demo.lab.node(0)).unwrap();
-    assert_eq!(first.len(), 1);
+mod slow {
+    use super::*;
 
-    // These tasks must not restart. They run on all nodes except the one that goes down.
-    let keep = "service create -d --name keep --replicas 4 --replicas-max-per-node 1 \
-                --constraint node.hostname!=n5 web:1";
-    demo.lab.node(0).run(keep);
-    demo.wait_replicas("keep", "4/4").unwrap();
-    let before = pids(demo.lab, 4);
-    let grace = words("update --disconnect-grace 1500ms");
-    demo.lab.node(0).ctl(&grace).unwrap();
-    demo.lab.node_mut(4).power_off();
-    until("the managers to notice", || {
-        let states =
-            demo.lab
-                .node(0)
-                .ctl(&["node", "ls", "--format", "{{.Hostname}} {{.Status}}"])?;
-        ensure!(states.lines().any(|line| line == "n5 Down"), "{states}");
-        Ok(())
-    });
-    secret(demo.lab.node(0), "create", "one");
-    let roll = "service create -d --name roll --replicas 2 --secret pass --update-monitor 200ms \
-                --constraint node.hostname!=n5 web:1";
-    demo.lab.node(0).run(roll);
-    demo.wait_replicas("roll", "2/2").unwrap();
+    #[test]
+    #[expect(clippy::too_many_lines, reason = "one scenario in sequential steps")]
+    fn two_root_rotations_restart_no_task() {
+        let Some(mut lab) = swarm_e2e::lab() else {
+            return;
+        };
+        lab.form_swarm(MANAGERS, WORKERS).unwrap();
+        let mut silent = Silent;
+        let mut demo = Demo::new(&mut lab, &mut silent, None);
+        demo.wait_nodes_ready(NODES).unwrap();
+        demo.load_images().unwrap();
+        let first = roots(demo.lab.node(0)).unwrap();
+        assert_eq!(first.len(), 1);
 
-    for round in 1..=2 {
-        // The first rotation waits for the node that is down, until it is skipped. The second one
-        // skips it immediately.
-        let detach = ["swarm", "ca", "--rotate", "--detach"];
-        demo.lab.node(round).ctl(&detach).unwrap();
-        demo.lab
-            .node(0)
-            .ctl(&[
-                "service",
-                "update",
-                "-d",
-                "--image",
-                &format!("web:{}", 3 - round),
-                "roll",
-            ])
-            .unwrap();
-        secret(demo.lab.node(0), "update", &format!("version {round}"));
-        let root = demo
-            .lab
-            .node(0)
-            .ctl(&["swarm", "ca", "--skip-unreachable", "-q"])
-            .unwrap();
-        until("one root CA on all ready nodes", || {
-            for index in 0..4 {
-                let roots = roots(demo.lab.node(index))?;
-                ensure!(
-                    roots == [root.trim()],
-                    "node {index} has {} roots",
-                    roots.len()
-                );
-            }
+        // These tasks must not restart. They run on all nodes except the one that goes down.
+        let keep = "service create -d --name keep --replicas 4 --replicas-max-per-node 1 \
+                --constraint node.hostname!=n5 web:1";
+        demo.lab.node(0).run(keep);
+        demo.wait_replicas("keep", "4/4").unwrap();
+        let before = pids(demo.lab, 4);
+        let grace = words("update --disconnect-grace 1500ms");
+        demo.lab.node(0).ctl(&grace).unwrap();
+        demo.lab.node_mut(4).power_off();
+        until("the managers to notice", || {
+            let states =
+                demo.lab
+                    .node(0)
+                    .ctl(&["node", "ls", "--format", "{{.Hostname}} {{.Status}}"])?;
+            ensure!(states.lines().any(|line| line == "n5 Down"), "{states}");
             Ok(())
         });
-    }
-    let last = roots(demo.lab.node(0)).unwrap();
-    assert_ne!(last, first);
+        secret(demo.lab.node(0), "create", "one");
+        let roll = "service create -d --name roll --replicas 2 --secret pass --update-monitor 200ms \
+                --constraint node.hostname!=n5 web:1";
+        demo.lab.node(0).run(roll);
+        demo.wait_replicas("roll", "2/2").unwrap();
 
-    // The node only trusts a root that was replaced twice.
-    demo.lab.node_mut(4).power_on().unwrap();
-    demo.lab.node(4).start_daemon().unwrap();
-    demo.wait_nodes_ready(NODES).unwrap();
-    until("the offline node to have the current root CA", || {
-        let roots = roots(demo.lab.node(4))?;
-        ensure!(roots == last, "it has {} roots", roots.len());
-        Ok(())
-    });
-    demo.wait_replicas("roll", "2/2").unwrap();
-    let kept: BTreeMap<_, BTreeSet<_>> = pids(demo.lab, 4)
-        .into_iter()
-        .map(|(name, pids)| (name, pids.into_iter().collect()))
-        .collect();
-    for (name, pids) in before {
-        assert!(
-            pids.iter().all(|pid| kept[&name].contains(pid)),
-            "{name}: {pids:?} of {kept:?}"
+        for round in 1..=2 {
+            // The first rotation waits for the node that is down, until it is skipped. The second one
+            // skips it immediately.
+            let detach = ["swarm", "ca", "--rotate", "--detach"];
+            demo.lab.node(round).ctl(&detach).unwrap();
+            demo.lab
+                .node(0)
+                .ctl(&[
+                    "service",
+                    "update",
+                    "-d",
+                    "--image",
+                    &format!("web:{}", 3 - round),
+                    "roll",
+                ])
+                .unwrap();
+            secret(demo.lab.node(0), "update", &format!("version {round}"));
+            let root = demo
+                .lab
+                .node(0)
+                .ctl(&["swarm", "ca", "--skip-unreachable", "-q"])
+                .unwrap();
+            until("one root CA on all ready nodes", || {
+                for index in 0..4 {
+                    let roots = roots(demo.lab.node(index))?;
+                    ensure!(
+                        roots == [root.trim()],
+                        "node {index} has {} roots",
+                        roots.len()
+                    );
+                }
+                Ok(())
+            });
+        }
+        let last = roots(demo.lab.node(0)).unwrap();
+        assert_ne!(last, first);
+
+        // The node only trusts a root that was replaced twice.
+        demo.lab.node_mut(4).power_on().unwrap();
+        demo.lab.node(4).start_daemon().unwrap();
+        demo.wait_nodes_ready(NODES).unwrap();
+        until("the offline node to have the current root CA", || {
+            let roots = roots(demo.lab.node(4))?;
+            ensure!(roots == last, "it has {} roots", roots.len());
+            Ok(())
+        });
+        demo.wait_replicas("roll", "2/2").unwrap();
+        let kept: BTreeMap<_, BTreeSet<_>> = pids(demo.lab, 4)
+            .into_iter()
+            .map(|(name, pids)| (name, pids.into_iter().collect()))
+            .collect();
+        for (name, pids) in before {
+            assert!(
+                pids.iter().all(|pid| kept[&name].contains(pid)),
+                "{name}: {pids:?} of {kept:?}"
+            );
+        }
+        let history = ["service", "ps", "keep", "--format", "{{.Name}}"];
+        assert_eq!(
+            demo.lab.node(0).ctl(&history).unwrap().lines().count(),
+            4,
+            "no task was replaced"
         );
+        // Joining works with the new token. The old token contains the digest of a removed root.
+        let token = demo
+            .lab
+            .node(0)
+            .ctl(&["join-token", "-q", "worker"])
+            .unwrap();
+        let index = demo.lab.add_node().unwrap();
+        demo.lab.node(index).start_daemon().unwrap();
+        let remote = format!("{}:2377", demo.lab.node(0).address());
+        demo.lab
+            .node(index)
+            .ctl(&["join", "--token", token.trim(), &remote])
+            .unwrap();
+        demo.wait_nodes_ready(NODES + 1).unwrap();
     }
-    let history = ["service", "ps", "keep", "--format", "{{.Name}}"];
-    assert_eq!(
-        demo.lab.node(0).ctl(&history).unwrap().lines().count(),
-        4,
-        "no task was replaced"
-    );
-    // Joining works with the new token. The old token contains the digest of a removed root.
-    let token = demo
-        .lab
-        .node(0)
-        .ctl(&["join-token", "-q", "worker"])
-        .unwrap();
-    let index = demo.lab.add_node().unwrap();
-    demo.lab.node(index).start_daemon().unwrap();
-    let remote = format!("{}:2377", demo.lab.node(0).address());
-    demo.lab
-        .node(index)
-        .ctl(&["join", "--token", token.trim(), &remote])
-        .unwrap();
-    demo.wait_nodes_ready(NODES + 1).unwrap();
 }
 
 #[test]

@@ -17,43 +17,47 @@ const MACHINES: usize = 5;
 /// Roles, and the names of the files with their join tokens.
 const ROLES: [&str; 2] = ["worker", "manager"];
 
-#[test]
-fn five_daemons_survive_random_membership_commands() {
-    let Some(mut lab) = swarm_e2e::lab() else {
-        return;
-    };
-    let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
-    let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(15, 200));
-    // The output is visible if the test fails.
-    println!("SWARM_TEST_SEED={seed} SWARM_TEST_ROUNDS={rounds} cargo xtask test five_daemons");
-    lab.form_swarm(3, MACHINES - 3).unwrap();
-    let update = "update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms";
-    lab.node(0).run(update);
-    for role in ROLES {
-        let token = lab.node(0).ctl(&["join-token", "-q", role]).unwrap();
-        std::fs::write(lab.dir().join(role), token).unwrap();
+mod slow {
+    use super::*;
+
+    #[test]
+    fn five_daemons_survive_random_membership_commands() {
+        let Some(mut lab) = swarm_e2e::lab() else {
+            return;
+        };
+        let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
+        let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(15, 200));
+        // The output is visible if the test fails.
+        println!("SWARM_TEST_SEED={seed} SWARM_TEST_ROUNDS={rounds} cargo xtask test five_daemons");
+        lab.form_swarm(3, MACHINES - 3).unwrap();
+        let update = "update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms";
+        lab.node(0).run(update);
+        for role in ROLES {
+            let token = lab.node(0).ctl(&["join-token", "-q", role]).unwrap();
+            std::fs::write(lab.dir().join(role), token).unwrap();
+        }
+        let mut sequence = Sequence {
+            lab: &mut lab,
+            random: Random::new(seed),
+            start: Instant::now(),
+            is_running: [true; MACHINES],
+            ids: [const { None }; MACHINES],
+            results: BTreeMap::new(),
+        };
+        for machine in 0..MACHINES {
+            sequence.id(machine);
+        }
+        for round in 0..rounds {
+            sequence.round(round);
+        }
+        println!("{rounds} commands in {:?}", sequence.start.elapsed());
+        for (result, count) in &sequence.results {
+            println!("{count:4} {result}");
+        }
+        sequence.settle();
+        println!("converged after {:?}", sequence.start.elapsed());
+        sequence.run_services();
     }
-    let mut sequence = Sequence {
-        lab: &mut lab,
-        random: Random::new(seed),
-        start: Instant::now(),
-        is_running: [true; MACHINES],
-        ids: [const { None }; MACHINES],
-        results: BTreeMap::new(),
-    };
-    for machine in 0..MACHINES {
-        sequence.id(machine);
-    }
-    for round in 0..rounds {
-        sequence.round(round);
-    }
-    println!("{rounds} commands in {:?}", sequence.start.elapsed());
-    for (result, count) in &sequence.results {
-        println!("{count:4} {result}");
-    }
-    sequence.settle();
-    println!("converged after {:?}", sequence.start.elapsed());
-    sequence.run_services();
 }
 
 /// A node object, from `node inspect`.

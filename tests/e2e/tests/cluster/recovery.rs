@@ -131,53 +131,125 @@ fn identity(node: &Node) -> Vec<String> {
     lines
 }
 
-#[test]
-fn survivor_recovers_the_swarm_after_each_loss() {
-    let Some(mut lab) = swarm_e2e::lab() else {
-        return;
-    };
-    let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
-    // The second round also loses the disks.
-    let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(2, 3));
-    println!("SWARM_TEST_SEED={seed} SWARM_TEST_ROUNDS={rounds}");
-    let mut random = Random::new(seed);
-    lab.form_swarm(MANAGERS, WORKERS).unwrap();
-    run_web(&lab, 0);
-    lab.node(0).run("network create -d overlay front");
-    let key = lab.dir().join("secret");
-    std::fs::write(&key, "content").unwrap();
-    lab.node(0)
-        .run(&format!("secret create key {}", key.display()));
+mod slow {
+    use super::*;
 
-    let error = refused(lab.node(0), "init --force-new-cluster --yes");
-    for other in [1, 2] {
-        let address = format!("{}:2377", lab.node(other).address());
-        assert!(error.contains(&address), "{error}");
-    }
-    let error = refused(lab.node(MANAGERS), "init --force-new-cluster --yes");
-    assert!(error.contains("this node is a worker"), "{error}");
-
-    let all: Vec<_> = (0..NODES).map(|node| (node, node < MANAGERS)).collect();
-    let mut acknowledged = BTreeSet::new();
-    for round in 0..rounds {
-        wait_nodes(&lab, 0, &all);
-        for node in lab.nodes() {
-            node.remark(&format!("round {round}")).unwrap();
-        }
-        let start = Instant::now();
-        let loss = Loss::new(round, &mut random);
-        let running = loss.recover(&mut lab, &mut acknowledged);
-        let recovered = start.elapsed();
-        loss.replace(&mut lab);
-        wait_nodes(&lab, loss.survivor, &all);
-        wait_joined(&lab);
-        acknowledged.insert(loss.let_another_lead(&lab));
-        assert_eq!(loss.containers(&lab), running, "a container stopped");
-        println!(
-            "{loss:?}: {} services so far, recovered after {recovered:?}, complete after {:?}",
-            acknowledged.len(),
-            start.elapsed()
+    #[test]
+    fn workers_reconnect_to_a_restored_swarm_at_another_address() {
+        let Some(mut lab) = swarm_e2e::lab() else {
+            return;
+        };
+        lab.form_swarm(1, 2).unwrap();
+        run_web(&lab, 0);
+        let (key, wrong) = (lab.dir().join("key"), lab.dir().join("wrong"));
+        std::fs::write(&key, "correct horse").unwrap();
+        std::fs::write(&wrong, "battery staple").unwrap();
+        let file = lab.dir().join("swarm.backup");
+        lab.node(0).run(&format!(
+            "backup --key-file {} {}",
+            key.display(),
+            file.display()
+        ));
+        lab.node(0)
+            .run("service create -d --replicas 0 --name later web:1");
+        let worker = refused(
+            lab.node(1),
+            &format!("backup --key-file {} {}", key.display(), file.display()),
         );
+        assert!(worker.contains("run this command on a manager"), "{worker}");
+        let token = lab.node(0).run("join-token -q manager");
+        let running = lab.node(1).container_pids().unwrap();
+        lab.node_mut(0).power_off();
+
+        let new = lab.add_node().unwrap();
+        lab.node(new).start_daemon().unwrap();
+        let address = lab.node(new).address();
+        let restore = |key: &std::path::Path| {
+            format!(
+                "restore --key-file {} --advertise-addr {address} {}",
+                key.display(),
+                file.display()
+            )
+        };
+        let error = refused(lab.node(new), &restore(&wrong));
+        assert!(error.contains("wrong passphrase"), "{error}");
+        let error = refused(lab.node(1), &restore(&key));
+        assert!(error.contains("this node is part of swarm"), "{error}");
+        let info = lab.node(new).run("info --format {{.Swarm.LocalNodeState}}");
+        assert_eq!(info, "inactive\n");
+        lab.node(new).run(&restore(&key));
+        wait_nodes(&lab, new, &[(1, false), (2, false), (new, true)]);
+        assert_eq!(lab.node(new).run("join-token -q manager"), token);
+        let services = lab.node(new).run("service ls --format {{.Name}}");
+        assert_eq!(
+            services, "web\n",
+            "the backup is older than the other service"
+        );
+        assert_eq!(lab.node(1).container_pids().unwrap(), running);
+
+        // The workers also follow the new manager after a restart.
+        lab.node(2).stop_daemon(9).unwrap();
+        lab.node(2).start_daemon().unwrap();
+        wait_nodes(&lab, new, &[(2, false)]);
+        // The previous manager returns, and becomes a worker.
+        lab.node_mut(0).power_on().unwrap();
+        lab.node(0).start_daemon().unwrap();
+        wait_nodes(
+            &lab,
+            new,
+            &[(0, false), (1, false), (2, false), (new, true)],
+        );
+        wait_until_worker(lab.node(0));
+    }
+
+    #[test]
+    fn survivor_recovers_the_swarm_after_each_loss() {
+        let Some(mut lab) = swarm_e2e::lab() else {
+            return;
+        };
+        let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
+        // The second round also loses the disks.
+        let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(2, 3));
+        println!("SWARM_TEST_SEED={seed} SWARM_TEST_ROUNDS={rounds}");
+        let mut random = Random::new(seed);
+        lab.form_swarm(MANAGERS, WORKERS).unwrap();
+        run_web(&lab, 0);
+        lab.node(0).run("network create -d overlay front");
+        let key = lab.dir().join("secret");
+        std::fs::write(&key, "content").unwrap();
+        lab.node(0)
+            .run(&format!("secret create key {}", key.display()));
+
+        let error = refused(lab.node(0), "init --force-new-cluster --yes");
+        for other in [1, 2] {
+            let address = format!("{}:2377", lab.node(other).address());
+            assert!(error.contains(&address), "{error}");
+        }
+        let error = refused(lab.node(MANAGERS), "init --force-new-cluster --yes");
+        assert!(error.contains("this node is a worker"), "{error}");
+
+        let all: Vec<_> = (0..NODES).map(|node| (node, node < MANAGERS)).collect();
+        let mut acknowledged = BTreeSet::new();
+        for round in 0..rounds {
+            wait_nodes(&lab, 0, &all);
+            for node in lab.nodes() {
+                node.remark(&format!("round {round}")).unwrap();
+            }
+            let start = Instant::now();
+            let loss = Loss::new(round, &mut random);
+            let running = loss.recover(&mut lab, &mut acknowledged);
+            let recovered = start.elapsed();
+            loss.replace(&mut lab);
+            wait_nodes(&lab, loss.survivor, &all);
+            wait_joined(&lab);
+            acknowledged.insert(loss.let_another_lead(&lab));
+            assert_eq!(loss.containers(&lab), running, "a container stopped");
+            println!(
+                "{loss:?}: {} services so far, recovered after {recovered:?}, complete after {:?}",
+                acknowledged.len(),
+                start.elapsed()
+            );
+        }
     }
 }
 
@@ -361,74 +433,6 @@ fn damaged_log_is_repaired_while_there_is_a_quorum() {
         Ok(lab.node(1).ctl(&update).map_err(|error| error.to_string()))
     })
     .unwrap();
-}
-
-#[test]
-fn workers_reconnect_to_a_restored_swarm_at_another_address() {
-    let Some(mut lab) = swarm_e2e::lab() else {
-        return;
-    };
-    lab.form_swarm(1, 2).unwrap();
-    run_web(&lab, 0);
-    let (key, wrong) = (lab.dir().join("key"), lab.dir().join("wrong"));
-    std::fs::write(&key, "correct horse").unwrap();
-    std::fs::write(&wrong, "battery staple").unwrap();
-    let file = lab.dir().join("swarm.backup");
-    lab.node(0).run(&format!(
-        "backup --key-file {} {}",
-        key.display(),
-        file.display()
-    ));
-    lab.node(0)
-        .run("service create -d --replicas 0 --name later web:1");
-    let worker = refused(
-        lab.node(1),
-        &format!("backup --key-file {} {}", key.display(), file.display()),
-    );
-    assert!(worker.contains("run this command on a manager"), "{worker}");
-    let token = lab.node(0).run("join-token -q manager");
-    let running = lab.node(1).container_pids().unwrap();
-    lab.node_mut(0).power_off();
-
-    let new = lab.add_node().unwrap();
-    lab.node(new).start_daemon().unwrap();
-    let address = lab.node(new).address();
-    let restore = |key: &std::path::Path| {
-        format!(
-            "restore --key-file {} --advertise-addr {address} {}",
-            key.display(),
-            file.display()
-        )
-    };
-    let error = refused(lab.node(new), &restore(&wrong));
-    assert!(error.contains("wrong passphrase"), "{error}");
-    let error = refused(lab.node(1), &restore(&key));
-    assert!(error.contains("this node is part of swarm"), "{error}");
-    let info = lab.node(new).run("info --format {{.Swarm.LocalNodeState}}");
-    assert_eq!(info, "inactive\n");
-    lab.node(new).run(&restore(&key));
-    wait_nodes(&lab, new, &[(1, false), (2, false), (new, true)]);
-    assert_eq!(lab.node(new).run("join-token -q manager"), token);
-    let services = lab.node(new).run("service ls --format {{.Name}}");
-    assert_eq!(
-        services, "web\n",
-        "the backup is older than the other service"
-    );
-    assert_eq!(lab.node(1).container_pids().unwrap(), running);
-
-    // The workers also follow the new manager after a restart.
-    lab.node(2).stop_daemon(9).unwrap();
-    lab.node(2).start_daemon().unwrap();
-    wait_nodes(&lab, new, &[(2, false)]);
-    // The previous manager returns, and becomes a worker.
-    lab.node_mut(0).power_on().unwrap();
-    lab.node(0).start_daemon().unwrap();
-    wait_nodes(
-        &lab,
-        new,
-        &[(0, false), (1, false), (2, false), (new, true)],
-    );
-    wait_until_worker(lab.node(0));
 }
 
 /// Alone, it has a quorum of its old group, and would accept writes that are lost.

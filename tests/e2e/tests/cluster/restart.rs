@@ -75,61 +75,65 @@ fn request_pages(lab: &Lab, is_over: &AtomicBool) -> (usize, Vec<String>) {
     (requests, errors)
 }
 
-#[test]
-fn services_do_not_notice_the_loss_of_daemons() {
-    /// Longer than the grace and the time to elect a leader.
-    const OUTAGE: Duration = Duration::from_secs(5);
-    let Some(mut lab) = swarm_e2e::lab() else {
-        return;
-    };
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.form().unwrap();
-    demo.load_images().unwrap();
-    for command in [
-        "update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms",
-        "service create -d --name web --mode global --publish 8080:8080 web:1",
-        "service create -d --name db --mode global --mount source=db,target=/data web:1",
-    ] {
-        demo.lab.node(0).run(command);
-    }
-    for service in ["web", "db"] {
-        demo.wait_replicas(service, "5/5").unwrap();
-    }
-    let (lab, before, is_over) = (
-        &*demo.lab,
-        containers(demo.lab).unwrap(),
-        AtomicBool::new(false),
-    );
-    let (requests, errors) = std::thread::scope(|scope| {
-        let client = scope.spawn(|| request_pages(lab, &is_over));
-        // A worker, and then two of three managers.
-        for (lost, observer) in [(&[4][..], Some(0)), (&[1, 2], None)] {
-            for node in lost {
-                lab.node(*node).stop_daemon(9).unwrap();
-            }
-            std::thread::sleep(OUTAGE);
-            if let Some(observer) = observer {
-                wait_states(lab.node(observer), &["Disconnected"]);
-            }
-            for node in lost {
-                lab.node(*node).start_daemon().unwrap();
-            }
-            wait_states(lab.node(0), &[]);
-            assert_eq!(
-                containers(lab).unwrap(),
-                before,
-                "without the daemons of {lost:?}"
-            );
+mod slow {
+    use super::*;
+
+    #[test]
+    fn services_do_not_notice_the_loss_of_daemons() {
+        /// Longer than the grace and the time to elect a leader.
+        const OUTAGE: Duration = Duration::from_secs(5);
+        let Some(mut lab) = swarm_e2e::lab() else {
+            return;
+        };
+        let mut silent = Silent;
+        let mut demo = Demo::new(&mut lab, &mut silent, None);
+        demo.form().unwrap();
+        demo.load_images().unwrap();
+        for command in [
+            "update --dispatcher-heartbeat 500ms --disconnect-grace 1500ms",
+            "service create -d --name web --mode global --publish 8080:8080 web:1",
+            "service create -d --name db --mode global --mount source=db,target=/data web:1",
+        ] {
+            demo.lab.node(0).run(command);
         }
-        is_over.store(true, Ordering::Relaxed);
-        client.join().unwrap()
-    });
-    println!(
-        "{} of {requests} requests failed, no container stopped",
-        errors.len()
-    );
-    assert!(requests > 0 && errors.is_empty(), "{errors:?}");
+        for service in ["web", "db"] {
+            demo.wait_replicas(service, "5/5").unwrap();
+        }
+        let (lab, before, is_over) = (
+            &*demo.lab,
+            containers(demo.lab).unwrap(),
+            AtomicBool::new(false),
+        );
+        let (requests, errors) = std::thread::scope(|scope| {
+            let client = scope.spawn(|| request_pages(lab, &is_over));
+            // A worker, and then two of three managers.
+            for (lost, observer) in [(&[4][..], Some(0)), (&[1, 2], None)] {
+                for node in lost {
+                    lab.node(*node).stop_daemon(9).unwrap();
+                }
+                std::thread::sleep(OUTAGE);
+                if let Some(observer) = observer {
+                    wait_states(lab.node(observer), &["Disconnected"]);
+                }
+                for node in lost {
+                    lab.node(*node).start_daemon().unwrap();
+                }
+                wait_states(lab.node(0), &[]);
+                assert_eq!(
+                    containers(lab).unwrap(),
+                    before,
+                    "without the daemons of {lost:?}"
+                );
+            }
+            is_over.store(true, Ordering::Relaxed);
+            client.join().unwrap()
+        });
+        println!(
+            "{} of {requests} requests failed, no container stopped",
+            errors.len()
+        );
+        assert!(requests > 0 && errors.is_empty(), "{errors:?}");
+    }
 }
 
 /// Waits until exactly these states are listed besides `Ready`.

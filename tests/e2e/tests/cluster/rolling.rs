@@ -163,30 +163,34 @@ fn draining_nodes_loses_no_request() {
     nothing_lost("drained nodes", &load.stop().unwrap());
 }
 
-#[test]
-fn returning_node_keeps_its_tasks_and_loses_no_request() {
-    let Some(mut lab) = swarm_e2e::lab() else {
-        return;
-    };
-    let at = serve(&mut lab);
-    let ctl = |line: &str| lab.node(0).ctl(&words(line));
-    ctl("update --disconnect-grace 5m").unwrap();
-    let running = || {
-        let tasks = ctl("service ps --format {{.ID}}={{.CurrentState}} web")?;
-        let running = tasks.lines().filter_map(|line| line.split_once("=Running"));
-        anyhow::Ok(running.map(|(id, _)| id.to_owned()).collect::<Vec<_>>())
-    };
-    let (lost, tasks) = (lab.node(NODES - 1), running().unwrap());
-    let containers = lost.container_pids().unwrap();
-    lost.plug(false).unwrap();
-    eventually("a replacement", || Ok(running()?.len() == tasks.len() + 1)).unwrap();
+mod slow {
+    use super::*;
 
-    // Both addresses of each other node.
-    let load = Load::start(&lab, &at[..at.len() - 2]);
-    breathe(&load);
-    lost.plug(true).unwrap();
-    eventually("the end of the replacement", || Ok(running()? == tasks)).unwrap();
-    breathe(&load);
-    nothing_lost("return of a node", &load.stop().unwrap());
-    assert!(lost.container_pids().unwrap().contains(&containers[0]));
+    #[test]
+    fn returning_node_keeps_its_tasks_and_loses_no_request() {
+        let Some(mut lab) = swarm_e2e::lab() else {
+            return;
+        };
+        let at = serve(&mut lab);
+        let ctl = |line: &str| lab.node(0).ctl(&words(line));
+        ctl("update --disconnect-grace 5m").unwrap();
+        let running = || {
+            let tasks = ctl("service ps --format {{.ID}}={{.CurrentState}} web")?;
+            let running = tasks.lines().filter_map(|line| line.split_once("=Running"));
+            anyhow::Ok(running.map(|(id, _)| id.to_owned()).collect::<Vec<_>>())
+        };
+        let (lost, tasks) = (lab.node(NODES - 1), running().unwrap());
+        let containers = lost.container_pids().unwrap();
+        lost.plug(false).unwrap();
+        eventually("a replacement", || Ok(running()?.len() == tasks.len() + 1)).unwrap();
+
+        // Both addresses of each other node.
+        let load = Load::start(&lab, &at[..at.len() - 2]);
+        breathe(&load);
+        lost.plug(true).unwrap();
+        eventually("the end of the replacement", || Ok(running()? == tasks)).unwrap();
+        breathe(&load);
+        nothing_lost("return of a node", &load.stop().unwrap());
+        assert!(lost.container_pids().unwrap().contains(&containers[0]));
+    }
 }

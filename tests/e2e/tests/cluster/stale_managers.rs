@@ -26,58 +26,63 @@ fn partition(lab: &Lab, node: usize, others: &[usize], is_cut: bool) {
     }
 }
 
-#[test]
-fn worker_survives_renewal_through_a_partitioned_manager() {
-    let Some(mut lab) = swarm_e2e::lab_with(&["--cert-expiry-min", "1"]) else {
-        return;
-    };
-    lab.form_swarm(MANAGERS, 0).unwrap();
-    let worker = lab.add_node().unwrap();
-    lab.node(worker).start_daemon().unwrap();
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.wait_nodes_ready(MANAGERS).unwrap();
-    demo.load_images().unwrap();
-    // Its task must not be replaced while the worker is partitioned.
-    let update = format!("update --cert-expiry {LIFE} --disconnect-grace 10m");
-    demo.lab.node(0).run(&update);
-    let leader = demo.leader().unwrap();
-    let lagging = (leader + 1) % MANAGERS;
-    let healthy: Vec<usize> = (0..MANAGERS).filter(|it| *it != lagging).collect();
-    partition(demo.lab, lagging, &healthy, true);
+mod slow {
+    use super::*;
 
-    // The partitioned manager misses this join.
-    let manager = demo.lab.node(leader);
-    let token = manager.ctl(&["join-token", "-q", "worker"]).unwrap();
-    let remote = format!("{}:2377", manager.address());
-    let node = demo.lab.node(worker);
-    node.ctl(&["join", "--token", token.trim(), &remote])
+    #[test]
+    fn worker_survives_renewal_through_a_partitioned_manager() {
+        let Some(mut lab) = swarm_e2e::lab_with(&["--cert-expiry-min", "1"]) else {
+            return;
+        };
+        lab.form_swarm(MANAGERS, 0).unwrap();
+        let worker = lab.add_node().unwrap();
+        lab.node(worker).start_daemon().unwrap();
+        let mut silent = Silent;
+        let mut demo = Demo::new(&mut lab, &mut silent, None);
+        demo.wait_nodes_ready(MANAGERS).unwrap();
+        demo.load_images().unwrap();
+        // Its task must not be replaced while the worker is partitioned.
+        let update = format!("update --cert-expiry {LIFE} --disconnect-grace 10m");
+        demo.lab.node(0).run(&update);
+        let leader = demo.leader().unwrap();
+        let lagging = (leader + 1) % MANAGERS;
+        let healthy: Vec<usize> = (0..MANAGERS).filter(|it| *it != lagging).collect();
+        partition(demo.lab, lagging, &healthy, true);
+
+        // The partitioned manager misses this join.
+        let manager = demo.lab.node(leader);
+        let token = manager.ctl(&["join-token", "-q", "worker"]).unwrap();
+        let remote = format!("{}:2377", manager.address());
+        let node = demo.lab.node(worker);
+        node.ctl(&["join", "--token", token.trim(), &remote])
+            .unwrap();
+        let hostname = node.name();
+        let create =
+            format!("service create --constraint node.hostname=={hostname} --name web web:1");
+        manager.run(&create);
+        let containers = node.container_pids().unwrap();
+        assert_eq!(containers.len(), 1);
+
+        // It is the only one that the worker reaches when its certificate must be renewed.
+        partition(demo.lab, worker, &healthy, true);
+        wait_for("the partitioned manager to respond", || {
+            let status = status(node);
+            assert!(!status.starts_with("inactive"), "the node has left");
+            let has_response = status.contains("cannot verify its copy");
+            Ok(if has_response { Ok(()) } else { Err(status) })
+        })
         .unwrap();
-    let hostname = node.name();
-    let create = format!("service create --constraint node.hostname=={hostname} --name web web:1");
-    manager.run(&create);
-    let containers = node.container_pids().unwrap();
-    assert_eq!(containers.len(), 1);
+        assert_eq!(node.container_pids().unwrap(), containers);
 
-    // It is the only one that the worker reaches when its certificate must be renewed.
-    partition(demo.lab, worker, &healthy, true);
-    wait_for("the partitioned manager to respond", || {
-        let status = status(node);
-        assert!(!status.starts_with("inactive"), "the node has left");
-        let has_response = status.contains("cannot verify its copy");
-        Ok(if has_response { Ok(()) } else { Err(status) })
-    })
-    .unwrap();
-    assert_eq!(node.container_pids().unwrap(), containers);
-
-    partition(demo.lab, worker, &healthy, false);
-    partition(demo.lab, lagging, &healthy, false);
-    wait_for("the worker to renew its certificate", || {
-        let status = status(node);
-        let is_active = status.starts_with("active");
-        Ok(if is_active { Ok(()) } else { Err(status) })
-    })
-    .unwrap();
-    demo.wait_nodes_ready(MANAGERS + 1).unwrap();
-    assert_eq!(node.container_pids().unwrap(), containers);
+        partition(demo.lab, worker, &healthy, false);
+        partition(demo.lab, lagging, &healthy, false);
+        wait_for("the worker to renew its certificate", || {
+            let status = status(node);
+            let is_active = status.starts_with("active");
+            Ok(if is_active { Ok(()) } else { Err(status) })
+        })
+        .unwrap();
+        demo.wait_nodes_ready(MANAGERS + 1).unwrap();
+        assert_eq!(node.container_pids().unwrap(), containers);
+    }
 }

@@ -32,59 +32,63 @@ const PASSING_MAX: usize = 3;
 
 type Pairs = BTreeSet<(usize, usize)>;
 
-#[test]
-fn cluster_converges_after_every_partition() {
-    let Some(mut lab) = swarm_e2e::lab() else {
-        return;
-    };
-    let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
-    let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(2, ROUNDS));
-    let minutes: Option<u64> = number_from_env("SWARM_TEST_MINUTES");
-    let mut silent = Silent;
-    let mut demo = Demo::new(&mut lab, &mut silent, None);
-    demo.form().unwrap();
-    demo.load_images().unwrap();
-    begin(&lab);
-    let mut random = Random::new(seed);
-    let splits = splits();
-    let start = Instant::now();
-    let is_over = |round, changes| match minutes {
-        Some(minutes) => start.elapsed() > Duration::from_secs(60 * minutes),
-        // On a busy machine, all changes of a few rounds can time out.
-        None => round >= rounds && (changes > 0 || round >= ROUNDS),
-    };
-    whole(&lab).unwrap();
-    let mut changes = 0;
-    for round in 0.. {
-        if is_over(round, changes) {
-            let took = start.elapsed();
-            println!("{round} rounds in {took:?}, {changes} changes of services");
-            assert!(changes > 0, "no change was accepted");
-            break;
+mod slow {
+    use super::*;
+
+    #[test]
+    fn cluster_converges_after_every_partition() {
+        let Some(mut lab) = swarm_e2e::lab() else {
+            return;
+        };
+        let seed = number_from_env("SWARM_TEST_SEED").unwrap_or(1);
+        let rounds = number_from_env("SWARM_TEST_ROUNDS").unwrap_or(short_or_long(2, ROUNDS));
+        let minutes: Option<u64> = number_from_env("SWARM_TEST_MINUTES");
+        let mut silent = Silent;
+        let mut demo = Demo::new(&mut lab, &mut silent, None);
+        demo.form().unwrap();
+        demo.load_images().unwrap();
+        begin(&lab);
+        let mut random = Random::new(seed);
+        let splits = splits();
+        let start = Instant::now();
+        let is_over = |round, changes| match minutes {
+            Some(minutes) => start.elapsed() > Duration::from_secs(60 * minutes),
+            // On a busy machine, all changes of a few rounds can time out.
+            None => round >= rounds && (changes > 0 || round >= ROUNDS),
+        };
+        whole(&lab).unwrap();
+        let mut changes = 0;
+        for round in 0.. {
+            if is_over(round, changes) {
+                let took = start.elapsed();
+                println!("{round} rounds in {took:?}, {changes} changes of services");
+                assert!(changes > 0, "no change was accepted");
+                break;
+            }
+            let (name, pairs) = pattern(&mut random, &splits);
+            for node in lab.nodes() {
+                node.remark(&format!("round {round}: {name}")).unwrap();
+            }
+            let began = Instant::now();
+            let taken = cut_and_churn(&lab, &mut random, &pairs);
+            changes += taken;
+            let healing = Instant::now();
+            whole(&lab).unwrap_or_else(|error| {
+                panic!(
+                    "round {round}, seed {seed}, {name} for {:?}: {error:#}",
+                    healing - began
+                )
+            });
+            println!(
+                "round {round}: {name}: {taken} changes, partitioned for {:?}, converged after {:?}",
+                healing - began,
+                healing.elapsed()
+            );
         }
-        let (name, pairs) = pattern(&mut random, &splits);
-        for node in lab.nodes() {
-            node.remark(&format!("round {round}: {name}")).unwrap();
+        let (nodes, _) = verify(&lab).unwrap();
+        for node in &nodes {
+            println!("{}: repairs {}", node["Node"], node["Details"]["Repairs"]);
         }
-        let began = Instant::now();
-        let taken = cut_and_churn(&lab, &mut random, &pairs);
-        changes += taken;
-        let healing = Instant::now();
-        whole(&lab).unwrap_or_else(|error| {
-            panic!(
-                "round {round}, seed {seed}, {name} for {:?}: {error:#}",
-                healing - began
-            )
-        });
-        println!(
-            "round {round}: {name}: {taken} changes, partitioned for {:?}, converged after {:?}",
-            healing - began,
-            healing.elapsed()
-        );
-    }
-    let (nodes, _) = verify(&lab).unwrap();
-    for node in &nodes {
-        println!("{}: repairs {}", node["Node"], node["Details"]["Repairs"]);
     }
 }
 

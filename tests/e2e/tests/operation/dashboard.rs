@@ -66,77 +66,6 @@ fn inspect(browser: &Browser, name: &str, text: &str) {
     assert_eq!(browser.console().unwrap(), json!([]), "{name}");
 }
 
-#[test]
-fn every_page_follows_the_swarm_and_shows_markup_as_text() {
-    let Some((mut lab, browser)) = shop() else {
-        return;
-    };
-    lab.node(1).run("run -d --name solo web:1");
-    let dashboard = Dashboard::of_socket(&lab, &browser, &lab.node(0).socket()).unwrap();
-    let worker = format!(
-        "nodes/{}",
-        lab.node(0).run("node inspect -f {{.ID}} n2").trim()
-    );
-    for (path, text) in [
-        ("", "iB"),
-        ("stacks", "3 of 3"),
-        ("stacks/shop", "shop_db.1"),
-        ("stacks/shop/logs", "shop_db.1@n1"),
-        ("stacks/shop/history", "+shop_web"),
-        ("services", "shop.localhost"),
-        ("services/shop_web", MARKUP),
-        ("services/shop_web/logs", MARKUP),
-        ("services/shop_web/history", "image web:1"),
-        ("services/gone", "may have been removed"),
-        ("jobs", "@yearly"),
-        ("routes", "10.0.0.1 (n1)"),
-        ("nodes", "leader"),
-        (&worker, "solo"),
-        ("containers", "solo"),
-        ("volumes", "shop_db"),
-        ("secrets", "shop_settings"),
-        ("events", "solo"),
-        ("audit", "user 0"),
-        ("search?q=SHOP", "shop_default"),
-    ] {
-        dashboard.open(path).unwrap();
-        inspect(&browser, path, text);
-    }
-
-    dashboard.open("services/shop_web").unwrap();
-    let request = |path| {
-        lab.outside(|| {
-            swarm_e2e::site::Site::http("shop.localhost").get(lab.node(0).address(), path, &[])
-        })
-    };
-    let charts = "[...document.querySelectorAll('figure p')].filter(it => parseFloat(it.innerText.slice(5)) > 0).length";
-    eventually("processor, memory and requests", || {
-        Ok(request("/busy/50").is_ok() && browser.evaluate(charts)? == 3)
-    })
-    .unwrap();
-    inspect(&browser, "charts", "Requests");
-    browser.click("[href$=logs]").unwrap();
-    browser.wait_text("GET /busy").unwrap();
-    browser.enter("#filter", "WHOAMI").unwrap();
-    request("/whoami").unwrap();
-    browser
-        .wait("log.children.length == 1 && log.innerText.includes('GET /whoami')")
-        .unwrap();
-
-    dashboard.open("").unwrap();
-    lab.node_mut(1).power_off();
-    browser.wait("document.querySelector('.down .tiles .bad') && document.querySelectorAll('.tiles .good').length == 3").unwrap();
-    inspect(&browser, "lost-node", "that the machine is on");
-    lab.node(0).stop_daemon(9).unwrap();
-    inspect(&browser, "lost-daemon", "The connection is lost");
-    lab.node(0).start_daemon().unwrap();
-    browser
-        .wait("!document.querySelector('.banner:not(:empty)') && totals")
-        .unwrap();
-    drop(dashboard);
-    browser.wait_text("this page is old").unwrap();
-}
-
 /// A verb, the fields to fill in, and a text of its plan.
 type Form<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a str);
 
@@ -165,64 +94,139 @@ fn act(browser: &Browser, manager: &Node, form: Form<'_>, (line, effect): (&str,
     eventually(effect, || Ok(manager.try_run(line)?.contains(effect))).unwrap();
 }
 
-#[test]
-fn each_action_shows_its_plan_and_has_its_effect() {
-    let Some((lab, browser)) = shop() else { return };
-    let (manager, dashboard) = (
-        lab.node(0),
-        Dashboard::of_client(&lab, &browser, "ada", "operator").unwrap(),
-    );
-    let act =
-        |verb, fields: &[_], text, effect| act(&browser, manager, (verb, fields, text), effect);
-    let web = "service inspect shop_web";
-    dashboard.open("services/shop_web").unwrap();
-    act(
-        "scale",
-        &[("[type=number]", "3")],
-        "1 start, 0 stop",
-        (web, "\"Replicas\": 3"),
-    );
-    act(
-        "restart",
-        &[],
-        "service update --force shop_web",
-        (web, "\"ForceUpdate\": 1"),
-    );
-    browser.wait_text("update completed").unwrap();
-    manager.run("service update -q --env-add VERSION=2 --update-steps 10%,50% shop_web");
-    inspect(&browser, "trial", "10 % candidates, 90 % stable");
-    act("promote", &[], "+ Trial: step 2/2: 50%", (web, "step 2/2"));
-    act("rollback", &[], "VERSION", (web, "rollback_"));
+mod slow {
+    use super::*;
 
-    plan(&browser, ("rollback", &[], "VERSION"));
-    manager.run("service update -d --label-add changed=meanwhile shop_web");
-    browser.click("#confirm").unwrap();
-    browser.wait_text("has changed since this plan").unwrap();
-    browser.console().unwrap();
+    #[test]
+    fn every_page_follows_the_swarm_and_shows_markup_as_text() {
+        let Some((mut lab, browser)) = shop() else {
+            return;
+        };
+        lab.node(1).run("run -d --name solo web:1");
+        let dashboard = Dashboard::of_socket(&lab, &browser, &lab.node(0).socket()).unwrap();
+        let worker = format!(
+            "nodes/{}",
+            lab.node(0).run("node inspect -f {{.ID}} n2").trim()
+        );
+        for (path, text) in [
+            ("", "iB"),
+            ("stacks", "3 of 3"),
+            ("stacks/shop", "shop_db.1"),
+            ("stacks/shop/logs", "shop_db.1@n1"),
+            ("stacks/shop/history", "+shop_web"),
+            ("services", "shop.localhost"),
+            ("services/shop_web", MARKUP),
+            ("services/shop_web/logs", MARKUP),
+            ("services/shop_web/history", "image web:1"),
+            ("services/gone", "may have been removed"),
+            ("jobs", "@yearly"),
+            ("routes", "10.0.0.1 (n1)"),
+            ("nodes", "leader"),
+            (&worker, "solo"),
+            ("containers", "solo"),
+            ("volumes", "shop_db"),
+            ("secrets", "shop_settings"),
+            ("events", "solo"),
+            ("audit", "user 0"),
+            ("search?q=SHOP", "shop_default"),
+        ] {
+            dashboard.open(path).unwrap();
+            inspect(&browser, path, text);
+        }
 
-    let file = lab.dir().join("shop.yaml");
-    std::fs::write(&file, STACK).unwrap();
-    manager.run(&format!(
-        "stack deploy --resolve-image never -c {} shop",
-        file.display()
-    ));
-    dashboard.open("stacks/shop").unwrap();
-    act(
-        "stack-rollback",
-        &[],
-        MARKUP,
-        ("stack history shop", "rollback to"),
-    );
-    dashboard.open("nodes?q=10.0.0.3").unwrap();
-    browser.click("td a").unwrap();
-    let node = "node inspect -f {{.Spec.Availability}} n2";
-    act("drain", &[], "Drain n2", (node, "drain"));
-    act("activate", &[], "--availability active", (node, "active"));
-    dashboard.open("audit?q=UpdateNode").unwrap();
-    browser.wait_text("client ada").unwrap();
+        dashboard.open("services/shop_web").unwrap();
+        let request = |path| {
+            lab.outside(|| {
+                swarm_e2e::site::Site::http("shop.localhost").get(lab.node(0).address(), path, &[])
+            })
+        };
+        let charts = "[...document.querySelectorAll('figure p')].filter(it => parseFloat(it.innerText.slice(5)) > 0).length";
+        eventually("processor, memory and requests", || {
+            Ok(request("/busy/50").is_ok() && browser.evaluate(charts)? == 3)
+        })
+        .unwrap();
+        inspect(&browser, "charts", "Requests");
+        browser.click("[href$=logs]").unwrap();
+        browser.wait_text("GET /busy").unwrap();
+        browser.enter("#filter", "WHOAMI").unwrap();
+        request("/whoami").unwrap();
+        browser
+            .wait("log.children.length == 1 && log.innerText.includes('GET /whoami')")
+            .unwrap();
 
-    act_on_jobs_and_contents(&browser, manager, &dashboard);
-    reader_cannot_act(&lab, &browser);
+        dashboard.open("").unwrap();
+        lab.node_mut(1).power_off();
+        browser.wait("document.querySelector('.down .tiles .bad') && document.querySelectorAll('.tiles .good').length == 3").unwrap();
+        inspect(&browser, "lost-node", "that the machine is on");
+        lab.node(0).stop_daemon(9).unwrap();
+        inspect(&browser, "lost-daemon", "The connection is lost");
+        lab.node(0).start_daemon().unwrap();
+        browser
+            .wait("!document.querySelector('.banner:not(:empty)') && totals")
+            .unwrap();
+        drop(dashboard);
+        browser.wait_text("this page is old").unwrap();
+    }
+
+    #[test]
+    fn each_action_shows_its_plan_and_has_its_effect() {
+        let Some((lab, browser)) = shop() else { return };
+        let (manager, dashboard) = (
+            lab.node(0),
+            Dashboard::of_client(&lab, &browser, "ada", "operator").unwrap(),
+        );
+        let act =
+            |verb, fields: &[_], text, effect| act(&browser, manager, (verb, fields, text), effect);
+        let web = "service inspect shop_web";
+        dashboard.open("services/shop_web").unwrap();
+        act(
+            "scale",
+            &[("[type=number]", "3")],
+            "1 start, 0 stop",
+            (web, "\"Replicas\": 3"),
+        );
+        act(
+            "restart",
+            &[],
+            "service update --force shop_web",
+            (web, "\"ForceUpdate\": 1"),
+        );
+        browser.wait_text("update completed").unwrap();
+        manager.run("service update -q --env-add VERSION=2 --update-steps 10%,50% shop_web");
+        inspect(&browser, "trial", "10 % candidates, 90 % stable");
+        act("promote", &[], "+ Trial: step 2/2: 50%", (web, "step 2/2"));
+        act("rollback", &[], "VERSION", (web, "rollback_"));
+
+        plan(&browser, ("rollback", &[], "VERSION"));
+        manager.run("service update -d --label-add changed=meanwhile shop_web");
+        browser.click("#confirm").unwrap();
+        browser.wait_text("has changed since this plan").unwrap();
+        browser.console().unwrap();
+
+        let file = lab.dir().join("shop.yaml");
+        std::fs::write(&file, STACK).unwrap();
+        manager.run(&format!(
+            "stack deploy --resolve-image never -c {} shop",
+            file.display()
+        ));
+        dashboard.open("stacks/shop").unwrap();
+        act(
+            "stack-rollback",
+            &[],
+            MARKUP,
+            ("stack history shop", "rollback to"),
+        );
+        dashboard.open("nodes?q=10.0.0.3").unwrap();
+        browser.click("td a").unwrap();
+        let node = "node inspect -f {{.Spec.Availability}} n2";
+        act("drain", &[], "Drain n2", (node, "drain"));
+        act("activate", &[], "--availability active", (node, "active"));
+        dashboard.open("audit?q=UpdateNode").unwrap();
+        browser.wait_text("client ada").unwrap();
+
+        act_on_jobs_and_contents(&browser, manager, &dashboard);
+        reader_cannot_act(&lab, &browser);
+    }
 }
 
 fn act_on_jobs_and_contents(browser: &Browser, manager: &Node, dashboard: &Dashboard<'_>) {

@@ -229,71 +229,75 @@ fn check_update_and_rollback(examples: &Examples<'_>) {
     }
 }
 
-#[test]
-fn stacks_are_deployed_updated_rolled_back_and_removed() {
-    let names = short_or_long(vec!["nginx"], IMAGES.map(|(name, _)| name).to_vec());
-    let tmpdir = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let Some(packages) =
-        applications::download(tmpdir, |debian| Packages::download(debian, &names))
-    else {
-        return;
-    };
-    let Some(mut lab) = swarm_e2e::lab_with(&["--metrics-addr", "0.0.0.0:9323"]) else {
-        return;
-    };
-    lab.form_swarm(1, short_or_long(1, 4)).unwrap();
-    let web = lab.dir().join("web.tar");
-    write_example_image(&lab.programs().web, "1", &web).unwrap();
-    let images = packages.write_images(lab.dir()).unwrap().into_iter();
-    for archive in images.map(|(_, archive)| archive).chain([web]) {
-        lab.node(0)
-            .ctl(&["image", "load", archive.to_str().unwrap()])
-            .unwrap();
-    }
-    let examples = Examples::copy(&lab);
-    examples.all_stacks(&["deploy", "--wait"]);
-    for name in stacks() {
-        check_application(&examples, name);
-    }
-    check_data(&examples);
-    let again = examples.stack(short_or_long("reverse-proxy", "voting"), &["deploy"]);
-    assert!(again.contains("nothing changed"), "{again}");
+mod slow {
+    use super::*;
 
-    check_update_and_rollback(&examples);
-    check_data(&examples);
+    #[test]
+    fn stacks_are_deployed_updated_rolled_back_and_removed() {
+        let names = short_or_long(vec!["nginx"], IMAGES.map(|(name, _)| name).to_vec());
+        let tmpdir = Path::new(env!("CARGO_TARGET_TMPDIR"));
+        let Some(packages) =
+            applications::download(tmpdir, |debian| Packages::download(debian, &names))
+        else {
+            return;
+        };
+        let Some(mut lab) = swarm_e2e::lab_with(&["--metrics-addr", "0.0.0.0:9323"]) else {
+            return;
+        };
+        lab.form_swarm(1, short_or_long(1, 4)).unwrap();
+        let web = lab.dir().join("web.tar");
+        write_example_image(&lab.programs().web, "1", &web).unwrap();
+        let images = packages.write_images(lab.dir()).unwrap().into_iter();
+        for archive in images.map(|(_, archive)| archive).chain([web]) {
+            lab.node(0)
+                .ctl(&["image", "load", archive.to_str().unwrap()])
+                .unwrap();
+        }
+        let examples = Examples::copy(&lab);
+        examples.all_stacks(&["deploy", "--wait"]);
+        for name in stacks() {
+            check_application(&examples, name);
+        }
+        check_data(&examples);
+        let again = examples.stack(short_or_long("reverse-proxy", "voting"), &["deploy"]);
+        assert!(again.contains("nothing changed"), "{again}");
 
-    let remove = [&["rm", "--wait"][..], stacks()].concat();
-    examples.stack("wiki", &remove);
-    for list in [
-        &["service", "ls", "-q"][..],
-        &["secret", "ls", "-q"],
-        &["config", "ls", "-q"],
-        &[
-            "network",
-            "ls",
-            "-q",
-            "--filter",
-            "label=com.docker.stack.namespace",
-        ],
-    ] {
-        assert_eq!(lab.node(0).ctl(list).unwrap().trim(), "", "{list:?}");
-    }
-    for node in lab.nodes() {
-        wait_for("containers to disappear", || {
-            let left = node.ctl(&["ps", "-aq"])?;
-            Ok(if left.trim().is_empty() {
-                Ok(())
-            } else {
-                Err(left)
+        check_update_and_rollback(&examples);
+        check_data(&examples);
+
+        let remove = [&["rm", "--wait"][..], stacks()].concat();
+        examples.stack("wiki", &remove);
+        for list in [
+            &["service", "ls", "-q"][..],
+            &["secret", "ls", "-q"],
+            &["config", "ls", "-q"],
+            &[
+                "network",
+                "ls",
+                "-q",
+                "--filter",
+                "label=com.docker.stack.namespace",
+            ],
+        ] {
+            assert_eq!(lab.node(0).ctl(list).unwrap().trim(), "", "{list:?}");
+        }
+        for node in lab.nodes() {
+            wait_for("containers to disappear", || {
+                let left = node.ctl(&["ps", "-aq"])?;
+                Ok(if left.trim().is_empty() {
+                    Ok(())
+                } else {
+                    Err(left)
+                })
             })
-        })
-        .unwrap();
-        // Only the data remains.
-        let volumes = node.ctl(&["volume", "ls", "-q"]).unwrap();
-        let kept = ["wiki_pages", "voting_votes", "monitoring_metrics"];
-        assert!(
-            volumes.lines().all(|volume| kept.contains(&volume)),
-            "{volumes}"
-        );
+            .unwrap();
+            // Only the data remains.
+            let volumes = node.ctl(&["volume", "ls", "-q"]).unwrap();
+            let kept = ["wiki_pages", "voting_votes", "monitoring_metrics"];
+            assert!(
+                volumes.lines().all(|volume| kept.contains(&volume)),
+                "{volumes}"
+            );
+        }
     }
 }

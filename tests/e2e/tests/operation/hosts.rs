@@ -114,84 +114,91 @@ fn doctor(lab: &Lab) -> Vec<String> {
     found
 }
 
-#[test]
-fn doctor_finds_firewalls_in_each_direction() {
-    let Some(mut lab) = swarm_e2e::lab() else {
-        return;
-    };
-    start(&mut lab, 1, 2);
-    assert_eq!(doctor(&lab), [""; 0]);
+mod slow {
+    use super::*;
 
-    let [first, third] = [0, 2].map(|index| lab.node(index).address());
-    let rules = format!(
-        "add table inet test; \
+    #[test]
+    fn encrypted_network_without_tunnel_rejects_tasks() {
+        let Some(mut lab) = swarm_e2e::lab() else {
+            return;
+        };
+        start(&mut lab, 1, 1);
+        // Neither the device nor the right to create it.
+        let mut mount = lab.node(1).command("mount").unwrap();
+        run(mount.args(["-t", "tmpfs", "-o", "ro", "tmpfs", "/dev/net"])).unwrap();
+        lab.node(0)
+            .run("network create -d overlay --opt encrypted net");
+        let create =
+            "service create -d --name web --network net --constraint node.hostname==n2 web:1";
+        lab.node(0).run(create);
+        wait_for("the reason in the task's status", || {
+            let tasks = lab
+                .node(0)
+                .run("service ps --no-trunc --format {{.Error}} web");
+            Ok(
+                if tasks.contains("encrypted network") && tasks.contains("modprobe tun") {
+                    Ok(())
+                } else {
+                    Err(tasks)
+                },
+            )
+        })
+        .unwrap();
+        let states = lab.node(0).run("service ps --format {{.CurrentState}} web");
+        assert!(!states.contains("Running"), "{states}");
+        lab.node(0).run("service update -d --constraint-rm node.hostname==n2 --constraint-add node.hostname==n1 web");
+        Probe::of_service(&lab, 0, "web", 1).unwrap();
+    }
+
+    #[test]
+    fn doctor_finds_firewalls_in_each_direction() {
+        let Some(mut lab) = swarm_e2e::lab() else {
+            return;
+        };
+        start(&mut lab, 1, 2);
+        assert_eq!(doctor(&lab), [""; 0]);
+
+        let [first, third] = [0, 2].map(|index| lab.node(index).address());
+        let rules = format!(
+            "add table inet test; \
          add chain inet test input {{ type filter hook input priority -10; }}; \
          add rule inet test input ip saddr {first} udp dport 4789 drop; \
          add rule inet test input ip saddr {third} udp dport 4789 meta length > 1400 drop; \
          add rule inet test input tcp dport 7946 drop"
-    );
-    let mut nft = lab.node(1).command("nft").unwrap();
-    run(nft.arg(rules)).unwrap();
-    lab.node_mut(2).stop_daemon(15).unwrap();
-    let found = doctor(&lab);
-    let bind = || Ok(TcpListener::bind("0.0.0.0:7946")?);
-    let _program = lab.node(2).inside(bind).unwrap();
-    lab.node(2).start_daemon().unwrap();
-    let one_way = "packets from n1 to 4789/udp do not arrive, only those in the other direction";
-    assert!(found.contains(&format!("n2 ports {one_way}")), "{found:#?}");
-    let tcp = "packets from n1 to 7946/tcp do not arrive, only those in the other direction";
-    assert!(found.contains(&format!("n2 ports {tcp}")), "{found:#?}");
-    assert!(
-        found.iter().any(|line| line.starts_with("n3 node ")),
-        "{found:#?}"
-    );
-    assert_eq!(found.len(), 3, "{found:#?}");
-
-    let large = "n2 mtu packets of 1500 bytes from n3 do not arrive, but smaller ones do";
-    let is_of_program =
-        |line: &String| line.starts_with("n3 ports ") && line.contains(" uses 7946/tcp");
-    wait_for("the lost large packets and the used port", || {
+        );
+        let mut nft = lab.node(1).command("nft").unwrap();
+        run(nft.arg(rules)).unwrap();
+        lab.node_mut(2).stop_daemon(15).unwrap();
         let found = doctor(&lab);
-        let is_complete = found.iter().any(|line| line == large) && found.iter().any(is_of_program);
-        Ok(if is_complete {
-            Ok(())
-        } else {
-            Err(found.join("\n"))
-        })
-    })
-    .unwrap();
-}
+        let bind = || Ok(TcpListener::bind("0.0.0.0:7946")?);
+        let _program = lab.node(2).inside(bind).unwrap();
+        lab.node(2).start_daemon().unwrap();
+        let one_way =
+            "packets from n1 to 4789/udp do not arrive, only those in the other direction";
+        assert!(found.contains(&format!("n2 ports {one_way}")), "{found:#?}");
+        let tcp = "packets from n1 to 7946/tcp do not arrive, only those in the other direction";
+        assert!(found.contains(&format!("n2 ports {tcp}")), "{found:#?}");
+        assert!(
+            found.iter().any(|line| line.starts_with("n3 node ")),
+            "{found:#?}"
+        );
+        assert_eq!(found.len(), 3, "{found:#?}");
 
-#[test]
-fn encrypted_network_without_tunnel_rejects_tasks() {
-    let Some(mut lab) = swarm_e2e::lab() else {
-        return;
-    };
-    start(&mut lab, 1, 1);
-    // Neither the device nor the right to create it.
-    let mut mount = lab.node(1).command("mount").unwrap();
-    run(mount.args(["-t", "tmpfs", "-o", "ro", "tmpfs", "/dev/net"])).unwrap();
-    lab.node(0)
-        .run("network create -d overlay --opt encrypted net");
-    let create = "service create -d --name web --network net --constraint node.hostname==n2 web:1";
-    lab.node(0).run(create);
-    wait_for("the reason in the task's status", || {
-        let tasks = lab
-            .node(0)
-            .run("service ps --no-trunc --format {{.Error}} web");
-        Ok(
-            if tasks.contains("encrypted network") && tasks.contains("modprobe tun") {
+        let large = "n2 mtu packets of 1500 bytes from n3 do not arrive, but smaller ones do";
+        let is_of_program =
+            |line: &String| line.starts_with("n3 ports ") && line.contains(" uses 7946/tcp");
+        wait_for("the lost large packets and the used port", || {
+            let found = doctor(&lab);
+            let is_complete =
+                found.iter().any(|line| line == large) && found.iter().any(is_of_program);
+            Ok(if is_complete {
                 Ok(())
             } else {
-                Err(tasks)
-            },
-        )
-    })
-    .unwrap();
-    let states = lab.node(0).run("service ps --format {{.CurrentState}} web");
-    assert!(!states.contains("Running"), "{states}");
-    lab.node(0).run("service update -d --constraint-rm node.hostname==n2 --constraint-add node.hostname==n1 web");
-    Probe::of_service(&lab, 0, "web", 1).unwrap();
+                Err(found.join("\n"))
+            })
+        })
+        .unwrap();
+    }
 }
 
 #[test]

@@ -134,38 +134,42 @@ fn full_disk_is_recovered_by_removing_the_service() {
     wait_running(node, "next");
 }
 
-#[test]
-fn manager_works_while_its_containers_attack() {
-    let Some(lab) = lab_with_busybox(HostOptions::default(), &[]) else {
-        return;
-    };
-    let node = lab.node(0);
-    run(node, "calm", "busybox sleep 1000");
-    wait_running(node, "calm");
-    limit_containers(&lab);
-    run(
-        node,
-        "forks",
-        "bomb() { bomb | bomb & }; bomb; busybox sleep 1000",
-    );
-    run(node, "memory", "while :; do busybox tail /dev/zero; done");
-    run(node, "output", "while :; do busybox yes; done");
-    for service in ["forks", "memory", "output"] {
-        wait_running(node, service);
-    }
-    write_for(node, Duration::from_secs(5));
-    run(node, "next", "busybox sleep 1000");
-    wait_running(node, "next");
-    node.ctl(&["service", "rm", "forks", "memory", "output"])
+mod slow {
+    use super::*;
+
+    #[test]
+    fn manager_works_while_its_containers_attack() {
+        let Some(lab) = lab_with_busybox(HostOptions::default(), &[]) else {
+            return;
+        };
+        let node = lab.node(0);
+        run(node, "calm", "busybox sleep 1000");
+        wait_running(node, "calm");
+        limit_containers(&lab);
+        run(
+            node,
+            "forks",
+            "bomb() { bomb | bomb & }; bomb; busybox sleep 1000",
+        );
+        run(node, "memory", "while :; do busybox tail /dev/zero; done");
+        run(node, "output", "while :; do busybox yes; done");
+        for service in ["forks", "memory", "output"] {
+            wait_running(node, service);
+        }
+        write_for(node, Duration::from_secs(5));
+        run(node, "next", "busybox sleep 1000");
+        wait_running(node, "next");
+        node.ctl(&["service", "rm", "forks", "memory", "output"])
+            .unwrap();
+        eventually("the end of the attack", || {
+            Ok(node.container_pids()?.len() == 2)
+        })
         .unwrap();
-    eventually("the end of the attack", || {
-        Ok(node.container_pids()?.len() == 2)
-    })
-    .unwrap();
-    let log = std::fs::read_to_string(node.dir().join("swarmd.log")).unwrap();
-    let sessions = log.matches("node registered").count();
-    assert_eq!(sessions, 1, "heartbeats were missed: {log}");
-    assert!(log.len() < 100_000, "{} bytes of log", log.len());
+        let log = std::fs::read_to_string(node.dir().join("swarmd.log")).unwrap();
+        let sessions = log.matches("node registered").count();
+        assert_eq!(sessions, 1, "heartbeats were missed: {log}");
+        assert!(log.len() < 100_000, "{} bytes of log", log.len());
+    }
 }
 
 #[test]

@@ -226,32 +226,36 @@ fn check_exists_once(node: &Node) {
     assert_eq!(node.run("volume ls -q"), "");
 }
 
-#[test]
-fn containers_exist_once_after_a_kill_at_each_step() {
-    let Some(mut lab) = lab(HostOptions::default()) else {
-        return;
-    };
-    // Only the next daemon finds the file.
-    let file = lab.dir().join("last-step");
-    let value = format!("$(cat {0} 2> /dev/null; rm -f {0})", file.display());
-    let variables = [("SWARM_TEST_LAST_STEP", &*format!("\"{value}\""))];
-    let programs = swarm_e2e::with_environment(lab.programs(), lab.dir(), &variables);
-    lab.node_mut(0).install(programs.unwrap());
-    let node = lab.node(0);
-    for step in 0.. {
-        node.stop_daemon(KILL).unwrap();
-        std::fs::write(&file, step.to_string()).unwrap();
-        node.start_daemon().unwrap();
-        if live(node) {
-            assert!(step > 12, "only a debug build of the daemon has steps");
-            break;
+mod slow {
+    use super::*;
+
+    #[test]
+    fn containers_exist_once_after_a_kill_at_each_step() {
+        let Some(mut lab) = lab(HostOptions::default()) else {
+            return;
+        };
+        // Only the next daemon finds the file.
+        let file = lab.dir().join("last-step");
+        let value = format!("$(cat {0} 2> /dev/null; rm -f {0})", file.display());
+        let variables = [("SWARM_TEST_LAST_STEP", &*format!("\"{value}\""))];
+        let programs = swarm_e2e::with_environment(lab.programs(), lab.dir(), &variables);
+        lab.node_mut(0).install(programs.unwrap());
+        let node = lab.node(0);
+        for step in 0.. {
+            node.stop_daemon(KILL).unwrap();
+            std::fs::write(&file, step.to_string()).unwrap();
+            node.start_daemon().unwrap();
+            if live(node) {
+                assert!(step > 12, "only a debug build of the daemon has steps");
+                break;
+            }
+            let is_killed = || Ok(node.pids_of("swarmd")?.is_empty());
+            eventually(&format!("the end at step {step}"), is_killed).unwrap();
+            node.start_daemon().unwrap();
+            check_exists_once(node);
         }
-        let is_killed = || Ok(node.pids_of("swarmd")?.is_empty());
-        eventually(&format!("the end at step {step}"), is_killed).unwrap();
-        node.start_daemon().unwrap();
-        check_exists_once(node);
+        check_clean(node);
     }
-    check_clean(node);
 }
 
 /// Also interrupts the steps themselves, such as the start of a shim.

@@ -157,31 +157,102 @@ fn flood(lab: &Lab, count: usize) -> Vec<TcpStream> {
     .unwrap()
 }
 
-#[test]
-fn thousands_of_clients_do_not_harm_the_daemon() {
-    let Some(mut lab) = swarm_e2e::lab_with(&ENDPOINT) else {
-        return;
-    };
-    start(&mut lab);
-    let node = lab.node(0);
-    let pid = node.pids_of("swarmd").unwrap()[0];
-    let files = || {
-        let mut count = node.command("sh").unwrap();
-        let count = run(count.args(["-c", &format!("ls /proc/{pid}/fd | wc -l")])).unwrap();
-        count.trim().parse::<usize>().unwrap()
-    };
-    let before = files();
-    for round in 0..8 {
-        let clients = flood(&lab, 500);
-        let label = format!("round={round}");
-        node.ctl(&["node", "update", "--label-add", &label, "n2"])
+mod slow {
+    use super::*;
+
+    #[test]
+    fn alert_rules_fire_and_the_dashboard_has_data() {
+        let Some(programs) = unpack() else {
+            return;
+        };
+        let rules = root().join("deploy/prometheus");
+        let promtool = |args: &[&str]| {
+            let mut promtool = Command::new(programs.join("promtool"));
+            run(promtool.current_dir(&rules).args(args)).unwrap()
+        };
+        promtool(&["check", "rules", "alerts.yml"]);
+        promtool(&["test", "rules", "alerts_test.yml"]);
+        let [alerts, tests] = ["alerts.yml", "alerts_test.yml"]
+            .map(|name| std::fs::read_to_string(rules.join(name)).unwrap());
+        for alert in alerts
+            .lines()
+            .filter_map(|line| line.split_once("- alert: "))
+        {
+            assert!(
+                tests.contains(&format!("name: {}\n", alert.1)),
+                "{}",
+                alert.1
+            );
+        }
+
+        let Some(mut lab) = swarm_e2e::lab_with(&ENDPOINT) else {
+            return;
+        };
+        start(&mut lab);
+        // `curl` does not ask for OpenMetrics, and promtool only reads the text format.
+        let metrics = lab.dir().join("metrics");
+        std::fs::write(&metrics, page(&lab, 0, "/metrics").unwrap().1).unwrap();
+        let mut check = Command::new(programs.join("promtool"));
+        check.args(["check", "metrics"]);
+        run(check.stdin(std::fs::File::open(&metrics).unwrap())).unwrap();
+        let _prometheus = start_prometheus(&lab, &programs);
+
+        for query in dashboard() {
+            wait_for(&query, || {
+                let data = api(&lab, "query", &query)?;
+                let has_data = data["result"].as_array().is_some_and(|it| !it.is_empty());
+                Ok(if has_data {
+                    Ok(())
+                } else {
+                    Err(data.to_string())
+                })
+            })
             .unwrap();
-        assert_eq!(page(&lab, 0, "/healthz").unwrap().0, "200");
-        assert!(files() < before + 300, "{} files", files());
-        drop(clients);
+        }
+        let data = api(&lab, "rules", "").unwrap();
+        let rules = data["groups"][0]["rules"].as_array().unwrap();
+        assert_eq!(rules.len(), alerts.matches("- alert:").count());
+        let broken: Vec<_> = rules.iter().filter(|rule| rule["health"] != "ok").collect();
+        assert!(broken.is_empty(), "{broken:#?}");
+        wait_for("an alert for the failing service", || {
+            let query = "ALERTS{alertname=\"SwarmServiceRestarting\", service=\"broken\"}";
+            let data = api(&lab, "query", query)?;
+            let is_firing = data["result"][0]["metric"]["alertstate"] == "firing";
+            Ok(if is_firing {
+                Ok(())
+            } else {
+                Err(data.to_string())
+            })
+        })
+        .unwrap();
     }
-    let log = std::fs::read_to_string(lab.node(1).dir().join("swarmd.log")).unwrap();
-    assert!(!log.contains("session lost"), "{log}");
+
+    #[test]
+    fn thousands_of_clients_do_not_harm_the_daemon() {
+        let Some(mut lab) = swarm_e2e::lab_with(&ENDPOINT) else {
+            return;
+        };
+        start(&mut lab);
+        let node = lab.node(0);
+        let pid = node.pids_of("swarmd").unwrap()[0];
+        let files = || {
+            let mut count = node.command("sh").unwrap();
+            let count = run(count.args(["-c", &format!("ls /proc/{pid}/fd | wc -l")])).unwrap();
+            count.trim().parse::<usize>().unwrap()
+        };
+        let before = files();
+        for round in 0..8 {
+            let clients = flood(&lab, 500);
+            let label = format!("round={round}");
+            node.ctl(&["node", "update", "--label-add", &label, "n2"])
+                .unwrap();
+            assert_eq!(page(&lab, 0, "/healthz").unwrap().0, "200");
+            assert!(files() < before + 300, "{} files", files());
+            drop(clients);
+        }
+        let log = std::fs::read_to_string(lab.node(1).dir().join("swarmd.log")).unwrap();
+        assert!(!log.contains("session lost"), "{log}");
+    }
 }
 
 /// A running Prometheus, which ends with the test.
@@ -259,71 +330,4 @@ fn dashboard() -> Vec<String> {
     queries
         .map(|query| query.replace("$__rate_interval", "1m"))
         .collect()
-}
-
-#[test]
-fn alert_rules_fire_and_the_dashboard_has_data() {
-    let Some(programs) = unpack() else {
-        return;
-    };
-    let rules = root().join("deploy/prometheus");
-    let promtool = |args: &[&str]| {
-        let mut promtool = Command::new(programs.join("promtool"));
-        run(promtool.current_dir(&rules).args(args)).unwrap()
-    };
-    promtool(&["check", "rules", "alerts.yml"]);
-    promtool(&["test", "rules", "alerts_test.yml"]);
-    let [alerts, tests] = ["alerts.yml", "alerts_test.yml"]
-        .map(|name| std::fs::read_to_string(rules.join(name)).unwrap());
-    for alert in alerts
-        .lines()
-        .filter_map(|line| line.split_once("- alert: "))
-    {
-        assert!(
-            tests.contains(&format!("name: {}\n", alert.1)),
-            "{}",
-            alert.1
-        );
-    }
-
-    let Some(mut lab) = swarm_e2e::lab_with(&ENDPOINT) else {
-        return;
-    };
-    start(&mut lab);
-    // `curl` does not ask for OpenMetrics, and promtool only reads the text format.
-    let metrics = lab.dir().join("metrics");
-    std::fs::write(&metrics, page(&lab, 0, "/metrics").unwrap().1).unwrap();
-    let mut check = Command::new(programs.join("promtool"));
-    check.args(["check", "metrics"]);
-    run(check.stdin(std::fs::File::open(&metrics).unwrap())).unwrap();
-    let _prometheus = start_prometheus(&lab, &programs);
-
-    for query in dashboard() {
-        wait_for(&query, || {
-            let data = api(&lab, "query", &query)?;
-            let has_data = data["result"].as_array().is_some_and(|it| !it.is_empty());
-            Ok(if has_data {
-                Ok(())
-            } else {
-                Err(data.to_string())
-            })
-        })
-        .unwrap();
-    }
-    let data = api(&lab, "rules", "").unwrap();
-    let rules = data["groups"][0]["rules"].as_array().unwrap();
-    assert_eq!(rules.len(), alerts.matches("- alert:").count());
-    let broken: Vec<_> = rules.iter().filter(|rule| rule["health"] != "ok").collect();
-    assert!(broken.is_empty(), "{broken:#?}");
-    wait_for("an alert for the failing service", || {
-        let query = "ALERTS{alertname=\"SwarmServiceRestarting\", service=\"broken\"}";
-        let data = api(&lab, "query", query)?;
-        let is_firing = data["result"][0]["metric"]["alertstate"] == "firing";
-        Ok(if is_firing {
-            Ok(())
-        } else {
-            Err(data.to_string())
-        })
-    })
-    .unwrap();
 }

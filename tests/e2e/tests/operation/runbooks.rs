@@ -153,66 +153,70 @@ fn lose_disk(lab: &mut Lab, node: usize) {
     lab.node(node).start_daemon().unwrap();
 }
 
-#[test]
-fn runbooks_work_as_written() {
-    let Some(mut lab) = swarm_e2e::lab_with(&["--cert-expiry-min", "1"]) else {
-        return;
-    };
-    if Command::new("script").arg("--version").output().is_err() {
-        println!("missing: needs the script program (package bsdutils)");
-        return;
+mod slow {
+    use super::*;
+
+    #[test]
+    fn runbooks_work_as_written() {
+        let Some(mut lab) = swarm_e2e::lab_with(&["--cert-expiry-min", "1"]) else {
+            return;
+        };
+        if Command::new("script").arg("--version").output().is_err() {
+            println!("missing: needs the script program (package bsdutils)");
+            return;
+        }
+        lab.form_swarm(3, 2).unwrap();
+        wait_nodes(lab.node(0), 5, 3);
+
+        // A damaged log, which is repaired, and then a lost disk.
+        lab.node(1).stop_daemon(15).unwrap();
+        let snapshot = lab.node(1).dir().join("state/raft/snapshot");
+        std::fs::write(snapshot, "damaged").unwrap();
+        lab.node(1).start_daemon().unwrap();
+        // The node keeps a copy of the log that it replaces.
+        let copy = lab.node(1).dir().join("state/removed");
+        eventually("the log to be replaced", || {
+            let info = ["info", "--format", "{{.Swarm.ControlAvailable}}"];
+            Ok(copy.exists() && lab.node(1).ctl(&info)?.trim() == "true")
+        })
+        .unwrap();
+        wait_nodes(lab.node(0), 5, 3);
+        execute(&lab, "troubleshooting.md#Damaged Raft log");
+        lose_disk(&mut lab, 1);
+        wait_down(lab.node(0));
+        execute(&lab, "troubleshooting.md#Lost disk");
+        wait_nodes(lab.node(0), 5, 3);
+
+        // A certificate that expires while the node is off.
+        lab.node(0)
+            .ctl(&["update", "--cert-expiry", "10s"])
+            .unwrap();
+        lab.node(0).ctl(&["swarm", "ca", "--rotate"]).unwrap();
+        lab.node(1).stop_daemon(15).unwrap();
+        // This takes longer than the validity of the certificate.
+        wait_down(lab.node(0));
+        lab.node(1).start_daemon().unwrap();
+        lab.node(0)
+            .ctl(&["update", "--cert-expiry", "2160h"])
+            .unwrap();
+        wait_nodes(lab.node(0), 5, 3);
+        execute(&lab, "troubleshooting.md#Expired certificate");
+        execute(&lab, "troubleshooting.md#Lost disk");
+        // The node has left the Raft group and is a worker now.
+        let promote = ["node", "promote", lab.node(1).name()];
+        lab.node(0).ctl(&promote).unwrap();
+        wait_nodes(lab.node(0), 5, 3);
+
+        // Two lost managers, of which one is replaced.
+        lab.node_mut(2).power_off();
+        lose_disk(&mut lab, 1);
+        execute(&lab, "troubleshooting.md#Lost quorum");
+        execute(&lab, "troubleshooting.md#Lost disk");
+        wait_nodes(lab.node(0), 4, 3);
+
+        // Backups, and two new machines without the swarm.
+        execute_backup(&mut lab);
     }
-    lab.form_swarm(3, 2).unwrap();
-    wait_nodes(lab.node(0), 5, 3);
-
-    // A damaged log, which is repaired, and then a lost disk.
-    lab.node(1).stop_daemon(15).unwrap();
-    let snapshot = lab.node(1).dir().join("state/raft/snapshot");
-    std::fs::write(snapshot, "damaged").unwrap();
-    lab.node(1).start_daemon().unwrap();
-    // The node keeps a copy of the log that it replaces.
-    let copy = lab.node(1).dir().join("state/removed");
-    eventually("the log to be replaced", || {
-        let info = ["info", "--format", "{{.Swarm.ControlAvailable}}"];
-        Ok(copy.exists() && lab.node(1).ctl(&info)?.trim() == "true")
-    })
-    .unwrap();
-    wait_nodes(lab.node(0), 5, 3);
-    execute(&lab, "troubleshooting.md#Damaged Raft log");
-    lose_disk(&mut lab, 1);
-    wait_down(lab.node(0));
-    execute(&lab, "troubleshooting.md#Lost disk");
-    wait_nodes(lab.node(0), 5, 3);
-
-    // A certificate that expires while the node is off.
-    lab.node(0)
-        .ctl(&["update", "--cert-expiry", "10s"])
-        .unwrap();
-    lab.node(0).ctl(&["swarm", "ca", "--rotate"]).unwrap();
-    lab.node(1).stop_daemon(15).unwrap();
-    // This takes longer than the validity of the certificate.
-    wait_down(lab.node(0));
-    lab.node(1).start_daemon().unwrap();
-    lab.node(0)
-        .ctl(&["update", "--cert-expiry", "2160h"])
-        .unwrap();
-    wait_nodes(lab.node(0), 5, 3);
-    execute(&lab, "troubleshooting.md#Expired certificate");
-    execute(&lab, "troubleshooting.md#Lost disk");
-    // The node has left the Raft group and is a worker now.
-    let promote = ["node", "promote", lab.node(1).name()];
-    lab.node(0).ctl(&promote).unwrap();
-    wait_nodes(lab.node(0), 5, 3);
-
-    // Two lost managers, of which one is replaced.
-    lab.node_mut(2).power_off();
-    lose_disk(&mut lab, 1);
-    execute(&lab, "troubleshooting.md#Lost quorum");
-    execute(&lab, "troubleshooting.md#Lost disk");
-    wait_nodes(lab.node(0), 4, 3);
-
-    // Backups, and two new machines without the swarm.
-    execute_backup(&mut lab);
 }
 
 /// The new machine has neither the built image nor the volume, and no other machine runs.

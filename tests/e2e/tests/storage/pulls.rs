@@ -101,73 +101,77 @@ pub(super) fn fill(node: &Node, free: u64) -> PathBuf {
     filler
 }
 
-#[test]
-fn pulls_continue_after_killed_managers_and_lost_nodes() {
-    let Some(mut lab) = swarm_e2e::lab() else {
-        return;
-    };
-    lab.form_swarm(3, 0).unwrap();
-    let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
-    let (image, layer) = add_image(&lab, &registry, 8 << 20);
-    let slow = format!("slow=1000000 on=blob ref={layer}");
-    registry.inner().add_fault(&slow);
-    create(lab.node(0), "--name large --mode global", &image);
+mod slow {
+    use super::*;
 
-    let killed = downloading(&lab, &registry, &layer, None);
-    lab.node(killed).stop_daemon(KILL).unwrap();
-    // The others continue with another node, which then disappears from the network.
-    let lost = downloading(&lab, &registry, &layer, Some(killed));
-    lab.node(killed).start_daemon().unwrap();
-    lab.node(lost).plug(false).unwrap();
-    registry.inner().clear_faults();
-    let other = (0..3)
-        .find(|index| ![killed, lost].contains(index))
+    #[test]
+    fn pull_continues_after_full_disk() {
+        /// Space for the archive of the layer, but not for its files as well.
+        const FREE_BYTES: u64 = 48 << 20;
+        let host = HostOptions {
+            state_disk_mib: Some(256),
+            ..HostOptions::default()
+        };
+        let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
+            return;
+        };
+        lab.form_swarm(1, 0).unwrap();
+        let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
+        let (image, _) = add_image(&lab, &registry, 32 << 20);
+        let node = lab.node(0);
+        let filler = fill(node, FREE_BYTES);
+        create(node, "--name large", &image);
+        eventually("an error", || {
+            let tasks = node.ctl(&["service", "ps", "--no-trunc", "large"])?;
+            Ok(tasks.contains("no space left for images"))
+        })
         .unwrap();
-    for index in [killed, other] {
-        wait_files(lab.node(index), 2, 2);
-    }
-    lab.node(lost).plug(true).unwrap();
-    wait_replicas(lab.node(other), "3/3");
-    for node in lab.nodes() {
+        // Between two attempts, nothing is left.
+        eventually("free space", || {
+            let images = node.state_dir().join("images");
+            let is_empty = |dir: &str| images.join(dir).read_dir().is_ok_and(|it| it.count() == 0);
+            let is_empty = ["tmp", "partial", "layers", "blobs"]
+                .into_iter()
+                .all(is_empty);
+            Ok(is_empty && free_bytes(node) + (8 << 20) > FREE_BYTES)
+        })
+        .unwrap();
+        std::fs::remove_file(filler).unwrap();
+        wait_replicas(node, "1/1");
         wait_files(node, 2, 2);
     }
-}
 
-#[test]
-fn pull_continues_after_full_disk() {
-    /// Space for the archive of the layer, but not for its files as well.
-    const FREE_BYTES: u64 = 48 << 20;
-    let host = HostOptions {
-        state_disk_mib: Some(256),
-        ..HostOptions::default()
-    };
-    let Some(mut lab) = swarm_e2e::lab_on(host, &[]) else {
-        return;
-    };
-    lab.form_swarm(1, 0).unwrap();
-    let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
-    let (image, _) = add_image(&lab, &registry, 32 << 20);
-    let node = lab.node(0);
-    let filler = fill(node, FREE_BYTES);
-    create(node, "--name large", &image);
-    eventually("an error", || {
-        let tasks = node.ctl(&["service", "ps", "--no-trunc", "large"])?;
-        Ok(tasks.contains("no space left for images"))
-    })
-    .unwrap();
-    // Between two attempts, nothing is left.
-    eventually("free space", || {
-        let images = node.state_dir().join("images");
-        let is_empty = |dir: &str| images.join(dir).read_dir().is_ok_and(|it| it.count() == 0);
-        let is_empty = ["tmp", "partial", "layers", "blobs"]
-            .into_iter()
-            .all(is_empty);
-        Ok(is_empty && free_bytes(node) + (8 << 20) > FREE_BYTES)
-    })
-    .unwrap();
-    std::fs::remove_file(filler).unwrap();
-    wait_replicas(node, "1/1");
-    wait_files(node, 2, 2);
+    #[test]
+    fn pulls_continue_after_killed_managers_and_lost_nodes() {
+        let Some(mut lab) = swarm_e2e::lab() else {
+            return;
+        };
+        lab.form_swarm(3, 0).unwrap();
+        let registry = LabRegistry::start(&lab, Settings::default()).unwrap();
+        let (image, layer) = add_image(&lab, &registry, 8 << 20);
+        let slow = format!("slow=1000000 on=blob ref={layer}");
+        registry.inner().add_fault(&slow);
+        create(lab.node(0), "--name large --mode global", &image);
+
+        let killed = downloading(&lab, &registry, &layer, None);
+        lab.node(killed).stop_daemon(KILL).unwrap();
+        // The others continue with another node, which then disappears from the network.
+        let lost = downloading(&lab, &registry, &layer, Some(killed));
+        lab.node(killed).start_daemon().unwrap();
+        lab.node(lost).plug(false).unwrap();
+        registry.inner().clear_faults();
+        let other = (0..3)
+            .find(|index| ![killed, lost].contains(index))
+            .unwrap();
+        for index in [killed, other] {
+            wait_files(lab.node(index), 2, 2);
+        }
+        lab.node(lost).plug(true).unwrap();
+        wait_replicas(lab.node(other), "3/3");
+        for node in lab.nodes() {
+            wait_files(node, 2, 2);
+        }
+    }
 }
 
 #[test]

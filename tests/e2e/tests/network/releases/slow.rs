@@ -1,4 +1,4 @@
-//! Trials of nginx under load, while leaders are killed.
+//! Trials under load: the shares of connections, and nginx while leaders are killed.
 
 use std::path::Path;
 
@@ -7,7 +7,60 @@ use harness::{Lab, eventually};
 use swarm_e2e::applications::{Packages, download};
 use swarm_e2e::load::Load;
 
-use super::{CREATE, assert_no_loss, ports, swarm, tasks, wait_share};
+use super::*;
+
+#[test]
+fn trials_divide_connections_and_lose_no_request() {
+    let Some(lab) = swarm(1, 2) else { return };
+    let manager = lab.node(0);
+    manager.run("network create -d overlay back");
+    manager.run(&format!("{CREATE} --replicas 3 --network back web:1"));
+    let clients = Probe::of_service(&lab, 0, "web", 3).unwrap();
+    let addresses =
+        |name: &str| BTreeSet::from_iter(clients[0].addresses_of(name).unwrap_or_default());
+    eventually("the names", || Ok(addresses("tasks.web").len() == 3)).unwrap();
+    let (stable, stable_addresses) = (tasks(&lab, "web"), addresses("tasks.web"));
+    wait_share(&lab, 0);
+
+    let load = Load::start(&lab, &ports(&lab));
+    for version in [2, 3] {
+        manager.run(&format!(
+            "service update --env-add VERSION={version} --update-steps 0% web"
+        ));
+        eventually("the name of the candidate", || {
+            let next = addresses("next.web")
+                .first()
+                .map(|it| SocketAddr::new(*it, 8080));
+            Ok(next.is_some_and(|at| {
+                clients[0]
+                    .whoami(at)
+                    .is_ok_and(|it| it["version"] == version.to_string())
+            }))
+        })
+        .unwrap();
+        assert_eq!(addresses("tasks.web"), stable_addresses);
+    }
+    manager.refuses(
+        "service update --network-rm back web",
+        "need all their networks",
+    );
+    manager.run("service rollback web");
+    wait_share(&lab, 0);
+    assert_eq!(load.versions(), ["1".to_owned()].into());
+
+    manager.run("service update --env-add VERSION=2 --update-steps 0%,100% web");
+    manager.run("service promote web");
+    wait_share(&lab, 100);
+    eventually("the switch of the names", || {
+        Ok(addresses("tasks.web") == addresses("next.web"))
+    })
+    .unwrap();
+    manager.run("service rollback web");
+    wait_share(&lab, 0);
+    assert_eq!(tasks(&lab, "web"), stable);
+    assert_no_loss(load);
+    check_canary(&lab, &clients);
+}
 
 /// Kills the daemon of the leader, and starts it again two seconds after another one has been elected.
 fn replace_leader(lab: &mut Lab) {

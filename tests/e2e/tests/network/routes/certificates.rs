@@ -25,57 +25,61 @@ fn leader(lab: &Lab) -> usize {
     .unwrap()
 }
 
-#[test]
-fn leader_killed_at_each_phase_leaves_one_certificate_on_all_nodes() {
-    let Some(lab) = Authority::is_installed().then(|| swarm(3, 0)).flatten() else {
-        return;
-    };
-    let authority = Authority::start(&lab, &[], lab.node(0).address()).unwrap();
-    lab.node(0).run(&authority.consent);
-    lab.node(0)
-        .run(&format!("{CREATE} --name web {PLAIN} web:1"));
-    let phases = [
-        "/order-plz",
-        "/authZ/",
-        "/chalZ/",
-        "/finalize-order/",
-        "/certZ/",
-    ];
-    for (number, phase) in phases.map(|it| format!("POST {it}")).iter().enumerate() {
-        let (host, leader) = (format!("{number}.example.com"), lab.node(leader(&lab)));
-        Authority::point(&lab, &host, lab.node(number % 3).address()).unwrap();
-        let (before, start) = (authority.count(phase), Instant::now());
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                leader.finish(
-                    &format!("service update -d --route-add {host},port=8080 web"),
-                    "",
-                )
+mod slow {
+    use super::*;
+
+    #[test]
+    fn leader_killed_at_each_phase_leaves_one_certificate_on_all_nodes() {
+        let Some(lab) = Authority::is_installed().then(|| swarm(3, 0)).flatten() else {
+            return;
+        };
+        let authority = Authority::start(&lab, &[], lab.node(0).address()).unwrap();
+        lab.node(0).run(&authority.consent);
+        lab.node(0)
+            .run(&format!("{CREATE} --name web {PLAIN} web:1"));
+        let phases = [
+            "/order-plz",
+            "/authZ/",
+            "/chalZ/",
+            "/finalize-order/",
+            "/certZ/",
+        ];
+        for (number, phase) in phases.map(|it| format!("POST {it}")).iter().enumerate() {
+            let (host, leader) = (format!("{number}.example.com"), lab.node(leader(&lab)));
+            Authority::point(&lab, &host, lab.node(number % 3).address()).unwrap();
+            let (before, start) = (authority.count(phase), Instant::now());
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    leader.finish(
+                        &format!("service update -d --route-add {host},port=8080 web"),
+                        "",
+                    )
+                });
+                while authority.count(phase) == before {
+                    assert!(start.elapsed() < TIMEOUT, "no {phase}");
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+                leader.stop_daemon(9).unwrap();
             });
-            while authority.count(phase) == before {
-                assert!(start.elapsed() < TIMEOUT, "no {phase}");
-                std::thread::sleep(Duration::from_millis(1));
-            }
-            leader.stop_daemon(9).unwrap();
-        });
-        leader.start_daemon().unwrap();
-        let site = Site::https(&host, &authority.root).unwrap();
-        site.wait(&lab, 0..3).unwrap();
-        println!("{phase}: {:?}", start.elapsed());
-        let served = addresses(&lab)
-            .into_iter()
-            .map(|it| lab.outside(|| site.certificate(it)).unwrap());
-        assert_eq!(
-            (served.collect::<BTreeSet<_>>().len(), authority.issued()),
-            (1, number + 1),
-            "{phase}"
-        );
+            leader.start_daemon().unwrap();
+            let site = Site::https(&host, &authority.root).unwrap();
+            site.wait(&lab, 0..3).unwrap();
+            println!("{phase}: {:?}", start.elapsed());
+            let served = addresses(&lab)
+                .into_iter()
+                .map(|it| lab.outside(|| site.certificate(it)).unwrap());
+            assert_eq!(
+                (served.collect::<BTreeSet<_>>().len(), authority.issued()),
+                (1, number + 1),
+                "{phase}"
+            );
+        }
+        let manager = lab.node(leader(&lab));
+        Authority::point(&lab, HOST, manager.address()).unwrap();
+        manager.run(&format!("{} --wait", deploy_command(&lab)));
+        let states = manager.run("route ls --format {{.Service}}={{.Certificate}}");
+        assert!(states.contains("shop_web:8080=valid"), "{states}");
     }
-    let manager = lab.node(leader(&lab));
-    Authority::point(&lab, HOST, manager.address()).unwrap();
-    manager.run(&format!("{} --wait", deploy_command(&lab)));
-    let states = manager.run("route ls --format {{.Service}}={{.Certificate}}");
-    assert!(states.contains("shop_web:8080=valid"), "{states}");
 }
 
 /// The command that deploys a stack with a route for [`HOST`].

@@ -160,7 +160,12 @@ fn doctor_checks_this_machine_only_if_its_daemon_is_missing() {
         return;
     }
     let program = home.join("swarmctl");
-    std::fs::copy(env!("CARGO_BIN_EXE_swarmctl"), &program).unwrap();
+    // Not by this process: children of other tests would inherit the open file, and keep it busy.
+    let copy = Command::new("cp")
+        .arg(env!("CARGO_BIN_EXE_swarmctl"))
+        .arg(&program)
+        .status();
+    assert!(copy.unwrap().success());
     std::fs::set_permissions(home, PermissionsExt::from_mode(0o755)).unwrap();
     let mut other = Command::new(program);
     let denied = other

@@ -114,8 +114,13 @@ impl LocalContainers {
             if is_end && container.state() == State::Restarting {
                 return stop().await;
             }
-            let found = this.running_container(&container).await?;
-            let found = found.ok_or_else(|| container.conflict("is not running"))?;
+            // The program can end on its own at any time, and its restart policy then continues.
+            let is_too_late = || is_end && entry.get().restart_count() > container.restart_count();
+            let found = match this.running_container(&container).await? {
+                Some(found) => found,
+                None if is_too_late() => return stop().await,
+                None => return Err(container.conflict("is not running")),
+            };
             if is_end {
                 entry.is_killed.store(true, Ordering::Relaxed);
             }
@@ -132,13 +137,12 @@ impl LocalContainers {
             }
             if signal == Signal::KILL {
                 entry.ended(&container).await;
-                // It has ended on its own just before.
-                if entry.get().state() == State::Restarting {
-                    return stop().await;
-                }
                 entry.confirm().await?;
             }
-            Ok(())
+            match is_too_late() {
+                true => stop().await,
+                false => Ok(()),
+            }
         };
         self.complete(killed).await
     }

@@ -75,6 +75,10 @@ impl LocalContainers {
             if matches!(container.status.goal, Goal::Removed { .. }) {
                 return Err(container.conflict("is being removed"));
             }
+            // A stop becomes visible only when it is on disk, so the caller may have missed it.
+            if restart_count > 0 && container.status.goal != Goal::Running {
+                return Err(container.conflict("was stopped"));
+            }
             container.status = Status {
                 goal: Goal::Running,
                 is_running: true,

@@ -238,6 +238,9 @@ impl LocalContainers {
             let Err(error) = self.begin(entry, container.restart_count()).await else {
                 return;
             };
+            if entry.get().status.goal != Goal::Running {
+                return;
+            }
             log(entry, &error);
             // A failed start counts like a failed run.
             let failed = |container: &mut LocalContainer| {

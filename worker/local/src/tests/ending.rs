@@ -1,12 +1,26 @@
 //! Requests to containers that end, restart, or lose a process.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use test_machine::until;
+use test_machine::{until, with_timeout};
+use types::container_spec::Signal;
 use types::local::{LocalSpec, RestartCondition, RestartPolicy};
 
 use super::{Node, spec, with};
-use crate::{Error, State};
+use crate::{Error, State, StopOptions};
+
+/// A container that fails and restarts forever.
+fn crashing() -> LocalSpec {
+    let restart = RestartPolicy {
+        condition: RestartCondition::Always,
+        max_retries: 0,
+    };
+    LocalSpec {
+        restart,
+        ..spec("exit 1")
+    }
+}
 
 #[tokio::test]
 async fn ending_container_can_be_renamed() {
@@ -25,18 +39,8 @@ async fn ending_container_can_be_renamed() {
 #[tokio::test]
 async fn start_leaves_a_restarting_container_alone() {
     let Some(node) = Node::new() else { return };
-    let restart = RestartPolicy {
-        condition: RestartCondition::Always,
-        max_retries: 0,
-    };
-    let (local, failing) = (
-        node.local(),
-        LocalSpec {
-            restart,
-            ..spec("exit 1")
-        },
-    );
-    local.create("job", failing).await.unwrap();
+    let local = node.local();
+    local.create("job", crashing()).await.unwrap();
     local.start("job").await.unwrap();
     let status = || local.get("job").unwrap().status.clone();
     until("a longer pause", async || {
@@ -45,6 +49,47 @@ async fn start_leaves_a_restarting_container_alone() {
     .await;
     assert!(!local.start("job").await.unwrap());
     assert!(status().restart_count >= 2);
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn restart_does_not_undo_a_stop_that_waits_for_the_disk() {
+    let Some(node) = Node::new() else { return };
+    let local = node.local();
+    local.create("job", crashing()).await.unwrap();
+    local.start("job").await.unwrap();
+    let entry = local.entry("job").unwrap();
+    with_timeout(entry.until(|job| job.state() == State::Restarting)).await;
+    // The stop remains in its write for as long as it is not polled.
+    let mut stop = pin!(local.stop_entry(&entry, StopOptions::default()));
+    if futures::poll!(&mut stop).is_pending() {
+        let has_begun =
+            async || entry.busy.try_lock().is_err() || entry.get().state() == State::Exited;
+        until("the restart", has_begun).await;
+        assert!(with_timeout(stop).await.unwrap());
+    }
+    drop(with_timeout(entry.busy.lock()).await);
+    assert_eq!(entry.get().state(), State::Exited);
+    node.clear().await;
+}
+
+#[tokio::test]
+async fn kill_ends_a_crashing_container_in_each_phase() {
+    let Some(node) = Node::new() else { return };
+    let local = node.local();
+    local.create("job", crashing()).await.unwrap();
+    let entry = local.entry("job").unwrap();
+    // From its first run to the end of its second one.
+    for changes in 0..6 {
+        local.start("job").await.unwrap();
+        let mut state = entry.watch();
+        for _ in 0..changes {
+            with_timeout(state.changed()).await.unwrap();
+        }
+        local.kill("job", Signal::KILL).await.unwrap();
+        assert_eq!(entry.get().state(), State::Exited, "{changes}");
+        entry.set(|job| job.status.delay = Duration::ZERO).await;
+    }
     node.clear().await;
 }
 

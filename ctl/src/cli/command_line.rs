@@ -174,7 +174,12 @@ mod tests {
                 for flag in long.into_iter().chain(short) {
                     for value in ["", "=true", "=false", "=1", "=F"] {
                         let line = format!("{path} {flag}{value}");
-                        if let Err(error) = parser.try_get_matches_from_mut(line.split(' ')) {
+                        let words: Vec<_> = line.split(' ').map(OsString::from).collect();
+                        let whole = parser.try_get_matches_from_mut(&words);
+                        if let Some(short) = parse_for_containers(&words) {
+                            assert_eq!(whole.as_ref().ok(), Some(&short), "{line}");
+                        }
+                        if let Err(error) = whole {
                             let is_complete = [
                                 ErrorKind::MissingRequiredArgument,
                                 ErrorKind::MissingSubcommand,

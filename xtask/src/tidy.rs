@@ -44,6 +44,10 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         let text = std::fs::read_to_string(&file)?;
         let name = name(&file);
         check_source(&name, &text, &mut errors);
+        if let Some((package, _)) = name.split_once("/src/") {
+            let manifest = std::fs::read_to_string(root.join(package).join("Cargo.toml"))?;
+            check_tests_run(&name, &text, &manifest, &mut errors);
+        }
         architecture::check_source(&name, &text, &mut errors);
         circles::add(&mut crates, &name, &text);
         functions.extend(function_names(&text).map(str::to_owned));
@@ -131,6 +135,17 @@ fn check_source(name: &str, text: &str, errors: &mut Vec<String>) {
     }
     if text.contains(concat!("allow(unsafe", "_code)")) {
         errors.push(format!("{name}: allows unsafe code without a reason"));
+    }
+}
+
+/// Checks that a library without unit tests has none that would silently not run.
+fn check_tests_run(name: &str, text: &str, manifest: &str, errors: &mut Vec<String>) {
+    let mut tables = manifest.split("\n[");
+    let is_off = tables.any(|table| table.starts_with("lib]") && table.contains("\ntest = false"));
+    if is_off && text.lines().any(|line| line.trim() == "#[cfg(test)]") {
+        errors.push(format!(
+            "{name}: its library has `test = false`: move the tests to the package's `tests`"
+        ));
     }
 }
 
@@ -233,6 +248,20 @@ fn files(root: &Path, patterns: &[&str]) -> Result<Vec<PathBuf>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unit_tests_that_do_not_run_are_refused() {
+        for (text, manifest, expected) in [
+            ("#[cfg(test)]\nmod tests;", "\n[lib]\ntest = false", 1),
+            ("#[cfg(test)]\nmod tests;", "\n[lib]\ndoctest = false", 0),
+            ("#[cfg(test)]\n", "\n[lib]\n[[bin]]\ntest = false", 0),
+            ("mod other;", "\n[lib]\ntest = false", 0),
+        ] {
+            let mut errors = Vec::new();
+            check_tests_run("a/src/lib.rs", text, manifest, &mut errors);
+            assert_eq!(errors.len(), expected, "{text} {manifest}");
+        }
+    }
 
     #[test]
     fn violations_are_reported() {

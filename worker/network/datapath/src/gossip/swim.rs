@@ -113,13 +113,21 @@ impl Swim {
 
     /// Handles a received message.
     pub fn receive(&mut self, content: &[u8]) {
-        if let Ok(header) = Codec.decode_header(content)
-            && let Message::Ack(number) = header.message
-        {
+        let Ok(header) = Codec.decode_header(content) else {
+            return;
+        };
+        if let Message::Ack(number) = header.message {
             self.unanswered
                 .take_if(|it| *it == (header.src.node, number));
         }
-        let _ = self.foca.handle_data(content, &mut self.runtime);
+        let is_valid = self.foca.handle_data(content, &mut self.runtime).is_ok();
+        // With a new generation, foca ignores packets for the old one, and sends no probes until it
+        // applies updates. Nodes that renew together would never hear each other, or notice a failure.
+        let sender = foca::Member::new(header.src, header.src_incarnation, foca::State::Alive);
+        let updates = (is_valid && header.dst.node == self.node).then_some(sender);
+        let _ = self
+            .foca
+            .apply_many(updates.into_iter(), true, &mut self.runtime);
         self.collect();
     }
 

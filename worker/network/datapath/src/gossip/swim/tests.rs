@@ -58,6 +58,7 @@ struct Cluster {
     states: Vec<PeerStates>,
     random: StdRng,
     loss: f64,
+    delay_max_us: u64,
     /// Whether packets from one node reach another.
     reaches: Box<dyn Fn(usize, usize) -> bool>,
     packets: u64,
@@ -84,6 +85,7 @@ impl Cluster {
             states: vec![PeerStates::new(); size],
             random: StdRng::seed_from_u64(seed),
             loss: 0.0,
+            delay_max_us: 3000,
             reaches: Box::new(|_, _| true),
             packets: 0,
             wake_ups: 0,
@@ -135,7 +137,7 @@ impl Cluster {
                     self.packets += 1;
                     let to = (0..self.nodes.len()).find(|peer| address(*peer) == to);
                     let to = to.expect("packets go to nodes");
-                    let delay_us = self.random.random_range(100..3000);
+                    let delay_us = self.random.random_range(100..self.delay_max_us);
                     if (self.reaches)(node, to) && !self.random.random_bool(self.loss) {
                         self.push(self.now_us + delay_us, EventKind::Arrival { to, content });
                     }
@@ -263,6 +265,24 @@ fn crash_is_detected_within_a_second() {
     assert!(times_ms[90] <= 1000 && times_ms[99] <= 1500, "{times_ms:?}");
 }
 
+/// Overloaded nodes declare each other dead, and several take a new generation at the same time.
+#[test]
+fn crash_is_detected_after_an_overload() {
+    for seed in 0..short_or_long(50, 2000) {
+        for size in [2, 3] {
+            let mut cluster = Cluster::new(size, seed);
+            cluster.settle(3 * SECOND_US);
+            let usual = std::mem::replace(&mut cluster.delay_max_us, SECOND_US);
+            cluster.run(5 * SECOND_US, |_| false);
+            cluster.delay_max_us = usual;
+            cluster.run(seed % 4 * SECOND_US, |_| false);
+            cluster.kill(0);
+            cluster.run(5 * SECOND_US, |_| false);
+            assert!(cluster.agrees(), "seed {seed}: {:?}", cluster.states);
+        }
+    }
+}
+
 #[test]
 fn packet_loss_causes_no_false_detection() {
     for (size, seconds) in short_or_long([(5, 180), (30, 20)], [(5, 1800), (30, 120)]) {
@@ -359,6 +379,8 @@ fn cluster_recovers_from_asymmetric_partitions_and_restarts() {
             cluster.start(to);
             cluster.reaches = Box::new(|_, _| true);
             cluster.settle(10 * SECOND_US);
+            // News from the time of the partition may still be on its way.
+            cluster.run(SECOND_US / 5, |_| false);
             assert!(!cluster.run(5 * SECOND_US, |cluster| !cluster.agrees()));
         }
     }

@@ -92,6 +92,10 @@ fn main() -> ExitCode {
 
 fn run(args: &[&str]) -> Result<()> {
     match args {
+        [] | ["help" | "--help" | "-h"] | [_, "--help" | "-h"] => {
+            println!("{USAGE}");
+            Ok(())
+        }
         ["check"] => check::check(),
         ["rules"] => check::rules(),
         ["fix"] => check::fix(),
@@ -105,10 +109,6 @@ fn run(args: &[&str]) -> Result<()> {
         ["vm", options @ ..] => vm::run(options),
         ["dist", options @ ..] => dist::run(options),
         ["release", options @ ..] => dist::site::run(options),
-        [] | ["help" | "--help" | "-h"] => {
-            println!("{USAGE}");
-            Ok(())
-        }
         _ => bail!("unknown command {args:?}\n\n{USAGE}"),
     }
 }

@@ -9,6 +9,14 @@ use swarm_harness::dashboard::Dashboard;
 use swarm_harness::demo::{Demo, Reporter};
 use swarm_harness::{Lab, LabOptions, Programs};
 
+const USAGE: &str = "Run a five-node swarm in network namespaces, as root
+
+Usage: demo [OPTIONS]
+
+Options:
+      --image FILE  Run this image archive instead of the example service
+      --keep        Leave the swarm running";
+
 /// Prints each step with the time since the start.
 struct Printer {
     start: Instant,
@@ -33,6 +41,10 @@ fn main() -> Result<()> {
     let mut args = std::env::args().skip(1);
     while let Some(arg) = args.next() {
         match arg.as_str() {
+            "--help" | "-h" => {
+                println!("{USAGE}");
+                return Ok(());
+            }
             "--keep" => keep = true,
             "--screenshot" => screenshot = args.next(),
             "--image" => image = Some(PathBuf::from(args.next().context("--image needs a file")?)),

@@ -38,8 +38,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
   swarmctl backup verify swarm.backup
 
 The backup contains all services, networks, secrets, configs, nodes, join tokens and keys, but no
-data of containers. The passphrase cannot be an option, because other processes can read
-command-line arguments."
+data of containers: save volumes with `volume export`. The passphrase cannot be an option, because
+other processes can read command-line arguments."
 )]
 pub(crate) struct Backup {
     #[command(subcommand)]

@@ -22,7 +22,8 @@ const CHUNK_BYTES: usize = 1 << 20;
   swarmctl restore --key-file /root/backup.key --advertise-addr 10.0.1.1 /backups/swarm.backup
 
 Workers of the swarm reconnect on their own if this machine can reach them. Their containers then
-follow the restored state. Stop the previous managers first if they still run. Restored images get
+follow the restored state: tasks that were created after the backup stop, and are replaced if their
+service needs them. Stop the previous managers first if they still run. Restored images get
 their tags when a task uses them.")]
 pub(crate) struct Restore {
     /// Backup file

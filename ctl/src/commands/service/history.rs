@@ -11,7 +11,9 @@ use crate::error::Error;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl service history web
-  swarmctl service history --diff 3 web")]
+  swarmctl service history --diff 3 web
+
+RESULT stays `unfinished` if a rollback or another update replaced a deployment in progress.")]
 pub(crate) struct History {
     /// Name, ID or unique ID prefix
     service: String,

@@ -15,7 +15,7 @@ use crate::flags::node::nodes;
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Releases and scaling")]
 pub(crate) struct ReleaseFlags {
-    /// Try updates beside the old tasks with these shares of the connections, such as 5%:10m,50%; a step
+    /// Try updates beside the old tasks (canary) with these shares of the connections, such as 5%:10m,50%; a step
     /// without a duration waits for `service promote`; shadow-20% copies requests of routes; empty removes the steps
     #[arg(long, value_name = "STEPS", value_parser = label(UPDATE_STEPS))]
     update_steps: Option<String>,

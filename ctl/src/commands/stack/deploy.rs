@@ -16,7 +16,10 @@ use crate::error::Error;
 #[command(after_help = "Examples:
   swarmctl stack deploy --wait
   swarmctl stack deploy -c shop.yml shop
-  swarmctl stack deploy -c shop.yml -c production.yml --prune --with-registry-auth shop")]
+  swarmctl stack deploy -c shop.yml -c production.yml --prune --with-registry-auth shop
+
+A service gets a route with `swarm.route: shop.example.com,port=8080` in `deploy.labels`. For your
+own certificate, add `tls=secret:NAME`: the secret `cert` of the stack `shop` is `shop_cert`.")]
 pub(crate) struct Deploy {
     #[command(flatten)]
     deploy: DeployFlags,

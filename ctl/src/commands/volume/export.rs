@@ -14,6 +14,7 @@ use crate::output::archive::ArchiveOutput;
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   swarmctl volume export db --output db.tar
+  swarmctl volume export --node worker-1 db --output db.tar
   swarmctl volume export --pause=false uploads | gzip > uploads.tar.gz")]
 pub(crate) struct Export {
     /// Volume name
@@ -63,7 +64,15 @@ impl Export {
             name: self.name.clone(),
             no_pause: !self.pause,
         };
-        let mut chunks = volumes.export(request).await?.into_inner();
+        let mut chunks = match volumes.export(request).await {
+            Err(status) if status.message().contains("no such volume") => {
+                return Err(Error::Failed(format!(
+                    "{}: find its node with `swarmctl volume ls --all-nodes`, and select that with --node",
+                    Error::Refused(status)
+                )));
+            }
+            response => response?.into_inner(),
+        };
         let (progress, activity) = (Progress::new(), format!("exporting volume {}", self.name));
         let next = async || -> Result<Option<Vec<u8>>, Error> {
             let chunk = chunks.message().await?.map(|message| message.chunk);

@@ -130,6 +130,7 @@ pub(super) fn export_pauses_the_task_and_import_restores_its_files(writer: &Writ
     std::io::Read::read_exact(&mut output, &mut archive).unwrap();
     let paused = std::fs::read(file(node, "rows", "log")).unwrap();
     node.refuses("volume export --pause=false rows", "it is being exported");
+    node.refuses("volume export absent", "volume ls --all-nodes");
     assert_state(node, "paused");
     node.refuses(
         "exec writer.1 /bin/busybox true",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Findings;
 use super::limits::{DETECTION, WITHDRAWAL};
 use super::outages::{self, Effect};
-use crate::history::{Container, Fault, History, Outcome, RequestKind, Role, Span, Time};
+use crate::history::{Container, Fault, History, Outcome, Request, RequestKind, Role, Span, Time};
 use crate::schedule::{FaultKind, WorkKind};
 
 pub(super) fn check(history: &History) -> Findings {
@@ -28,12 +28,37 @@ pub(super) fn check(history: &History) -> Findings {
         };
         let spans = excuses.entry((node, is_write, is_routed));
         let spans = spans.or_insert_with(|| route.excuses());
-        if !spans.iter().any(|span| span.overlaps(request.span)) {
+        if !spans.iter().any(|span| span.overlaps(request.span))
+            && !is_from_unknown_task(history, request)
+        {
             let text = format!("{kind:?} through n{}: {outcome}; {DETECTION}", node + 1);
             findings.push((request.span.start, text));
         }
     }
     findings
+}
+
+/// Whether a write failed in a web task that the node of the database could not know, because its daemon
+/// was off: "New tasks cannot reach them" (docs/design/failure-detection.md).
+fn is_from_unknown_task(history: &History, request: &Request) -> bool {
+    let (RequestKind::Write(_), Outcome::Unknown(response)) = (request.kind, &request.outcome)
+    else {
+        return false;
+    };
+    let mut tasks = outages::with_role(history, Role::Web);
+    let Some(task) = tasks.find(|task| response.contains(&task.name)) else {
+        return false;
+    };
+    outages::with_role(history, Role::Database)
+        .filter(|database| outages::life(history, database).overlaps(request.span))
+        .any(|database| {
+            let spans = outages::spans(history, database.node, &[Effect::NoDaemon]);
+            spans.iter().any(|off| {
+                let known = outages::reaction(history, off.end, &[database.node]);
+                let span = Span::new(off.start, known);
+                span.contains(task.start) && span.overlaps(request.span)
+            })
+        })
 }
 
 /// The requests of one kind through one node.
@@ -221,6 +246,26 @@ mod tests {
                 }
             });
             assert_eq!(is_accepted, expected, "{has_daemon}");
+        }
+    }
+
+    #[test]
+    fn only_new_tasks_may_miss_a_database_without_a_daemon() {
+        // The database runs on node 3.
+        for (node, started, kind, at, expected) in [
+            (3, 15, WRITE, 20, true),
+            (3, 5, WRITE, 20, false),
+            (3, 15, WRITE, 60, false),
+            (3, 15, PAGE, 20, false),
+            (2, 15, WRITE, 20, false),
+        ] {
+            let is_accepted = accepts(check, |history| {
+                fault(history, FaultKind::KillDaemon, node, 10, 40);
+                start(history, Role::Web, 0, started);
+                let response = "5: connection timed out".to_owned();
+                request(history, kind, 4, at, Outcome::Unknown(response));
+            });
+            assert_eq!(is_accepted, expected, "{node} {started} {kind:?} {at}");
         }
     }
 

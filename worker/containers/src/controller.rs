@@ -152,8 +152,7 @@ impl Controller for ContainerController {
         if self.inner.local.is_some() {
             return Ok(());
         }
-        // The task counts as running, and receives traffic, only once it is ready. A container that
-        // exits earlier is detected by the following `wait`.
+        // The task counts as running, and receives traffic, only once it is ready.
         let (readiness, problem) = (self.inner.readiness().await, &self.inner.problem);
         let ready = async {
             match readiness {

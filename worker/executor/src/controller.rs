@@ -36,7 +36,7 @@ pub trait Controller: Send + Sync + 'static {
     /// Prepares the image, mounts and container, so that `start` is fast.
     async fn prepare(&self) -> Result<(), Error>;
 
-    /// Starts the prepared container.
+    /// Starts the prepared container, and waits until it is ready or `status` has its exit code.
     async fn start(&self) -> Result<(), Error>;
 
     /// Waits for the container to exit. Cancel safe.

@@ -87,17 +87,12 @@ pub async fn step(task: &Task, controller: &dyn Controller) -> Outcome {
             "prepared",
         ),
         Action::BeginStart => moved(TaskState::Starting, "starting"),
-        Action::Start => settle(
-            state,
-            "starting",
-            controller.start().await,
-            TaskState::Running,
-            "started",
-        ),
-        Action::Wait => match controller.wait().await {
-            Ok(exit) => ended(&exit),
-            Err(error) => failed(state, "started", error),
+        Action::Start => match controller.start().await {
+            // RUNNING, however briefly, would attract connections and let an update stop the previous task.
+            Ok(()) if has_exited(controller) => wait(state, controller).await,
+            result => settle(state, "starting", result, TaskState::Running, "started"),
         },
+        Action::Wait => wait(state, controller).await,
         Action::Shutdown => settle(
             state,
             "shutdown",
@@ -105,6 +100,17 @@ pub async fn step(task: &Task, controller: &dyn Controller) -> Outcome {
             TaskState::Shutdown,
             "shutdown",
         ),
+    }
+}
+
+fn has_exited(controller: &dyn Controller) -> bool {
+    controller.status().is_some_and(|it| it.exit_code.is_some())
+}
+
+async fn wait(from: TaskState, controller: &dyn Controller) -> Outcome {
+    match controller.wait().await {
+        Ok(exit) => ended(&exit),
+        Err(error) => failed(from, "started", error),
     }
 }
 

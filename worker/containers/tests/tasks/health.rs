@@ -41,6 +41,26 @@ async fn task_is_running_after_first_successful_check() {
     with_timeout(controller.remove()).await.unwrap();
 }
 
+/// A start-first update stops the previous task as soon as the new one is reported as running.
+#[tokio::test]
+async fn task_that_exits_before_it_is_ready_is_never_running() {
+    let Some(machine) = Machine::new() else {
+        return;
+    };
+    for (number, script, state, err) in [
+        (1, "exit 3", TaskState::Failed, "task: non-zero exit (3)"),
+        (2, "sleep 0.1", TaskState::Complete, ""),
+    ] {
+        let mut task = with(checked(number, script), |spec| {
+            spec.container.healthcheck.as_mut().unwrap().retries = u32::MAX;
+        });
+        let controller = machine.controller(&task);
+        drive(&*controller, &mut task, TaskState::Running).await;
+        with_timeout(controller.remove()).await.unwrap();
+        assert_eq!((task.status.state, &*task.status.err), (state, err));
+    }
+}
+
 /// After a reboot, applications can start before the database that they need.
 #[tokio::test]
 async fn tasks_wait_for_a_later_one_to_become_healthy() {

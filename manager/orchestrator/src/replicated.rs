@@ -46,7 +46,7 @@ pub(crate) fn resize<'s>(
 
     let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
     if filled.len() > replicas {
-        for key in surplus(&filled, filled.len() - replicas) {
+        for key in surplus(view, &filled, filled.len() - replicas) {
             if let Some(slot) = filled.remove(&key) {
                 plan.add(remove(&slot));
             }
@@ -106,41 +106,56 @@ fn lowest_free<'a>(
     free.into_iter()
 }
 
-/// Selects the slots to remove when scaling down, as in Swarm. Slots without a node come first,
-/// then those on the nodes with the most tasks. On each node, slots that are not running come
-/// first, then those with higher numbers.
-fn surplus(filled: &BTreeMap<SlotKey, Slot<'_>>, count: usize) -> Vec<SlotKey> {
+/// The value of a slot for its service, in ascending order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Worth {
+    NotRunning,
+    /// It runs only a spec that is being rolled back.
+    Rejected,
+    Running,
+}
+
+fn worth(view: &ServiceContext<'_>, task: &Task) -> Worth {
+    if task.status.state != TaskState::Running {
+        Worth::NotRunning
+    } else if view.is_rolling_back() && view.is_dirty(task) {
+        Worth::Rejected
+    } else {
+        Worth::Running
+    }
+}
+
+/// Selects the slots to remove when scaling down: those of the least worth. Among equals, slots without
+/// a single node come first, then those on the nodes with the most tasks, then those with higher numbers.
+fn surplus(
+    view: &ServiceContext<'_>,
+    filled: &BTreeMap<SlotKey, Slot<'_>>,
+    count: usize,
+) -> Vec<SlotKey> {
     let mut slots: Vec<_> = filled
         .iter()
         .map(|(key, slot)| {
             let tasks = relevant_tasks(slot);
-            let runs = tasks
-                .iter()
-                .any(|task| task.status.state == TaskState::Running);
-            let busiest = match tasks.as_slice() {
+            let worth = tasks.iter().map(|task| worth(view, task)).max();
+            let node = match tasks.as_slice() {
                 [only] => only.node_id,
                 _ => None,
             };
-            (!runs, *key, busiest)
+            (Reverse(worth), *key, node)
         })
         .collect();
-    // Running slots are counted first on their node, so they are removed last.
+    // The slots that stay are counted first on their node.
     slots.sort_unstable();
     let mut copies: HashMap<NodeId, u64> = HashMap::new();
     let mut ranked: Vec<_> = slots
         .into_iter()
-        .map(|(idle, key, busiest)| {
-            let copy = busiest.map(|node| {
+        .map(|(Reverse(worth), key, node)| {
+            let copy = node.map_or(u64::MAX, |node| {
                 let copy = copies.entry(node).or_default();
                 *copy += 1;
                 *copy
             });
-            // Slots without a node come before all others.
-            (
-                Reverse(copy.unwrap_or(u64::MAX)),
-                Reverse(idle),
-                Reverse(key),
-            )
+            (worth, Reverse(copy), Reverse(key))
         })
         .collect();
     ranked.sort_unstable();

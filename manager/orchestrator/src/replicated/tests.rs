@@ -1,9 +1,11 @@
 //! Number of slots, slot numbers, and the order of removal.
 
-use types::TaskState::{Complete, Failed, Preparing, Remove, Shutdown};
+use types::TaskState::{Complete, Failed, Preparing, Remove, Running, Shutdown};
+use types::Timestamp;
 use types::task::RestartCondition::{None as Never, OnFailure};
+use types::update::{UpdateState, UpdateStatus};
 
-use crate::fixture::{Fixture, TaskOf, slot};
+use crate::fixture::{Fixture, TaskOf, at, slot};
 
 fn with(replicas: u64, tasks: impl IntoIterator<Item = TaskOf>) -> Fixture {
     tasks
@@ -88,6 +90,33 @@ fn scale_down_prefers_tasks_that_are_not_running() {
     // The same applies to the first tasks on different nodes.
     let tasks = [slot(1).on(1).is(Preparing), slot(2).on(2)];
     assert_eq!(removed(1, tasks), ["1 remove"]);
+}
+
+#[test]
+fn scale_down_keeps_running_tasks_before_it_balances_nodes() {
+    let crowded = [slot(1).on(1), slot(2).on(1), slot(3).on(2).is(Preparing)];
+    assert_eq!(removed(2, crowded), ["3 remove"]);
+}
+
+/// A start-first update has added slot 2, and has begun to replace the only good task.
+#[test]
+fn rollback_to_fewer_replicas_keeps_the_tasks_to_which_it_returns() {
+    for state in [Preparing, Running, Failed] {
+        let tasks = [
+            slot(1).on(1),
+            slot(1).on(2).outdated().made(1).is(Preparing),
+            slot(2).on(3).outdated().made(1).is(state),
+        ];
+        let fixture = with(1, tasks).now(2).service(|service| {
+            service.update_status = Some(UpdateStatus {
+                state: UpdateState::RollbackStarted,
+                started_at: at(2),
+                completed_at: Timestamp::default(),
+                message: String::new(),
+            });
+        });
+        assert_eq!(fixture.lines(), ["3 remove", "2 shutdown"], "{state}");
+    }
 }
 
 #[test]

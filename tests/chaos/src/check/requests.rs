@@ -38,13 +38,16 @@ pub(super) fn check(history: &History) -> Findings {
     findings
 }
 
-/// Whether a write failed in a web task that the node of the database could not know, because its daemon
+/// Whether a write timed out in a web task that the node of the database could not know, because its daemon
 /// was off: "New tasks cannot reach them" (docs/design/failure-detection.md).
 fn is_from_unknown_task(history: &History, request: &Request) -> bool {
     let (RequestKind::Write(_), Outcome::Unknown(response)) = (request.kind, &request.outcome)
     else {
         return false;
     };
+    if !response.contains("timed out") {
+        return false;
+    }
     let mut tasks = outages::with_role(history, Role::Web);
     let Some(task) = tasks.find(|task| response.contains(&task.name)) else {
         return false;
@@ -252,17 +255,18 @@ mod tests {
     #[test]
     fn only_new_tasks_may_miss_a_database_without_a_daemon() {
         // The database runs on node 3.
-        for (node, started, kind, at, expected) in [
-            (3, 15, WRITE, 20, true),
-            (3, 5, WRITE, 20, false),
-            (3, 15, WRITE, 60, false),
-            (3, 15, PAGE, 20, false),
-            (2, 15, WRITE, 20, false),
+        for (node, started, kind, at, error, expected) in [
+            (3, 15, WRITE, 20, "timed out", true),
+            (3, 15, WRITE, 20, "refused", false),
+            (3, 5, WRITE, 20, "timed out", false),
+            (3, 15, WRITE, 60, "timed out", false),
+            (3, 15, PAGE, 20, "timed out", false),
+            (2, 15, WRITE, 20, "timed out", false),
         ] {
             let is_accepted = accepts(check, |history| {
                 fault(history, FaultKind::KillDaemon, node, 10, 40);
                 start(history, Role::Web, 0, started);
-                let response = "5: connection timed out".to_owned();
+                let response = format!("5: connection {error}");
                 request(history, kind, 4, at, Outcome::Unknown(response));
             });
             assert_eq!(is_accepted, expected, "{node} {started} {kind:?} {at}");

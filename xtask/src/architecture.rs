@@ -48,7 +48,11 @@ const INTERNAL: &[(&str, &[&str])] = &[
         "swarm-scheduler",
         &["swarm-types", "swarm-store", "swarm-template"],
     ),
-    ("swarm-orchestrator", &["swarm-types", "swarm-store"]),
+    // An automatic rollback asks the scheduler whether its tasks would find a node.
+    (
+        "swarm-orchestrator",
+        &["swarm-types", "swarm-store", "swarm-scheduler"],
+    ),
     (
         "swarm-executor",
         &["swarm-types", "swarm-seal", "swarm-failure"],

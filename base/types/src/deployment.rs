@@ -1,5 +1,13 @@
 //! Deployments: the numbered changes of a service or stack, to which a rollback can return.
+//!
+//! A service has two sides: its spec, and the previous one. Its [`Rollout`] says which of them has worked. While
+//! that is the previous spec, the deployment is in progress, and no write replaces that side with another version.
+//! For example, `web:1` works, `web:2` fails, and a user scales the service and deploys `web:3`: a rollback then
+//! returns to `web:1` with the new scale. [`TABLE`] has the effect of every command and event.
 
+mod table;
+
+pub use self::table::{Effect, Event, Phase, TABLE};
 use crate::{ChangePlan, SecretBytes, Timestamp};
 
 /// Number of deployments in a history, including the present one.
@@ -18,8 +26,10 @@ pub struct Deployment {
     pub restores: Option<u64>,
     /// Whether the leader has started it, because an update failed.
     pub is_automatic: bool,
-    /// The result of the deployment that it has replaced. So no result needs a write of its own.
+    /// The result of the deployment that it has replaced, for the history.
     pub replaced: Outcome,
+    /// Whether the replaced deployment has failed because a user has rolled it back.
+    pub rejects: bool,
     /// The encoded changes of a stack. Those of a service follow from its specs.
     pub changes: SecretBytes,
 }
@@ -40,19 +50,45 @@ impl Deployment {
     pub fn origin(&self) -> u64 {
         self.restores.unwrap_or(self.number)
     }
+}
 
-    /// The automatic rollback of this deployment.
+/// The state of the present deployment of a service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rollout {
+    /// Success is final. A failed deployment can be tried again.
+    pub outcome: Outcome,
+    pub working: Working,
+    /// The number of the deployment that has introduced the previous spec; 0 if it is unknown.
+    pub previous_number: u64,
+    /// Whether the next deployment counts the spec as the version that works: its tasks have replaced all others and
+    /// are only being monitored, or it is a rollback to a version that has worked.
+    pub has_taken_over: bool,
+    /// Whether a version that has failed has started on lasting data. New slots then do not get the previous one.
+    pub has_touched_data: bool,
+}
+
+impl Rollout {
+    /// The state after the tasks of the spec have worked.
     #[must_use]
-    pub fn reverted(&self, now: Timestamp) -> Self {
+    pub fn succeeded(self) -> Self {
         Self {
-            number: self.number + 1,
-            created_at: now,
-            restores: (self.number > 1).then(|| self.number - 1),
-            is_automatic: true,
-            replaced: Outcome::Failed,
-            ..Self::default()
+            outcome: Outcome::Succeeded,
+            working: Working::Spec,
+            has_taken_over: false,
+            has_touched_data: false,
+            ..self
         }
     }
+}
+
+/// The side of a service whose version of the tasks has last worked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Working {
+    /// No task has worked yet, or the service is a job.
+    #[default]
+    Neither,
+    Previous,
+    Spec,
 }
 
 /// The result of a deployment. That of a stack is the highest one of its services.
@@ -75,6 +111,8 @@ pub struct DeploymentView {
     pub restores: Option<u64>,
     pub is_automatic: bool,
     pub outcome: Outcome,
+    /// Whether it has failed because a user has rolled it back.
+    pub is_rejected: bool,
     /// The objects and fields that it has changed.
     pub changes: ChangePlan,
     /// Step and share of its open trials; empty without one.

@@ -53,6 +53,8 @@ pub struct TaskEndpoint {
     pub weight: u16,
     /// Whether it has the new spec in a trial.
     pub is_candidate: bool,
+    /// See [`Service::other_routes`](crate::Service::other_routes).
+    pub other_routes: Vec<Route>,
 }
 
 /// A service that shares a network with the node.

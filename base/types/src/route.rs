@@ -1,5 +1,6 @@
 //! Routes: HTTP requests for a host and a path reach a service through the proxies of the cluster.
 
+mod of_cluster;
 mod settings;
 mod status;
 
@@ -106,6 +107,26 @@ impl Route {
     #[must_use]
     pub fn name(&self) -> String {
         format!("{}{}", self.host, self.path)
+    }
+
+    #[must_use]
+    pub fn has_name_of(&self, other: &Self) -> bool {
+        self.host == other.host && self.path == other.path
+    }
+
+    /// Whether both reach a task on the same port, with the same protocol.
+    #[must_use]
+    pub fn has_target_of(&self, other: &Self) -> bool {
+        self.port == other.port && self.is_h2c == other.is_h2c
+    }
+
+    #[must_use]
+    pub fn with_target_of(self, other: &Self) -> Self {
+        Self {
+            port: other.port,
+            is_h2c: other.is_h2c,
+            ..self
+        }
     }
 
     /// Whether its host is one name that DNS servers can know.

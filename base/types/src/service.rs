@@ -2,6 +2,7 @@
 
 mod change;
 pub mod labels;
+mod sides;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::autoscale::Scaling;
 use crate::dependency::Dependency;
-use crate::deployment::Deployment;
+use crate::deployment::{Deployment, Rollout};
 use crate::network::{Endpoint, EndpointSpec};
 use crate::rebalance::Rebalancing;
 use crate::trial::{Side, Trial, TrialState};
@@ -35,7 +36,8 @@ pub struct Service {
     pub spec: ServiceSpec,
     /// Version of the spec. Tasks record the version from which they were created.
     pub spec_version: Version,
-    /// Previous settings, for a rollback.
+    /// The target of a rollback: the version that works while a deployment is in progress, and otherwise the
+    /// settings before the last write.
     pub previous_spec: Option<ServiceSpec>,
     /// Progress of the last update; `None` if no task had to change.
     pub update_status: Option<UpdateStatus>,
@@ -62,6 +64,9 @@ pub struct Service {
     /// The change that has led to the spec; `None` if an earlier version has stored the service.
     #[serde(skip)]
     pub deployment: Option<Deployment>,
+    /// `None` if an earlier version has stored the service: read it with [`Self::rollout`].
+    #[serde(skip)]
+    pub rollout: Option<Rollout>,
 }
 
 impl Service {
@@ -80,6 +85,7 @@ impl Service {
             registry_auth: SecretBytes::default(),
             trace: None,
             deployment: None,
+            rollout: None,
             trial: None,
             scaling: None,
             rebalancing: Rebalancing::default(),
@@ -154,12 +160,25 @@ impl Service {
     /// Whether a trial, an update or a rollback has not ended, also if it is paused.
     #[must_use]
     pub fn is_changing(&self) -> bool {
-        let state = self.update_status.as_ref().map(|status| status.state);
         self.trial.is_some()
             || !matches!(
-                state,
+                self.update_state(),
                 None | Some(UpdateState::Completed | UpdateState::RollbackCompleted)
             )
+    }
+
+    /// Whether failures have paused its trial, update or rollback.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        matches!(
+            self.update_state(),
+            Some(UpdateState::Paused | UpdateState::RollbackPaused)
+        )
+    }
+
+    #[must_use]
+    pub fn update_state(&self) -> Option<UpdateState> {
+        self.update_status.as_ref().map(|status| status.state)
     }
 
     /// The change that has led to the spec, as far as it is known.

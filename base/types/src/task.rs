@@ -10,9 +10,10 @@ use crate::container_spec::{Mount, MountKind};
 use crate::network::{NetworkAttachment, NetworkAttachmentSpec, PublishedPort};
 use crate::preference::Preference;
 use crate::resources::ResourceRequirements;
+use crate::route::Route;
 use crate::service::JobIteration;
 use crate::{
-    ContainerSpec, Labels, LogDriver, Meta, NodeId, Platform, Service, ServiceId, TaskId,
+    ContainerSpec, Labels, LogDriver, Meta, NodeId, Platform, SecretId, Service, ServiceId, TaskId,
     TaskState, Timestamp, Version,
 };
 
@@ -21,6 +22,9 @@ pub const RESTART_DELAY_DEFAULT: Duration = Duration::from_secs(5);
 
 /// Start of the error of a task whose container has disappeared, as all do when their machine restarts.
 pub const CONTAINER_MISSING: &str = "No such container";
+
+/// Start of the error of a task whose shim has disappeared, and with it the container.
+pub const CONTAINER_LOST: &str = "the container was lost";
 
 /// A single attempt to run a container. A restart creates a new task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +62,13 @@ pub struct Task {
     pub attachments: Vec<NetworkAttachment>,
     /// Ports that its node publishes for this task only (host mode).
     pub host_ports: Vec<PublishedPort>,
+    /// Routes of the service when the task was created. The task keeps their ports and protocols.
+    #[serde(skip)]
+    pub routes: Vec<Route>,
+    /// Present in a deployment: the task fails unless it listens on all ports of its routes within this time. Zero
+    /// has no limit.
+    #[serde(skip)]
+    pub listen_timeout: Option<Duration>,
 }
 
 impl Task {
@@ -79,6 +90,8 @@ impl Task {
             desired_state: TaskState::Running,
             attachments: vec![],
             host_ports: vec![],
+            routes: vec![],
+            listen_timeout: None,
         }
     }
 
@@ -116,6 +129,12 @@ impl Task {
         let has_completed =
             self.desired_state == TaskState::Shutdown && self.status.state == TaskState::Complete;
         self.job_iteration.is_some() && (self.desired_state == TaskState::Running || has_completed)
+    }
+
+    /// True if its end says nothing about its spec, because it has ended with its machine.
+    pub fn was_lost(&self) -> bool {
+        let causes = [CONTAINER_MISSING, CONTAINER_LOST];
+        causes.iter().any(|cause| self.status.err.contains(cause))
     }
 
     /// True if its node must reserve resources for it: it is assigned and has not ended.
@@ -201,6 +220,36 @@ impl TaskSpec {
             && *networks == other.networks
             && *force_update == other.force_update
             && *log_driver == other.log_driver
+    }
+
+    /// True if `other` has a restart or a version of a secret that this spec has not.
+    #[must_use]
+    pub fn is_behind(&self, other: &Self) -> bool {
+        self.force_update < other.force_update || self.later_secrets(other).next().is_some()
+    }
+
+    /// True if it is behind `other`, and otherwise does the same work.
+    #[must_use]
+    pub fn is_only_behind(&self, other: &Self) -> bool {
+        if !self.is_behind(other) {
+            return false;
+        }
+        let mut caught_up = self.clone();
+        caught_up.force_update = other.force_update;
+        let secrets = caught_up.container.secrets.iter_mut();
+        for (own, other) in secrets.zip(&other.container.secrets) {
+            own.version = other.version;
+        }
+        caught_up.is_same_work(other)
+    }
+
+    /// Its secrets of which `other` has a later version, with that version.
+    pub(crate) fn later_secrets(&self, other: &Self) -> impl Iterator<Item = (SecretId, u64)> {
+        self.container.secrets.iter().filter_map(|own| {
+            let mut others = other.container.secrets.iter();
+            let same = others.find(|other| other.secret_id == own.secret_id)?;
+            (same.version > own.version).then_some((own.secret_id, same.version))
+        })
     }
 
     /// A mount whose data is either missing on other nodes, or would be changed by two tasks of a slot.

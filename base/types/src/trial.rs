@@ -78,6 +78,10 @@ pub struct Trial {
     pub reached_at: Timestamp,
     /// Time of the last promotion after a pause. Earlier failures no longer count.
     pub resumed_at: Timestamp,
+    /// Tasks below this spec version were stable until the candidates of an earlier trial took over. They are
+    /// withdrawn.
+    #[serde(skip)]
+    pub first_stable_version: Version,
     /// Tasks up to this spec version are stable.
     pub stable_version: Version,
     /// The other tasks up to this spec version are withdrawn. Later ones are candidates.
@@ -131,7 +135,7 @@ impl Trial {
     /// The side of the tasks with this spec version.
     #[must_use]
     pub fn side(&self, spec_version: Version) -> Side {
-        if spec_version <= self.stable_version {
+        if (self.first_stable_version..=self.stable_version).contains(&spec_version) {
             Side::Stable
         } else if spec_version <= self.withdrawn_version {
             Side::Withdrawn

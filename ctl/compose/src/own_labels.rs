@@ -8,14 +8,6 @@ use types::service::labels;
 use crate::fields::Item;
 
 const OF_CONTAINER: [&str; 2] = [RECEIVE_LABEL, SEND_LABEL];
-const OF_SERVICE: [&str; 6] = [
-    labels::ROUTE,
-    labels::UPDATE_STEPS,
-    labels::UPDATE_MATCH,
-    labels::UPDATE_MAX_ERROR_RATE,
-    labels::AUTOSCALE,
-    labels::REBALANCE,
-];
 
 /// Checks the key `labels` of a service.
 pub(crate) fn check_container(service: &Item, labels: &Labels) {
@@ -23,7 +15,7 @@ pub(crate) fn check_container(service: &Item, labels: &Labels) {
         service.error(problem);
     }
     for key in labels.keys().map(String::as_str) {
-        if OF_SERVICE.contains(&key) {
+        if labels::ALL.contains(&key) {
             service.warning(format_args!(
                 "label {key} has no effect: move it to deploy.labels"
             ));

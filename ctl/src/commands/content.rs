@@ -12,6 +12,7 @@ use clap::Args;
 use proto::control::{ListServicesRequest, ServiceSelection};
 use serde_json::{Value, json as value};
 use types::secret::{Content, ContentId, ContentSpec};
+use types::update::UpdateState;
 use types::{Labels, Service, Timestamp};
 
 use self::commands::ContentKind;
@@ -262,7 +263,16 @@ async fn wait(
     let mut errors = vec![];
     for service in services {
         let service = Service::try_from(service)?;
-        if let Err(error) = wait.wait(connection, &service, Operation::Update).await {
+        let operation = match service.update_state() {
+            Some(UpdateState::RollbackStarted) => Operation::Rollback,
+            _ => Operation::Update,
+        };
+        if service.is_paused() {
+            let name = &service.spec.name;
+            output::note(format!(
+                "warning: the update of service {name} stays paused; its tasks receive the new version one after the other"
+            ));
+        } else if let Err(error) = wait.wait(connection, &service, operation).await {
             errors.push(error);
         }
     }

@@ -103,6 +103,7 @@ fn rows(views: &[DeploymentView], is_service: bool, now: Timestamp) -> Vec<Row> 
     let rows = views.iter().map(|view| {
         let result = match view.outcome {
             Outcome::Succeeded => "succeeded",
+            Outcome::Failed if view.is_rejected => "rolled back",
             Outcome::Failed => "failed",
             Outcome::Unfinished if Some(view.number) == present => "in progress",
             Outcome::Unfinished => "unfinished",

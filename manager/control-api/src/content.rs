@@ -13,7 +13,7 @@ use store::{Action, Kind, Object, State, TRANSACTION_ACTIONS_MAX, TRANSACTION_BY
 use types::feature_level::RELEASE_LEVEL;
 use types::filter::{self, Filter, Filters};
 use types::secret::{Content, ContentId, ContentSpec};
-use types::{Cluster, ContainerSpec, Meta, SecretBytes, Service, ServiceId, Version};
+use types::{Cluster, ContainerSpec, Meta, SecretBytes, Service, ServiceId, ServiceSpec, Version};
 
 use crate::api::STALE_RETRIES_MAX;
 use crate::service::{redacted, release};
@@ -308,7 +308,7 @@ fn selected<Id: ContentKind>(
     let mut services = BTreeSet::new();
     for key in keys {
         let service = key::service(state, key)?;
-        if !uses(&service.spec.task.container, id) {
+        if !uses(&service.spec.task.container, id) && rotating_fallback(service, id).is_none() {
             return Err(Error::Precondition(format!(
                 "service {:?} does not use {} {:?}",
                 service.spec.name,
@@ -364,13 +364,9 @@ impl Batch {
             .services()
             .filter(|it| selected.is_none_or(|selected| selected.contains(&it.id)));
         for service in candidates {
-            let mut uses = service.spec.task.container.contents();
-            if !uses.any(|it| it.id == id && it.version != newest) {
+            let Some(changed) = with_version(service, id, newest) else {
                 continue;
-            }
-            let mut spec = service.spec.clone();
-            set_version(&mut Arc::make_mut(&mut spec.task).container, id, newest);
-            let changed = service.with_spec(spec);
+            };
             let size = proto::objects::Service::from(&changed).encoded_len();
             let is_full = actions.len() >= TRANSACTION_ACTIONS_MAX || size > free_bytes;
             if is_full && !actions.is_empty() {
@@ -382,6 +378,36 @@ impl Batch {
         }
         Self { actions, services }
     }
+}
+
+/// The service with this version of a secret or config, unless it needs no change.
+fn with_version(service: &Service, id: ContentId, version: u64) -> Option<Service> {
+    let updated = |spec: &ServiceSpec| {
+        let mut uses = spec.task.container.contents();
+        uses.any(|it| it.id == id && it.version != version)
+            .then(|| {
+                let mut spec = spec.clone();
+                set_version(&mut Arc::make_mut(&mut spec.task).container, id, version);
+                spec
+            })
+    };
+    if uses(&service.spec.task.container, id) {
+        return Some(service.with_spec(updated(&service.spec)?));
+    }
+    // Only the version that works still has the secret.
+    let previous = updated(rotating_fallback(service, id)?)?;
+    Some(Service {
+        previous_spec: Some(previous),
+        ..service.clone()
+    })
+}
+
+/// The spec that works, if it uses this secret. Versions of configs are part of a deployment instead.
+fn rotating_fallback(service: &Service, id: ContentId) -> Option<&ServiceSpec> {
+    let is_secret = matches!(id, ContentId::Secret(_));
+    service
+        .fallback()
+        .filter(|spec| is_secret && uses(&spec.task.container, id))
 }
 
 /// Updates the version in all references to a secret or config.

@@ -1,11 +1,7 @@
-//! Records the deployments of services, and decides whether they have worked.
-//!
-//! The result of the present deployment follows from the state, and the next deployment stores it. So a deployment
-//! needs no further write, which would also change the version that clients have just read.
+//! Dates the deployments of services, shows them, and checks whether a rollback can return to one.
 
 use std::sync::Arc;
 
-use orchestrator::{active_runs, has_failed, is_up_to_date};
 use store::{Action, Earlier, Object, ObjectId, State};
 use transport::authorize::Caller;
 use types::change_plan::ChangePlan;
@@ -13,39 +9,66 @@ use types::deployment::{Deployment, DeploymentView, Outcome};
 use types::image::{ImageName, Reference};
 use types::image_copies::Holders;
 use types::secret::ContentId;
-use types::service::ServiceMode;
-use types::task::RestartCondition;
-use types::update::{FailureAction, UpdateState};
-use types::{Node, Service, ServiceSpec, Task, TaskState, Timestamp};
+use types::{Node, Service, ServiceSpec, Timestamp};
 
 use crate::{ControlApi, Error, ImageOptions};
 
+/// A deployment with its stored result.
+pub(crate) struct Entry {
+    pub(crate) deployment: Deployment,
+    pub(crate) outcome: Outcome,
+    /// Whether it has failed because a user has rolled it back.
+    pub(crate) is_rejected: bool,
+}
+
+/// The earlier deployments of a service or stack, and then the present one.
+pub(crate) fn entries(earlier: &[Earlier], present: Entry) -> Vec<Entry> {
+    let later = earlier.iter().skip(1).map(|entry| &entry.deployment);
+    let pairs = earlier.iter().zip(later.chain([&present.deployment]));
+    let entries = pairs.map(|(entry, next)| Entry {
+        deployment: entry.deployment.clone(),
+        outcome: entry.outcome,
+        is_rejected: next.rejects && next.number == entry.deployment.number + 1,
+    });
+    let mut entries: Vec<Entry> = entries.collect();
+    entries.push(present);
+    entries
+}
+
+pub(crate) fn of_service(state: &State, service: &Service) -> Vec<Entry> {
+    let present = Entry {
+        deployment: service.present_deployment(),
+        outcome: service.rollout().outcome,
+        is_rejected: false,
+    };
+    entries(state.history(ObjectId::Service(service.id)), present)
+}
+
 impl ControlApi {
-    /// Gives a new deployment to each service that these actions create, or change in more than its scale.
+    /// Gives its user and time to each deployment of a service that these actions begin.
     pub(crate) fn record_deployments(&self, state: &State, actions: &mut [Action], now: Timestamp) {
         for action in actions {
-            if let Action::Create(Object::Service(service))
-            | Action::Update(Object::Service(service)) = action
-                && let Some(next) = self.next_deployment(state, service, now)
+            let (Action::Create(Object::Service(service))
+            | Action::Update(Object::Service(service))) = action
+            else {
+                continue;
+            };
+            let next = service.deployment.clone().unwrap_or_default();
+            let stored = state.service(service.id);
+            if next.created_at.is_set()
+                || stored.is_some_and(|old| old.deployment == service.deployment)
             {
-                Arc::make_mut(service).deployment = Some(next);
+                continue;
             }
+            let service = Arc::make_mut(service);
+            service.rollout = Some(service.rollout());
+            service.deployment = Some(Deployment {
+                restores: next.restores,
+                replaced: next.replaced,
+                rejects: next.rejects,
+                ..self.deployment(next.number.max(1), now)
+            });
         }
-    }
-
-    fn next_deployment(&self, state: &State, new: &Service, now: Timestamp) -> Option<Deployment> {
-        let Some(old) = state.service(new.id) else {
-            return new.deployment.is_none().then(|| self.deployment(1, now));
-        };
-        let is_recorded = new.deployment != old.deployment;
-        if is_recorded || new.spec.is_same_deployment(&old.spec) {
-            return None;
-        }
-        Some(Deployment {
-            restores: restored_number(state, new),
-            replaced: outcome_without_scaling(state, old, now),
-            ..self.deployment(old.present_deployment().number + 1, now)
-        })
     }
 
     /// A deployment by the user of this request.
@@ -59,12 +82,8 @@ impl ControlApi {
         }
     }
 
-    pub(crate) fn deployment_view(
-        &self,
-        deployment: &Deployment,
-        outcome: Outcome,
-        changes: ChangePlan,
-    ) -> DeploymentView {
+    pub(crate) fn deployment_view(&self, entry: &Entry, changes: ChangePlan) -> DeploymentView {
+        let deployment = &entry.deployment;
         let reads_audit_log = matches!(self.caller, Caller::Local | Caller::Operator);
         DeploymentView {
             number: deployment.number,
@@ -76,7 +95,8 @@ impl ControlApi {
             },
             restores: deployment.restores,
             is_automatic: deployment.is_automatic,
-            outcome,
+            outcome: entry.outcome,
+            is_rejected: entry.is_rejected,
             changes,
             trial: String::new(),
         }
@@ -122,100 +142,50 @@ fn check_holders(state: &State, name: &Reference) -> Result<(), Vec<String>> {
     Err(holders.nodes().map(Node::hostname).collect())
 }
 
-/// The deployment that has introduced the spec to which a service is rolled back.
-fn restored_number(state: &State, service: &Service) -> Option<u64> {
-    if service.update_status.as_ref()?.state != UpdateState::RollbackStarted {
-        return None;
+/// The service with an earlier spec, and warnings. Fails if its tasks would stop for some that cannot run.
+pub(crate) fn rolled_back(
+    state: &State,
+    stored: &Service,
+    earlier: ServiceSpec,
+    now: Timestamp,
+) -> Result<(Service, Vec<String>), Error> {
+    let changed = state.rolled_back(stored, earlier, now);
+    let name = &stored.spec.name;
+    if changed.open_trial().is_some() {
+        crate::service::release::check(state, Some(stored), &changed)?;
+    } else if stored.spec.needs_other_tasks(&changed.spec)
+        && let Some(obstacle) = scheduler::rollback_obstacle(state, stored, &changed.spec)
+    {
+        return Err(Error::Precondition(format!(
+            "cannot roll back service {name}, because its earlier tasks could not run: {obstacle}"
+        )));
     }
-    let is_restored = |earlier: &&Earlier| {
-        let spec = earlier.spec();
-        spec.is_some_and(|spec| spec.is_same_deployment(&service.spec))
-    };
-    let mut history = state.history(ObjectId::Service(service.id)).iter();
-    Some(history.rfind(is_restored)?.deployment.origin())
-}
-
-/// The result for the history of a service itself, where tasks that a later scaling has added do not count.
-pub(crate) fn outcome_without_scaling(state: &State, service: &Service, now: Timestamp) -> Outcome {
-    let present = outcome(state, service, now);
-    match &service.previous_spec {
-        Some(previous)
-            if present == Outcome::Unfinished
-                && matches!(previous.mode, ServiceMode::Replicated { replicas: 1.. })
-                && previous.is_same_deployment(&service.spec) =>
-        {
-            let mut unscaled = service.clone();
-            unscaled.spec.mode = previous.mode;
-            outcome(state, &unscaled, now)
-        }
-        Some(_) | None => present,
+    let older = stored
+        .spec
+        .task
+        .container
+        .secrets
+        .iter()
+        .filter_map(|present| {
+            let mut secrets = changed.spec.task.container.secrets.iter();
+            secrets.find(|secret| {
+                secret.secret_id == present.secret_id && secret.version < present.version
+            })
+        });
+    let mut warnings: Vec<String> = older
+        .map(|secret| {
+            format!(
+                "the rollback returns service {name} to version {} of secret {}",
+                secret.version, secret.secret_name
+            )
+        })
+        .collect();
+    if changed.open_trial().is_some() && changed.deployment != stored.deployment {
+        warnings.push(format!(
+            "this version of service {name} has not passed its trial, which begins again"
+        ));
     }
-}
-
-/// The result of the present deployment of a service.
-pub(crate) fn outcome(state: &State, service: &Service, now: Timestamp) -> Outcome {
-    if service.spec.schedule.is_some() {
-        // No deployment waits for its runs.
-        return Outcome::Succeeded;
-    }
-    if service.job_status.is_some() {
-        return if has_failed(state, service) {
-            Outcome::Failed
-        } else if active_runs(state, service, now) > 0 {
-            Outcome::Unfinished
-        } else {
-            Outcome::Succeeded
-        };
-    }
-    if service.trial.is_some() && service.update_status.is_none() {
-        return Outcome::Unfinished;
-    }
-    let completed = match service.update_status.as_ref().map(|status| status.state) {
-        Some(UpdateState::Paused | UpdateState::RollbackPaused) => return Outcome::Failed,
-        Some(UpdateState::Updating | UpdateState::RollbackStarted) => return Outcome::Unfinished,
-        Some(UpdateState::Completed) => Some(&service.spec.update_config),
-        Some(UpdateState::RollbackCompleted) => Some(&service.spec.rollback_config),
-        None => None,
-    };
-    if completed.is_some_and(|config| config.failure_action != FailureAction::Continue) {
-        return Outcome::Succeeded;
-    }
-    outcome_of_tasks(state, service, now)
-}
-
-/// The result of a service whose tasks no update has monitored.
-fn outcome_of_tasks(state: &State, service: &Service, now: Timestamp) -> Outcome {
-    let tasks = || state.tasks_of_service(service.id);
-    let current = tasks().filter(|task| is_up_to_date(state, service, task));
-    let current: Vec<&Arc<Task>> = current.collect();
-    let is_done = |task: &Task| {
-        task.status.state == TaskState::Complete
-            && task.spec.restart_policy.condition != RestartCondition::Any
-    };
-    let has_failures = current.iter().any(|task| {
-        let has_ended = matches!(
-            task.status.state,
-            TaskState::Complete | TaskState::Failed | TaskState::Rejected
-        );
-        has_ended && !is_done(task)
-    });
-    let is_up = |task: &Task| {
-        // A program that fails again and again also runs for a moment.
-        let has_lasted = now.since(task.status.applied_at) >= service.spec.update_config.monitor;
-        task.status.state == TaskState::Running && (has_lasted || !has_failures)
-    };
-    let up = current.iter().filter(|task| is_up(task) || is_done(task));
-    let desired = match service.spec.mode {
-        ServiceMode::Replicated { replicas } => replicas,
-        _ => tasks().filter(|task| task.is_runnable()).count() as u64,
-    };
-    if up.count() as u64 >= desired.max(u64::from(has_failures)) {
-        Outcome::Succeeded
-    } else if has_failures {
-        Outcome::Failed
-    } else {
-        Outcome::Unfinished
-    }
+    Ok((changed, warnings))
 }
 
 /// The entry with this number.

@@ -298,6 +298,8 @@ fn task(node: NodeId, container: &ConnectedContainer) -> Task {
         node_id: Some(node),
         spec: Arc::default(),
         spec_version: Version::default(),
+        routes: vec![],
+        listen_timeout: None,
         job_iteration: None,
         status: TaskStatus {
             state: TaskState::Running,

@@ -9,7 +9,7 @@ use types::{Task, TaskState};
 use crate::restart;
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, desire};
-use crate::slot::Slot;
+use crate::slot::{Slot, has_no_node};
 
 /// Time after which the old task stops even if none of its replacements runs, so that every drain ends.
 const REPLACEMENT_WAIT_MAX: Duration = Duration::from_secs(600);
@@ -40,16 +40,12 @@ pub(crate) fn finish(
     replacement: &Task,
     plan: &mut ServicePlan<'_>,
 ) -> Option<Action> {
-    let status = &replacement.status;
-    let runs = view.can_continue(replacement) && status.state == TaskState::Running;
-    // No node has the volume, the port or the resources that it needs.
-    let has_no_node = status.state < TaskState::Assigned && !status.err.is_empty();
     let first = slot
         .successors(old)
         .find(|task| task.spec.is_same_work(&replacement.spec))
         .unwrap_or(replacement);
     let latest = first.meta.created_at.plus(REPLACEMENT_WAIT_MAX);
-    if runs || has_no_node || view.now >= latest {
+    if view.runs(replacement) || has_no_node(replacement) || view.now >= latest {
         return Some(desire(old, TaskState::Shutdown));
     }
     plan.wake_slot(key, latest);

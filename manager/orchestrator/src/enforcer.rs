@@ -92,8 +92,11 @@ fn meets_constraints(state: &State, task: &Task, node: &Node) -> bool {
         // The orchestrator moves tasks of global services itself. A rejection would count as a
         // failure.
         Some(service) if service.spec.mode.is_global() => return true,
+        // The constraints of a deployment do not apply to the tasks that it has not replaced.
         Some(service) if service.side(task) == Side::Stable => {
-            &service.stable_spec().task.placement
+            let is_old = task.spec != service.spec.task;
+            let own = service.fallback().filter(|_| is_old);
+            &own.unwrap_or(service.stable_spec()).task.placement
         }
         Some(service) => &service.spec.task.placement,
         None => &task.spec.placement,

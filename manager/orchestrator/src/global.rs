@@ -1,33 +1,33 @@
 //! Global services: one task on every eligible node.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
+use types::Node;
 use types::node::{Availability, NodeState};
-use types::{Node, TaskId, Timestamp};
 
+use crate::held::Views;
 use crate::replicated::{fill, remove};
 use crate::service_context::{ServiceContext, SlotState, is_valid};
 use crate::service_plan::{ServicePlan, SlotKey};
 use crate::slot::Slot;
 use crate::supervise::supervise;
-use crate::update;
 
 /// Plans a global service.
 pub(crate) fn plan(
-    view: &ServiceContext<'_>,
+    views: Views<'_, '_>,
     mut slots: BTreeMap<SlotKey, Slot<'_>>,
-    running_since: &HashMap<TaskId, Timestamp>,
     plan: &mut ServicePlan<'_>,
 ) {
+    let view = views.deployed;
     let mut updatable = BTreeMap::new();
     for node in view.state.nodes() {
         let key = SlotKey::Node(node.id);
         let slot = slots.remove(&key).unwrap_or_default();
         match eligibility(view, node) {
             Eligibility::Unfit => stop(view, &slot, plan),
-            Eligibility::Paused => supervise(view, key, &slot, false, plan),
+            Eligibility::Paused => supervise(views.of(&slot), key, &slot, false, plan),
             Eligibility::Fit if view.slot_state(&slot) == SlotState::Vacant => {
-                fill(view, key, &slot, plan);
+                fill(views.of(&slot), key, &slot, plan);
             }
             Eligibility::Fit => {
                 updatable.insert(key, slot);
@@ -42,14 +42,7 @@ pub(crate) fn plan(
         }
     }
 
-    let step = update::plan(view, &updatable, running_since, plan);
-    for (key, slot) in &updatable {
-        if step.begins.contains(key) {
-            update::begin(view, *key, slot, plan);
-        } else {
-            supervise(view, *key, slot, true, plan);
-        }
-    }
+    views.plan(&updatable, plan);
 }
 
 /// Eligibility of a node for the service's tasks, as in Swarm.

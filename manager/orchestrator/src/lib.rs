@@ -7,7 +7,8 @@
 //!   plans one service at a time ([`reconcile`](orchestrator)). First it determines the slots
 //!   (`replicated`, `global`, `job`). Then it processes each slot, either as part of an update (`update`)
 //!   or by checking its current task (`supervise`).
-//!   A `trial` does that for each of its two sides.
+//!   The slots of a paused update, and both sides of a `trial`, are only kept running (`held`).
+//! * [`Results`] stores whether deployments without an update have worked.
 //! * [`Autoscaler`] sets the number of replicas from the load that nodes report.
 //! * [`JobStarter`] starts the runs of scheduled jobs.
 //! * [`Enforcer`] rejects tasks whose node no longer meets their requirements.
@@ -44,6 +45,7 @@ mod drain;
 mod enforcer;
 mod error_rates;
 mod global;
+mod held;
 mod job;
 mod job_starter;
 mod moving;
@@ -51,6 +53,7 @@ mod orchestrator;
 mod reaper;
 mod replicated;
 mod restart;
+mod results;
 mod revision;
 mod service_context;
 mod service_plan;
@@ -74,6 +77,7 @@ pub use job::{active_runs, has_failed, next_run};
 pub use job_starter::JobStarter;
 pub use orchestrator::Orchestrator;
 pub use reaper::Reaper;
+pub use results::Results;
 pub use revision::is_up_to_date;
 pub use stacks::StackReaper;
 pub use versions::VersionReaper;

@@ -1,21 +1,22 @@
 //! The orchestrator's control loop: marks changed services, and plans each of them based on the
 //! state.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use store::{
     Action, Change, Object, Plan, PlanContext, Planner, State, TASKS_PER_PLAN,
     without_delaying_raft,
 };
 use types::service::ServiceMode;
-use types::update::UpdateState;
 use types::volume_move::MovePhase;
-use types::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
+use types::{Node, NodeId, Service, ServiceId, Task, TaskState, Timestamp, Version};
 
 use crate::batch;
+use crate::held::{self, Views};
 use crate::service_context::{ServiceContext, SlotState, is_misplaced, is_valid};
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::supervise::supervise;
+use crate::update::RunningSince;
 use crate::work_queue::{Scope, WorkQueue};
 use crate::{global, job, replicated, slot, trial, update};
 
@@ -37,8 +38,7 @@ pub struct Orchestrator {
     unchecked: BTreeSet<ServiceId>,
     /// Services of the last plan.
     planned: Vec<ServiceId>,
-    /// Time at which tasks began to run, if a later status has replaced it.
-    running_since: HashMap<TaskId, Timestamp>,
+    running_since: RunningSince,
 }
 
 impl Planner for Orchestrator {
@@ -181,23 +181,14 @@ impl Orchestrator {
             }
         }
         for (id, key) in std::mem::take(&mut self.advanced) {
-            let status = state
+            if state
                 .service(id)
-                .and_then(|service| service.update_status.as_ref());
-            match status.map(|status| status.state) {
-                Some(UpdateState::Updating | UpdateState::RollbackStarted) => {
-                    self.queue.mark_service(id);
-                }
-                // The slot may contain an old and a new task. The old one can stop now.
-                Some(UpdateState::Paused | UpdateState::RollbackPaused) => {
-                    self.queue.mark_slot(id, key);
-                }
-                Some(UpdateState::Completed | UpdateState::RollbackCompleted) | None => {
-                    // So may one with a task on a drained node.
-                    if has_several(state, id, key) {
-                        self.queue.mark_slot(id, key);
-                    }
-                }
+                .is_some_and(|service| service.is_changing())
+            {
+                self.queue.mark_service(id);
+            } else if has_several(state, id, key) {
+                // A task on a drained node can stop now.
+                self.queue.mark_slot(id, key);
             }
         }
     }
@@ -216,14 +207,26 @@ impl Orchestrator {
             .collect();
         let view = ServiceContext::new(state, service, &tasks, now);
         if let Some(trial) = service.trial {
-            return trial::plan(&view, trial, &tasks, plan);
+            return trial::plan(&view, trial, &tasks, &self.running_since, plan);
         }
+        let working = (service.is_paused() && service.fallback().is_some())
+            .then(|| update::usable_previous(state, service).ok())
+            .flatten()
+            .map(|spec| {
+                let index = service.spec_version.index.saturating_sub(1);
+                held::working_side(service, spec, Version { index }, &tasks)
+            });
+        let working = working
+            .as_ref()
+            .map(|side| ServiceContext::new(state, side, &tasks, now));
+        let views = Views {
+            held: working.as_ref().unwrap_or(&view),
+            ..Views::single(&view, &self.running_since)
+        };
         let slots = slot::group(&tasks);
         match service.spec.mode {
-            ServiceMode::Replicated { replicas } => {
-                replicated::plan(&view, replicas, slots, &self.running_since, plan);
-            }
-            ServiceMode::Global {} => global::plan(&view, slots, &self.running_since, plan),
+            ServiceMode::Replicated { replicas } => replicated::plan(views, replicas, slots, plan),
+            ServiceMode::Global {} => global::plan(views, slots, plan),
             ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob {} => {
                 job::plan(state, service, &tasks, now, plan);
             }
@@ -328,11 +331,9 @@ fn supervise_slots(
     now: Timestamp,
     plan: &mut ServicePlan<'_>,
 ) -> bool {
-    let update_state = service.update_status.as_ref().map(|status| status.state);
     let mode = service.spec.mode;
     // The end of a task lets a job start the next one.
-    if mode.is_global() || mode.is_job() || update::is_open(update_state) || service.trial.is_some()
-    {
+    if mode.is_global() || mode.is_job() || service.is_changing() {
         return false;
     }
     let numbers = keys.iter().filter_map(|key| match key {

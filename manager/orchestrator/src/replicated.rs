@@ -3,43 +3,36 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
-use types::{NodeId, Task, TaskId, TaskState, Timestamp};
+use types::deployment::Working;
+use types::{NodeId, Task, TaskState};
 
+use crate::held::Views;
 use crate::service_context::{ServiceContext, SlotState};
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::Slot;
-use crate::supervise::supervise;
-use crate::update;
 
 /// Maximum number of slots to create in a plan. The next plan follows at once.
 const SLOTS_MADE_MAX: usize = 10_000;
 
 /// Plans a replicated service.
 pub(crate) fn plan(
-    view: &ServiceContext<'_>,
+    views: Views<'_, '_>,
     replicas: u64,
     slots: BTreeMap<SlotKey, Slot<'_>>,
-    running_since: &HashMap<TaskId, Timestamp>,
     plan: &mut ServicePlan<'_>,
 ) {
-    let filled = resize(view, replicas, slots, plan);
-    let step = update::plan(view, &filled, running_since, plan);
-    for (key, slot) in &filled {
-        if step.begins.contains(key) {
-            update::begin(view, *key, slot, plan);
-        } else {
-            supervise(view, *key, slot, true, plan);
-        }
-    }
+    let filled = resize(views, replicas, slots, plan);
+    views.plan(&filled, plan);
 }
 
 /// Fills and removes slots. Returns those that remain of the present ones.
 pub(crate) fn resize<'s>(
-    view: &ServiceContext<'_>,
+    views: Views<'_, '_>,
     replicas: u64,
     slots: BTreeMap<SlotKey, Slot<'s>>,
     plan: &mut ServicePlan<'_>,
 ) -> BTreeMap<SlotKey, Slot<'s>> {
+    let view = views.held;
     let (mut filled, mut vacant): (BTreeMap<_, _>, BTreeMap<_, _>) = slots
         .into_iter()
         .partition(|(_, slot)| view.slot_state(slot) != SlotState::Vacant);
@@ -55,7 +48,7 @@ pub(crate) fn resize<'s>(
         let missing = replicas - filled.len();
         for key in lowest_free(&filled, missing.min(SLOTS_MADE_MAX)) {
             let history = vacant.remove(&key).unwrap_or_default();
-            fill(view, key, &history, plan);
+            fill(views.of(&history), key, &history, plan);
         }
         if missing > SLOTS_MADE_MAX {
             // New tasks only trigger plans of their own slots.
@@ -110,7 +103,7 @@ fn lowest_free<'a>(
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Worth {
     NotRunning,
-    /// It runs only a spec that is being rolled back.
+    /// It runs only a spec that has failed or is being rolled back.
     Rejected,
     Running,
 }
@@ -118,7 +111,7 @@ enum Worth {
 fn worth(view: &ServiceContext<'_>, task: &Task) -> Worth {
     if task.status.state != TaskState::Running {
         Worth::NotRunning
-    } else if view.is_rolling_back() && view.is_dirty(task) {
+    } else if (view.is_rolling_back() || view.working == Working::Spec) && view.is_dirty(task) {
         Worth::Rejected
     } else {
         Worth::Running

@@ -46,7 +46,13 @@ impl Revision {
             revision
                 .versions
                 .entry(task.spec_version)
-                .or_insert_with(|| compare(&task.spec, requested));
+                .or_insert_with(|| {
+                    if service.other_routes(task).is_empty() {
+                        compare(&task.spec, requested)
+                    } else {
+                        SpecDiff::Other
+                    }
+                });
             revision.has_port_changes |=
                 !task.status.state.is_terminal() && revision.has_other_ports(task);
         }
@@ -84,11 +90,6 @@ impl Revision {
             }
             Some(SpecDiff::Other) | None => true,
         }
-    }
-
-    /// True if the task was created with exactly the current spec version.
-    pub(crate) fn is_current(&self, task: &Task) -> bool {
-        task.spec_version == self.current
     }
 
     /// True if `node` meets the service's constraints.

@@ -1,6 +1,7 @@
 //! A service with its spec, nodes and tasks at a certain time.
 
 use store::{Action, State};
+use types::deployment::Working;
 use types::node::{Availability, NodeState};
 use types::update::{UpdateConfig, UpdateOrder, UpdateState};
 use types::{Node, Service, Task, TaskState, Timestamp};
@@ -8,13 +9,14 @@ use types::{Node, Service, Task, TaskState, Timestamp};
 use crate::restart;
 use crate::revision::Revision;
 use crate::service_plan::{TaskTemplate, desire};
-use crate::slot::{Slot, has_ended, has_ended_on_its_own};
+use crate::slot::{Slot, has_ended, has_ended_badly, has_ended_on_its_own};
 
 /// A service with everything that is needed to evaluate its tasks.
 pub(crate) struct ServiceContext<'s> {
     pub(crate) state: &'s State,
     pub(crate) service: &'s Service,
     pub(crate) revision: Revision,
+    pub(crate) working: Working,
     pub(crate) now: Timestamp,
     /// The reason why updates and first starts wait for another service.
     pub(crate) unmet_dependency: Option<String>,
@@ -44,6 +46,7 @@ impl<'s> ServiceContext<'s> {
             state,
             service,
             revision: Revision::new(service, tasks.iter().copied()),
+            working: service.rollout().working,
             now,
             unmet_dependency: state.unmet_dependency(service),
         }
@@ -57,9 +60,12 @@ impl<'s> ServiceContext<'s> {
     }
 
     /// The spec for the replacement of a task. An outdated task is replaced with its own spec, because only
-    /// the update may use the new one.
+    /// the update may use the new one. A version that has failed gives way to the one that works.
     pub(crate) fn template_like(&self, task: &Task) -> TaskTemplate {
-        if self.is_dirty(task) {
+        let gives_way = self.working == Working::Spec
+            && (self.service.is_paused() || has_ended_badly(task))
+            && self.is_foreign(task);
+        if self.is_dirty(task) && !gives_way {
             TaskTemplate::of_task(task)
         } else {
             self.task_template()
@@ -72,6 +78,16 @@ impl<'s> ServiceContext<'s> {
 
     pub(crate) fn is_dirty(&self, task: &Task) -> bool {
         self.revision.is_dirty(task, || self.node_of(task))
+    }
+
+    /// True if the task is of another version, and does not only lack a restart or a new secret.
+    pub(crate) fn is_foreign(&self, task: &Task) -> bool {
+        self.is_dirty(task) && !task.spec.is_only_behind(&self.service.spec.task)
+    }
+
+    /// True if the task runs, and can continue to do so.
+    pub(crate) fn runs(&self, task: &Task) -> bool {
+        task.status.state == TaskState::Running && self.can_continue(task)
     }
 
     /// True if the task's node is drained, down or removed, or lost its daemon before the task started.
@@ -150,6 +166,19 @@ impl<'s> ServiceContext<'s> {
         self.unmet_dependency.clone().or(trial)
     }
 
+    /// Whether restarts wait for another service, regardless of a trial of this one.
+    pub(crate) fn restart_obstacle(&self) -> bool {
+        let followed = self
+            .service
+            .spec
+            .depends_on
+            .iter()
+            .filter(|other| other.restart);
+        let mut followed = followed.filter_map(|other| self.state.service_by_name(&other.service));
+        self.unmet_dependency.is_some()
+            || followed.any(|other| self.state.trial_before(other).is_some())
+    }
+
     /// Stops a task. One that waits for another service leaves no history, so that its successor waits too.
     pub(crate) fn cancel(&self, slot: &Slot<'_>, task: &Task) -> Action {
         if self.awaits_dependency(slot) && !has_ended_on_its_own(task) {
@@ -180,6 +209,14 @@ impl<'s> ServiceContext<'s> {
         }
     }
 
+    /// Maximum number of slots that are replaced at the same time.
+    pub(crate) fn parallelism(&self) -> usize {
+        match self.update_config().parallelism {
+            0 => usize::MAX,
+            limit => usize::try_from(limit).unwrap_or(usize::MAX),
+        }
+    }
+
     pub(crate) fn is_rolling_back(&self) -> bool {
         self.service.update_status.as_ref().is_some_and(|status| {
             matches!(
@@ -191,6 +228,15 @@ impl<'s> ServiceContext<'s> {
 
     pub(crate) fn starts_new_first(&self) -> bool {
         self.update_config().order == UpdateOrder::StartFirst
+    }
+
+    /// Whether this old task runs until its successor does. A restart or a new secret is not proven to work, so it
+    /// follows the order of updates also during a rollback.
+    pub(crate) fn awaits_successor(&self, old: &Task) -> bool {
+        let spec = &self.service.spec;
+        self.starts_new_first()
+            || spec.update_config.order == UpdateOrder::StartFirst
+                && old.spec.is_only_behind(&spec.task)
     }
 }
 

@@ -1,10 +1,13 @@
 //! A service's plan while it is being built.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use store::Action;
+use types::deployment::Working;
 use types::feature_level::SERVICE_LABELS_LEVEL;
 use types::id::RandomSource;
+use types::route::Route;
 use types::{
     Labels, NodeId, Service, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version,
 };
@@ -33,6 +36,8 @@ pub(crate) struct TaskTemplate {
     spec: Arc<TaskSpec>,
     spec_version: Version,
     service_labels: Labels,
+    routes: Vec<Route>,
+    listen_timeout: Option<Duration>,
     /// Without it, the scheduler selects the node for a numbered slot.
     node: Option<NodeId>,
 }
@@ -45,7 +50,15 @@ impl TaskTemplate {
         let needs_labels = !spec.labels.is_empty()
             && feature_level >= SERVICE_LABELS_LEVEL
             && spec.task.may_use_service_labels();
+        let routes = spec.routes();
+        let is_deployed = match service.rollout().working {
+            Working::Neither => service.is_changing(),
+            Working::Previous => true,
+            Working::Spec => false,
+        };
         Self {
+            listen_timeout: (is_deployed && !routes.is_empty()).then(|| spec.listen_timeout()),
+            routes,
             spec: spec.task.clone(),
             spec_version: service.spec_version,
             node: None,
@@ -63,6 +76,8 @@ impl TaskTemplate {
             spec: task.spec.clone(),
             spec_version: task.spec_version,
             service_labels: task.service_labels.clone(),
+            routes: task.routes.clone(),
+            listen_timeout: None,
             node: None,
         }
     }
@@ -142,6 +157,8 @@ impl<'a> ServicePlan<'a> {
             spec: template.spec,
             spec_version: template.spec_version,
             service_labels: template.service_labels,
+            routes: template.routes,
+            listen_timeout: template.listen_timeout,
             status: TaskStatus {
                 state: TaskState::New,
                 timestamp: now,

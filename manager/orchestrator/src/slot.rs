@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use types::task::RestartCondition;
 use types::{Task, TaskState};
 
 use crate::service_plan::SlotKey;
@@ -64,4 +65,17 @@ pub(crate) fn has_ended_on_its_own(task: &Task) -> bool {
         task.status.state,
         TaskState::Complete | TaskState::Failed | TaskState::Rejected
     )
+}
+
+/// True if the task has ended although it should still run, and not because its machine has restarted.
+pub(crate) fn has_ended_badly(task: &Task) -> bool {
+    let may_complete = task.spec.restart_policy.condition != RestartCondition::Any;
+    has_ended_on_its_own(task)
+        && !(task.status.state == TaskState::Complete && may_complete)
+        && !task.was_lost()
+}
+
+/// True if no node has the volume, the port or the resources that the task needs.
+pub(crate) fn has_no_node(task: &Task) -> bool {
+    task.status.state < TaskState::Assigned && !task.status.err.is_empty()
 }

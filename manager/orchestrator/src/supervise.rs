@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use store::Action;
+use types::deployment::Working;
 use types::{Task, TaskState};
 
 use crate::service_context::ServiceContext;
@@ -32,10 +33,14 @@ pub(crate) fn supervise(
     let (draining, live): (Vec<_>, Vec<_>) = slot.live().partition(|task| view.is_draining(task));
     let needs_stand_in = |task: &&Task| unreachable::needs_stand_in(view, task);
     let (absent, live): (Vec<_>, Vec<_>) = live.into_iter().partition(needs_stand_in);
-    // An outdated task that does not run is no replacement for a current one.
+    // An outdated task that does not run is no replacement for a current one. Nor is another version needed beside
+    // a task of the one that works, even if that still lacks a new secret.
     let current = absent.iter().rfind(|task| !view.is_dirty(task));
+    let works = |task: &&Task| view.runs(task) && !view.is_foreign(task);
+    let is_served = view.working == Working::Spec && live.iter().any(works);
     let (useless, live): (Vec<_>, Vec<_>) = live.into_iter().partition(|task| {
         current.is_some() && view.is_dirty(task) && task.status.state != TaskState::Running
+            || is_served && view.is_foreign(task)
     });
     plan.add(useless.iter().map(|task| view.cancel(slot, task)).collect());
     let Some(kept) = best(view, &live) else {
@@ -100,8 +105,7 @@ fn is_superfluous(view: &ServiceContext<'_>, other: &Task, kept: &Task) -> bool 
             && other.meta.created_at > kept.meta.created_at
             && other.status.state == TaskState::Running;
     }
-    let successor_runs = view.can_continue(kept) && kept.status.state == TaskState::Running;
-    successor_runs || !view.starts_new_first()
+    view.runs(kept) || !view.awaits_successor(other)
 }
 
 /// Stops a task that has ended or lost its node, and creates a replacement if the restart policy

@@ -6,17 +6,17 @@ mod steps;
 
 use std::collections::BTreeMap;
 
-use types::rebalance::Rebalancing;
-use types::task::CONTAINER_MISSING;
+use types::deployment::Rollout;
 use types::trial::{Side, Trial, TrialState, Verdict};
-use types::update::{UpdateState, UpdateStatus};
-use types::{Service, Task, TaskState, Timestamp};
+use types::update::{UpdateOrder, UpdateState, UpdateStatus};
+use types::{Service, Task, TaskState, Timestamp, Version};
 
 use self::steps::Candidates;
+use crate::held::{self, Views};
 use crate::service_context::{ServiceContext, SlotState};
 use crate::service_plan::{ServicePlan, SlotKey, desire};
-use crate::slot::{self, Slot};
-use crate::supervise::supervise;
+use crate::slot::{self, Slot, has_ended_badly};
+use crate::update::RunningSince;
 use crate::{replicated, update};
 
 type Slots<'s> = BTreeMap<SlotKey, Slot<'s>>;
@@ -26,6 +26,7 @@ pub(crate) fn plan(
     view: &ServiceContext<'_>,
     trial: Trial,
     tasks: &[&Task],
+    running_since: &RunningSince,
     plan: &mut ServicePlan<'_>,
 ) {
     let [stable, candidates, withdrawn] =
@@ -41,11 +42,23 @@ pub(crate) fn plan(
     if !trial.is_open() {
         return end(view, trial, &slot::group(&stable), &candidates, plan);
     }
+    if trial.first_stable_version != Version::default() {
+        // Once the former stable tasks are stopping, the present ones can use their spec versions.
+        plan.service = plan.groups.is_empty().then(|| Service {
+            trial: Some(Trial {
+                first_stable_version: Version::default(),
+                ..trial
+            }),
+            ..view.service.clone()
+        });
+        return;
+    }
     let replicas = view.service.spec.mode.replicas().unwrap_or_default();
-    let keys = plan_stable(view, trial, replicas, &stable, plan);
+    let keys = plan_stable(view, trial, &stable, running_since, plan);
     let steps = view.service.spec.update_steps();
     let wanted = steps::candidates(trial, &steps, replicas);
-    let candidates = plan_candidates(view, trial, keys, wanted, candidates, plan);
+    let candidates = fill_candidates(view, trial, keys, wanted, candidates, plan);
+    keep_candidates(view, &candidates, running_since, plan);
     if trial.state == TrialState::Paused {
         return;
     }
@@ -76,8 +89,7 @@ pub(crate) fn plan(
     if next != trial || status != view.service.update_status {
         plan.service = Some(Service {
             trial: Some(next),
-            update_status: status,
-            ..view.service.clone()
+            ..view.service.clone().with_status(status)
         });
     }
 }
@@ -149,26 +161,43 @@ fn verdict(view: &ServiceContext<'_>, trial: Trial) -> Option<Verdict> {
 fn plan_stable(
     view: &ServiceContext<'_>,
     trial: Trial,
-    replicas: u64,
     tasks: &[&Task],
+    running_since: &RunningSince,
     plan: &mut ServicePlan<'_>,
 ) -> Vec<SlotKey> {
-    let service = Service {
-        spec: view.service.stable_spec().clone(),
-        spec_version: trial.stable_version,
-        rebalancing: Rebalancing::default(),
-        ..view.service.clone()
-    };
+    let replicas = view.service.spec.mode.replicas().unwrap_or_default();
+    let spec = view.service.stable_spec().clone();
+    let service = held::working_side(view.service, spec, trial.stable_version, tasks);
     let view = ServiceContext::new(view.state, &service, tasks, view.now);
-    let filled = replicated::resize(&view, replicas, slot::group(tasks), plan);
-    for (key, slot) in &filled {
-        supervise(&view, *key, slot, true, plan);
-    }
+    let views = Views::single(&view, running_since);
+    let filled = replicated::resize(views, replicas, slot::group(tasks), plan);
+    views.keep(&filled, plan);
     filled.into_keys().collect()
 }
 
-/// Keeps a candidate in the lowest of these slots, and removes the others. Returns the slots that need one.
-fn plan_candidates<'s>(
+/// Keeps the candidates running. One that lacks a restart or a new secret serves its share until its successor runs.
+fn keep_candidates(
+    view: &ServiceContext<'_>,
+    slots: &Slots<'_>,
+    running_since: &RunningSince,
+    plan: &mut ServicePlan<'_>,
+) {
+    let mut live = slots.clone();
+    live.retain(|_, slot| view.slot_state(slot) == SlotState::Live);
+    let tasks: Vec<&Task> = live.values().flat_map(|slot| slot.tasks.clone()).collect();
+    let mut service = view.service.clone();
+    if tasks
+        .iter()
+        .any(|task| task.is_runnable() && view.is_dirty(task))
+    {
+        service.spec.update_config.order = UpdateOrder::StartFirst;
+    }
+    let view = ServiceContext::new(view.state, &service, &tasks, view.now);
+    Views::single(&view, running_since).keep(&live, plan);
+}
+
+/// Starts a candidate in the lowest of these slots, and removes the others. Returns the slots that need one.
+fn fill_candidates<'s>(
     view: &ServiceContext<'_>,
     trial: Trial,
     mut keys: Vec<SlotKey>,
@@ -182,7 +211,7 @@ fn plan_candidates<'s>(
     for key in keys.into_iter().take(wanted) {
         let slot = present.remove(&key).unwrap_or_default();
         match view.slot_state(&slot) {
-            SlotState::Live => supervise(view, key, &slot, true, plan),
+            SlotState::Live => {}
             SlotState::Dead if given_up(view, trial, &slot).is_some() => {}
             SlotState::Dead | SlotState::Vacant => replicated::fill(view, key, &slot, plan),
         }
@@ -196,7 +225,7 @@ fn plan_candidates<'s>(
 
 /// Whether the end of a task says something about its spec, and no promotion has accepted it.
 fn counts(trial: Trial, task: &Task) -> bool {
-    task.status.applied_at >= trial.resumed_at && !task.status.err.contains(CONTAINER_MISSING)
+    task.status.applied_at >= trial.resumed_at && !task.was_lost()
 }
 
 /// The last candidate of a slot, if its restart policy allows no other.
@@ -207,13 +236,12 @@ fn given_up<'s>(view: &ServiceContext<'_>, trial: Trial, slot: &Slot<'s>) -> Opt
 
 fn failure<'s>(trial: Trial, slot: &Slot<'s>) -> Option<&'s Task> {
     let mut tasks = slot.tasks.iter().copied();
-    tasks.find(|task| update::has_ended_badly(task) && counts(trial, task))
+    tasks.find(|task| has_ended_badly(task) && counts(trial, task))
 }
 
 fn runs(view: &ServiceContext<'_>, slot: &Slot<'_>) -> bool {
     slot.live().any(|task| {
-        task.status.state == TaskState::Running
-            && view.can_continue(task)
+        view.runs(task)
             && view
                 .node_of(task)
                 .is_some_and(|node| !node.status.is_unreachable)
@@ -246,16 +274,19 @@ fn end(
     candidates: &Slots<'_>,
     plan: &mut ServicePlan<'_>,
 ) {
-    for (key, slot) in candidates {
-        let replaced = stable.get(key).into_iter().flat_map(Slot::live);
-        let stops: Vec<_> = replaced
-            .map(|task| desire(task, TaskState::Shutdown))
-            .collect();
-        if runs(view, slot) {
-            plan.add(stops);
-        } else if !stops.is_empty() {
+    // No visitor returns to the stable tasks, even if a candidate is missing.
+    let has_switched = trial.share == 100 && candidates.values().any(|slot| runs(view, slot));
+    for (key, replaced) in stable {
+        let stops = replaced
+            .live()
+            .map(|task| desire(task, TaskState::Shutdown));
+        let stops: Vec<_> = stops.collect();
+        match candidates.get(key) {
+            _ if has_switched => plan.add(stops),
+            Some(slot) if runs(view, slot) => plan.add(stops),
             // The rolling update replaces the task of this slot, within its parallelism.
-            plan.add(replicated::remove(slot));
+            Some(slot) if !stops.is_empty() => plan.add(replicated::remove(slot)),
+            Some(_) | None => {}
         }
     }
     if !plan.groups.is_empty() {
@@ -263,9 +294,12 @@ fn end(
     }
     if trial.state == TrialState::Passed {
         // With a new start time, the failures that the trial has tolerated do not count again.
-        update::open(view, plan);
+        update::open(view, stable, plan);
     }
-    plan.service
-        .get_or_insert_with(|| view.service.clone())
-        .trial = None;
+    let service = plan.service.get_or_insert_with(|| view.service.clone());
+    service.rollout = Some(Rollout {
+        has_taken_over: has_switched || service.rollout().has_taken_over,
+        ..service.rollout()
+    });
+    service.trial = None;
 }

@@ -18,6 +18,7 @@ mod order;
 mod pass;
 mod queue;
 mod rebalance;
+mod rollback;
 mod scheduler;
 mod spread;
 mod volumes;
@@ -27,5 +28,6 @@ mod fixture;
 
 pub use moves::{MoveRequest, VolumeMover, cancel_move, movable_volumes, plan_move};
 pub use rebalance::{Rebalancer, expected_moves, rebalancing_obstacle};
+pub use rollback::rollback_obstacle;
 pub use scheduler::Scheduler;
 pub use volumes::{named_volumes, needed_volumes};

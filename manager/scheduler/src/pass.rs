@@ -65,7 +65,9 @@ impl<'a> Pass<'a> {
         let mut requirements = Requirements::new(first.service_id, &first.spec, &first.host_ports)
             .trusting(keys, &first.spec);
         let before = self.claims.len();
-        let reason = if let Some(node) = key.node {
+        let reason = if let Some(reason) = self.volumes.awaited_user(first) {
+            Some(reason)
+        } else if let Some(node) = key.node {
             self.confirm(first, node, &requirements)
         } else {
             let with_volumes = self.volumes.nodes_for(first);

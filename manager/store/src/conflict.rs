@@ -34,6 +34,15 @@ impl State {
     /// Checks whether a service with this spec can be stored. Its networks must exist, and its
     /// ports and routes must not belong to another service.
     pub fn check_service(&self, id: types::ServiceId, spec: &ServiceSpec) -> Refused {
+        self.check_networks_and_ports(id, spec)?;
+        self.check_routes(id, spec)
+    }
+
+    pub(crate) fn check_networks_and_ports(
+        &self,
+        id: types::ServiceId,
+        spec: &ServiceSpec,
+    ) -> Refused {
         for attachment in &spec.task.networks {
             let target = &attachment.target;
             let exists = match target {
@@ -54,7 +63,7 @@ impl State {
         for port in &spec.endpoint.ports {
             self.check_port(id, port)?;
         }
-        self.check_routes(id, spec)
+        Ok(())
     }
 
     /// The ingress network, which implements the routing mesh.

@@ -3,10 +3,10 @@
 //! A transaction only contains the present deployment. Each manager moves the one before it into the history when it
 //! applies the transaction, so that the size of a write does not depend on the history.
 
-use types::deployment::{DEPLOYMENTS_MAX, Deployment, Outcome};
+use types::deployment::{DEPLOYMENTS_MAX, Deployment, Outcome, Working};
 use types::image::{ImageName, Reference};
 use types::secret::ContentId;
-use types::{Service, Stack, Text, Timestamp};
+use types::{Service, ServiceSpec, Stack, Text, Timestamp};
 
 use crate::earlier::Earlier;
 use crate::{Object, ObjectId, State};
@@ -24,6 +24,54 @@ impl State {
             Some(history) => history,
             None => &[],
         }
+    }
+
+    /// The service after a user has asked for an earlier spec.
+    ///
+    /// If that is the deployment before the one in progress, the changes that both sides have received since then
+    /// stay. A version that has not passed its trial gets another one.
+    pub fn rolled_back(&self, service: &Service, earlier: ServiceSpec, now: Timestamp) -> Service {
+        let history = self.history(ObjectId::Service(service.id)).iter();
+        let history: Vec<_> = history
+            .filter_map(|entry| Some((entry, entry.spec()?)))
+            .collect();
+        let is_previous = service.previous_spec.as_ref() == Some(&earlier);
+        let previous_number = service.rollout().previous_number;
+        let mut entries = history.iter();
+        let same = entries.rfind(|(_, spec)| spec.is_same_deployment(&earlier));
+        let mut origin = same.map(|(entry, _)| entry.deployment.origin());
+        let mut changed = if let Some(working) = service.fallback()
+            && (is_previous || origin == Some(previous_number))
+        {
+            origin = Some(previous_number).filter(|number| *number > 0);
+            service.rolled_back(working.clone(), now)
+        } else {
+            // A rollback that was undone says nothing against its version.
+            let verdict = history.iter().rfind(|(entry, spec)| {
+                spec.is_same_release(&earlier)
+                    && (entry.outcome == Outcome::Succeeded || entry.deployment.restores.is_none())
+            });
+            let is_untried = verdict.is_some_and(|(entry, _)| match entry.outcome {
+                Outcome::Succeeded => false,
+                Outcome::Unfinished => !is_previous,
+                Outcome::Failed => true,
+            });
+            let tried = is_untried.then(|| service.with_spec(earlier.clone()));
+            let tried = tried.filter(|tried| tried.open_trial().is_some());
+            let mut changed = tried.unwrap_or_else(|| service.rolled_back(earlier, now));
+            let has_worked = verdict.is_some_and(|(entry, _)| entry.outcome == Outcome::Succeeded);
+            if let Some(rollout) = &mut changed.rollout {
+                rollout.has_taken_over = has_worked && rollout.working == Working::Previous;
+            }
+            changed
+        };
+        let number = service.present_deployment().number;
+        if let Some(next) = changed.deployment.as_mut()
+            && next.number > number
+        {
+            next.restores = origin;
+        }
+        changed
     }
 
     /// Those of [`Self::kept_images`] of which nodes keep copies, see

@@ -73,6 +73,11 @@ impl State {
         }
     }
 
+    /// Frees the routes of a service until its next write. It is for drafts, which work on a copy of the state.
+    pub fn release_routes(&mut self, service: &Service) {
+        self.routes.remove(service);
+    }
+
     /// All routes, ordered by host and path.
     pub fn routes(&self) -> impl Iterator<Item = (&Route, &Arc<Service>)> {
         self.routes_from(String::new())

@@ -1,6 +1,7 @@
 //! Transactions, their actions and their results.
 
 use types::autoscale::Scaling;
+use types::deployment::Rollout;
 use types::network::{Endpoint, NetworkAttachment, PublishedPort};
 use types::node::{ManagerStatus, NodeDescription, NodeStatus};
 use types::{NetworkId, NodeId, ServiceId, TaskId, TaskState, TaskStatus, Timestamp, Version};
@@ -105,6 +106,13 @@ pub enum Action {
         service: ServiceId,
         replicas: u64,
         scaling: Scaling,
+    },
+    /// Stores the state of a deployment. Ignored unless the service has this version. The version stays, because
+    /// clients that have just read it would otherwise be refused.
+    Rollout {
+        service: ServiceId,
+        version: Version,
+        rollout: Rollout,
     },
     /// Updates the state of a node as observed by the dispatcher.
     NodeStatus {

@@ -10,7 +10,7 @@ use crate::dispatcher;
 
 messages! {
     required TaskEndpoint = dispatcher::TaskEndpoint {
-        slot, name, hostname, attachments, serving, weight, is_candidate;
+        slot, name, hostname, attachments, serving, weight, is_candidate, other_routes;
         task = task_id, service = service_id, node = node_id
     }
     required ServiceEndpoint = dispatcher::ServiceEndpoint {

@@ -31,10 +31,11 @@ enums! {
 messages! {
     required Service = objects::Service {
         id, meta, spec, spec_version, previous_spec, update_status, endpoint, registry_auth,
-        trace, job_status, deployment, trial, scaling, rebalancing,
+        trace, job_status, deployment, trial, scaling, rebalancing, rollout,
     }
     required Trial = objects::Trial {
         state, passed_steps, share, reached_at, resumed_at, stable_version, withdrawn_version, requests,
+        first_stable_version,
     }
     required Scaling = objects::Scaling { since, reason, problem }
     omitted Rebalancing = objects::Rebalancing { is_requested, moves, error, rests_until }

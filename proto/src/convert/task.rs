@@ -22,7 +22,7 @@ enums! {
 messages! {
     required Task = objects::Task {
         id, meta, service_id, service_name, slot, node_id, spec, spec_version, status,
-        desired_state, attachments, host_ports, service_labels, job_iteration,
+        desired_state, attachments, host_ports, service_labels, job_iteration, routes, listen_timeout,
     }
     default TaskStatus = objects::TaskStatus {
         state, timestamp, message, err, container_status, applied_at,
@@ -68,5 +68,5 @@ macro_rules! without_spec {
 }
 without_spec! {
     id, meta, service_id, service_name, slot, node_id, spec_version, status, desired_state,
-    attachments, host_ports, service_labels, job_iteration,
+    attachments, host_ports, service_labels, job_iteration, routes, listen_timeout,
 }

@@ -778,6 +778,9 @@ pub struct DeploymentView {
     /// Step and share of its open trials.
     #[prost(string, tag = "8")]
     pub trial: ::prost::alloc::string::String,
+    /// Whether it has failed because a user has rolled it back.
+    #[prost(bool, tag = "9")]
+    pub is_rejected: bool,
 }
 /// The reason why an object was rejected.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

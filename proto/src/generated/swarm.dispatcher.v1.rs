@@ -537,6 +537,9 @@ pub struct TaskEndpoint {
     pub weight: u32,
     #[prost(bool, tag = "10")]
     pub is_candidate: bool,
+    /// Routes of the service for which this task has another port or protocol.
+    #[prost(string, repeated, tag = "11")]
+    pub other_routes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceEndpoint {

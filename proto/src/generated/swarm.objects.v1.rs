@@ -44,6 +44,24 @@ pub struct Service {
     pub scaling: ::core::option::Option<Scaling>,
     #[prost(message, optional, tag = "272")]
     pub rebalancing: ::core::option::Option<Rebalancing>,
+    #[prost(message, optional, tag = "290")]
+    pub rollout: ::core::option::Option<Rollout>,
+}
+/// The state of the present deployment of a service.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rollout {
+    #[prost(enumeration = "DeploymentOutcome", tag = "1")]
+    pub outcome: i32,
+    #[prost(enumeration = "WorkingSide", tag = "2")]
+    pub working: i32,
+    /// The number of the deployment that has introduced the previous spec; 0 if it is unknown.
+    #[prost(uint64, tag = "3")]
+    pub previous_number: u64,
+    /// Whether the new tasks have replaced all others, and are only being monitored.
+    #[prost(bool, tag = "4")]
+    pub has_taken_over: bool,
+    #[prost(bool, tag = "5")]
+    pub has_touched_data: bool,
 }
 /// Tasks with the new spec run beside the stable ones. The steps are in the label `swarm.update-steps`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -66,6 +84,9 @@ pub struct Trial {
     pub withdrawn_version: u64,
     #[prost(message, optional, tag = "8")]
     pub requests: ::core::option::Option<RequestCounts>,
+    /// Tasks with earlier spec versions are withdrawn too.
+    #[prost(uint64, tag = "9")]
+    pub first_stable_version: u64,
 }
 /// The reason for the number of replicas.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -122,6 +143,9 @@ pub struct Deployment {
     /// For a stack, an encoded swarm.control.v1.ChangePlan.
     #[prost(bytes = "vec", tag = "7")]
     pub changes: ::prost::alloc::vec::Vec<u8>,
+    /// Whether the deployment before it has failed because a user has rolled it back.
+    #[prost(bool, tag = "8")]
+    pub rejects: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JobStatus {
@@ -287,6 +311,12 @@ pub struct Task {
     >,
     #[prost(message, optional, tag = "200")]
     pub job_iteration: ::core::option::Option<JobIteration>,
+    /// Routes of the service when the task was created.
+    #[prost(string, repeated, tag = "290")]
+    pub routes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Present if the task must listen on all of their ports, in nanoseconds; 0 has no limit.
+    #[prost(uint64, optional, tag = "291")]
+    pub listen_timeout: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskStatus {
@@ -1543,6 +1573,36 @@ pub struct OrderFailures {
     pub next_at: u64,
     #[prost(uint64, tag = "6")]
     pub retry_after: u64,
+}
+/// The spec whose tasks have last worked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum WorkingSide {
+    Neither = 0,
+    Previous = 1,
+    Spec = 2,
+}
+impl WorkingSide {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Neither => "WORKING_SIDE_NEITHER",
+            Self::Previous => "WORKING_SIDE_PREVIOUS",
+            Self::Spec => "WORKING_SIDE_SPEC",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "WORKING_SIDE_NEITHER" => Some(Self::Neither),
+            "WORKING_SIDE_PREVIOUS" => Some(Self::Previous),
+            "WORKING_SIDE_SPEC" => Some(Self::Spec),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -43,6 +43,9 @@ pub struct Transaction {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Action {
+    /// Takes the place of the action. That is then one without an effect, for managers of earlier versions.
+    #[prost(message, optional, tag = "290")]
+    pub rollout: ::core::option::Option<ServiceRollout>,
     #[prost(
         oneof = "action::Action",
         tags = "1, 2, 3, 4, 5, 6, 7, 80, 81, 140, 141, 160, 270"
@@ -82,6 +85,15 @@ pub mod action {
         #[prost(message, tag = "270")]
         Scale(super::ServiceScale),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServiceRollout {
+    #[prost(string, tag = "1")]
+    pub service_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(message, optional, tag = "3")]
+    pub rollout: ::core::option::Option<super::super::objects::v1::Rollout>,
 }
 /// Makes a node the only manager. All other managers become workers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -16,6 +16,7 @@ fn errors_name_the_invalid_field() {
         endpoint: types::network::Endpoint::default(),
         trace: None,
         deployment: None,
+        rollout: None,
         trial: None,
         scaling: None,
         rebalancing: Default::default(),

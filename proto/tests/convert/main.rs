@@ -279,6 +279,13 @@ fn service_roundtrips() {
                 share: 5,
                 ..Default::default()
             }),
+            rollout: Some(types::deployment::Rollout {
+                outcome: types::deployment::Outcome::Failed,
+                working: types::deployment::Working::Previous,
+                previous_number: 3,
+                has_taken_over: true,
+                has_touched_data: true,
+            }),
             scaling: Some(Default::default()),
             rebalancing: types::rebalance::Rebalancing::default().requested(),
             deployment: Some(types::deployment::Deployment {
@@ -287,6 +294,7 @@ fn service_roundtrips() {
                 user: "client ci".into(),
                 restores: Some(2),
                 is_automatic: true,
+                rejects: true,
                 replaced: types::deployment::Outcome::Failed,
                 changes: types::SecretBytes::new(vec![7]),
             }),
@@ -307,6 +315,8 @@ fn task_roundtrips() {
             service_id: ServiceId::from_number(3),
             service_name: "web".into(),
             slot: 4,
+            routes: service_spec().routes(),
+            listen_timeout: Some(std::time::Duration::from_secs(7)),
             node_id,
             spec: Arc::new(task_spec()),
             spec_version: Version { index: 6 },

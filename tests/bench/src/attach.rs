@@ -202,6 +202,7 @@ fn others() -> Result<Others> {
                 }],
                 serving: true,
                 weight: 1,
+                other_routes: vec![],
                 is_candidate: false,
             };
             tasks.insert(endpoint.task, Arc::new(endpoint));

@@ -32,9 +32,13 @@ impl Audit {
                             *desired <= TaskState::Running || may_stop(state, task)
                         })
                 }
+                Action::Rollout { .. } => matches!(planner, "orchestrator" | "results"),
                 Action::Scale { .. } => planner == "autoscaler",
                 Action::Update(Object::Service(_)) => {
-                    matches!(planner, "orchestrator" | "job starter" | "rebalancer")
+                    matches!(
+                        planner,
+                        "orchestrator" | "job starter" | "rebalancer" | "error rates"
+                    )
                 }
                 Action::TaskAssign { status, .. } => {
                     planner == "scheduler" && status.state.owner() == Owner::Scheduler
@@ -56,6 +60,11 @@ impl Audit {
                 Action::Update(Object::Cluster(_)) => {
                     matches!(planner, "gossip keys" | "volume mover")
                 }
+                Action::Update(Object::Secret(_)) => planner == "version reaper",
+                Action::Remove {
+                    id: store::ObjectId::Stack(_),
+                    ..
+                } => planner == "stack reaper",
                 Action::Create(_)
                 | Action::Update(_)
                 | Action::Remove { .. }
@@ -126,7 +135,7 @@ impl Audit {
     }
 }
 
-/// An open trial stops no sound stable task, unless its slot has another one or the service has too many.
+/// An open trial stops no sound stable task, unless it lacks a restart or a new secret, its slot has another one or the service has too many.
 fn may_stop(state: &State, task: &Task) -> bool {
     let Some(service) = state
         .service(task.service_id)
@@ -145,6 +154,7 @@ fn may_stop(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     !is_stable(task)
         || !task.is_runnable()
+        || task.spec.is_behind(&service.stable_spec().task)
         || task.status.state != TaskState::Running
         || node.is_none_or(|it| {
             it.status.state == NodeState::Down || it.spec.availability == Availability::Drain

@@ -1,16 +1,18 @@
-//! Simulated processor use, which the nodes of a scenario report to the autoscaler.
+//! Simulated processor use and requests, which the nodes of a scenario report to the leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use orchestrator::Autoscaler;
+use orchestrator::{Autoscaler, ErrorRates};
 use store::{Change, Plan, PlanContext, Planner, State};
 use types::autoscale::TaskLoad;
 use types::node::NodeState;
+use types::route::{RequestCounts, RequestReport};
 use types::trial::Side;
-use types::{ServiceId, Task, TaskState};
+use types::{ServiceId, Task, TaskState, Timestamp};
 
-use super::workers::busy_time;
+use super::workers::{Behavior, busy_time};
 
 /// The use of a container that is busy with its start.
 const BUSY_NANO_CPUS: u64 = 2_000_000_000;
@@ -24,12 +26,51 @@ impl Demands {
         self.0.lock().expect("no panic").insert(service, nano_cpus);
     }
 
-    /// The loop of a new leader.
-    pub(super) fn autoscaler(&self) -> (&'static str, Box<dyn Planner>) {
-        (
-            "autoscaler",
-            Box::new(WithReports(Autoscaler::default(), self.clone())),
-        )
+    /// The loops of a new leader.
+    pub(super) fn planners(&self) -> [(&'static str, Box<dyn Planner>); 2] {
+        [
+            (
+                "autoscaler",
+                Box::new(WithReports(Autoscaler::default(), self.clone())),
+            ),
+            ("error rates", Box::new(WithRequests::default())),
+        ]
+    }
+}
+
+/// Sends 50 requests to each side of a trial whenever time has passed.
+#[derive(Default)]
+struct WithRequests {
+    rates: ErrorRates,
+    reported_at: Timestamp,
+}
+
+impl Planner for WithRequests {
+    fn observe(&mut self, change: &Change) {
+        self.rates.observe(change);
+    }
+
+    fn resync(&mut self, state: &State) {
+        self.rates.resync(state);
+    }
+
+    fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
+        let is_due = std::mem::replace(&mut self.reported_at, context.now) < context.now;
+        for service in context.state.services().filter(|_| is_due) {
+            let errors = |spec: &types::ServiceSpec| 50 * u64::from(Behavior::of(&spec.task).hangs);
+            self.rates.record(&RequestReport {
+                service: service.id,
+                counted_since: service.counted_since().unwrap_or_default(),
+                elapsed: Duration::from_secs(1),
+                counts: RequestCounts {
+                    stable: 50,
+                    stable_errors: errors(service.stable_spec()),
+                    candidate: 50,
+                    candidate_errors: errors(&service.spec),
+                },
+            });
+        }
+        self.rates.plan(context)
     }
 }
 

@@ -4,13 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use store::{Action, State};
-use types::{NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp};
+use types::task::CONTAINER_LOST;
+use types::{NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp};
 
 use super::values;
 
 /// Behavior of a container, encoded in the image name: `web:2+fail@3s+stop@1s`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Behavior {
+pub struct Behavior {
+    /// The port on which it listens.
+    pub port: u16,
+    pub hangs: bool,
+    crashes: bool,
     /// Preparing the container fails.
     is_rejected: bool,
     start: Duration,
@@ -21,12 +26,24 @@ struct Behavior {
 }
 
 impl Behavior {
-    fn of(task: &Task) -> Self {
-        let mut behavior = Self::default();
-        for part in task.spec.container.image.split('+').skip(1) {
+    pub fn of(spec: &TaskSpec) -> Self {
+        let mut behavior = Self {
+            port: 80,
+            ..Self::default()
+        };
+        let variables = spec.container.env.iter();
+        let texts = variables.filter_map(|variable| variable.strip_prefix("DOES="));
+        let texts = texts.chain([&*spec.container.image]);
+        for part in texts.flat_map(|text| text.split('+').skip(1)) {
+            if let Some(port) = part.strip_prefix("port@") {
+                behavior.port = port.parse().expect("images of scenarios name ports");
+                continue;
+            }
             let (word, time) = part.split_once('@').unwrap_or((part, "0s"));
             let time = values::duration(time).expect("images of scenarios name times");
             match word {
+                "crash" => behavior.crashes = true,
+                "hang" => behavior.hangs = true,
                 "reject" => behavior.is_rejected = true,
                 "start" => behavior.start = time,
                 "busy" => behavior.busy = time,
@@ -42,13 +59,18 @@ impl Behavior {
 
 /// The time for which the start of a container keeps processors busy.
 pub(super) fn busy_time(task: &Task) -> Duration {
-    Behavior::of(task).busy
+    Behavior::of(&task.spec).busy
 }
 
 /// The node's record of a task.
 #[derive(Clone, Debug)]
 struct Local {
     behavior: Behavior,
+    /// Whether it never listens on the port of a route.
+    is_deaf: bool,
+    /// Its service and slot, if it has volumes.
+    data: Option<(ServiceId, u64)>,
+    listen_timeout: Option<Duration>,
     desired: TaskState,
     state: TaskState,
     since: Timestamp,
@@ -106,6 +128,16 @@ impl Workers {
         true
     }
 
+    /// Ends all containers of a node at once.
+    pub fn reboot(&mut self, node: NodeId, now: Timestamp) {
+        let worker = self.nodes.get_mut(&node).into_iter();
+        for local in worker.flat_map(|worker| worker.tasks.values_mut()) {
+            if local.has_container && !local.state.is_terminal() {
+                local.fail(TaskState::Failed, CONTAINER_LOST, now);
+            }
+        }
+    }
+
     /// Advances each task by at most one state, and returns the status reports.
     pub fn step(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
         let mut reports = Vec::new();
@@ -113,8 +145,20 @@ impl Workers {
             if worker.is_reachable {
                 worker.take_assignments(*node, state, now);
             }
+            // A node starts no task on the volumes of its stopping predecessor.
+            let stopping = worker
+                .tasks
+                .values()
+                .filter(|local| local.desired >= TaskState::Shutdown && !local.state.is_terminal());
+            let held: Vec<_> = stopping.filter_map(|local| local.data).collect();
             for local in worker.tasks.values_mut() {
-                local.step(now);
+                let is_held = local.data.is_some_and(|data| held.contains(&data));
+                if !(is_held
+                    && local.state == TaskState::Ready
+                    && local.desired == TaskState::Running)
+                {
+                    local.step(now);
+                }
             }
             if worker.is_reachable {
                 worker.report(state, now, &mut reports);
@@ -141,6 +185,15 @@ impl Workers {
             .map(|(node, task, _)| (node, task))
             .collect()
     }
+
+    /// Whether the program of a task has started and not ended, whatever the managers know.
+    pub fn has_process(&self, task: TaskId) -> bool {
+        let mut locals = self
+            .nodes
+            .values()
+            .filter_map(|worker| worker.tasks.get(&task));
+        locals.any(|local| matches!(local.state, TaskState::Starting | TaskState::Running))
+    }
 }
 
 impl Worker {
@@ -157,7 +210,16 @@ impl Worker {
                 continue;
             }
             let local = self.tasks.entry(task.id).or_insert_with(|| Local {
-                behavior: Behavior::of(task),
+                behavior: Behavior::of(&task.spec),
+                is_deaf: task
+                    .routes
+                    .iter()
+                    .any(|route| route.port != Behavior::of(&task.spec).port),
+                listen_timeout: task.listen_timeout,
+                data: task
+                    .spec
+                    .lasting_data()
+                    .map(|_| (task.service_id, task.slot)),
                 desired: task.desired_state,
                 state: TaskState::Assigned,
                 since: now,
@@ -232,6 +294,21 @@ impl Local {
             TaskState::Ready if self.desired > TaskState::Ready => {
                 self.enter(TaskState::Starting, now);
             }
+            TaskState::Starting if self.behavior.crashes => {
+                self.fail(TaskState::Failed, "task: non-zero exit (1)", now);
+            }
+            TaskState::Starting if self.is_deaf => {
+                if self
+                    .listen_timeout
+                    .is_some_and(|limit| now >= self.since.plus(limit))
+                {
+                    self.fail(
+                        TaskState::Failed,
+                        "no program in the container listens",
+                        now,
+                    );
+                }
+            }
             TaskState::Starting if now >= self.since.plus(self.behavior.start) => {
                 self.enter(TaskState::Running, now);
             }
@@ -270,8 +347,14 @@ impl Local {
         let stopping = self
             .stopping_since
             .map(|began| began.plus(self.behavior.stop));
-        let starting =
-            (self.state == TaskState::Starting).then(|| self.since.plus(self.behavior.start));
+        let start = if self.is_deaf {
+            self.listen_timeout
+        } else {
+            Some(self.behavior.start)
+        };
+        let starting = start
+            .filter(|_| self.state == TaskState::Starting)
+            .map(|time| self.since.plus(time));
         let running = self.state == TaskState::Running;
         let ends = [self.behavior.fails_after, self.behavior.exits_after].map(|after| {
             after

@@ -82,7 +82,7 @@ impl Default for World {
             state: State::default(),
             now: EPOCH,
             ids: CountedIds::default(),
-            planners: planners().chain([demands.autoscaler()]).collect(),
+            planners: planners().chain(demands.planners()).collect(),
             demands,
             workers: Workers::default(),
             nodes_made: 0,
@@ -102,6 +102,10 @@ impl World {
         &self.workers
     }
 
+    pub fn now(&self) -> Timestamp {
+        self.now
+    }
+
     /// Virtual time since the start.
     pub fn elapsed(&self) -> Duration {
         self.now.since(EPOCH)
@@ -112,15 +116,21 @@ impl World {
     /// # Panics
     /// If they do not converge or violate a rule.
     pub fn settle(&mut self) {
+        self.settle_with(&mut |_| {});
+    }
+
+    fn settle_with(&mut self, witness: &mut dyn FnMut(&mut Self)) {
         for _ in 0..ROUNDS_MAX {
             let planned = self.plan_once();
+            let version = self.state.version();
+            witness(self);
             let reports = self.workers.step(&self.state, self.now);
-            let reported = !reports.is_empty();
             for part in reports.chunks(TRANSACTION_ACTIONS_MAX) {
                 self.commit(part.to_vec())
                     .expect("reports are never refused");
             }
-            if !planned && !reported {
+            witness(self);
+            if !planned && self.state.version() == version {
                 return;
             }
         }
@@ -132,9 +142,14 @@ impl World {
 
     /// Advances the clock and processes all events until then.
     pub fn advance(&mut self, by: Duration) {
+        self.advance_with(by, &mut |_| {});
+    }
+
+    /// Like [`Self::advance`]. Calls `witness` after each round of the leader loops, and of the workers.
+    pub fn advance_with(&mut self, by: Duration, witness: &mut dyn FnMut(&mut Self)) {
         let end = self.now.plus(by);
         loop {
-            self.settle();
+            self.settle_with(witness);
             let next = self.next_event().filter(|at| *at <= end);
             match next {
                 Some(at) => self.now = at,
@@ -225,15 +240,20 @@ impl World {
 
     /// Elects a new leader: all state in memory is lost.
     pub fn change_leader(&mut self) {
-        self.planners = planners().chain([self.demands.autoscaler()]).collect();
+        self.planners = planners().chain(self.demands.planners()).collect();
         for (_, planner) in &mut self.planners {
             planner.resync(&self.state);
         }
     }
 
+    /// Advances the clock, while the leader and the workers are busy with something else.
+    pub fn skip(&mut self, time: Duration) {
+        self.now = self.now.plus(time);
+    }
+
     /// Leaves the cluster without a leader for some time.
     pub fn lose_leader(&mut self, time: Duration) {
-        self.now = self.now.plus(time);
+        self.skip(time);
         self.change_leader();
     }
 
@@ -302,6 +322,11 @@ impl World {
             status,
             description: None,
         }]);
+    }
+
+    /// Restarts a machine so quickly that its node stays ready.
+    pub fn reboot(&mut self, id: NodeId) {
+        self.workers.reboot(id, self.now);
     }
 
     /// Changes a node like a user or its agent.
@@ -376,8 +401,9 @@ impl World {
 
     /// Restores the previous spec of a service. Returns false if there is none.
     pub fn roll_back_service(&mut self, id: ServiceId) -> bool {
+        let state = self.state.clone();
         self.change_service(id, |service, now| {
-            Some(service.rolled_back(service.previous_spec.clone()?, now))
+            Some(state.rolled_back(service, service.previous_spec.clone()?, now))
         })
     }
 

@@ -109,7 +109,9 @@ fn totals(statistics: Option<ProxyStatistics>) -> Option<BTreeMap<ServiceId, Req
             false => (&mut sum.stable, &mut sum.stable_errors),
         };
         *all = route.responses.into_iter().fold(*all, u64::saturating_add);
-        *errors = errors.saturating_add(route.responses[4]);
+        *errors = errors
+            .saturating_add(route.responses[4])
+            .saturating_add(route.other_errors);
     }
     Some(totals)
 }

@@ -98,6 +98,7 @@ mod tests {
             attachments: vec![attachment(other)],
             serving: is_serving,
             weight: 1,
+            other_routes: vec![],
             is_candidate: false,
         };
         endpoints.tasks.insert(task, Arc::new(endpoint));

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use trace::Span;
 use types::logs::LogOptions;
 use types::network::PublishedPort;
-use types::task::{CONTAINER_MISSING, ContainerStatus};
+use types::task::{CONTAINER_LOST, CONTAINER_MISSING, ContainerStatus};
 use types::{Event, Task, TaskId, Timestamp};
 
 use crate::health::Probe;
@@ -158,9 +158,13 @@ impl Controller for ContainerController {
             match readiness {
                 Readiness::Healthy(probe) => {
                     let health = &self.inner.health;
-                    probe.until_healthy(&container, health, problem).await
+                    probe.until_healthy(&container, health, problem).await?;
+                    let endpoints = self.inner.shared.networks.endpoints();
+                    let ports = Ports::new(&self.inner.task(), &endpoints, &[]);
+                    ports.until_routed(container.pid(), problem).await
                 }
                 Readiness::Listening(ports) => {
+                    ports.until_routed(container.pid(), problem).await?;
                     ports.until_ready(container.pid(), problem).await;
                     Ok(())
                 }
@@ -492,7 +496,7 @@ impl Inner {
 fn judge(exit: &ExitStatus) -> Result<Exit, Error> {
     match &exit.error {
         Some(fault) if fault.step == Step::ShimDied => {
-            Err(Error::Fatal(format!("the container was lost: {fault}")))
+            Err(Error::Fatal(format!("{CONTAINER_LOST}: {fault}")))
         }
         Some(fault) => Err(Error::Fatal(format!("starting container failed: {fault}"))),
         None => Ok(Exit {

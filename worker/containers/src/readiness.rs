@@ -1,4 +1,5 @@
-//! Readiness of containers without a health check: they are ready once they listen on a port.
+//! Readiness of containers without a health check: they are ready once they listen on a port. Those with routes
+//! must do so in addition to their health check.
 //!
 //! Otherwise, clients would reach tasks whose program has not opened its sockets yet.
 
@@ -12,11 +13,12 @@ use tokio::time::Instant;
 use types::Task;
 use types::endpoint_table::EndpointTable;
 use types::network::{Protocol, PublishedPort};
+use types::route::Route;
 
 use crate::problem::Problem;
 use crate::sockets;
 
-/// Maximum time until a container listens. Afterward it counts as ready, because a port can be
+/// Maximum time until a container without routes listens. Afterward it counts as ready, because a port can be
 /// exposed without being used.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -49,6 +51,10 @@ const PROTOCOLS: [Protocol; 2] = [Protocol::Tcp, Protocol::Udp];
 pub(crate) struct Ports {
     ports: BTreeSet<(Protocol, u16)>,
     are_published: bool,
+    /// The ports of the routes that the task has recorded.
+    routed: BTreeSet<(Protocol, u16)>,
+    /// See [`Task::listen_timeout`].
+    listen_timeout: Option<Duration>,
 }
 
 impl Ports {
@@ -59,8 +65,13 @@ impl Ports {
         let ingress = service.iter().flat_map(|service| &service.ports);
         let target = |port: &PublishedPort| (port.protocol, port.target_port);
         let mut published: BTreeSet<_> = ingress.chain(&task.host_ports).map(target).collect();
-        let routes = service.iter().flat_map(|service| &service.routing.routes);
-        published.extend(routes.map(|route| (Protocol::Tcp, route.port)));
+        let port_of = |route: &Route| (Protocol::Tcp, route.port);
+        let routed: BTreeSet<_> = task.routes.iter().map(port_of).collect();
+        published.extend(&routed);
+        if routed.is_empty() {
+            let routes = service.iter().flat_map(|service| &service.routing.routes);
+            published.extend(routes.map(port_of));
+        }
         let are_published = !published.is_empty();
         let mut ports = match are_published || task.attachments.is_empty() {
             true => published,
@@ -71,7 +82,39 @@ impl Ports {
         Self {
             ports,
             are_published,
+            routed,
+            listen_timeout: task.listen_timeout,
         }
+    }
+
+    /// Waits until a container with routes listens. A new version needs all of their ports, and fails with the
+    /// reason after its time. Otherwise one port is enough, so that a wrong route does not take down the others.
+    pub(crate) async fn until_routed(&self, pid: i32, problem: &Problem) -> Result<(), String> {
+        let started = Instant::now();
+        let mut sockets = Sockets::of(pid);
+        while !self.routed.is_empty() {
+            let open = sockets.listening().await;
+            let is_any_enough = self.listen_timeout.is_none();
+            if self.routed.is_subset(open) || is_any_enough && !self.ports.is_disjoint(open) {
+                problem.clear();
+                break;
+            }
+            let reason = describe(&(&self.routed - open));
+            let elapsed = started.elapsed();
+            if let Some(limit) = self
+                .listen_timeout
+                .filter(|limit| !limit.is_zero() && elapsed >= *limit)
+            {
+                return Err(format!(
+                    "{reason} after {limit:?} (--update-listen-timeout)"
+                ));
+            }
+            if elapsed >= REPORTED_AFTER {
+                problem.set(reason);
+            }
+            tokio::time::sleep((elapsed / INTERVALS).clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
+        }
+        Ok(())
     }
 
     /// Waits until the container with this process listens on the ports, or does not need to.
@@ -83,7 +126,7 @@ impl Ports {
             if closed < self.ports.len() {
                 deadline = deadline.min(Instant::now() + OTHER_PORTS_TIMEOUT);
             } else if started.elapsed() >= REPORTED_AFTER {
-                problem.set(self.describe());
+                problem.set(describe(&self.ports));
             }
             if closed == 0 || Instant::now() >= deadline {
                 break;
@@ -105,7 +148,7 @@ impl Ports {
                 problem.clear();
                 return std::future::pending().await;
             }
-            problem.set(self.describe());
+            problem.set(describe(&self.ports));
         }
     }
 
@@ -120,16 +163,16 @@ impl Ports {
     async fn closed(&self, sockets: &mut Sockets) -> usize {
         self.ports.difference(sockets.listening().await).count()
     }
+}
 
-    fn describe(&self) -> String {
-        let ports = self.ports.iter().take(PORTS_SHOWN_MAX);
-        let mut ports: Vec<_> = ports.map(|(it, port)| format!("{port}/{it}")).collect();
-        if self.ports.len() > ports.len() {
-            ports.push("…".to_owned());
-        }
-        let ports = ports.join(", ");
-        format!("no program in the container listens on port {ports}")
+fn describe(closed: &BTreeSet<(Protocol, u16)>) -> String {
+    let ports = closed.iter().take(PORTS_SHOWN_MAX);
+    let mut ports: Vec<_> = ports.map(|(it, port)| format!("{port}/{it}")).collect();
+    if closed.len() > ports.len() {
+        ports.push("…".to_owned());
     }
+    let ports = ports.join(", ");
+    format!("no program in the container listens on port {ports}")
 }
 
 /// The sockets of a container.
@@ -220,6 +263,8 @@ mod tests {
             let ports = Ports {
                 ports: [(Protocol::Tcp, 1), (Protocol::Tcp, 2)].into(),
                 are_published,
+                routed: BTreeSet::new(),
+                listen_timeout: None,
             };
             let problem = Problem::default();
             let mut seen = problem.subscribe();
@@ -229,6 +274,34 @@ mod tests {
                 "it is visible while the task waits"
             );
             assert_eq!(*seen.borrow_and_update(), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_version_must_listen_on_the_ports_of_all_routes() {
+        let own = i32::try_from(std::process::id()).unwrap();
+        let listener = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
+        let open = listener.local_addr().unwrap().port();
+        let limit = Some(Duration::from_secs(300));
+        let failure = "no program in the container listens on port 1/tcp after 300s (--update-listen-timeout)";
+        for (ports, listen_timeout, expected) in [
+            (vec![open], limit, Some(Ok(()))),
+            (vec![open, 1], limit, Some(Err(failure.to_owned()))),
+            (vec![open, 1], None, Some(Ok(()))),
+            (vec![1], None, None),
+            (vec![1], Some(Duration::ZERO), None),
+        ] {
+            let route = |port| format!("p{port}.example,port={port}").parse().unwrap();
+            let task = Task {
+                routes: ports.into_iter().map(route).collect(),
+                listen_timeout,
+                ..types::testing::task(1)
+            };
+            let ports = Ports::new(&task, &EndpointTable::default(), &[]);
+            let problem = Problem::default();
+            let waiting = ports.until_routed(own, &problem);
+            let result = tokio::time::timeout(Duration::from_secs(400), waiting).await;
+            assert_eq!(result.ok(), expected, "{ports:?}");
         }
     }
 

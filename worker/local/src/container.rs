@@ -256,6 +256,8 @@ impl LocalContainer {
             node_id: None,
             spec: self.spec.task.clone(),
             spec_version: types::Version::default(),
+            routes: vec![],
+            listen_timeout: None,
             job_iteration: None,
             status: TaskStatus {
                 state: match self.state() {

@@ -101,6 +101,7 @@ mod tests {
                 }],
                 serving: is_serving,
                 weight: 1,
+                other_routes: vec![],
                 is_candidate: false,
             };
             let peer = Peer {

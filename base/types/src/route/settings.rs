@@ -3,9 +3,7 @@
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::constraint::{Constraint, all_match};
-use crate::feature_level::{ROUTE_LEVEL, supports};
-use crate::{Cluster, Node, NodeRole};
+use crate::constraint::Constraint;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -49,39 +47,5 @@ impl ProxySettings {
     #[must_use]
     pub fn ports(&self) -> [u16; 2] {
         [self.http_port, self.https_port]
-    }
-}
-
-impl Cluster {
-    #[must_use]
-    pub fn proxy_settings(&self) -> ProxySettings {
-        self.spec
-            .routes
-            .as_ref()
-            .map(|it| it.proxy.clone())
-            .unwrap_or_default()
-    }
-
-    /// Whether a node runs a proxy while routes exist.
-    #[must_use]
-    pub fn has_proxy(&self, node: &Node) -> bool {
-        let constraints = self
-            .spec
-            .routes
-            .as_ref()
-            .map_or(&[][..], |it| &it.constraints);
-        self.feature_level >= ROUTE_LEVEL
-            && supports(node, ROUTE_LEVEL)
-            && (!constraints.is_empty() || node.role == NodeRole::Manager)
-            && all_match(constraints, node)
-    }
-
-    /// Its settings, if they name an ACME authority.
-    #[must_use]
-    pub fn acme(&self) -> Option<&RouteSettings> {
-        self.spec
-            .routes
-            .as_ref()
-            .filter(|it| !it.acme_directory.is_empty())
     }
 }

@@ -1,35 +1,59 @@
-//! The effects of a new spec on a service: its previous spec, its trial and its number of replicas.
+//! The effects of commands on a service, as [`TABLE`](crate::deployment::TABLE) lists them.
+
+use std::sync::Arc;
 
 use super::{Service, ServiceMode, ServiceSpec};
 use crate::autoscale::Scaling;
+use crate::deployment::{Deployment, Effect, Event, Outcome, Rollout, Working};
 use crate::trial::{Trial, TrialState};
 use crate::update::{UpdateState, UpdateStatus};
-use crate::{TaskSpec, Timestamp};
+use crate::{Timestamp, Version};
 
 impl Service {
-    /// The service with a new spec. Clears the update status, which resumes a paused rolling update.
-    ///
-    /// The previous spec is the one before the last update, so that a rollback reverts only this
-    /// update. An update without changes keeps it, and so does every update during a trial.
+    /// The service after a user has written this spec.
     #[must_use]
     pub fn with_spec(&self, spec: ServiceSpec) -> Self {
         let mut changed = self.scaled_like(spec);
-        match self.trial {
-            Some(trial) if changed.spec.task == self.spec.task => {
-                let trial = with_steps(trial, &self.spec, &changed.spec);
-                // A rollback after the trial does not revert this scaling either.
-                if let Some(previous) = &mut changed.previous_spec {
-                    previous.mode = changed.spec.mode;
-                }
-                return changed.continued(trial);
+        match self.phase().effect(self.event_of(&changed.spec)) {
+            Effect::TakeOver if !self.is_working_version(&changed.spec) => {
+                self.taken_over().deployed(changed, Trials::Apply)
             }
-            None if changed.spec == self.spec => {}
-            Some(_) | None => {
-                let is_tried = needs_trial(self.stable_spec(), &changed.spec);
-                self.withdraw(&mut changed, is_tried);
+            Effect::Begin | Effect::Replace if self.is_base_of(&changed.spec) => {
+                let mut base = self.clone();
+                base.rollout = Some(Rollout {
+                    working: Working::Spec,
+                    ..self.rollout()
+                });
+                base.deployed(changed, Trials::Apply)
+            }
+            Effect::Begin | Effect::Replace | Effect::TakeOver => {
+                self.deployed(changed, Trials::Apply)
+            }
+            Effect::Share | Effect::Adjust => self.continued_with(changed),
+            Effect::Retry if self.gains_trial(&changed.spec) => {
+                self.deployed(changed, Trials::Apply)
+            }
+            Effect::Retry => self.continued_with(changed).with_status(None),
+            _ => {
+                if !self.is_changing() {
+                    // Clients that wait must not see the end of an earlier update.
+                    changed.update_status = None;
+                }
+                changed
             }
         }
-        changed.update_status = None;
+    }
+
+    /// The service after the update of one with which it restarts. That is no deployment.
+    #[must_use]
+    pub fn restarted(&self) -> Self {
+        let mut changed = self.scaled_like(self.spec.clone());
+        let previous = self.previous_spec.as_ref().unwrap_or(&self.spec);
+        let count = previous.task.force_update.max(self.spec.task.force_update);
+        for spec in std::iter::once(&mut changed.spec).chain(&mut changed.previous_spec) {
+            Arc::make_mut(&mut spec.task).force_update = count.saturating_add(1);
+        }
+        changed.update_status.take_if(|_| !self.is_changing());
         changed
     }
 
@@ -41,69 +65,79 @@ impl Service {
         }
         // An earlier deployment of the same trial, for example with other steps.
         if self.open_trial().is_some()
-            && earlier.task == self.spec.task
+            && !self.spec.needs_other_tasks(&earlier)
             && !earlier.update_steps().is_empty()
         {
             return self.with_spec(earlier);
         }
         let mut changed = self.scaled_like(earlier);
-        self.withdraw(&mut changed, false);
+        if changed.spec != self.spec {
+            changed = self.deployed(changed, Trials::Skip);
+        }
+        if self.phase().effect(Event::Rollback) == Effect::Reject {
+            self.reject(&mut changed);
+        }
         changed.job_status = self.updated_job(&changed.spec, now);
         // A job starts again instead.
-        changed.update_status = self.job_status.is_none().then(|| UpdateStatus {
+        changed.with_status(self.job_status.is_none().then(|| UpdateStatus {
             state: UpdateState::RollbackStarted,
             started_at: now,
             completed_at: Timestamp::default(),
             message: "manually requested rollback".to_owned(),
-        });
-        changed
+        }))
     }
 
     /// The service after a promotion, which repeats a paused step. `None` if no step can end now.
     #[must_use]
     pub fn promoted(&self, skips_all: bool, now: Timestamp) -> Option<Self> {
         let trial = self.open_trial()?;
-        let next = match trial.state {
+        let next = match self.phase().effect(Event::Promotion) {
             _ if skips_all => Trial {
                 state: TrialState::Passed,
                 ..trial
             },
-            TrialState::Running | TrialState::Waiting => trial.advanced(),
-            TrialState::Paused => Trial {
+            Effect::Advance if trial.has_reached_step() => trial.advanced(),
+            Effect::Retry => Trial {
                 state: TrialState::Starting,
                 resumed_at: now,
                 ..trial
             },
             _ => return None,
         };
-        Some(self.clone().continued(next))
+        Some(self.clone().with_trial(next))
+    }
+
+    /// The service with another status. A pause is the failure of a deployment that has not succeeded.
+    #[must_use]
+    pub fn with_status(mut self, status: Option<UpdateStatus>) -> Self {
+        let mut rollout = self.rollout();
+        self.update_status = status;
+        if rollout.outcome != Outcome::Succeeded {
+            rollout.outcome = if self.is_paused() {
+                Outcome::Failed
+            } else {
+                Outcome::Unfinished
+            };
+        }
+        rollout.has_taken_over &= self.is_changing() && !self.is_paused();
+        self.rollout = Some(rollout);
+        self
     }
 
     /// Clients that wait must not see the status of the trial's earlier state.
-    fn continued(mut self, trial: Trial) -> Self {
-        if let Some(status) = &mut self.update_status
-            && self.trial != Some(trial)
-        {
-            status.state = UpdateState::Updating;
-            status.message = "update in progress".to_owned();
+    fn with_trial(mut self, trial: Trial) -> Self {
+        if self.trial.replace(trial) == Some(trial) {
+            return self;
         }
-        Self {
-            trial: Some(trial),
-            ..self
-        }
-    }
-
-    /// The spec of the tasks that have passed their trial, or needed none.
-    #[must_use]
-    pub fn stable_spec(&self) -> &ServiceSpec {
-        match (self.trial, &self.previous_spec) {
-            (Some(trial), Some(previous))
-                if trial.is_open() || trial.state == TrialState::Replaced =>
-            {
-                previous
-            }
-            _ => &self.spec,
-        }
+        let status = self.update_status.clone().map(|status| match trial.state {
+            TrialState::Paused => status,
+            _ => UpdateStatus {
+                state: UpdateState::Updating,
+                message: "update in progress".to_owned(),
+                ..status
+            },
+        });
+        self.with_status(status)
     }
 
     /// Takes the number of replicas from `present`, within the limits, if the autoscaler owns it.
@@ -129,41 +163,144 @@ impl Service {
     fn scaled_like(&self, spec: ServiceSpec) -> Self {
         let mut changed = Self {
             spec,
+            rollout: Some(self.rollout()),
             ..self.clone()
         };
         changed.keep_scale(self.spec.mode, self.scaling.as_ref());
         changed
     }
 
-    /// Withdraws the present candidates, and sets the previous spec and the trial of `changed`.
-    fn withdraw(&self, changed: &mut Self, is_tried: bool) {
-        let stable = self.stable_spec();
-        let (state, previous) = match changed.spec.task == stable.task {
-            true => (TrialState::RolledBack, &self.spec),
-            false if is_tried => (TrialState::Starting, stable),
-            false => (TrialState::Replaced, stable),
-        };
+    /// Whether this spec adds steps to a deployment that had none.
+    fn gains_trial(&self, new: &ServiceSpec) -> bool {
+        self.spec.update_steps().is_empty()
+            && self
+                .fallback()
+                .is_some_and(|stable| needs_trial(stable, new))
+    }
+
+    /// Keeps the present deployment, and gives the previous spec its part of the change.
+    fn continued_with(&self, mut changed: Self) -> Self {
+        if let Some(previous) = &mut changed.previous_spec {
+            previous.share(&self.spec, &changed.spec);
+        }
+        if self.spec.mode.replicas() == Some(0) && !self.is_changing() {
+            // The update has ended without tasks, so the next ones must be monitored.
+            changed.update_status = None;
+        }
+        match self.trial {
+            Some(trial) => {
+                let trial = with_steps(trial, &self.spec, &changed.spec);
+                changed.with_trial(trial)
+            }
+            None => changed,
+        }
+    }
+
+    /// The service whose candidates have become its stable tasks.
+    fn taken_over(&self) -> Self {
+        let trial = self.trial.map(|trial| Trial {
+            state: TrialState::RolledBack,
+            first_stable_version: Version {
+                index: trial.withdrawn_version.index + 1,
+            },
+            stable_version: self.spec_version,
+            ..Trial::default()
+        });
+        Self {
+            trial,
+            rollout: Some(self.rollout().succeeded()),
+            ..self.clone()
+        }
+    }
+
+    /// Begins the deployment of `changed`, and withdraws the present candidates.
+    fn deployed(&self, mut changed: Self, trials: Trials) -> Self {
+        let before = self.rollout();
+        let base = self.fallback().unwrap_or(&self.spec);
+        let is_new = base.needs_other_tasks(&changed.spec);
+        let is_tried = trials == Trials::Apply && needs_trial(base, &changed.spec);
+        changed.previous_spec = Some(if is_new { base } else { &self.spec }.clone());
+        changed.trial = self.next_trial(match (is_tried, is_new) {
+            (true, _) => TrialState::Starting,
+            (false, true) => TrialState::Replaced,
+            (false, false) => TrialState::RolledBack,
+        });
+        changed.update_status = None;
+        if changed.spec.is_same_deployment(&self.spec) {
+            return changed;
+        }
+        let present = self.present_deployment();
+        let keeps_tasks = !is_new && self.fallback().is_none() && self.job_status.is_none();
+        changed.rollout = Some(Rollout {
+            outcome: if keeps_tasks {
+                before.outcome
+            } else {
+                Outcome::Unfinished
+            },
+            working: match before.working {
+                _ if is_tried => Working::Previous,
+                Working::Neither => Working::Neither,
+                _ if !is_new => Working::Spec,
+                // There are no tasks to keep, and none that could end the deployment.
+                Working::Spec if changed.spec.mode.replicas() == Some(0) => Working::Neither,
+                Working::Spec | Working::Previous => Working::Previous,
+            },
+            previous_number: match self.fallback() {
+                Some(_) if is_new => before.previous_number,
+                Some(_) | None => present.origin(),
+            },
+            has_taken_over: false,
+            has_touched_data: before.has_touched_data && is_new,
+        });
+        changed.deployment = Some(Deployment {
+            number: present.number + 1,
+            replaced: before.outcome,
+            ..Deployment::default()
+        });
+        if self.is_working_version(&changed.spec) {
+            self.reject(&mut changed);
+        }
+        changed
+    }
+
+    /// The trial of the next deployment. A closed one only exists to stop the present candidates.
+    fn next_trial(&self, state: TrialState) -> Option<Trial> {
         let present = self.trial.filter(|trial| trial.state != TrialState::Passed);
-        changed.previous_spec = Some(previous.clone());
-        changed.trial = (is_tried || present.is_some()).then(|| Trial {
+        (state == TrialState::Starting || present.is_some()).then(|| Trial {
             state,
+            first_stable_version: present.unwrap_or_default().first_stable_version,
             stable_version: present.map_or(self.spec_version, |trial| trial.stable_version),
             withdrawn_version: self.spec_version,
             ..Trial::default()
-        });
+        })
     }
+
+    /// Notes in the next deployment that it gives up the present one before its end.
+    fn reject(&self, changed: &mut Self) {
+        let number = self.present_deployment().number;
+        if let Some(next) = &mut changed.deployment
+            && next.number > number
+            && next.replaced == Outcome::Unfinished
+        {
+            next.replaced = Outcome::Failed;
+            next.rejects = true;
+        }
+    }
+}
+
+/// Whether the steps of a spec apply to its deployment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trials {
+    Apply,
+    Skip,
 }
 
 fn needs_trial(stable: &ServiceSpec, new: &ServiceSpec) -> bool {
     let has_tasks = |spec: &ServiceSpec| spec.mode.replicas().is_some_and(|count| count > 0);
-    let unforced = || TaskSpec {
-        force_update: stable.task.force_update,
-        ..TaskSpec::clone(&new.task)
-    };
     !new.update_steps().is_empty()
         && has_tasks(stable)
         && has_tasks(new)
-        && !unforced().is_same_work(&stable.task)
+        && !stable.is_same_release(new)
 }
 
 /// Changed steps apply at the present position.

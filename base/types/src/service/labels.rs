@@ -1,11 +1,16 @@
 //! Settings of a service that Docker has no field for. They are labels, which every client writes and keeps.
 
+use std::time::Duration;
+
 use super::ServiceSpec;
 use crate::autoscale::Autoscale;
 use crate::network::PublishMode;
 use crate::route::{self, Route};
 use crate::trial::{self, Match, Step};
 
+/// Start of the labels that belong to a deployment, and are rolled back with it.
+pub(super) const UPDATE_PREFIX: &str = "swarm.update-";
+pub const UPDATE_LISTEN_TIMEOUT: &str = "swarm.update-listen-timeout";
 pub const UPDATE_STEPS: &str = "swarm.update-steps";
 pub const UPDATE_MATCH: &str = "swarm.update-match";
 pub const UPDATE_MAX_ERROR_RATE: &str = "swarm.update-max-error-rate";
@@ -13,8 +18,11 @@ pub const ROUTE: &str = "swarm.route";
 pub const AUTOSCALE: &str = "swarm.autoscale";
 pub const REBALANCE: &str = "swarm.rebalance";
 
-pub const ALL: [&str; 6] = [
+const LISTEN_TIMEOUT_DEFAULT: Duration = Duration::from_mins(5);
+
+pub const ALL: [&str; 7] = [
     ROUTE,
+    UPDATE_LISTEN_TIMEOUT,
     UPDATE_STEPS,
     UPDATE_MATCH,
     UPDATE_MAX_ERROR_RATE,
@@ -26,6 +34,7 @@ pub const ALL: [&str; 6] = [
 pub fn check(key: &str, value: &str) -> Result<(), String> {
     match key {
         _ if value.trim().is_empty() => Ok(()),
+        UPDATE_LISTEN_TIMEOUT => time(value).map(drop),
         UPDATE_STEPS => trial::steps(value).map(drop),
         UPDATE_MATCH => trial::matches(value).map(drop),
         UPDATE_MAX_ERROR_RATE => trial::error_rate(value).map(drop),
@@ -34,6 +43,10 @@ pub fn check(key: &str, value: &str) -> Result<(), String> {
         REBALANCE => boolean(value).map(drop),
         _ => Ok(()),
     }
+}
+
+fn time(text: &str) -> Result<Duration, String> {
+    crate::duration::parse(text.trim())
 }
 
 fn boolean(text: &str) -> Result<bool, String> {
@@ -47,6 +60,13 @@ impl ServiceSpec {
     #[must_use]
     pub fn update_steps(&self) -> Vec<Step> {
         self.setting(UPDATE_STEPS, trial::steps).unwrap_or_default()
+    }
+
+    /// Time in which the tasks of a new version must listen on the ports of its routes; zero has no limit.
+    #[must_use]
+    pub fn listen_timeout(&self) -> Duration {
+        self.setting(UPDATE_LISTEN_TIMEOUT, time)
+            .unwrap_or(LISTEN_TIMEOUT_DEFAULT)
     }
 
     #[must_use]
@@ -75,6 +95,15 @@ impl ServiceSpec {
     #[must_use]
     pub fn routes(&self) -> Vec<Route> {
         self.setting(ROUTE, route::list).unwrap_or_default()
+    }
+
+    pub fn set_routes(&mut self, routes: &[Route]) {
+        let texts: Vec<String> = routes.iter().map(ToString::to_string).collect();
+        if texts.is_empty() {
+            self.labels.remove(ROUTE);
+        } else {
+            self.labels.insert(ROUTE.to_owned(), texts.join(" "));
+        }
     }
 
     #[must_use]

@@ -151,6 +151,7 @@ fn history(view: &View<'_>, name: &str, rollback: Verb) -> Markup {
                     b { "#" (it.number) }
                     @match it.outcome {
                         Outcome::Succeeded => (badge(Tone::Good, "succeeded")),
+                        Outcome::Failed if it.is_rejected => (badge(Tone::Bad, "rolled back")),
                         Outcome::Failed => (badge(Tone::Bad, "failed")),
                         Outcome::Unfinished if age == 0 => (badge(Tone::Busy, "in progress")),
                         Outcome::Unfinished => (badge(Tone::Quiet, "unfinished")),

@@ -86,14 +86,15 @@ impl Update {
             // The node is still active, so services run during the copy, and start again if it fails.
             moved = empty_node(&connection, &self.node).await?;
         }
-        let mut warnings = vec![];
-        if self.availability == Some(AvailabilityFlag::Drain) {
-            // Managers of earlier versions cannot plan it, which must not prevent a drain.
-            warnings = match plan(&connection, &self.node, apply).await {
-                Ok(plan) => plan.unwrap_or_default().warnings,
-                Err(error) => vec![format!("failed to check which services stay down: {error}")],
-            };
-        }
+        // Managers of earlier versions cannot plan it, which must not prevent the change.
+        let is_drain = self.availability == Some(AvailabilityFlag::Drain);
+        let mut warnings = match plan(&connection, &self.node, apply).await {
+            Ok(plan) => plan.unwrap_or_default().warnings,
+            Err(error) if is_drain => {
+                vec![format!("failed to check which services stay down: {error}")]
+            }
+            Err(_) => vec![],
+        };
         change(&connection, &self.node, apply).await?;
         if self.move_volumes {
             // A task can have created a volume there until now.
@@ -101,7 +102,7 @@ impl Update {
             let description = read(&connection, &self.node).await?.description;
             let volumes = description.unwrap_or_default().volumes;
             warnings.extend(remaining(&self.node, &volumes, &moved));
-        } else if !warnings.is_empty() {
+        } else if is_drain && !warnings.is_empty() {
             // Managers of earlier versions move nothing.
             let needed = needed_volumes(&connection, &self.node).await;
             if needed.is_ok_and(|volumes| !volumes.is_empty()) {

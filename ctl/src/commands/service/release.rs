@@ -5,7 +5,8 @@ use types::ServiceSpec;
 use types::feature_level::{RELEASE_LEVEL, required_level, unsupporting_manager};
 use types::route::{Route, host_and_path};
 use types::service::labels::{
-    self, AUTOSCALE, REBALANCE, ROUTE, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE, UPDATE_STEPS,
+    self, AUTOSCALE, REBALANCE, ROUTE, UPDATE_LISTEN_TIMEOUT, UPDATE_MATCH, UPDATE_MAX_ERROR_RATE,
+    UPDATE_STEPS,
 };
 
 use crate::connection::connect::Connection;
@@ -25,6 +26,9 @@ pub(crate) struct ReleaseFlags {
     /// Take the --update-failure-action if the new tasks of a trial fail this many more requests than the old, such as 2%
     #[arg(long, value_name = "PERCENT", value_parser = label(UPDATE_MAX_ERROR_RATE))]
     update_max_error_rate: Option<String>,
+    /// Time in which the new tasks of an update must listen on the ports of their routes; 0 has no limit [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = label(UPDATE_LISTEN_TIMEOUT))]
+    update_listen_timeout: Option<String>,
     /// Scale to this many CPUs in use (cpu) or requests per second (rps) per task,
     /// such as min=2,max=20,cpu=0.5,cooldown=5m; empty ends it
     #[arg(long, value_name = "OPTIONS", value_parser = label(AUTOSCALE))]
@@ -47,6 +51,7 @@ impl ReleaseFlags {
                 (!self.update_match.is_empty()).then(|| self.update_match.join(" ")),
             ),
             (UPDATE_MAX_ERROR_RATE, self.update_max_error_rate),
+            (UPDATE_LISTEN_TIMEOUT, self.update_listen_timeout),
             (AUTOSCALE, self.autoscale),
             (REBALANCE, self.rebalance),
         ] {
@@ -81,15 +86,8 @@ pub(super) fn change_routes(
         })?);
     }
     routes.retain(|it| added.iter().all(|new| new.name() != it.name()));
-    let texts: Vec<String> = routes
-        .iter()
-        .chain(added)
-        .map(ToString::to_string)
-        .collect();
-    match texts.is_empty() {
-        true => spec.labels.remove(ROUTE),
-        false => spec.labels.insert(ROUTE.to_owned(), texts.join(" ")),
-    };
+    routes.extend_from_slice(added);
+    spec.set_routes(&routes);
     Ok(())
 }
 

@@ -1,13 +1,13 @@
 //! `swarmctl service scale`
 
 use clap::Args;
-use types::ServiceSpec;
 use types::service::ServiceMode;
+use types::{Service, ServiceSpec};
 
-use super::update_spec::{SpecUpdate, write};
+use super::update_spec::{SpecUpdate, read, write};
 use super::wait::{Operation, WaitFlags};
 use crate::commands::registry::ImageFlags;
-use crate::connection::connect::Host;
+use crate::connection::connect::{Connection, Host};
 use crate::error::Error;
 use crate::flags::parse::count;
 use crate::output;
@@ -40,15 +40,7 @@ impl Scale {
         let mut errors = vec![];
         let mut scaled = vec![];
         for (key, replicas) in self.targets {
-            let change = |spec: &mut ServiceSpec| set_replicas(spec, replicas);
-            match write(
-                &connection,
-                &key,
-                &SpecUpdate::Change(&change),
-                ImageFlags::default(),
-            )
-            .await
-            {
+            match scale(&connection, &key, replicas).await {
                 Ok(service) => {
                     output::line(format!("{key} scaled to {replicas}"))?;
                     scaled.push(service);
@@ -67,6 +59,23 @@ impl Scale {
         }
         Error::join(errors)
     }
+}
+
+async fn scale(connection: &Connection, key: &str, replicas: u64) -> Result<Service, Error> {
+    let change = |spec: &mut ServiceSpec| set_replicas(spec, replicas);
+    let service = read(connection, key).await?;
+    // A write without changes would try a paused update again.
+    if service.is_paused() && service.spec.mode.replicas() == Some(replicas) {
+        super::release::check_scalable(&service.spec)?;
+        return Ok(service);
+    }
+    write(
+        connection,
+        key,
+        &SpecUpdate::Change(&change),
+        ImageFlags::default(),
+    )
+    .await
 }
 
 pub(crate) fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {

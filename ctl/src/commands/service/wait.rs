@@ -9,6 +9,7 @@ use clap::Args;
 use proto::control::WatchServiceRequest;
 use tokio::time::Instant;
 use types::Service;
+use types::deployment::Outcome;
 
 use super::image_copies;
 use super::progress::{Convergence, Progress, Slot, SlotState};
@@ -22,6 +23,8 @@ use crate::output::human::go_duration;
 const SLOTS_SHOWN_MAX: usize = 20;
 /// Terminal width if it is unknown.
 const WIDTH_DEFAULT: usize = 80;
+/// Time for which a command waits for the leader to store the result of its deployment.
+const RESULT_WAIT: Duration = Duration::from_secs(1);
 /// Timeout while no deadline applies.
 const NO_DEADLINE: Duration = Duration::from_secs(3600);
 
@@ -45,7 +48,7 @@ pub(crate) enum Operation {
     Update,
     /// A rollback to the previous spec.
     Rollback,
-    /// Another number of replicas. It does not wait for a trial.
+    /// Another number of replicas. It does not wait for a deployment.
     Scale,
     /// Moves of tasks.
     Rebalance,
@@ -68,6 +71,12 @@ impl WaitFlags {
         let is_later = service.spec.schedule.is_some() && operation != Operation::JobRun;
         if self.detach {
             return Ok(());
+        }
+        if service.is_paused() && operation == Operation::Update {
+            let name = &service.spec.name;
+            output::note(format!(
+                "the change of service {name} is stored, but does not resume its update"
+            ));
         }
         let mut display = ProgressOutput::new(self.quiet);
         let watch = async {
@@ -124,9 +133,7 @@ pub(crate) async fn watch(
     let mut is_settled = operation == Operation::Unchanged;
     loop {
         let until = steady.as_ref().map_or(NO_DEADLINE, |(since, _, progress)| {
-            progress
-                .stable_period(monitor)
-                .saturating_sub(since.elapsed())
+            time_to_result(progress, monitor).saturating_sub(since.elapsed())
         });
         let view = tokio::select! {
             view = views.message() => view,
@@ -147,11 +154,11 @@ pub(crate) async fn watch(
         if let Some(result) = early_result(&progress, operation) {
             return result;
         }
-        let convergence = match operation {
-            Operation::Rebalance => continue,
-            Operation::Scale if progress.service.trial.is_some() => continue,
-            _ => progress.convergence(),
-        };
+        let is_held = progress.service.trial.is_some() || progress.service.is_paused();
+        if operation == Operation::Rebalance || operation == Operation::Scale && is_held {
+            continue;
+        }
+        let convergence = progress.convergence();
         is_settled &= convergence == Convergence::Stable && progress.failed.is_empty();
         if is_settled && progress.desired > 0 {
             return finish(convergence, &progress, operation, display);
@@ -174,6 +181,15 @@ pub(crate) async fn watch(
     }
 }
 
+/// The time for which a service must stay as it is. The history shows the result as soon as the command has ended.
+fn time_to_result(progress: &Progress, monitor: Duration) -> Duration {
+    let outcome = progress.service.rollout.map(|rollout| rollout.outcome);
+    match outcome {
+        Some(Outcome::Unfinished) => progress.stable_period(monitor) + RESULT_WAIT,
+        Some(_) | None => progress.stable_period(monitor),
+    }
+}
+
 /// The result of an operation that ends before, or regardless of, the convergence of its service.
 fn early_result(progress: &Progress, operation: Operation) -> Option<Result<(), Error>> {
     let service = &progress.service;
@@ -187,8 +203,10 @@ fn early_result(progress: &Progress, operation: Operation) -> Option<Result<(), 
                 ))),
             })
         }
-        Operation::Scale => (service.open_trial().is_some() && progress.stable == progress.desired)
-            .then_some(Ok(())),
+        Operation::Scale => {
+            let is_deploying = service.is_changing() && service.trial == service.open_trial();
+            (is_deploying && progress.stable == progress.desired).then_some(Ok(()))
+        }
         _ => progress.awaits_promotion().then_some(Ok(())),
     }
 }
@@ -254,12 +272,14 @@ fn finish(
                 ));
                 Ok(())
             }
-            Operation::Update | Operation::Scale | Operation::Rebalance | Operation::JobRun => {
-                Err(Error::Failed(format!(
-                    "service rolled back: {}",
-                    progress.update_message()
-                )))
+            // The number of replicas survives the rollback of an update.
+            Operation::Scale => {
+                display.print(&format!("warning: {}", progress.update_message()));
+                Ok(())
             }
+            Operation::Update | Operation::Rebalance | Operation::JobRun => Err(Error::Failed(
+                format!("service rolled back: {}", progress.update_message()),
+            )),
         },
     }
 }

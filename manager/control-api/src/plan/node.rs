@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use store::{Action, ProposeError, State};
 use types::container_spec::MountKind;
+use types::node::NodeState;
 use types::{ChangePlan, Node, NodeId, Service, ServiceId};
 
 use super::simulation::Simulation;
@@ -26,6 +27,7 @@ impl ControlApi {
                 .services()
                 .filter(|service| service.spec.mode.is_global());
             globals.for_each(|service| simulation.include(service));
+            let last_proxy = last_proxy(&state, &node);
             let actions = [Action::Update(node.into())];
             let changed = simulation
                 .begin(&actions)
@@ -40,11 +42,33 @@ impl ControlApi {
             for service in services.values() {
                 plan.warnings.extend(outages(&state, &after, service, id));
             }
+            plan.warnings.extend(last_proxy);
             plan.warnings.sort_unstable();
             Ok(plan)
         })
         .await
     }
+}
+
+/// The warning if this change of a node stops the last proxy that serves.
+fn last_proxy(state: &State, changed: &Node) -> Option<String> {
+    let (route, _) = state.routes().next()?;
+    // The node takes on the requested role a moment later.
+    let after = Node {
+        role: changed.spec.role,
+        ..changed.clone()
+    };
+    let mut proxies = state
+        .proxy_nodes()
+        .filter(|node| node.status.state != NodeState::Down);
+    let is_last = proxies.next()?.id == changed.id && proxies.next().is_none();
+    (is_last && !state.has_proxy(&after)).then(|| {
+        format!(
+            "no route will be served, such as {}: this is the last node with a proxy; label another one, or use \
+             `swarmctl update --route-constraint`",
+            route.name()
+        )
+    })
 }
 
 /// Tells why tasks of a service that belong to this node would run nowhere.

@@ -42,7 +42,7 @@ pub(crate) fn routes(state: &State, stored: Option<&Service>, service: &Service)
             Some(stack) => format!("secret {name} not found; the names of this stack's secrets start with {stack}_"),
             None => format!("secret {name} not found"),
         }),
-        _ if service.open_trial().is_some() && stable.iter().all(|it| it.port != route.port) => Some(format!(
+        _ if service.open_trial().is_some() && stable.iter().all(|it| it.port != route.port && !it.has_name_of(route)) => Some(format!(
             "the stable tasks have no route to port {}: add it in an update of its own, or remove the steps",
             route.port
         )),

@@ -219,3 +219,55 @@ async fn secret_of_a_route_always_has_a_certificate_for_its_host() {
     assert!(list.routes[0].not_after.is_set() && list.routes[0].dns_problem.contains("no address"));
     assert_eq!(list.proxies.len(), 1);
 }
+
+#[tokio::test]
+async fn services_of_a_stack_exchange_their_routes() {
+    let fixture = upgraded().await;
+    let deploy = |hosts: [&str; 2]| {
+        let routed = |(name, host)| labeled(name, ROUTE, &format!("{host},tls=off"));
+        let services = ["s_blue", "s_green"].into_iter().zip(hosts).map(routed);
+        fixture.api.deploy_stack(crate::DeployStack {
+            spec: types::StackSpec {
+                name: "s".into(),
+                services: services.collect(),
+                ..types::StackSpec::default()
+            },
+            ..crate::DeployStack::default()
+        })
+    };
+    let host_of_blue = || {
+        let state = fixture.store.state();
+        let routes = state.service_by_name("s_blue").unwrap().spec.routes();
+        routes[0].host.clone()
+    };
+    deploy(["a.test", "b.test"]).await.unwrap();
+    deploy(["b.test", "a.test"]).await.unwrap();
+    assert_eq!(host_of_blue(), "b.test");
+    refused(deploy(["c.test", "c.test"]).await, "belongs to service");
+    assert_eq!(host_of_blue(), "b.test");
+}
+
+#[tokio::test]
+async fn plan_of_a_node_names_the_loss_of_the_last_proxy() {
+    let Fixture { api, .. } = upgraded().await;
+    let web = labeled("web", ROUTE, "a.test,tls=off");
+    api.create_service(web).await.unwrap();
+    let mut cluster = api.cluster().unwrap();
+    let routes = cluster.spec.routes.get_or_insert_default();
+    routes.constraints = vec!["node.labels.inner!=true".into()];
+    let update = ClusterUpdate {
+        spec: Some((cluster.spec, cluster.meta.version)),
+        ..ClusterUpdate::default()
+    };
+    api.update_cluster(update).await.unwrap();
+    for (name, is_last) in [("n2", false), ("n1", true)] {
+        let node = api.get_node(name).unwrap().node;
+        let mut spec = node.spec.clone();
+        spec.labels.insert("inner".into(), "true".into());
+        let plan = api.plan_node_update(name, spec.clone()).await.unwrap();
+        let warnings = plan.warnings.concat();
+        assert_eq!(warnings.contains("a.test"), is_last, "{warnings}");
+        let changed = api.update_node(node.id, node.meta.version, spec);
+        changed.await.unwrap();
+    }
+}

@@ -76,7 +76,7 @@ fn is_endless(service: &Service) -> bool {
     !service.spec.mode.is_job() && condition == RestartCondition::Any
 }
 
-/// The other services whose tasks an update of this service replaces, with new specs.
+/// The other services whose tasks an update of this service replaces.
 pub(crate) fn restarted(state: &State, updated: &str) -> impl Iterator<Item = Service> {
     let mut restarted: Vec<&Arc<Service>> = vec![];
     let mut updated = vec![updated];
@@ -92,11 +92,7 @@ pub(crate) fn restarted(state: &State, updated: &str) -> impl Iterator<Item = Se
             }
         }
     }
-    restarted.into_iter().map(|service| {
-        let mut spec = service.spec.clone();
-        Arc::make_mut(&mut spec.task).force_update += 1;
-        service.with_spec(spec)
-    })
+    restarted.into_iter().map(|service| service.restarted())
 }
 
 #[cfg(test)]

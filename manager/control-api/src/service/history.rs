@@ -1,6 +1,6 @@
 //! Lists the deployments of a service, and finds the spec of an earlier one.
 
-use store::{Object, ObjectId, State};
+use store::{Earlier, Object, ObjectId, State};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
 use types::deployment::DeploymentView;
 use types::{Service, ServiceId, ServiceSpec};
@@ -14,20 +14,17 @@ impl ControlApi {
         let state = self.state();
         let service = key::service(&state, key)?;
         let earlier = state.history(ObjectId::Service(service.id)).iter();
-        let earlier = earlier.map(|entry| (entry.deployment.clone(), entry.outcome, entry.spec()));
-        let present = (
-            service.present_deployment(),
-            history::outcome_without_scaling(&state, service, self.system.now()),
-            Some(service.spec.clone()),
-        );
+        let specs = earlier
+            .map(Earlier::spec)
+            .chain([Some(service.spec.clone())]);
         let mut views: Vec<DeploymentView> = vec![];
         let mut before = None;
-        for (deployment, outcome, spec) in earlier.chain([present]) {
-            let number = deployment.number;
+        for (entry, spec) in history::of_service(&state, service).iter().zip(specs) {
+            let number = entry.deployment.number;
             let follows = views.last().is_some_and(|last| last.number + 1 == number);
             let old = before.filter(|_| follows);
             let changes = changes(&state, number, old, spec.clone());
-            views.push(self.deployment_view(&deployment, outcome, changes));
+            views.push(self.deployment_view(entry, changes));
             before = spec;
         }
         if let Some(present) = views.last_mut() {

@@ -14,7 +14,7 @@ use crate::validate::REPLICAS_MAX;
 use crate::{Error, Invalid};
 
 /// Checks a new or changed service.
-pub(super) fn check(
+pub(crate) fn check(
     state: &State,
     stored: Option<&Service>,
     service: &Service,
@@ -28,9 +28,9 @@ pub(super) fn check(
             _ if needs_route(key, spec) && !spec.has_routes() => {
                 Some("it needs a route (--route), because only proxies see requests".to_owned())
             }
-            UPDATE_STEPS if !spec.update_steps().is_empty() => {
-                mode(spec).or_else(|| steps(service))
-            }
+            UPDATE_STEPS if !spec.update_steps().is_empty() => mode(spec)
+                .or_else(|| steps(service))
+                .or_else(|| returns_visitors(stored?, service)),
             AUTOSCALE if spec.autoscale().is_some() => mode(spec).or_else(|| autoscale(spec)),
             REBALANCE if spec.rebalances() => mode(spec).or_else(|| rebalance(spec)),
             _ if is_known => None,
@@ -105,6 +105,18 @@ fn steps(service: &Service) -> Option<String> {
         "the stable tasks do not have the target port {}: publish it in an update of its own, or remove the steps",
         new.target_port
     ))
+}
+
+/// Other steps must not send the visitors back after a complete switch.
+fn returns_visitors(stored: &Service, changed: &Service) -> Option<String> {
+    let trial = changed.open_trial().filter(|trial| trial.share == 100)?;
+    let steps = changed.spec.update_steps();
+    let mut remaining = steps.iter().skip(usize::from(trial.passed_steps));
+    let is_lower = steps != stored.spec.update_steps() && remaining.any(|step| step.share < 100);
+    is_lower.then(|| {
+        "the new tasks already have all visitors: promote the service or roll it back first"
+            .to_owned()
+    })
 }
 
 fn autoscale(spec: &ServiceSpec) -> Option<String> {

@@ -3,10 +3,10 @@
 use store::{Action, Object, State};
 use types::feature_level::required_level;
 use types::service::labels::AUTOSCALE;
-use types::{Service, ServiceId, ServiceSpec, Timestamp, Version};
+use types::{Service, ServiceId, ServiceSpec, Version};
 
 use super::{ServiceChanged, dependencies, release};
-use crate::{ControlApi, Error, ImageOptions, key, validate};
+use crate::{ControlApi, Error, ImageOptions, history, key, validate};
 
 /// An update of a service.
 #[derive(Clone, Debug)]
@@ -106,14 +106,15 @@ impl ControlApi {
         let spec = match &update.to {
             UpdateTo::Spec(spec) => spec,
             UpdateTo::Previous => {
-                let changed = rollback(stored, self.system.now())?;
-                let warnings = validate::warnings(&changed.spec);
-                return Ok((changed, warnings));
+                let previous = stored.previous_spec.clone().ok_or_else(|| {
+                    let name = &stored.spec.name;
+                    Error::Precondition(format!("service {name} does not have a previous spec"))
+                })?;
+                return self.rollback(&state, stored, previous);
             }
             UpdateTo::Deployment(number) => {
-                let spec = self.earlier_spec(&state, stored, *number).await?;
-                let mut warnings = validate::warnings(&spec);
-                let changed = stored.rolled_back(spec, self.system.now());
+                let earlier = self.earlier_spec(&state, stored, *number).await?;
+                let (changed, mut warnings) = self.rollback(&state, stored, earlier)?;
                 warnings.extend(scale_warning(&stored.spec, &changed.spec));
                 return Ok((changed, warnings));
             }
@@ -139,6 +140,18 @@ impl ControlApi {
             .chain(ignored)
             .chain(crate::route::check::warning(&state, &changed.spec))
             .collect();
+        Ok((changed, warnings))
+    }
+
+    fn rollback(
+        &self,
+        state: &State,
+        stored: &Service,
+        earlier: ServiceSpec,
+    ) -> Result<(Service, Vec<String>), Error> {
+        let (changed, mut warnings) =
+            history::rolled_back(state, stored, earlier, self.system.now())?;
+        warnings.extend(validate::warnings(&changed.spec));
         Ok((changed, warnings))
     }
 
@@ -192,15 +205,4 @@ pub(crate) fn check_change(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), E
         "service mode change is not allowed: create a new service instead of {}",
         old.name
     )))
-}
-
-/// Returns the service with its previous spec. A second rollback restores the current one.
-fn rollback(stored: &Service, now: Timestamp) -> Result<Service, Error> {
-    match stored.previous_spec.clone() {
-        Some(previous) => Ok(stored.rolled_back(previous, now)),
-        None => Err(Error::Precondition(format!(
-            "service {} does not have a previous spec",
-            stored.spec.name
-        ))),
-    }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use seal::Plain;
 use store::{Kind, Object, State};
-use types::update::UpdateState;
 use types::{ConfigId, Network, NetworkSpec, SecretId, Service, ServiceId, ServiceSpec};
 
 use super::draft::Draft;
@@ -78,9 +77,11 @@ fn deploy_network(draft: &mut Draft<'_>, spec: &NetworkSpec) -> Result<(), Error
 
 /// Plans the services. Objects that are missing because they are invalid themselves are reported once.
 fn deploy_services(draft: &mut Draft<'_>, inputs: &Inputs) {
-    let failed = draft.attempt_all(&inputs.services, |draft, service| {
-        deploy_service(draft, inputs, service)
-    });
+    let failed = draft.attempt_all(
+        &inputs.services,
+        |service| &service.spec,
+        |draft, service| deploy_service(draft, inputs, service),
+    );
     let names = failed
         .iter()
         .map(|(it, _)| (Kind::Service, it.spec.name.clone()));
@@ -126,9 +127,20 @@ fn deploy_service(
         return draft.create(service.into());
     };
     draft.check_member(&stored.spec.labels)?;
-    Arc::make_mut(&mut spec.task).force_update =
-        stored.spec.task.force_update + u64::from(restarts);
-    let mut changed = draft.api.with_new_spec(&draft.state, &stored, spec)?;
+    let base = if restarts {
+        stored.restarted()
+    } else {
+        Service::clone(&stored)
+    };
+    Arc::make_mut(&mut spec.task).force_update = base.spec.task.force_update;
+    let mut changed = draft.api.with_new_spec(&draft.state, &base, spec)?;
+    if restarts && changed.spec == base.spec {
+        // The restart alone resumes nothing, but repeats a job.
+        changed = Service {
+            job_status: stored.updated_job(&base.spec, draft.now),
+            ..base
+        };
+    }
     if let Some(json) = &input.credentials
         && !has_credentials(inputs, &stored, json)?
     {
@@ -151,12 +163,7 @@ fn deploy_service(
 
 /// True if the same spec has to be written again, to continue its update. Only a promotion resumes a trial.
 pub(super) fn is_paused(service: &Service) -> bool {
-    let status = service.update_status.as_ref().map(|status| status.state);
-    service.trial.is_none()
-        && matches!(
-            status,
-            Some(UpdateState::Paused | UpdateState::RollbackPaused)
-        )
+    service.trial.is_none() && service.is_paused()
 }
 
 fn has_credentials(inputs: &Inputs, service: &Service, json: &Plain) -> Result<bool, Error> {

@@ -5,9 +5,12 @@ use std::sync::Arc;
 
 use store::{Action, Kind, Object, ObjectId, ProposeError, State, Transaction};
 use types::change_plan::{ChangePlan, ObjectEffect, ObjectPlan};
+use types::deployment::Phase;
+use types::feature_level::ROUTE_EXCHANGE_LEVEL;
 use types::secret::ContentId;
 use types::stack::{STACK_LABEL, Stack};
-use types::{Labels, NetworkId, Service, StackId, Timestamp, Version};
+use types::update::FailureAction;
+use types::{Cluster, Labels, NetworkId, Service, ServiceSpec, StackId, Timestamp, Version};
 
 use crate::plan::name as name_of;
 use crate::service::of_stack;
@@ -196,14 +199,59 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Plans services, and returns those that are invalid. One that cannot be changed yet is tried again
-    /// after the others, because it may publish a port that another one releases.
+    /// Plans services, and returns those that are invalid.
     pub(super) fn attempt_all<'s, S>(
         &mut self,
         services: &'s [S],
+        spec_of: impl Fn(&S) -> &ServiceSpec,
         plan: impl Fn(&mut Self, &S) -> Result<(), Error>,
     ) -> Vec<(&'s S, Error)> {
-        let mut pending: Vec<&S> = services.iter().collect();
+        let mut failed = self.attempt_in_any_order(services.iter().collect(), &plan);
+        // Each of several services can wait for a route of another one.
+        let stored = failed
+            .iter()
+            .filter_map(|(service, _)| self.state.service_by_name(&spec_of(service).name));
+        let routed: Vec<_> = stored
+            .filter(|service| service.spec.has_routes())
+            .cloned()
+            .collect();
+        if routed.len() < 2 {
+            return failed;
+        }
+        for service in routed {
+            self.state.release_routes(&service);
+        }
+        let pending = failed.iter().map(|(service, _)| *service).collect();
+        let remaining = self.attempt_in_any_order(pending, &plan);
+        if !remaining.is_empty() {
+            return remaining;
+        }
+        match self.raise_level(ROUTE_EXCHANGE_LEVEL) {
+            Ok(()) => vec![],
+            Err(error) => vec![(failed.remove(0).0, error)],
+        }
+    }
+
+    /// Raises the feature level of the cluster before all other changes, in the same transaction.
+    fn raise_level(&mut self, feature_level: u32) -> Result<(), Error> {
+        if self.api.check_level(feature_level)? {
+            let cluster = self.before.cluster().ok_or(Error::NotReady)?;
+            let cluster = Cluster {
+                feature_level,
+                ..Cluster::clone(cluster)
+            };
+            self.actions.insert(0, Action::Update(cluster.into()));
+        }
+        Ok(())
+    }
+
+    /// A service that cannot be changed yet is tried again after the others, because it may publish a port that
+    /// another one releases.
+    fn attempt_in_any_order<'s, S>(
+        &mut self,
+        mut pending: Vec<&'s S>,
+        plan: &impl Fn(&mut Self, &S) -> Result<(), Error>,
+    ) -> Vec<(&'s S, Error)> {
         loop {
             let attempts = pending.iter().map(|it| (*it, plan(self, it)));
             let failed = attempts.filter_map(|(it, result)| Some((it, result.err()?)));
@@ -242,11 +290,32 @@ impl<'a> Draft<'a> {
                 }
                 continue;
             }
-            if let Err(error) = self.remove(&object) {
+            if let Some(service) = self.automatic_rollback_with(object.id()) {
+                self.changes.warnings.push(format!(
+                    "{kind} {name} remains until the next deployment: an automatic rollback of service {service} needs it"
+                ));
+            } else if let Err(error) = self.remove(&object) {
                 let warning = format!("{kind} {name} remains: {error}");
                 self.changes.warnings.push(warning);
             }
         }
+    }
+
+    /// The name of a service whose update could be rolled back to tasks with this secret or config.
+    fn automatic_rollback_with(&self, id: ObjectId) -> Option<String> {
+        let id = match id {
+            ObjectId::Secret(id) => ContentId::Secret(id),
+            ObjectId::Config(id) => ContentId::Config(id),
+            _ => return None,
+        };
+        let uses = |spec: &ServiceSpec| spec.task.container.contents().any(|it| it.id == id);
+        let service = of_stack(&self.state, &self.stack).find(|service| {
+            service.spec.update_config.failure_action == FailureAction::Rollback
+                && service.phase() == Phase::Rolling
+                && self.restores.is_none()
+                && service.fallback().is_some_and(uses)
+        })?;
+        Some(service.spec.name.clone())
     }
 
     /// Whether no service requests the network, but tasks or addresses on it remain.

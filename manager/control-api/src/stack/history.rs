@@ -1,12 +1,12 @@
 //! Records and lists the deployments of a stack.
 
 use store::{Kind, ObjectId, State};
+use types::Timestamp;
 use types::change_plan::{ChangePlan, FieldChange, ObjectEffect};
 use types::deployment::{Deployment, DeploymentView, Outcome};
-use types::stack::STACK_LABEL;
-use types::{Service, Timestamp};
 
 use super::draft::{Draft, members};
+use crate::history::Entry;
 use crate::plan::fields;
 use crate::service::of_stack;
 use crate::{ControlApi, Error, history};
@@ -26,24 +26,17 @@ impl ControlApi {
                 "nothing found in stack: {name}"
             )));
         }
-        let view = |deployment: &Deployment, outcome: Outcome| {
-            self.deployment_view(deployment, outcome, store::decode_changes(deployment))
-        };
-        let mut views = vec![];
-        if let Some(stack) = state.stack_by_name(name) {
-            for earlier in state.history(ObjectId::Stack(stack.id)) {
-                views.push(view(&earlier.deployment, earlier.outcome));
-            }
-        }
-        let present = present(&state, name);
-        let outcome = outcome(&state, name, &present, self.system.now());
+        let stack = state.stack_by_name(name);
+        let earlier = stack.map_or(&[][..], |stack| state.history(ObjectId::Stack(stack.id)));
+        let entries = history::entries(earlier, present(&state, &state, name));
+        let view =
+            |entry: &Entry| self.deployment_view(entry, store::decode_changes(&entry.deployment));
+        let mut views: Vec<_> = entries.iter().map(view).collect();
         let trials = of_stack(&state, name)
             .filter_map(|it| Some(format!("{} {}", it.spec.name, it.trial_position()?)));
-        let trial = trials.collect::<Vec<_>>().join(", ");
-        views.push(DeploymentView {
-            trial,
-            ..view(&present, outcome)
-        });
+        if let Some(present) = views.last_mut() {
+            present.trial = trials.collect::<Vec<_>>().join(", ");
+        }
         Ok(views)
     }
 }
@@ -60,10 +53,11 @@ impl Draft<'_> {
         if !is_recorded && !has_members(&self.before, &self.stack) {
             return first;
         }
-        let present = present(&self.before, &self.stack);
+        let present = present(&self.before, &self.state, &self.stack);
         Deployment {
-            number: present.number + 1,
-            replaced: outcome(&self.before, &self.stack, &present, self.now),
+            number: present.deployment.number + 1,
+            replaced: present.outcome,
+            rejects: present.is_rejected,
             ..first
         }
     }
@@ -108,11 +102,32 @@ fn size(change: &FieldChange) -> usize {
     change.field.len() + values.map(String::len).sum::<usize>()
 }
 
-/// The present deployment of a stack. Docker's CLI and earlier versions record none.
-fn present(state: &State, name: &str) -> Deployment {
+/// The present deployment of a stack. Its result is the worst of those that its services had at its time. Docker's
+/// CLI and earlier versions record no deployment, so the present ones of the services count.
+///
+/// `next` is the state after a further change, which can end the deployments of services.
+fn present(state: &State, next: &State, name: &str) -> Entry {
     let stack = state.stack_by_name(name);
     let recorded = stack.and_then(|stack| stack.deployment.clone());
-    recorded.unwrap_or_else(|| Deployment::unrecorded(Timestamp::default()))
+    let results = of_stack(state, name).filter_map(|service| {
+        let entries = match next.service(service.id) {
+            Some(changed) => history::of_service(next, changed),
+            None => history::of_service(state, service),
+        };
+        let entry = entries.into_iter().rfind(|entry| {
+            entry.deployment.number <= service.present_deployment().number
+                && recorded
+                    .as_ref()
+                    .is_none_or(|own| entry.deployment.created_at <= own.created_at)
+        })?;
+        Some((entry.outcome, entry.is_rejected))
+    });
+    let (outcome, is_rejected) = results.max().unwrap_or((Outcome::Succeeded, false));
+    Entry {
+        deployment: recorded.unwrap_or_else(|| Deployment::unrecorded(Timestamp::default())),
+        outcome,
+        is_rejected,
+    }
 }
 
 /// Whether the stack has objects other than networks that wait for their removal.
@@ -124,25 +139,4 @@ fn has_members(state: &State, name: &str) -> bool {
         .into_iter()
         .flat_map(|kind| members(state, name, kind));
     all.any(|member| !matches!(member.id(), ObjectId::Network(id) if leaving.contains(&id)))
-}
-
-/// The result of the present deployment of a stack.
-fn outcome(state: &State, name: &str, present: &Deployment, now: Timestamp) -> Outcome {
-    let of_service = |service: &Service| {
-        // After an automatic rollback, the service runs again, but not as it was deployed.
-        let mut entries = state.history(ObjectId::Service(service.id)).iter();
-        let own = entries.find(|earlier| earlier.deployment.created_at == present.created_at);
-        if own.is_some_and(|earlier| earlier.outcome == Outcome::Failed) {
-            return Outcome::Failed;
-        }
-        history::outcome(state, service, now)
-    };
-    let mut outcome = Outcome::Succeeded;
-    for service in state.services() {
-        let stack = service.spec.labels.get(STACK_LABEL);
-        if stack.is_some_and(|stack| stack == name) {
-            outcome = outcome.max(of_service(service));
-        }
-    }
-    outcome
 }

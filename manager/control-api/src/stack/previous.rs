@@ -3,7 +3,7 @@
 use store::{Action, Kind, Object};
 use types::deployment::Deployment;
 use types::stack::{ServiceCredentials, Stack, StackObjects};
-use types::{Meta, StackId};
+use types::{Meta, Service, ServiceSpec, StackId};
 
 use super::draft::{Draft, members};
 use super::write::fits;
@@ -65,7 +65,7 @@ impl Draft<'_> {
                     }
                     Object::Config(config) => objects.configs.push(config.without_data()),
                     Object::Service(service) => {
-                        objects.services.push(service.spec.clone());
+                        objects.services.push(self.deployed_spec(&service).clone());
                         if !service.registry_auth.is_empty() {
                             objects.credentials.push(ServiceCredentials {
                                 service_name: service.spec.name.clone(),
@@ -82,6 +82,18 @@ impl Draft<'_> {
             }
         }
         objects
+    }
+
+    /// The spec of a service in the present deployment of the stack. An update of the service alone only becomes part
+    /// of that when it has worked.
+    fn deployed_spec<'s>(&self, service: &'s Service) -> &'s ServiceSpec {
+        let own = self.stored().and_then(|stack| stack.deployment.as_ref());
+        let is_later =
+            own.is_some_and(|own| own.created_at < service.present_deployment().created_at);
+        service
+            .fallback()
+            .filter(|_| is_later)
+            .unwrap_or(&service.spec)
     }
 
     /// Whether a transaction can store the data of the secrets and configs that this change removes.

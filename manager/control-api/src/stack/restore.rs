@@ -15,7 +15,7 @@ use super::draft::{Draft, numbered};
 use super::target::{lacks_data, select};
 use crate::Error;
 use crate::content::ContentKind;
-use crate::history::check_references;
+use crate::history::{check_references, rolled_back};
 use crate::image::seal_credentials;
 use crate::service::check_change;
 
@@ -68,7 +68,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, to: Option<u64>) -> Result<(), Error> 
             credentials.find(|kept| kept.service_name == spec.name),
         )
     };
-    for (spec, error) in draft.attempt_all(&previous.services, restore) {
+    for (spec, error) in draft.attempt_all(&previous.services, |spec| spec, restore) {
         draft.attempt(Kind::Service, &spec.name, |_| Err(error));
     }
     draft.remove_others(&names);
@@ -141,14 +141,12 @@ fn restore_service(
     draft.check_member(&stored.spec.labels)?;
     check_change(&stored.spec, spec)?;
     let old = Object::from(stored.clone());
-    let mut restored = stored.rolled_back(spec.clone(), draft.now);
-    if restored.spec == stored.spec {
-        if !is_paused(&stored) {
-            draft.keep(&old);
-            return Ok(());
-        }
-        restored.previous_spec.clone_from(&stored.previous_spec);
+    let (mut restored, warnings) = rolled_back(&draft.state, &stored, spec.clone(), draft.now)?;
+    if restored.spec == stored.spec && !is_paused(&stored) {
+        draft.keep(&old);
+        return Ok(());
     }
+    draft.changes.warnings.extend(warnings);
     // For the same registry, the newer credentials are more likely to be valid.
     if let Some(kept) = credentials.filter(|_| registry(spec) != registry(&stored.spec)) {
         restored.registry_auth = reseal(&draft.state, kept, stored.id)?;

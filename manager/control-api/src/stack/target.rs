@@ -71,14 +71,22 @@ fn unrecorded(stack: &Stack) -> Option<Target> {
     })
 }
 
-/// If none has worked for certain, one without a result is the best choice.
+/// If none has worked for certain, one without a result is the best choice: the one that a rollback has just
+/// replaced, or one before the present settings.
 fn latest_that_worked<'a>(entries: &'a [Earlier], present: &Deployment) -> Option<&'a Earlier> {
-    let latest = |outcome: Outcome| {
-        entries.iter().rfind(|earlier| {
-            earlier.outcome == outcome && earlier.deployment.origin() != present.origin()
-        })
+    let others = || {
+        entries
+            .iter()
+            .filter(|earlier| earlier.deployment.origin() != present.origin())
     };
-    latest(Outcome::Succeeded).or_else(|| latest(Outcome::Unfinished))
+    let is_possible = |earlier: &&Earlier| {
+        let is_last = earlier.deployment.number + 1 == present.number;
+        is_last && present.rejects && present.restores.is_some()
+            || earlier.outcome == Outcome::Unfinished
+                && (is_last || earlier.deployment.number < present.origin())
+    };
+    let worked = others().rfind(|earlier| earlier.outcome == Outcome::Succeeded);
+    worked.or_else(|| others().rfind(is_possible))
 }
 
 /// Only the objects right before its removal contain the data of a secret or config.

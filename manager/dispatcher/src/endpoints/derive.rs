@@ -118,6 +118,7 @@ pub(super) fn endpoint(
         weight: 1,
         is_candidate: side == Side::Candidate
             && service.is_some_and(|it| it.candidate_share().is_some()),
+        other_routes: service.map_or_else(Vec::new, |service| service.other_routes(task)),
     })
 }
 

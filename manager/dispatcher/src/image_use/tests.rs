@@ -46,6 +46,7 @@ fn service(number: u128, image: &str, previous: Option<&str>) -> Service {
         meta: Meta::default(),
         spec_version: Version::default(),
         update_status: None,
+        rollout: None,
         job_status: None,
         endpoint: Endpoint::default(),
         registry_auth: SecretBytes::default(),

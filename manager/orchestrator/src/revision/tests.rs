@@ -97,7 +97,6 @@ fn unassigned_task_is_outdated_after_placement_change() {
     let (service, task, _) = parts(&fixture);
     let revision = Revision::new(service, std::iter::once(task));
     assert!(revision.is_dirty(task, || None));
-    assert!(!revision.is_current(task));
 }
 
 fn parts(fixture: &Fixture) -> (&Service, &Task, &Node) {

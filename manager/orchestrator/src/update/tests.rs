@@ -1,8 +1,12 @@
 //! Individual steps of an update.
 
-use types::Service;
+use std::time::Duration;
+
 use types::TaskState::{Complete, Failed, Pending, Ready, Rejected, Running, Shutdown, Starting};
+use types::task::RestartCondition;
+use types::update::UpdateConfig;
 use types::update::UpdateOrder::{StartFirst, StopFirst};
+use types::{Service, Task};
 
 use super::*;
 use crate::Orchestrator;
@@ -370,7 +374,7 @@ fn status_message_names_waiting_task() {
 }
 
 #[test]
-fn resumed_update_ignores_previous_failures() {
+fn resumed_update_continues_when_its_failed_slot_has_been_monitored() {
     let fixture = updating(2, |_| {});
     let tasks = [
         replaced(1),
@@ -378,8 +382,7 @@ fn resumed_update_ignores_previous_failures() {
         slot(1).made(6),
         old(2),
     ];
-    assert_eq!(
-        with(fixture, tasks).now(10).lines(),
-        ["4 shutdown", "create 2 ready"]
-    );
+    let fixture = with(fixture, tasks).now(10);
+    assert_eq!(fixture.lines(), [""; 0]);
+    assert_eq!(fixture.now(11).lines(), ["4 shutdown", "create 2 ready"]);
 }

@@ -7,6 +7,7 @@ use types::constraint::all_match;
 use types::feature_level::{VOLUME_MOVE_LEVEL, supports};
 use types::network::PublishedPort;
 use types::node::{Availability, NodeState};
+use types::task::RestartCondition;
 use types::volume::can_name;
 use types::volume_move::{MovePhase, VolumeMove};
 use types::{Node, NodeId, Service, TaskSpec, Timestamp};
@@ -182,6 +183,8 @@ struct User<'s> {
     service: &'s Service,
     spec: &'s TaskSpec,
     host_ports: &'s [PublishedPort],
+    /// Whether it is an active task of a job that must not run again.
+    is_single_attempt: bool,
     /// Its volumes on the source.
     volumes: BTreeSet<String>,
 }
@@ -208,6 +211,13 @@ impl<'s> Group<'s> {
                 return Err(format!(
                     "cannot move {names}: service {service} is global or has the node in the name of a volume, so it \
                      would start without its data on node {node}"
+                ));
+            }
+            if user.is_single_attempt {
+                let names = Vec::from_iter(user.volumes).join(", ");
+                return Err(format!(
+                    "cannot move {names}: job {} is running and must not restart: wait for its end, or remove it",
+                    user.service.spec.name
                 ));
             }
             volumes.extend(user.volumes.iter().cloned());
@@ -282,6 +292,10 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<User<'s>> {
                 service,
                 spec,
                 host_ports: &task.host_ports,
+                is_single_attempt: task.job_iteration.is_some()
+                    && task.is_runnable()
+                    && task.holds_resources()
+                    && task.spec.restart_policy.condition == RestartCondition::None,
                 volumes: names.filter(|name| present.contains(name)).collect(),
             });
         }
@@ -295,6 +309,7 @@ fn all_users<'s>(state: &'s State, node: &Node) -> Vec<User<'s>> {
             service,
             spec: &service.spec.task,
             host_ports: &[],
+            is_single_attempt: false,
             volumes: names.filter(|name| present.contains(name)).collect(),
         });
     }

@@ -407,3 +407,57 @@ fn old_copy_gets_no_task_after_an_import_has_replaced_it() {
     let recreated = bench.0.task(TaskId::from_number(3)).unwrap();
     assert_eq!(recreated.node_id, Some(NodeId::from_number(3)));
 }
+
+#[test]
+fn move_is_refused_while_a_job_runs_that_must_not_restart() {
+    let mut bench = Bench::new();
+    let mut run = Task::clone(bench.0.task(TaskId::from_number(1)).unwrap());
+    run.job_iteration = Some(types::service::JobIteration::default());
+    Arc::make_mut(&mut run.spec).restart_policy.condition = types::task::RestartCondition::None;
+    bench.apply(vec![Action::Update(run.into())]);
+    let error = bench.start(2).unwrap_err();
+    assert!(error.contains("must not restart"), "{error}");
+}
+
+#[test]
+fn rollback_needs_a_node_with_the_volume() {
+    let mut bench = Bench::new();
+    let obstacle = |bench: &Bench, constraint: &str| {
+        let service = bench.0.service(ServiceId::from_number(1)).unwrap();
+        let mut earlier = service.spec.clone();
+        let task = Arc::make_mut(&mut earlier.task);
+        task.container.image = "db:0".into();
+        task.placement.constraints = vec![constraint.into()];
+        crate::rollback_obstacle(&bench.0, service, &earlier)
+    };
+    assert_eq!(obstacle(&bench, "node.hostname==n1"), None);
+    let reason = obstacle(&bench, "node.hostname==n2").unwrap();
+    assert!(reason.contains("db"), "{reason}");
+
+    // A task that is down has nothing to lose, so it may wait for its node.
+    bench.node_is(1, |node| node.status.state = NodeState::Down);
+    assert_eq!(obstacle(&bench, "node.hostname==n1"), None);
+}
+
+#[test]
+fn task_waits_until_that_of_a_removed_service_has_left_its_volume() {
+    let mut bench = Bench::new();
+    let old = Task::clone(bench.0.task(TaskId::from_number(1)).unwrap());
+    let mut renamed = types::testing::service(2);
+    renamed.spec.name = "renamed".into();
+    renamed.spec.task = old.spec.clone();
+    let (id, desired) = (old.id, TaskState::Remove);
+    bench.apply(vec![
+        Action::TaskDesired { task: id, desired },
+        Action::Create(renamed.into()),
+        Action::Create(task(2, 2, &old.spec).into()),
+    ]);
+    bench.settle(1000);
+    assert_eq!(bench.successor(), None);
+
+    let mut status = old.status;
+    status.state = TaskState::Shutdown;
+    bench.apply(vec![Action::TaskStatus { task: id, status }]);
+    bench.settle(1000);
+    assert_eq!(bench.successor(), old.node_id);
+}

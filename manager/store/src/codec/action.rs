@@ -2,7 +2,7 @@
 
 use proto::ConvertError;
 use proto::store as wire;
-use types::{TaskState, Version};
+use types::{TaskId, TaskState, Version};
 
 use super::{DecodeError, all, object_from_wire, object_to_wire, parse_id, required};
 use crate::{Action, ObjectId};
@@ -68,6 +68,25 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
             replicas: *replicas,
             scaling: Some(scaling.into()),
         }),
+        Action::Rollout {
+            service,
+            version,
+            rollout,
+        } => {
+            // Managers of earlier versions only read this part. No desired state is lower, so it changes nothing.
+            let ignored = Action::TaskDesired {
+                task: TaskId::MIN,
+                desired: TaskState::New,
+            };
+            return wire::Action {
+                rollout: Some(wire::ServiceRollout {
+                    service_id: service.to_string(),
+                    version: version.index,
+                    rollout: Some(rollout.into()),
+                }),
+                ..action_to_wire(&ignored)
+            };
+        }
         Action::NodeStatus {
             node,
             status,
@@ -84,11 +103,15 @@ pub(super) fn action_to_wire(action: &Action) -> wire::Action {
     };
     wire::Action {
         action: Some(action),
+        rollout: None,
     }
 }
 
 pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeError> {
     use wire::action::Action as Wire;
+    if let Some(stored) = message.rollout {
+        return rollout_from_wire(stored);
+    }
     Ok(
         match message.action.ok_or(DecodeError::Missing("action"))? {
             Wire::Create(object) => Action::Create(object_from_wire(*object)?),
@@ -154,4 +177,14 @@ pub(super) fn action_from_wire(message: wire::Action) -> Result<Action, DecodeEr
             },
         },
     )
+}
+
+fn rollout_from_wire(message: wire::ServiceRollout) -> Result<Action, DecodeError> {
+    Ok(Action::Rollout {
+        service: parse_id("service_id", &message.service_id)?,
+        version: Version {
+            index: message.version,
+        },
+        rollout: required("rollout", message.rollout)?,
+    })
 }

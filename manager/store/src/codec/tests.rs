@@ -114,6 +114,11 @@ fn actions_roundtrip() {
                 node: NodeId::generate(&mut OsRandom),
                 status,
             },
+            Action::Rollout {
+                service: types::ServiceId::from_number(1),
+                version: Version { index: 7 },
+                rollout: types::deployment::Rollout::default().succeeded(),
+            },
             Action::Scale {
                 service: types::ServiceId::from_number(1),
                 replicas: 7,

@@ -288,8 +288,12 @@ fn locked_manager_continues(stored: &mut Stored) {
 fn stored_state_of_earlier_versions_opens() {
     // The crates that own the files open all archives in their own tests.
     let all = stored::archives();
-    let newest_and_released = [all[all.len() - 1].clone(), all[3].clone()];
-    for archive in short_or_long(newest_and_released.to_vec(), all) {
+    let is_released = |archive: &&PathBuf| {
+        let name = archive.to_string_lossy();
+        name.contains("8942fe59") || name.contains("fff48a43")
+    };
+    let released = all.iter().filter(is_released).cloned().collect();
+    for archive in short_or_long(released, all) {
         let Some(lab) = swarm_e2e::lab() else {
             return;
         };

@@ -12,10 +12,9 @@ use crate::state::State;
 use crate::target;
 use crate::trial::{self, Decision};
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION, TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, TRANSFER_ENCODING, UPGRADE,
 };
 use http::request::Parts;
-use http::uri::Scheme;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
@@ -132,6 +131,8 @@ fn plan(state: &'static State, peer: &Peer, request: Request<Incoming>) -> Resul
     let (decision, number) = draw(&routes, route, &request.head, peer);
     Ok(Plan::Forward(Forward {
         candidate: None,
+        upload: request.body.as_ref().and_then(Upload::progress),
+        awaited: None,
         state,
         route: Arc::clone(route),
         request,
@@ -151,18 +152,8 @@ fn outgoing(
     let protocol = headers::upgrade(&head.headers).filter(|_| head.version == Version::HTTP_11);
     headers::rewrite_request(&mut head.headers, origin)?;
     head.uri = target::without_prefix(&head.uri, if spec.strip { &spec.path } else { "" })?;
-    head.version = if spec.h2c {
-        Version::HTTP_2
-    } else {
-        Version::HTTP_11
-    };
-    if spec.h2c {
-        let mut uri = head.uri.into_parts();
-        uri.scheme = Some(Scheme::HTTP);
-        uri.authority = origin.authority.as_bytes().try_into().ok();
-        head.uri = uri.try_into().map_err(|_| Refusal::Host)?;
-        head.headers.remove(HOST);
-    } else if body.size_hint().exact().is_none() {
+    head.version = Version::HTTP_11;
+    if body.size_hint().exact().is_none() {
         // Otherwise hyper would drop the body of a GET request.
         head.headers
             .insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));

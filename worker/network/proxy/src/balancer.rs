@@ -3,7 +3,7 @@
 use crate::hash::mix;
 use crate::task::Task;
 use crate::trial::Decision;
-use proxy_client::RoutedService;
+use proxy_client::{Route, RoutedService};
 use std::collections::HashMap;
 
 use std::sync::Arc;
@@ -14,6 +14,8 @@ pub(crate) struct Balancer {
     pub(crate) spec: RoutedService,
     /// Stable tasks and candidates.
     sides: [Vec<Arc<Task>>; 2],
+    /// The routes for which tasks have their own port or protocol, by the ID of the task.
+    other_routes: HashMap<String, Vec<Route>>,
 }
 
 impl Balancer {
@@ -33,7 +35,24 @@ impl Balancer {
             };
             sides[usize::from(backend.is_candidate && spec.trial.is_some())].push(task);
         }
-        Arc::new(Self { spec, sides })
+        let others = spec
+            .tasks
+            .iter()
+            .filter(|backend| !backend.other_routes.is_empty());
+        let other_routes =
+            others.map(|backend| (backend.task.clone(), backend.other_routes.clone()));
+        Arc::new(Self {
+            other_routes: other_routes.collect(),
+            spec,
+            sides,
+        })
+    }
+
+    /// A route with the port and protocol that this task has for it.
+    pub(crate) fn route_for<'r>(&'r self, task: &Task, route: &'r Route) -> &'r Route {
+        let mut own = self.other_routes.get(&task.id).into_iter().flatten();
+        own.find(|own| own.host == route.host && own.path == route.path)
+            .unwrap_or(route)
     }
 
     pub(crate) fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {

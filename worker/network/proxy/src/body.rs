@@ -1,13 +1,15 @@
 //! The bodies of requests and responses, which pass frame by frame.
 
 use crate::activity::OpenRequest;
+use crate::counters::Counters;
 use crate::headers;
 use crate::link::Link;
 use crate::lock::lock;
 use crate::refusal::Refusal;
-use crate::task::Load;
+use crate::task::{Load, Task};
 use bytes::Bytes;
-use http::Version;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, Response, Version};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -40,6 +42,9 @@ pub(crate) struct Download {
     text: Option<Bytes>,
     source: Option<Source>,
     has_ended: bool,
+    /// Whether the next part has to come from the task.
+    awaits_task: bool,
+    pub(crate) tally: Option<Tally>,
     pub(crate) request: Option<OpenRequest>,
     pub(crate) permit: Option<SemaphorePermit<'static>>,
 }
@@ -145,7 +150,21 @@ impl Body for Download {
         let Some(source) = &mut self.source else {
             return Poll::Ready(self.text.take().map(Frame::data).map(Ok));
         };
-        let frame = ready!(Pin::new(&mut source.body).poll_frame(cx));
+        let frame = Pin::new(&mut source.body).poll_frame(cx);
+        let is_upload_broken = || {
+            let upload = source.upload.as_ref();
+            upload.is_some_and(|upload| lock(upload).0 == Stage::Broken)
+        };
+        let has_failed = match &frame {
+            Poll::Ready(Some(Ok(frame))) => frame.trailers_ref().is_some_and(is_grpc_error),
+            Poll::Ready(Some(Err(_))) => !is_upload_broken(),
+            Poll::Ready(None) | Poll::Pending => false,
+        };
+        if let Some(tally) = self.tally.take_if(|_| has_failed) {
+            tally.fail();
+        }
+        self.awaits_task = frame.is_pending();
+        let frame = ready!(frame);
         self.has_ended = frame
             .as_ref()
             .is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
@@ -169,6 +188,13 @@ impl Body for Download {
 impl Drop for Download {
     /// A connection is only used again after both bodies were complete.
     fn drop(&mut self) {
+        // The client has given up on a response that hangs.
+        if let Some(tally) = self
+            .tally
+            .take_if(|tally| self.awaits_task && !tally.is_endless)
+        {
+            tally.fail();
+        }
         if let Some(source) = self.source.take()
             && (self.has_ended || source.body.is_end_stream())
             && source
@@ -179,4 +205,65 @@ impl Drop for Download {
             source.load.finish(source.link);
         }
     }
+}
+
+/// A response that was counted as good, but can still fail.
+pub(crate) struct Tally {
+    counters: Arc<[Counters; 2]>,
+    candidate: Option<Arc<Task>>,
+    /// Whether only the client ends it, so that a pause is no error.
+    is_endless: bool,
+}
+
+impl Tally {
+    /// `None` if the head of the response already is an error.
+    pub(crate) fn new<B>(
+        counters: &Arc<[Counters; 2]>,
+        candidate: Option<Arc<Task>>,
+        response: &Response<B>,
+    ) -> Option<Self> {
+        let kind = response.headers().get(CONTENT_TYPE);
+        let is_stream = kind.is_some_and(|kind| {
+            let streams = [
+                "text/event-stream",
+                "application/grpc",
+                "multipart/x-mixed-replace",
+            ];
+            streams
+                .iter()
+                .any(|stream| kind.as_bytes().starts_with(stream.as_bytes()))
+        });
+        let tally = Self {
+            counters: Arc::clone(counters),
+            candidate,
+            is_endless: is_stream,
+        };
+        if response.status().is_server_error() {
+            return None;
+        }
+        if is_grpc_error(response.headers()) {
+            tally.fail();
+            return None;
+        }
+        Some(tally)
+    }
+
+    fn fail(self) {
+        // The late failures of a withdrawn version must not end the trial of the next one.
+        if !self
+            .candidate
+            .as_ref()
+            .is_some_and(|task| task.is_removed())
+        {
+            let counters = &self.counters[usize::from(self.candidate.is_some())];
+            counters.count_other_error();
+        }
+    }
+}
+
+/// Whether these headers or trailers end a gRPC call with an error.
+fn is_grpc_error(headers: &HeaderMap) -> bool {
+    headers
+        .get("grpc-status")
+        .is_some_and(|status| status != "0")
 }

@@ -10,6 +10,7 @@ pub(crate) struct Counters {
     responses: [AtomicU64; STATUS_CLASSES],
     buckets: [AtomicU64; DURATION_BOUNDS.len() + 1],
     duration_us: AtomicU64,
+    other_errors: AtomicU64,
 }
 
 impl Counters {
@@ -20,6 +21,20 @@ impl Counters {
         self.buckets[bucket].fetch_add(1, Relaxed);
         self.duration_us
             .fetch_add(duration.as_micros() as u64, Relaxed);
+    }
+
+    /// Counts a request whose client has given up before the response, with the status that nginx logs for it.
+    pub(crate) fn count_abandoned(&self, duration: Duration) {
+        self.count(
+            StatusCode::from_u16(499).expect("it has three digits"),
+            duration,
+        );
+        self.count_other_error();
+    }
+
+    /// Counts the failure of a request whose status is below 500.
+    pub(crate) fn count_other_error(&self) {
+        self.other_errors.fetch_add(1, Relaxed);
     }
 
     pub(crate) fn is_used(&self) -> bool {
@@ -35,6 +50,7 @@ impl Counters {
             responses: read(&self.responses),
             duration_buckets: read(&self.buckets),
             duration_sum: self.duration_us.load(Relaxed) as f64 / 1e6,
+            other_errors: self.other_errors.load(Relaxed),
         }
     }
 }

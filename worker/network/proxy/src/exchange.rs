@@ -7,9 +7,10 @@ use crate::lock::lock;
 use crate::refusal::Refusal;
 use crate::state::State;
 use crate::task::{IDLE_TIMEOUT, Load, Task};
-use http::header::UPGRADE;
+use http::header::{CONNECTION, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
-use http::{Request, Response};
+use http::uri::Scheme;
+use http::{Request, Response, Version};
 use hyper::body::Incoming;
 use proxy_client::Route;
 use std::error::Error as _;
@@ -37,7 +38,7 @@ const IMPATIENCE: [(Duration, bool); 2] = [
     (Duration::from_secs(3), false),
 ];
 
-/// A request as tasks receive it.
+/// A request as tasks with HTTP/1.1 receive it.
 pub(crate) struct Outgoing {
     pub(crate) head: Parts,
     /// `None` once the request must not be sent again.
@@ -114,11 +115,15 @@ impl Outgoing {
         route: &Route,
         upload: Option<&Progress>,
     ) -> Result<Response<Incoming>, Failure> {
+        let mut head = self.head.clone();
+        if route.h2c {
+            to_http2(&mut head).ok_or(Failure::Refused(Refusal::Host))?;
+        }
         let body = self
             .body
             .take_if(|_| !self.is_repeatable)
             .unwrap_or_default();
-        let response = link.send(Request::from_parts(self.head.clone(), body));
+        let response = link.send(Request::from_parts(head, body));
         let timeout = (route.timeout_ms > 0).then(|| Duration::from_millis(route.timeout_ms));
         let mut is_impatient = false;
         let expiry = async {
@@ -188,6 +193,19 @@ impl Failure {
                 )
             })
     }
+}
+
+/// Moves the host into the URI, and removes the headers that HTTP/2 does not have.
+fn to_http2(head: &mut Parts) -> Option<()> {
+    let mut uri = std::mem::take(&mut head.uri).into_parts();
+    uri.scheme = Some(Scheme::HTTP);
+    uri.authority = head.headers.remove(HOST)?.as_bytes().try_into().ok();
+    head.uri = uri.try_into().ok()?;
+    head.version = Version::HTTP_2;
+    for name in [CONNECTION, TRANSFER_ENCODING, UPGRADE] {
+        head.headers.remove(name);
+    }
+    Some(())
 }
 
 /// Completes when a task has had enough time to accept a connection.

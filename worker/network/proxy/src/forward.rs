@@ -1,8 +1,10 @@
 //! Gets a response from the tasks of a route, and counts it.
 
-use crate::body::{Download, Upload};
+use crate::body::{Download, Progress, Stage, Tally, Upload};
+use crate::counters::Counters;
 use crate::exchange::{Failure, Outgoing};
 use crate::headers::SHADOW;
+use crate::lock::lock;
 use crate::refusal::Refusal;
 use crate::routes::Route;
 use crate::state::State;
@@ -35,10 +37,25 @@ pub(crate) struct Forward {
     pub(crate) start: Instant,
     /// The first one that was tried.
     pub(crate) candidate: Option<Arc<Task>>,
+    pub(crate) upload: Option<Progress>,
+    /// The side whose response is awaited.
+    pub(crate) awaited: Option<bool>,
+}
+
+impl Drop for Forward {
+    /// If the client leaves, hyper drops the request. That is an error of the task, unless it was the client's turn.
+    fn drop(&mut self) {
+        let stage = self.upload.as_ref().map(|upload| lock(upload).0);
+        if let Some(is_candidate) = self.awaited
+            && !matches!(stage, Some(Stage::AwaitsClient | Stage::Broken))
+            && let Some(counters) = self.counters(is_candidate)
+        {
+            counters.count_abandoned(self.start.elapsed());
+        }
+    }
 }
 
 impl Forward {
-    /// If the client leaves, hyper drops this future, and nothing is counted.
     pub(crate) async fn run(&mut self) -> Result<Response<Download>, Refusal> {
         let mut failed = Vec::new();
         let mut side = self.decision.is_candidate;
@@ -58,15 +75,20 @@ impl Forward {
             }
             let attempts = self.route.service.choices(self.decision).min(ATTEMPTS_MAX);
             self.request.has_alternative = failed.len() + 1 < attempts;
+            self.awaited = Some(side);
+            let route = self.route.service.route_for(&task, &self.route.spec);
             let loss = task.loss.notified();
             let result = tokio::select! {
                 biased;
-                result = self.request.send_to(&task, &self.route.spec, self.state) => result,
+                result = self.request.send_to(&task, route, self.state) => result,
                 () = loss => Err(Failure::Lost),
             };
             match result {
-                Ok(response) => {
+                Ok(mut response) => {
                     self.count(side, response.status());
+                    let candidate = side.then(|| Arc::clone(&task));
+                    response.body_mut().tally =
+                        Tally::new(&self.route.counters, candidate, &response);
                     return Ok(response);
                 }
                 Err(failure) => {
@@ -133,23 +155,24 @@ impl Forward {
                 route.name(),
                 task.id,
                 route.service.spec.name,
-                route.spec.port
+                route.service.route_for(task, &route.spec).port
             ));
         }
         refusal
     }
 
-    fn count(&self, is_candidate: bool, status: StatusCode) {
-        // The late failures of a withdrawn version must not end the trial of the next one.
-        if is_candidate
-            && self
-                .candidate
-                .as_ref()
-                .is_some_and(|task| task.is_removed())
-        {
-            return;
+    fn count(&mut self, is_candidate: bool, status: StatusCode) {
+        self.awaited = None;
+        if let Some(counters) = self.counters(is_candidate) {
+            counters.count(status, self.start.elapsed());
         }
-        self.route.counters[usize::from(is_candidate)].count(status, self.start.elapsed());
+    }
+
+    /// `None` for a withdrawn version, whose late failures must not end the trial of the next one.
+    fn counters(&self, is_candidate: bool) -> Option<&Counters> {
+        let candidate = self.candidate.as_ref().filter(|_| is_candidate);
+        let is_withdrawn = candidate.is_some_and(|task| task.is_removed());
+        (!is_withdrawn).then(|| &self.route.counters[usize::from(is_candidate)])
     }
 
     /// Sends a copy to a candidate, if the request only reads and the limit allows it.
@@ -181,6 +204,8 @@ impl Forward {
                 request,
                 decision,
                 candidate: None,
+                upload: None,
+                awaited: None,
                 ..*self
             };
             self.state.tracker.spawn(async move {

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use types::certificate::RouteKeys;
 use types::endpoint_table::{EndpointTable, ServiceEndpoint};
 use types::network::Affinity;
-use types::route::Tls;
+use types::route::{Route, Tls};
 
 /// Interval at which the problem of a proxy is read.
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
@@ -95,6 +95,7 @@ impl Routes {
                 route: counts.route,
                 is_candidate: counts.is_candidate,
                 responses: counts.responses.try_into().ok()?,
+                other_errors: counts.other_errors,
                 durations: DURATION_BOUNDS
                     .iter()
                     .copied()
@@ -225,6 +226,7 @@ fn table(endpoints: &EndpointTable) -> Option<Table> {
                 task: task.task.to_string(),
                 node: task.node.to_string(),
                 is_candidate: task.is_candidate,
+                other_routes: task.other_routes.iter().map(route).collect(),
             });
         }
     }
@@ -243,9 +245,8 @@ fn table(endpoints: &EndpointTable) -> Option<Table> {
     })
 }
 
-fn service(service: &ServiceEndpoint, tasks: Vec<Backend>) -> RoutedService {
-    let routing = &service.routing;
-    let routes = routing.routes.iter().map(|route| proxy_client::Route {
+fn route(route: &Route) -> proxy_client::Route {
+    proxy_client::Route {
         host: route.host.clone(),
         path: route.path.clone(),
         port: route.port.into(),
@@ -254,7 +255,11 @@ fn service(service: &ServiceEndpoint, tasks: Vec<Backend>) -> RoutedService {
         h2c: route.is_h2c,
         strip: route.strips,
         timeout_ms: route.timeout.as_millis().try_into().unwrap_or(u64::MAX),
-    });
+    }
+}
+
+fn service(service: &ServiceEndpoint, tasks: Vec<Backend>) -> RoutedService {
+    let routing = &service.routing;
     let matches = routing.matches.iter().map(|it| proxy_client::Match {
         is_cookie: it.is_cookie,
         name: it.name.clone(),
@@ -263,7 +268,7 @@ fn service(service: &ServiceEndpoint, tasks: Vec<Backend>) -> RoutedService {
     RoutedService {
         id: service.service.to_string(),
         name: service.name.clone(),
-        routes: routes.collect(),
+        routes: routing.routes.iter().map(route).collect(),
         hashes_source: service.affinity == Affinity::SourceIp,
         trial: tasks.iter().any(|task| task.is_candidate).then(|| Trial {
             share: service.candidate_share.max(routing.shadow_share).into(),

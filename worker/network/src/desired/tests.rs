@@ -75,6 +75,7 @@ fn task(number: u128, node: u128, address: &str, serving: bool) -> TaskEndpoint 
         }],
         serving,
         weight: 1,
+        other_routes: vec![],
         is_candidate: false,
     }
 }

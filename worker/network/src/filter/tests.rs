@@ -30,6 +30,7 @@ fn view(nodes: &[(u128, bool)]) -> NetworkInputs {
             }],
             serving: *serving,
             weight: 1,
+            other_routes: vec![],
             is_candidate: false,
         };
         (task.task, Arc::new(task))

@@ -373,6 +373,7 @@ impl Lab {
             attachments: attachments.clone(),
             serving: true,
             weight: 1,
+            other_routes: vec![],
             is_candidate: false,
         });
         self.update_nodes();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use store::Action;
+use store::{Action, PlanContext, Planner as _};
 use transport::authorize::Caller;
 use types::deployment::Outcome;
 use types::node::{NodeImage, NodeState};
@@ -24,6 +24,21 @@ async fn change(fixture: &Fixture, edit: impl FnOnce(&mut ServiceSpec)) {
     edit(&mut service.spec);
     let update = UpdateService::to(service.id, service.meta.version, service.spec);
     fixture.api.update_service(update).await.unwrap();
+}
+
+/// Stores the results of deployments as the leader would a minute later.
+async fn store_results(fixture: &Fixture) {
+    let state = fixture.store.state();
+    let mut results = orchestrator::Results::default();
+    results.resync(&state);
+    let plan = results.plan(&mut PlanContext {
+        state: &state,
+        now: (web(fixture).meta.updated_at).plus(std::time::Duration::from_secs(60)),
+        ids: &mut types::id::OsRandom,
+    });
+    for action in plan.transactions.into_iter().flatten() {
+        fixture.act(action).await;
+    }
 }
 
 async fn set_image(fixture: &Fixture, image: &str) {
@@ -48,6 +63,7 @@ async fn service_returns_to_an_earlier_deployment() {
     let fixture = Fixture::new(1, 0).await;
     let first = fixture.service("web").await;
     fixture.task(1, &first, 1, 1, TaskState::Running).await;
+    store_results(&fixture).await;
     set_image(&fixture, "web:2").await;
     set_image(&fixture, "web:3").await;
     roll_back(&fixture, 1).await.unwrap();
@@ -81,6 +97,7 @@ async fn scaling_changes_neither_result_nor_fields_of_a_deployment() {
     fixture
         .task(1, &web(&fixture), 1, 1, TaskState::Running)
         .await;
+    store_results(&fixture).await;
     let scaled = ServiceMode::Replicated { replicas: 5 };
     change(&fixture, |spec| spec.mode = scaled).await;
     let views = fixture.api.service_history("web").unwrap();
@@ -199,21 +216,27 @@ async fn result_follows_the_update_or_else_the_tasks() {
         (None, Pause, Failed, Outcome::Failed),
         (Some(Updating), Pause, Running, Outcome::Unfinished),
         (Some(Paused), Pause, Running, Outcome::Failed),
-        (Some(Completed), Pause, Failed, Outcome::Succeeded),
         (Some(Completed), Continue, Failed, Outcome::Failed),
     ] {
         let fixture = Fixture::new(1, 0).await;
         fixture.service("web").await;
         let mut service = web(&fixture);
         service.spec.update_config.failure_action = action;
-        service.update_status = update.map(|state| UpdateStatus {
+        let service = service.with_status(update.map(|state| UpdateStatus {
             state,
             ..UpdateStatus::default()
-        });
+        }));
         fixture.act(Action::Update(service.into())).await;
         fixture.task(1, &web(&fixture), 1, 1, task).await;
+        store_results(&fixture).await;
         let views = fixture.api.service_history("web").unwrap();
         assert_eq!(views[0].outcome, expected, "{update:?} {action:?} {task:?}");
+        if expected == Outcome::Succeeded {
+            fixture.task(2, &web(&fixture), 1, 1, Failed).await;
+            store_results(&fixture).await;
+            let views = fixture.api.service_history("web").unwrap();
+            assert_eq!(views[0].outcome, expected, "a later failure has changed it");
+        }
     }
 }
 
@@ -231,4 +254,20 @@ async fn only_readers_of_the_audit_log_see_users() {
         let shown = api.get_service("web").unwrap().service;
         assert_eq!(shown.present_deployment().user, "");
     }
+}
+
+#[tokio::test]
+async fn deployment_during_a_rollback_does_not_return_to_the_abandoned_version() {
+    let fixture = Fixture::new(1, 0).await;
+    let first = fixture.service("web").await;
+    fixture.task(1, &first, 1, 1, TaskState::Running).await;
+    store_results(&fixture).await;
+    set_image(&fixture, "web:2").await;
+    fixture
+        .task(2, &web(&fixture), 1, 1, TaskState::Running)
+        .await;
+    store_results(&fixture).await;
+    roll_back(&fixture, 1).await.unwrap();
+    set_image(&fixture, "web:3").await;
+    assert_eq!(web(&fixture).fallback(), Some(&first.spec));
 }

@@ -14,11 +14,13 @@ fn service(fixture: &Fixture, name: &str) -> Service {
 async fn finish(fixture: &Fixture, state: UpdateState) {
     let before = fixture.store.state();
     for stored in before.services() {
-        let mut changed = Service::clone(stored);
-        changed.update_status = Some(UpdateStatus {
+        let mut changed = Service::clone(stored).with_status(Some(UpdateStatus {
             state,
             ..UpdateStatus::default()
-        });
+        }));
+        if state != UpdateState::Paused {
+            changed.rollout = Some(changed.rollout().succeeded());
+        }
         fixture.act(Action::Update(changed.into())).await;
     }
 }
@@ -62,9 +64,11 @@ async fn automatic_rollback_of_a_service_fails_the_deployment() {
     deploy(&fixture, shop(&fixture, "good", "1")).await;
     finish(&fixture, UpdateState::Completed).await;
     deploy(&fixture, shop(&fixture, "bad", "1")).await;
-    let mut db = service(&fixture, "shop_db");
-    db.spec = db.previous_spec.take().unwrap();
-    db.deployment = Some(db.present_deployment().reverted(types::Timestamp(1)));
+    let failed = service(&fixture, "shop_db");
+    let now = types::Timestamp(u64::MAX);
+    let mut db = failed.rolled_back(failed.fallback().unwrap().clone(), now);
+    let deployment = db.deployment.as_mut().unwrap();
+    (deployment.is_automatic, deployment.created_at) = (true, now);
     fixture.act(Action::Update(db.into())).await;
     finish(&fixture, UpdateState::RollbackCompleted).await;
     let expected = [(1, Outcome::Succeeded), (2, Outcome::Failed)];
@@ -105,4 +109,42 @@ async fn secret_of_the_history_can_be_removed_and_is_then_named() {
     let error = roll_back(&fixture, Some(1)).await.unwrap_err();
     assert!(error.contains("removed since: secret shop_key"), "{error}");
     assert_eq!(fixture.store.state().version(), version);
+}
+
+/// Deploys a database whose new version has no secret.
+async fn drop_secret(fixture: &Fixture, prune: bool) -> ChangePlan {
+    deploy(fixture, shop(fixture, "a", "1")).await;
+    finish(fixture, UpdateState::Completed).await;
+    let mut second = shop(fixture, "a", "1");
+    second.secrets.clear();
+    container(&mut second.services[1]).secrets.clear();
+    second.services[1].update_config.failure_action = types::update::FailureAction::Rollback;
+    try_deploy(fixture, second, prune).await.unwrap()
+}
+
+#[tokio::test]
+async fn pruning_keeps_the_secret_of_an_automatic_rollback() {
+    let fixture = Fixture::new(1, 0).await;
+    let warnings = drop_secret(&fixture, true).await.warnings.concat();
+    assert!(warnings.contains("secret shop_key remains"), "{warnings}");
+    assert!(fixture.store.state().secret_by_name("shop_key").is_some());
+}
+
+#[tokio::test]
+async fn new_secret_reaches_a_working_version_that_alone_uses_it() {
+    let fixture = Fixture::new(1, 0).await;
+    drop_secret(&fixture, false).await;
+    let read = fixture.api.get_secret("shop_key").unwrap();
+    let plain = Plain::new(b"b".to_vec());
+    let sealed = fixture.api.seal_key().seal(b"shop_key", plain).unwrap();
+    let update = crate::UpdateContent {
+        id: read.id,
+        version: read.meta.version,
+        spec: read.spec.clone(),
+        data: Some(sealed),
+        services: None,
+    };
+    fixture.api.update_secret(update).await.unwrap();
+    let db = service(&fixture, "shop_db");
+    assert_eq!(db.fallback().unwrap().task.container.secrets[0].version, 2);
 }

@@ -195,3 +195,31 @@ fn chromium_uses_http2_and_keeps_its_websocket_and_side() {
         }
     }
 }
+
+#[test]
+fn update_that_changes_the_port_of_a_route_loses_no_request() {
+    let Some(lab) = swarm(1, 0) else { return };
+    let manager = lab.node(0);
+    manager.run(&format!(
+        "{CREATE} --name web {PLAIN} --no-healthcheck --update-order start-first --update-failure-action rollback \
+         --update-listen-timeout 2s --rollback-monitor 0s web:1"
+    ));
+    let load = start_load(&lab, 1);
+    let route = "--route-add service,port=8081,tls=off";
+    for change in ["--env-add PORT=8081", route] {
+        let error = manager
+            .try_run(&format!("service update {change} web"))
+            .unwrap_err();
+        assert!(error.to_string().contains("rolled back"), "{error}");
+    }
+    assert!(
+        manager
+            .run("service ps --no-trunc web")
+            .contains("listens on port 8081/tcp after 2s")
+    );
+    manager.run(&format!(
+        "service update -q --env-add PORT=8081 --env-add START_SECONDS=1 --update-listen-timeout 1m {route} web"
+    ));
+    wait_responses(&load);
+    assert_eq!(load.stop().unwrap().lost, [""; 0]);
+}

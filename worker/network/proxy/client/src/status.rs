@@ -53,6 +53,9 @@ pub struct RouteCounts {
     /// In seconds.
     #[prost(double, tag = "6")]
     pub duration_sum: f64,
+    /// Those of the requests below 5xx that were left unanswered, were interrupted or ended with a gRPC error.
+    #[prost(uint64, tag = "7")]
+    pub other_errors: u64,
 }
 
 impl Status {
@@ -69,6 +72,7 @@ impl Status {
             let mut numbers = counts.responses.iter().chain(&counts.duration_buckets);
             counts.responses.len() == STATUS_CLASSES
                 && counts.duration_buckets.len() == DURATION_BOUNDS.len() + 1
+                && counts.other_errors < COUNT_MAX
                 && numbers.all(|&count| count < COUNT_MAX)
                 && (0.0..COUNT_MAX as f64).contains(&counts.duration_sum)
                 && expected.remove(&(

@@ -48,6 +48,9 @@ pub struct Backend {
     pub node: String,
     #[prost(bool, tag = "4")]
     pub is_candidate: bool,
+    /// The routes of its service for which this task has another port or protocol.
+    #[prost(message, repeated, tag = "5")]
+    pub other_routes: Vec<Route>,
 }
 
 /// A host and path that lead to a service.

@@ -62,6 +62,26 @@ impl Tasks {
                 std::future::pending().await
             }
             "/close" if is_named => anyhow::bail!("closing"),
+            "/refuse" => response.header("grpc-status", "13").body(full(""))?,
+            "/grpc" => {
+                let status = request.uri().query().unwrap_or_default().parse()?;
+                let trailers = [("grpc-status".parse()?, status)].into_iter().collect();
+                let ended = std::future::ready(Some(Ok(trailers)));
+                response.body(full("part").with_trailers(ended).boxed())?
+            }
+            // The body is shorter than announced.
+            "/break" | "/stall" => {
+                let stalls = request.uri().path() == "/stall";
+                let end = async move {
+                    tokio::task::yield_now().await;
+                    if stalls {
+                        std::future::pending::<()>().await;
+                    }
+                    None
+                };
+                let body = full("part").with_trailers(end).map_frame(|frame| frame);
+                response.header("content-length", 9).body(body.boxed())?
+            }
             "/echo" => response
                 .header("trailer", "grpc-status")
                 .body(request.into_body().boxed())?,

@@ -37,6 +37,7 @@ pub(crate) fn task(number: u32) -> Backend {
         task: format!("t{number}"),
         node: format!("n{number}"),
         is_candidate: number == 2,
+        other_routes: vec![],
     }
 }
 
@@ -138,14 +139,17 @@ impl Node {
         self.apply().await;
     }
 
-    /// The responses of one side of `a.test`.
-    pub(crate) async fn responses(&self, is_candidate: bool) -> Vec<u64> {
+    /// The counts of one side of `a.test`.
+    pub(crate) async fn counts(&self, is_candidate: bool) -> proxy_client::RouteCounts {
         self.apply().await;
         let mut routes = self.proxy.status().await.unwrap().routes.into_iter();
         routes
             .find(|counts| counts.route == "a.test" && counts.is_candidate == is_candidate)
             .unwrap_or_default()
-            .responses
+    }
+
+    pub(crate) async fn responses(&self, is_candidate: bool) -> Vec<u64> {
+        self.counts(is_candidate).await.responses
     }
 
     pub(crate) async fn tls(

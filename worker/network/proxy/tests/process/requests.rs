@@ -1,6 +1,6 @@
 //! Routing, balancing, TLS and trials.
 
-use crate::client::{full, get, has, header, raw};
+use crate::client::{full, get, has, header, raw, read, send};
 use crate::node::{service, task};
 use http::Request;
 use http_body_util::BodyExt;
@@ -249,4 +249,45 @@ async fn shadow_copies_are_counted_and_limited() {
         has(&get("/hang?2", "").await, "task: 1");
     }
     until("the copies", async || node.tasks.copies.load(SeqCst) == 101).await;
+}
+
+#[tokio::test]
+async fn requests_that_hang_break_off_or_end_with_a_grpc_error_are_errors() {
+    let mut node = node!();
+    let has_errors = async |node: &crate::node::Node, count| {
+        until("the error", async || {
+            node.counts(false).await.other_errors == count
+        })
+        .await;
+    };
+    let hanging = send("GET /hang?1 HTTP/1.1\nhost: a.test\n\n").await;
+    until("the request", async || node.tasks.hung.load(SeqCst) == 1).await;
+    drop(hanging);
+    has_errors(&node, 1).await;
+    assert_eq!(node.responses(false).await, [0, 0, 0, 1, 0]);
+    let mut stalled = send("GET /stall HTTP/1.1\nhost: a.test\n\n").await;
+    read(&mut stalled, Some("part")).await;
+    drop(stalled);
+    has_errors(&node, 2).await;
+    get("/break", "").await;
+    has_errors(&node, 3).await;
+
+    node.change(|service| service.routes[0].h2c = true).await;
+    for path in ["/", "/grpc?0", "/grpc?13", "/refuse"] {
+        has(&get(path, "te: trailers\n").await, "1.1 200");
+    }
+    assert_eq!(node.counts(false).await.other_errors, 5);
+}
+
+#[tokio::test]
+async fn task_keeps_its_own_port_and_protocol_of_a_route() {
+    let mut node = node!();
+    node.change(|service| {
+        service.tasks[0].other_routes = service.routes.clone();
+        service.routes[0].port = 1;
+        service.routes[0].h2c = true;
+    })
+    .await;
+    // Only HTTP/1.1 has this header.
+    has(&get("/", "").await, "host: a.test");
 }

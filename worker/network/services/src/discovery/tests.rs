@@ -33,6 +33,7 @@ fn till(network: NetworkId, service: ServiceId) -> TaskEndpoint {
         }],
         serving: true,
         weight: 1,
+        other_routes: vec![],
         is_candidate: false,
     }
 }

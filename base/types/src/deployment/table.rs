@@ -1,0 +1,120 @@
+//! The states of a deployment, and the effect of each command and event in them.
+
+/// The state of the deployment of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// No deployment is in progress.
+    Idle,
+    /// New tasks replace those of the version that works.
+    Rolling,
+    /// Tasks have failed, and no further ones get the new version.
+    Paused,
+    /// Candidates run beside the stable tasks.
+    Trial,
+    /// Candidates have failed, and receive no visitors.
+    TrialPaused,
+    /// The new version has all visitors, but the deployment has not ended.
+    Switched,
+    /// Tasks are replaced with the version that works, in a rollback or a restart.
+    Returning,
+}
+
+/// A command of a user, or an observation of the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// A write that needs other tasks.
+    Version,
+    /// A write that changes how updates proceed.
+    Settings,
+    /// A write without changes.
+    Same,
+    /// Any other write, such as a scale, a label, a route or a new version of a secret.
+    Other,
+    /// A service was updated with which this one restarts.
+    Restart,
+    Rollback,
+    Promotion,
+    /// More new tasks or requests have failed than the settings allow.
+    Failure,
+    /// All tasks have the spec, and were monitored.
+    Success,
+}
+
+/// The reaction to an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    Nothing,
+    Refuse,
+    /// A deployment begins. The present spec becomes the previous one, as in Docker.
+    Begin,
+    /// Another deployment replaces this one. The previous spec stays.
+    Replace,
+    /// This deployment succeeds, and then another one begins.
+    TakeOver,
+    /// Both sides get the change, and the deployment continues or stays paused.
+    Share,
+    /// The deployment uses the new settings from its present position.
+    Adjust,
+    /// The deployment is tried again, beginning with what has failed.
+    Retry,
+    /// The sides change places, as in Docker. A version that was rejected gets a new trial.
+    Exchange,
+    /// The deployment fails, and the version that works returns.
+    Reject,
+    /// The step of the trial ends.
+    Advance,
+    /// The failure action of the service applies.
+    Fail,
+    Pause,
+    Succeed,
+}
+
+/// A row for each [`Event`], with a column for each [`Phase`], both in the order of their definitions.
+#[rustfmt::skip]
+pub const TABLE: [[Effect; 7]; 9] = {
+    use Effect::{
+        Adjust, Advance, Begin, Exchange, Fail, Nothing, Pause, Refuse, Reject, Replace, Retry, Share, Succeed,
+        TakeOver,
+    };
+    [
+        // Idle    Rolling  Paused   Trial    TrialPaused Switched Returning
+        [Begin,    Replace, Replace, Replace, Replace,    TakeOver, Begin],    // Version
+        [Begin,    Adjust,  Retry,   Adjust,  Adjust,     Adjust,   Adjust],   // Settings
+        [Nothing,  Nothing, Retry,   Nothing, Nothing,    Nothing,  Nothing],  // Same
+        [Begin,    Share,   Share,   Share,   Share,      Share,    Share],    // Other
+        [Share,    Share,   Share,   Share,   Share,      Share,    Share],    // Restart
+        [Exchange, Reject,  Reject,  Reject,  Reject,     Reject,   Exchange], // Rollback
+        [Refuse,   Refuse,  Refuse,  Advance, Retry,      Advance,  Refuse],   // Promotion
+        [Nothing,  Fail,    Nothing, Fail,    Nothing,    Fail,     Pause],    // Failure
+        [Succeed,  Succeed, Nothing, Nothing, Nothing,    Succeed,  Succeed],  // Success
+    ]
+};
+
+impl Phase {
+    #[must_use]
+    pub fn effect(self, event: Event) -> Effect {
+        TABLE[event as usize][self as usize]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn manual_shows_the_table() {
+        let manual = include_str!("../../../../docs/design/updates.md");
+        let rows = manual.lines().skip_while(|line| !line.contains("| idle |"));
+        let rows = rows.skip(2).take_while(|line| line.starts_with('|'));
+        let cells = |row: &str| -> Vec<String> {
+            let cells = row.split_terminator('|').skip(2);
+            cells.map(|cell| cell.replace(' ', "")).collect()
+        };
+        let name = |effect| match effect {
+            Effect::Nothing => String::new(),
+            effect => format!("{effect:?}").to_lowercase(),
+        };
+        let expected = TABLE.map(|row| row.map(name));
+        assert_eq!(rows.map(cells).collect::<Vec<_>>(), expected);
+    }
+}

@@ -1,0 +1,161 @@
+//! Tables of writes during a deployment, and the spec to which a rollback then returns.
+
+use super::*;
+use crate::SecretId;
+use crate::secret::{ReferenceTarget, SecretReference};
+use crate::service::ServiceMode;
+use crate::service::labels::UPDATE_STEPS;
+use crate::update::UpdateStatus;
+
+type Edit = fn(&mut ServiceSpec);
+
+fn write(service: &Service, edit: impl FnOnce(&mut ServiceSpec)) -> Service {
+    let mut spec = service.spec.clone();
+    edit(&mut spec);
+    service.with_spec(spec)
+}
+
+fn label(spec: &mut ServiceSpec, key: &str, value: &str) {
+    spec.labels.insert(key.to_owned(), value.to_owned());
+}
+
+fn image(spec: &mut ServiceSpec, image: &str) {
+    Arc::make_mut(&mut spec.task).container.image = image.into();
+}
+
+fn rotate(spec: &mut ServiceSpec) {
+    Arc::make_mut(&mut spec.task).container.secrets[0].version += 1;
+}
+
+fn working() -> Service {
+    let mut service = crate::testing::service(1);
+    image(&mut service.spec, "v1");
+    label(&mut service.spec, ROUTE, "a.example b.example");
+    Arc::make_mut(&mut service.spec.task).container.secrets = vec![SecretReference {
+        secret_id: SecretId::from_number(1),
+        secret_name: "pw".to_owned(),
+        version: 1,
+        target: ReferenceTarget::Env("PW".into()),
+    }];
+    service.rollout = Some(Rollout::default().succeeded());
+    service
+}
+
+fn paused(edit: Edit) -> Service {
+    write(&working(), edit).with_status(Some(UpdateStatus {
+        state: UpdateState::Paused,
+        ..UpdateStatus::default()
+    }))
+}
+
+/// Another image, which listens on another port.
+fn release(spec: &mut ServiceSpec) {
+    image(spec, "v2");
+    label(spec, ROUTE, "a.example,port=81 b.example,port=81");
+}
+
+#[test]
+fn changes_that_are_no_version_reach_both_sides_and_leave_the_pause() {
+    let same: [Edit; 5] = [
+        |spec| spec.mode = ServiceMode::Replicated { replicas: 3 },
+        |spec| label(spec, "team", "shop"),
+        |spec| spec.endpoint.ports = vec![PublishedPort::default()],
+        |spec| spec.rollback_config.parallelism = 0,
+        rotate,
+    ];
+    let routes: [(Edit, Edit); 2] = [
+        (
+            |spec| label(spec, ROUTE, "a.example,port=81"),
+            |spec| label(spec, ROUTE, "a.example"),
+        ),
+        (
+            |spec| label(spec, ROUTE, "b.example,port=81,strip c.example,port=81"),
+            |spec| label(spec, ROUTE, "b.example,strip=true c.example"),
+        ),
+    ];
+    for (edit, of_working) in same.map(|edit| (edit, edit)).into_iter().chain(routes) {
+        let before = paused(release);
+        let changed = write(&before, edit);
+        let mut expected = working().spec;
+        of_working(&mut expected);
+        assert_eq!(changed.fallback(), Some(&expected));
+        assert_eq!(changed.phase(), Phase::Paused);
+        assert_eq!(changed.deployment, before.deployment);
+    }
+}
+
+#[test]
+fn further_attempts_keep_the_version_that_works() {
+    let table: [(Edit, Edit, u64); 5] = [
+        (release, |_| {}, 2),
+        (release, |spec| spec.update_config.parallelism = 2, 2),
+        (release, |spec| image(spec, "v3"), 3),
+        (release, |spec| label(spec, ROUTE, "a.example,port=82"), 3),
+        (rotate, rotate, 3),
+    ];
+    for (first, second, number) in table {
+        let changed = write(&paused(first), second);
+        assert_eq!(changed.fallback(), Some(&working().spec));
+        assert_eq!(changed.phase(), Phase::Rolling);
+        assert_eq!(changed.present_deployment().number, number);
+    }
+}
+
+#[test]
+fn without_a_deployment_the_previous_spec_is_that_before_the_last_write() {
+    let labeled = write(&working(), |spec| label(spec, "a", "1"));
+    let scaled = write(&labeled, |spec| {
+        spec.mode = ServiceMode::Replicated { replicas: 3 };
+    });
+    assert_eq!(scaled.previous_spec, Some(labeled.spec.clone()));
+    let restarted = labeled.restarted();
+    assert_eq!(restarted.deployment, labeled.deployment);
+    let previous = restarted.previous_spec.unwrap();
+    assert_eq!(previous.labels, working().spec.labels);
+    assert_eq!(previous.task, restarted.spec.task);
+}
+
+#[test]
+fn candidates_with_all_visitors_become_stable_before_the_next_trial() {
+    for (share, expected) in [(50, "v1"), (100, "v2")] {
+        let mut tried = write(&working(), |spec| {
+            image(spec, "v2");
+            label(spec, UPDATE_STEPS, "50%,100%");
+        });
+        tried.trial.as_mut().unwrap().share = share;
+        let next = write(&tried, |spec| image(spec, "v3"));
+        assert_eq!(next.stable_spec().task.container.image, expected);
+    }
+}
+
+#[test]
+fn tasks_keep_the_ports_of_their_routes() {
+    let mut task = Task::new(crate::TaskId::MIN, &working(), 1);
+    let mut service = paused(release);
+    service.spec_version.index += 1;
+    let ports = |task: &Task| -> Vec<u16> {
+        let routes = service.other_routes(task);
+        routes.iter().map(|route| route.port).collect()
+    };
+    assert_eq!(ports(&task), [80, 80], "it has recorded none");
+    task.routes = crate::route::list("a.example,port=79").unwrap();
+    assert_eq!(ports(&task), [79, 79], "the second route is newer");
+    task.routes = service.spec.routes();
+    assert_eq!(ports(&task), [0u16; 0]);
+}
+
+#[test]
+fn new_version_keeps_the_secret_that_it_interrupts() {
+    let rotating = write(&working(), rotate);
+    let next = write(&rotating, release);
+    assert_eq!(next.fallback(), Some(&rotating.spec));
+    let after_failure = write(&paused(rotate), release);
+    assert_eq!(after_failure.fallback(), Some(&working().spec));
+}
+
+#[test]
+fn steps_that_are_added_to_a_paused_update_start_a_trial() {
+    let tried = write(&paused(release), |spec| label(spec, UPDATE_STEPS, "0%"));
+    assert_eq!(tried.phase(), Phase::Trial);
+    assert_eq!(tried.stable_spec(), &working().spec);
+}

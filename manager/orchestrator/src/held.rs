@@ -1,0 +1,167 @@
+//! Slots that no update replaces now: those of a paused deployment, and both sides of a trial.
+//!
+//! Their new tasks get the version that works, which is planned like the spec of a service of its own. Restarts and
+//! new versions of secrets still reach their tasks, with the parallelism of that spec and until a task fails.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use types::deployment::Working;
+use types::rebalance::Rebalancing;
+use types::{Service, ServiceSpec, Task, TaskState, Version};
+
+use crate::service_context::ServiceContext;
+use crate::service_plan::{ServicePlan, SlotKey};
+use crate::slot::{Slot, has_no_node};
+use crate::supervise::supervise;
+use crate::update::{self, RunningSince};
+
+/// The service as if it had the spec that works, with a spec version of at most `latest`.
+pub(crate) fn working_side(
+    service: &Service,
+    spec: ServiceSpec,
+    latest: Version,
+    tasks: &[&Task],
+) -> Service {
+    // Tasks with the same version must have the same spec, but this one can have received a new secret.
+    let routes = spec.routes();
+    let same = tasks.iter().filter(|task| {
+        task.spec_version <= latest && task.spec == spec.task && task.routes == routes
+    });
+    let spec_version = same.map(|task| task.spec_version).max().unwrap_or_else(|| {
+        let used: BTreeSet<u64> = tasks.iter().map(|task| task.spec_version.index).collect();
+        let index = (0..=latest.index).rfind(|index| !used.contains(index));
+        index.map_or(latest, |index| Version { index })
+    });
+    Service {
+        spec,
+        spec_version,
+        previous_spec: None,
+        trial: None,
+        rollout: Some(service.rollout().succeeded()),
+        rebalancing: Rebalancing::default(),
+        ..service.clone()
+    }
+}
+
+fn has_started(task: &Task) -> bool {
+    task.desired_state != TaskState::Ready && task.status.container_status.is_some()
+}
+
+pub(crate) fn has_started_on_data(task: &Task) -> bool {
+    has_started(task) && task.spec.lasting_data().is_some()
+}
+
+/// The views of a service for its deployed spec, and for that of its new tasks. Only a pause makes them differ.
+#[derive(Clone, Copy)]
+pub(crate) struct Views<'v, 's> {
+    pub(crate) deployed: &'v ServiceContext<'s>,
+    pub(crate) held: &'v ServiceContext<'s>,
+    pub(crate) running_since: &'v RunningSince,
+}
+
+impl<'v, 's> Views<'v, 's> {
+    pub(crate) fn single(view: &'v ServiceContext<'s>, running_since: &'v RunningSince) -> Self {
+        Self {
+            deployed: view,
+            held: view,
+            running_since,
+        }
+    }
+
+    /// The view for a slot. It keeps the deployed version once that has run on its lasting data, which the earlier
+    /// version may no longer understand. Only a rollback decides otherwise.
+    pub(crate) fn of(self, slot: &Slot<'_>) -> &'v ServiceContext<'s> {
+        let is_foreign = |task: &Task| self.held.is_foreign(task);
+        let has_written = match slot.tasks.iter().rfind(|task| has_started(task)) {
+            Some(last) => has_started_on_data(last) && is_foreign(last),
+            // The history of a slot is removed with it, but its data is not.
+            None => self.deployed.service.rollout().has_touched_data,
+        };
+        if has_written && slot.live().all(is_foreign) {
+            self.deployed
+        } else {
+            self.held
+        }
+    }
+
+    /// Plans the filled slots of a service without a trial.
+    pub(crate) fn plan(self, filled: &BTreeMap<SlotKey, Slot<'_>>, plan: &mut ServicePlan<'_>) {
+        if self.deployed.service.is_paused() {
+            self.keep(filled, plan);
+        } else {
+            update::plan(self.deployed, filled, self.running_since, plan);
+        }
+    }
+
+    /// Keeps these slots running.
+    pub(crate) fn keep(self, slots: &BTreeMap<SlotKey, Slot<'_>>, plan: &mut ServicePlan<'_>) {
+        let refreshed = self.next_refreshed(slots, plan);
+        for (key, slot) in slots {
+            let view = self.of(slot);
+            // The failed version gets no further start.
+            let is_unwanted = |task: &Task| {
+                view.working == Working::Spec
+                    && task.status.state < TaskState::Starting
+                    && view.is_foreign(task)
+            };
+            let mut live = slot.live().peekable();
+            if refreshed.contains(key) || live.peek().is_some() && live.all(is_unwanted) {
+                update::replace(view, *key, slot, plan);
+            } else {
+                supervise(view, *key, slot, true, plan);
+            }
+        }
+    }
+
+    /// Whether a task lacks a restart or a version of a secret.
+    fn lags(self, task: &Task) -> bool {
+        let is_behind = |view: &ServiceContext<'_>| task.spec.is_behind(&view.service.spec.task);
+        is_behind(self.held) || is_behind(self.deployed) && self.held.is_foreign(task)
+    }
+
+    /// The slots whose lagging tasks are replaced now.
+    fn next_refreshed(
+        self,
+        slots: &BTreeMap<SlotKey, Slot<'_>>,
+        plan: &mut ServicePlan<'_>,
+    ) -> BTreeSet<SlotKey> {
+        let lags = |slot: &Slot<'_>| {
+            let view = self.of(slot);
+            let mut live = slot.live().peekable();
+            live.peek().is_some() && live.all(|task| self.lags(task) && view.is_dirty(task))
+        };
+        // The old tasks of a paused update without a working version only lack that update.
+        let is_held = self.held.working == Working::Spec || self.held.service.trial.is_some();
+        if !is_held || !slots.values().any(lags) || self.held.restart_obstacle() {
+            return BTreeSet::new();
+        }
+        let mut due = vec![];
+        let mut busy = 0;
+        for (key, slot) in slots {
+            let view = self.of(slot);
+            let has_failed = |task: &&Task| {
+                !view.is_dirty(task) && update::has_failed(view, task, self.running_since)
+            };
+            if slot.tasks.iter().any(has_failed) {
+                let Some(at) = update::monitored_at(view, slot, self.running_since) else {
+                    return BTreeSet::new();
+                };
+                if at > view.now {
+                    plan.wake(at);
+                    return BTreeSet::new();
+                }
+            }
+            if lags(slot) {
+                due.push((slot.live().any(|task| view.runs(task)), *key));
+            } else {
+                // A task that finds no node has only taken something away if it replaces a lagging one.
+                let replaces = slot.tasks.iter().any(|task| self.lags(task));
+                let starts = |task: &Task| !view.runs(task) && (replaces || !has_no_node(task));
+                busy += usize::from(slot.live().any(starts));
+            }
+        }
+        due.sort_unstable();
+        let room = self.held.parallelism().saturating_sub(busy);
+        due.into_iter().take(room).map(|(_, key)| key).collect()
+    }
+}

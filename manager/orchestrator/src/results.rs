@@ -1,0 +1,160 @@
+//! A control loop that stores the results of deployments that no update monitors: new services, jobs, updates that
+//! replace no task, and those with the failure action `continue`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use store::{Action, Change, Object, Plan, PlanContext, Planner, State};
+use types::deployment::{Outcome, Rollout, Working};
+use types::update::MONITOR_DEFAULT;
+use types::{Service, ServiceId, Task, TaskState, Timestamp};
+
+use crate::job::{active_runs, has_failed};
+use crate::revision::is_up_to_date;
+use crate::slot::{has_ended_badly, has_ended_on_its_own};
+
+/// Time by which each task of a service delays its next check, so that thousands of them start undisturbed.
+const DELAY_PER_TASK: Duration = Duration::from_micros(100);
+
+#[derive(Debug, Default)]
+pub struct Results {
+    /// The services without a result, and when to check them next.
+    open: BTreeMap<ServiceId, Check>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Check {
+    has_changed: bool,
+    earliest: Timestamp,
+    /// The time at which the result can change by itself.
+    due: Option<Timestamp>,
+}
+
+impl Results {
+    fn follow(&mut self, service: &Service) {
+        let rollout = service.rollout();
+        let has_result = rollout.outcome == Outcome::Succeeded
+            && (rollout.working == Working::Spec || service.job_status.is_some());
+        if has_result || service.is_changing() {
+            self.open.remove(&service.id);
+        } else {
+            self.open.entry(service.id).or_default().has_changed = true;
+        }
+    }
+}
+
+impl Planner for Results {
+    fn observe(&mut self, change: &Change) {
+        match change.object() {
+            Object::Service(service) if change.new.is_none() => drop(self.open.remove(&service.id)),
+            Object::Service(service) => self.follow(service),
+            Object::Task(task) => {
+                if let Some(check) = self.open.get_mut(&task.service_id) {
+                    check.has_changed = true;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn resync(&mut self, state: &State) {
+        self.open.clear();
+        state.services().for_each(|service| self.follow(service));
+    }
+
+    fn plan(&mut self, context: &mut PlanContext<'_>) -> Plan {
+        let mut plan = Plan::default();
+        let mut actions = vec![];
+        for (id, check) in &mut self.open {
+            let Some(service) = context.state.service(*id) else {
+                continue;
+            };
+            let next = |check: &Check| check.has_changed.then_some(check.earliest).or(check.due);
+            if next(check).is_some_and(|at| at <= context.now) {
+                let (rollout, due) = judge(context.state, service, context.now);
+                let tasks = u32::try_from(context.state.tasks_count_of(*id)).unwrap_or(u32::MAX);
+                *check = Check {
+                    has_changed: false,
+                    earliest: context.now.plus(DELAY_PER_TASK * tasks),
+                    due,
+                };
+                actions.extend((rollout != service.rollout()).then(|| Action::Rollout {
+                    service: *id,
+                    version: service.meta.version,
+                    rollout,
+                }));
+            }
+            if let Some(at) = next(check) {
+                plan.wake_at_latest(at);
+            }
+        }
+        plan.add_independent(actions);
+        plan
+    }
+}
+
+/// The state of the deployment, and the time at which it may change although no task does.
+fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<Timestamp>) {
+    let rollout = service.rollout();
+    let with = |outcome| Rollout { outcome, ..rollout };
+    if service.job_status.is_some() {
+        return (with(outcome_of_job(state, service, now)), None);
+    }
+    let tasks = || state.tasks_of_service(service.id);
+    let runnable = || tasks().filter(|task| task.is_runnable()).count() as u64;
+    let desired = service.spec.mode.replicas().unwrap_or_else(runnable);
+    let current: Vec<&Task> = tasks()
+        .filter(|task| {
+            task.desired_state < TaskState::Remove && is_up_to_date(state, service, task)
+        })
+        .map(AsRef::as_ref)
+        .collect();
+    // A program that fails again and again also runs for a moment.
+    let works_from = |task: &&Task| match task.status.state {
+        TaskState::Running if task.is_runnable() => Some(
+            task.status
+                .applied_at
+                .plus(service.spec.update_config.monitor),
+        ),
+        TaskState::Complete if has_ended_on_its_own(task) && !has_ended_badly(task) => Some(now),
+        _ => None,
+    };
+    let times: Vec<Timestamp> = current.iter().filter_map(works_from).collect();
+    let has_failures = current.iter().any(|task| has_ended_badly(task));
+    let (result, at) = match times.iter().max() {
+        Some(at) if times.len() as u64 >= desired => (rollout.succeeded(), Some(*at)),
+        // Without tasks there is nothing to wait for, but no proof either.
+        None if desired == 0 && !has_failures && rollout.working != Working::Previous => {
+            // Those of a global service may not exist yet.
+            let is_global = service.spec.mode.is_global();
+            let wait = if is_global {
+                MONITOR_DEFAULT
+            } else {
+                Duration::ZERO
+            };
+            (
+                with(Outcome::Succeeded),
+                Some(service.meta.updated_at.plus(wait)),
+            )
+        }
+        Some(_) | None => (rollout, None),
+    };
+    match at {
+        Some(at) if at <= now => (result, None),
+        _ if has_failures && rollout.outcome == Outcome::Unfinished => (with(Outcome::Failed), at),
+        _ => (rollout, at),
+    }
+}
+
+fn outcome_of_job(state: &State, service: &Service, now: Timestamp) -> Outcome {
+    if service.spec.schedule.is_some() {
+        // No deployment waits for its runs.
+        Outcome::Succeeded
+    } else if has_failed(state, service) {
+        Outcome::Failed
+    } else if active_runs(state, service, now) > 0 {
+        Outcome::Unfinished
+    } else {
+        Outcome::Succeeded
+    }
+}

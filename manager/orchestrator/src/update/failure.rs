@@ -1,0 +1,147 @@
+//! The failure action: pauses a deployment, or returns to the version that works.
+
+use store::State;
+use types::deployment::{Deployment, Effect, Event, Outcome, Working};
+use types::route::Route;
+use types::secret::ContentId;
+use types::update::{FailureAction, UpdateState, UpdateStatus};
+use types::{Service, ServiceSpec, Task};
+
+use crate::held::has_started_on_data;
+use crate::service_context::ServiceContext;
+use crate::service_plan::ServicePlan;
+
+pub(crate) const ERROR_RATE_CAUSE: &str = "due to errors in";
+
+/// Pauses the update or starts a rollback.
+pub(crate) fn fail(
+    view: &ServiceContext<'_>,
+    status: &UpdateStatus,
+    failed: &Task,
+    plan: &mut ServicePlan<'_>,
+) {
+    let cause = format!("due to failure or early termination of task {}", failed.id);
+    fail_because(view, status, &cause, plan);
+}
+
+/// Pauses the update or rolls it back. `cause` starts with "due to".
+pub(crate) fn fail_because(
+    view: &ServiceContext<'_>,
+    status: &UpdateStatus,
+    cause: &str,
+    plan: &mut ServicePlan<'_>,
+) {
+    let may_roll_back = view.update_config().failure_action == FailureAction::Rollback
+        && view.service.phase().effect(Event::Failure) == Effect::Fail;
+    let (state, message) = if view.is_rolling_back() {
+        (
+            UpdateState::RollbackPaused,
+            format!("rollback paused {cause}"),
+        )
+    } else if may_roll_back {
+        match usable_previous(view.state, view.service) {
+            Ok(previous) => {
+                plan.service = Some(rolled_back(view, previous, cause));
+                return;
+            }
+            Err(obstacle) => (
+                UpdateState::Paused,
+                format!("update paused {cause}; {obstacle}"),
+            ),
+        }
+    } else {
+        (UpdateState::Paused, format!("update paused {cause}"))
+    };
+    let status = UpdateStatus {
+        state,
+        message,
+        ..status.clone()
+    };
+    let mut service = view.service.clone().with_status(Some(status));
+    if let Some(rollout) = &mut service.rollout {
+        let mut tasks = view.state.tasks_of_service(service.id);
+        rollout.has_touched_data |= view.working == Working::Previous
+            && tasks.any(|task| has_started_on_data(task) && task.spec == service.spec.task);
+    }
+    plan.service = Some(service);
+}
+
+/// An automatic rollback is a deployment of its own, so that the history shows the one that failed.
+fn rolled_back(view: &ServiceContext<'_>, previous: ServiceSpec, cause: &str) -> Service {
+    let failed = Service {
+        previous_spec: Some(previous.clone()),
+        ..view.service.clone()
+    };
+    let mut service = failed.rolled_back(previous, view.now);
+    // As in Docker, no rollback returns to the spec that has failed.
+    service.previous_spec = None;
+    if let Some(status) = &mut service.update_status {
+        status.message = format!("update rolled back {cause}");
+    }
+    if service.deployment != failed.deployment {
+        service.deployment = Some(Deployment {
+            number: failed.present_deployment().number + 1,
+            created_at: view.now,
+            restores: Some(failed.rollout().previous_number).filter(|number| *number > 0),
+            is_automatic: true,
+            replaced: Outcome::Failed,
+            ..Deployment::default()
+        });
+    }
+    service
+}
+
+/// The previous spec of a service. It has the present routes, ports and placement where its own are no longer
+/// possible. The error is the reason why its tasks cannot run.
+pub(crate) fn usable_previous(state: &State, service: &Service) -> Result<ServiceSpec, String> {
+    let previous = service.previous_spec.clone();
+    let mut previous = previous.ok_or("there is no previous spec to roll back to")?;
+    if let Some(lost) = missing_content(state, &previous) {
+        return Err(format!(
+            "the previous spec needs {lost}, which no longer exists"
+        ));
+    }
+    let check = |spec: &ServiceSpec| state.check_service(service.id, spec);
+    if check(&previous).is_err() {
+        let routes = free_routes(state, service, &previous);
+        previous.set_routes(&routes);
+    }
+    if check(&previous).is_err() {
+        previous.endpoint = service.spec.endpoint.clone();
+    }
+    let obstacle = |spec: &ServiceSpec| scheduler::rollback_obstacle(state, service, spec);
+    let mut problem = check(&previous).err().map(|(_, why)| why);
+    if problem.is_none() && obstacle(&previous).is_some() {
+        let placement = service.spec.task.placement.clone();
+        std::sync::Arc::make_mut(&mut previous.task).placement = placement;
+        problem = obstacle(&previous);
+    }
+    problem.map_or(Ok(previous), |why| {
+        Err(format!("it cannot be rolled back: {why}"))
+    })
+}
+
+/// The routes of the previous spec that the service can still have.
+fn free_routes(state: &State, service: &Service, previous: &ServiceSpec) -> Vec<Route> {
+    let present = service.spec.routes();
+    let free = |route: Route| {
+        let mut only = ServiceSpec::default();
+        only.set_routes(std::slice::from_ref(&route));
+        if state.check_service(service.id, &only).is_ok() {
+            return Some(route);
+        }
+        let same = present.iter().find(|other| other.has_name_of(&route))?;
+        Some(same.clone().with_target_of(&route))
+    };
+    previous.routes().into_iter().filter_map(free).collect()
+}
+
+/// A secret or config in the spec that was removed in the meantime.
+fn missing_content(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let mut uses = spec.task.container.contents();
+    let lost = uses.find(|used| match used.id {
+        ContentId::Secret(id) => state.secret(id).is_none(),
+        ContentId::Config(id) => state.config(id).is_none(),
+    });
+    lost.map(|used| format!("{} {}", used.id.kind(), used.name))
+}

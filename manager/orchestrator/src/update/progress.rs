@@ -1,0 +1,275 @@
+//! Derives the progress of an update from the tasks of its slots.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use types::deployment::Working;
+use types::update::{FailureAction, UpdateConfig};
+use types::{Task, TaskId, TaskState, Timestamp};
+
+use crate::service_context::ServiceContext;
+use crate::service_plan::SlotKey;
+use crate::slot::{Slot, has_ended_badly, has_ended_on_its_own, has_no_node};
+
+/// Time at which tasks began to run, if a later status has replaced it.
+pub(crate) type RunningSince = HashMap<TaskId, Timestamp>;
+
+/// The order in which an update replaces slots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Turn {
+    NotRunning,
+    /// The same spec has failed here before. If it does so again, the other slots are still untouched.
+    Failed,
+    Running,
+}
+
+/// Progress of the update over all slots.
+#[derive(Debug, Default)]
+pub(super) struct UpdateProgress<'s> {
+    /// Slots that were not updated yet, in order.
+    pub(super) stale: Vec<(Turn, SlotKey)>,
+    /// Number of slots in which this update has created a task, or seen one fail.
+    tried: usize,
+    /// Number of slots that count towards parallelism: those being updated, and those in their
+    /// delay.
+    pub(super) busy: usize,
+    /// End of the first delay.
+    pub(super) pause_ends: Option<Timestamp>,
+    /// True if a slot contains both an old and a new task.
+    pub(super) overlaps: bool,
+    /// True if a new task is not running yet.
+    under_way: bool,
+    /// True if a new task runs or has done its work.
+    pub(super) is_up: bool,
+    /// Time at which the last new task started running.
+    last_arrival: Option<Timestamp>,
+    pub(super) failures: usize,
+    first_failed: Option<&'s Task>,
+    /// A new task that cannot continue, for the status message.
+    pub(super) waiting: Option<&'s Task>,
+}
+
+/// The tasks of a slot that have the current spec.
+struct NewTasks<'s> {
+    /// The newest active one.
+    live: Option<&'s Task>,
+    /// Whether this update has created one.
+    is_made: bool,
+    /// One that has failed during this update.
+    failed: Option<&'s Task>,
+    /// Whether one has failed before this update, and none since.
+    is_retried: bool,
+    /// Time at which the first one of this update ran or ended.
+    arrival: Option<Timestamp>,
+}
+
+impl<'s> NewTasks<'s> {
+    fn of(view: &ServiceContext<'s>, slot: &Slot<'s>, running_since: &RunningSince) -> Self {
+        let tasks = || {
+            slot.tasks
+                .iter()
+                .copied()
+                .filter(|task| !view.is_dirty(task))
+        };
+        let made = || tasks().filter(|task| is_made(view, task));
+        let failures = || tasks().filter(|task| has_failed(view, task, running_since));
+        let failed = failures().find(|task| {
+            is_made(view, task) || began(view).is_some_and(|at| task.status.applied_at > at)
+        });
+        let live = tasks().rfind(|task| task.is_runnable());
+        let arrived = made().filter(|task| !task.was_lost()).chain(failed);
+        let mut arrived = arrived.chain(live.filter(|task| view.runs(task)));
+        Self {
+            live,
+            is_made: made().next().is_some(),
+            failed,
+            is_retried: failed.is_none() && failures().next().is_some(),
+            arrival: arrived.find_map(|task| arrived_at(task, running_since)),
+        }
+    }
+}
+
+impl<'s> UpdateProgress<'s> {
+    pub(super) fn new(
+        view: &ServiceContext<'s>,
+        filled: &BTreeMap<SlotKey, Slot<'s>>,
+        running_since: &RunningSince,
+    ) -> Self {
+        let mut progress = Self::default();
+        for (key, slot) in filled {
+            let new = NewTasks::of(view, slot, running_since);
+            progress.count(view, *key, slot, &new);
+            progress.occupy(view, slot, &new, running_since);
+        }
+        progress.stale.sort_unstable();
+        progress
+    }
+
+    fn count(
+        &mut self,
+        view: &ServiceContext<'s>,
+        key: SlotKey,
+        slot: &Slot<'s>,
+        new: &NewTasks<'s>,
+    ) {
+        let has_old = slot.live().any(|task| view.is_dirty(task));
+        let is_outdated = new.live.is_none()
+            && (has_old
+                || slot.newest().is_some_and(|task| view.is_dirty(task))
+                || new.is_retried && view.working == Working::Previous);
+        if is_outdated && !new.is_made {
+            let turn = if !slot.live().any(|task| view.runs(task)) {
+                Turn::NotRunning
+            } else if new.is_retried {
+                Turn::Failed
+            } else {
+                Turn::Running
+            };
+            self.stale.push((turn, key));
+        }
+        self.overlaps |= has_old && new.live.is_some();
+        self.tried += usize::from(new.is_made || new.failed.is_some());
+        if let Some(failed) = new.failed {
+            self.failures += 1;
+            self.first_failed.get_or_insert(failed);
+        }
+        let is_done = |task: &Task| has_ended_on_its_own(task) && !has_ended_badly(task);
+        self.is_up |= new.live.is_some_and(|task| view.runs(task))
+            || slot
+                .newest()
+                .is_some_and(|task| is_done(task) && !view.is_dirty(task));
+        // Tasks of the version that works need no monitoring, unless they are new.
+        if new.is_made || view.working != Working::Spec {
+            self.last_arrival = self.last_arrival.max(new.arrival);
+        }
+    }
+
+    /// Counts the slot towards the parallelism, if it must not be joined by another one yet.
+    fn occupy(
+        &mut self,
+        view: &ServiceContext<'s>,
+        slot: &Slot<'s>,
+        new: &NewTasks<'s>,
+        running_since: &RunningSince,
+    ) {
+        // Other slots are new, and take nothing from the service while they start.
+        let replaces = new.is_retried || slot.tasks.iter().any(|task| view.is_dirty(task));
+        if let Some(task) = new
+            .live
+            .filter(|task| !view.runs(task) && new.failed.is_none())
+        {
+            let is_awaited =
+                new.arrival.is_none() && (is_made(view, task) || view.working != Working::Spec);
+            // A task that finds no node only holds up the update if that has taken its slot away.
+            if has_no_node(task) && !(is_awaited && replaces) {
+                return;
+            }
+            self.busy += usize::from(replaces || new.arrival.is_some());
+            self.under_way |= is_awaited;
+            if is_awaited && !task.status.err.is_empty() {
+                self.waiting.get_or_insert(task);
+            }
+            return;
+        }
+        let ends = if new.is_retried {
+            monitored_at(view, slot, running_since)
+        } else {
+            let arrival = new.arrival.filter(|_| replaces && new.is_made);
+            arrival.map(|at| at.plus(view.update_config().delay))
+        };
+        if let Some(ends) = ends.filter(|ends| *ends > view.now) {
+            self.busy += 1;
+            self.pause_ends = Some(self.pause_ends.map_or(ends, |known| known.min(ends)));
+        }
+    }
+
+    /// Whether a finished update shows that its spec works.
+    pub(super) fn has_worked(&self) -> bool {
+        self.is_up && self.failures < self.tried.max(1)
+    }
+
+    /// Returns a failed task if the failure rate exceeds the limit.
+    pub(super) fn failed_beyond(&self, config: &UpdateConfig) -> Option<&'s Task> {
+        let slots = self.tried + self.stale.len();
+        self.first_failed
+            .filter(|_| exceeds_ratio(config, self.failures, slots))
+    }
+
+    /// Time at which the update is complete, including monitoring. `None` while slots remain.
+    pub(super) fn finished_at(&self, view: &ServiceContext<'_>) -> Option<Timestamp> {
+        if self.overlaps || self.under_way || !self.stale.is_empty() {
+            return None;
+        }
+        let config = view.update_config();
+        let watch = match config.failure_action {
+            FailureAction::Continue => Duration::ZERO,
+            FailureAction::Pause | FailureAction::Rollback => monitor(config),
+        };
+        Some(
+            self.last_arrival
+                .map_or(view.now, |at| at.plus(config.delay).plus(watch)),
+        )
+    }
+}
+
+/// True if so many failures require the failure action.
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "a ratio for people, not a count"
+)]
+pub(crate) fn exceeds_ratio(config: &UpdateConfig, failures: usize, slots: usize) -> bool {
+    config.failure_action != FailureAction::Continue
+        && failures as f32 / slots.max(1) as f32 > config.max_failure_ratio
+}
+
+/// Monitoring period of a new task. It is always longer than the delay between slots, as in Swarm.
+fn monitor(config: &UpdateConfig) -> Duration {
+    if config.monitor <= config.delay {
+        config.delay + Duration::from_secs(1)
+    } else {
+        config.monitor
+    }
+}
+
+fn began(view: &ServiceContext<'_>) -> Option<Timestamp> {
+    let status = view.service.update_status.as_ref();
+    status.map(|status| status.started_at)
+}
+
+fn is_made(view: &ServiceContext<'_>, task: &Task) -> bool {
+    began(view).is_some_and(|at| task.meta.created_at >= at)
+}
+
+/// The end of the monitoring period of the slot's current task, if that runs.
+pub(crate) fn monitored_at(
+    view: &ServiceContext<'_>,
+    slot: &Slot<'_>,
+    running_since: &RunningSince,
+) -> Option<Timestamp> {
+    let task = slot
+        .live()
+        .find(|task| view.runs(task) && !view.is_dirty(task))?;
+    Some(arrived_at(task, running_since)?.plus(monitor(view.update_config())))
+}
+
+/// Time at which a new task was first running, or ended without running.
+fn arrived_at(task: &Task, running_since: &RunningSince) -> Option<Timestamp> {
+    running_since.get(&task.id).copied().or_else(|| {
+        let arrived = task.status.state == TaskState::Running || has_ended_on_its_own(task);
+        arrived.then_some(task.status.applied_at)
+    })
+}
+
+/// True if a task of the update ended before it was running, or during its monitoring period.
+///
+/// The store does not contain how long an ended task was running. Only the leader that observed its
+/// start knows it. A new leader assumes a failure, which can only pause an update too early.
+pub(crate) fn has_failed(
+    view: &ServiceContext<'_>,
+    task: &Task,
+    running_since: &RunningSince,
+) -> bool {
+    let is_early =
+        |since: &Timestamp| task.status.applied_at.since(*since) <= monitor(view.update_config());
+    has_ended_badly(task) && running_since.get(&task.id).is_none_or(is_early)
+}

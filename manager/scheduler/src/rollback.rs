@@ -1,0 +1,80 @@
+//! Checks that the tasks of an earlier spec would find a node, before a rollback stops the present ones.
+
+use std::collections::BTreeMap;
+
+use store::State;
+use types::constraint::all_match;
+use types::node::{Availability, NodeState};
+use types::{Node, Service, ServiceSpec, Task, TaskId, TaskState};
+
+use crate::filter::{RejectionCounts, Requirements, has_platform};
+use crate::load::{Loads, PlannedNode};
+use crate::volumes::Volumes;
+
+/// The reason why a slot of the service could not run with this spec, if there is one.
+///
+/// A slot whose task does not run loses nothing, so it may wait for a node that is down or drained. Resources and
+/// ports are not checked, because the present tasks release theirs.
+#[must_use]
+pub fn rollback_obstacle(
+    state: &State,
+    service: &Service,
+    earlier: &ServiceSpec,
+) -> Option<String> {
+    let placement = &earlier.task.placement;
+    let fits = |node: &Node| {
+        all_match(&placement.constraints, node) && has_platform(&placement.platforms, node)
+    };
+    let stays = |task: &Task| {
+        let node = task.node_id.and_then(|id| state.node(id));
+        (task.spec.is_same_work(&earlier.task) || task.spec.is_only_behind(&earlier.task))
+            && node.is_some_and(|node| fits(node))
+    };
+    // The slots of a global service all have the number 0, so one node is enough for it.
+    let mut slots: BTreeMap<u64, Vec<&Task>> = BTreeMap::new();
+    for task in state.tasks_of_service(service.id) {
+        if task.is_runnable() && task.job_iteration.is_none() {
+            slots.entry(task.slot).or_default().push(task);
+        }
+    }
+    let mut volumes = Volumes::new(state);
+    for tasks in slots.values() {
+        if tasks.iter().any(|task| stays(task)) {
+            continue;
+        }
+        let next = Task {
+            id: TaskId::MIN,
+            spec: earlier.task.clone(),
+            ..Task::clone(tasks[0])
+        };
+        let holders = (next.slot != 0).then(|| volumes.nodes_for(&next)).flatten();
+        let runs = tasks
+            .iter()
+            .any(|task| task.status.state == TaskState::Running && is_up(state, task));
+        let is_suitable = |node: &Node| {
+            let is_available = node.status.state != NodeState::Down
+                && node.spec.availability == Availability::Active;
+            fits(node)
+                && (is_available || !runs)
+                && holders
+                    .as_ref()
+                    .is_none_or(|holders| holders.contain(node.id))
+        };
+        if state.nodes().any(|node| is_suitable(node)) {
+            continue;
+        }
+        let loads = Loads::default();
+        let views = state.nodes().map(|node| PlannedNode::new(node, &loads));
+        let requirements = Requirements::new(service.id, &earlier.task, &[]);
+        return Some(match holders {
+            Some(holders) => holders.explain(&requirements, &views.collect::<Vec<_>>()),
+            None => RejectionCounts::of(&requirements, views).explain(),
+        });
+    }
+    None
+}
+
+fn is_up(state: &State, task: &Task) -> bool {
+    let node = task.node_id.and_then(|id| state.node(id));
+    node.is_some_and(|node| node.status.state != NodeState::Down)
+}

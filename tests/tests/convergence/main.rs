@@ -4,6 +4,9 @@
 //! A failing test prints its seed; `SEED=n cargo test -p swarm-tests --test convergence` runs it
 //! alone. `SEEDS=n` runs the first n.
 
+mod random;
+mod sequences;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,34 +20,9 @@ use types::task::RestartCondition;
 use types::update::{FailureAction, UpdateOrder, UpdateState};
 use types::{NodeId, Schedule, ServiceId, ServiceSpec, TaskState};
 
+use self::random::Random;
+
 const STEPS: usize = 80;
-
-/// A reproducible random number generator (splitmix64).
-struct Random(u64);
-
-impl Random {
-    fn roll(&mut self, sides: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % sides
-    }
-
-    fn pick<T: Copy>(&mut self, of: &[T]) -> Option<T> {
-        let index =
-            usize::try_from(self.roll(of.len().max(1) as u64)).expect("it is below the length");
-        of.get(index).copied()
-    }
-
-    fn one<T: Copy, const N: usize>(&mut self, of: [T; N]) -> T {
-        self.pick(&of).expect("there is at least one")
-    }
-
-    fn chance(&mut self, one_in: u64) -> bool {
-        self.roll(one_in) == 0
-    }
-}
 
 fn image(random: &mut Random) -> String {
     let behaviors = [

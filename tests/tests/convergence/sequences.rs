@@ -1,0 +1,81 @@
+//! Random sequences of commands, against the real control API and all leader loops in virtual time.
+//!
+//! A sequence deploys a stack with a routed service and a database, and then changes them, their secret, their volume
+//! and the nodes, mostly without waiting for the last command to settle. `rules` watches it like a user and a
+//! visitor. A sequence that breaks a rule is shortened, and printed with its seed.
+//!
+//! `SEED=n` runs one sequence. `RUN_SECONDS=n` runs new ones for that time, beginning with `FIRST_SEED`.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod cluster;
+mod command;
+mod operator;
+mod rules;
+
+use std::panic::catch_unwind;
+use std::time::{Duration, Instant};
+
+use test_machine::{number_from_env, short_or_long};
+
+use self::command::Command;
+use self::operator::Operator;
+use crate::random::Random;
+
+/// The name of a rule, and how it was broken.
+type Violation = (&'static str, String);
+
+fn run(commands: &[Command]) -> Result<(), Violation> {
+    let result = catch_unwind(|| {
+        let mut operator = Operator::default();
+        commands
+            .iter()
+            .try_for_each(|command| operator.issue(command))?;
+        operator.heal()
+    });
+    result.unwrap_or_else(|_| Err(("no panic", "see above".to_owned())))
+}
+
+/// Removes commands as long as the same rule is broken.
+fn shrink(mut commands: Vec<Command>, mut violation: Violation) -> (Vec<Command>, Violation) {
+    for size in [8, 4, 2, 1, 1] {
+        let mut end = commands.len();
+        while end > 0 {
+            let start = end.saturating_sub(size);
+            let shorter = [&commands[..start], &commands[end..]].concat();
+            if let Some(same) = run(&shorter).err().filter(|other| other.0 == violation.0) {
+                commands = shorter;
+                violation = same;
+            }
+            end = start;
+        }
+    }
+    (commands, violation)
+}
+
+/// The report on the sequence with this seed, if it breaks a rule.
+fn check(seed: u64) -> Option<String> {
+    let commands = command::sequence(&mut Random(seed));
+    let violation = run(&commands).err()?;
+    let (commands, (rule, problem)) = shrink(commands, violation);
+    Some(format!(
+        "SEED={seed} breaks \"{rule}\": {problem}\n{commands:?}"
+    ))
+}
+
+#[test]
+fn no_sequence_of_commands_takes_down_the_version_that_works() {
+    let first = number_from_env("FIRST_SEED").unwrap_or(0);
+    let limit = number_from_env("RUN_SECONDS").map(Duration::from_secs);
+    let seeds = match (number_from_env::<u64>("SEED"), limit) {
+        (Some(seed), _) => seed..seed + 1,
+        (None, Some(_)) => first..u64::MAX,
+        (None, None) => first..first + short_or_long(100, 1000),
+    };
+    let started = Instant::now();
+    let seeds = seeds.take_while(|_| limit.is_none_or(|limit| started.elapsed() < limit));
+    let reports: Vec<_> = seeds
+        .map(|seed| check(seed).inspect(|report| eprintln!("{report}")))
+        .collect();
+    eprintln!("{} sequences", reports.len());
+    assert_eq!(reports.iter().flatten().count(), 0, "sequences break rules");
+}

@@ -1,0 +1,195 @@
+//! A [`World`] with the control API in front of it, whose nodes also report their volumes.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use manager::control_api::{
+    ControlApi, Error, LeaderRequests, LogStream, MembershipStatus, RaftMember,
+};
+use store::{Action, Propose, ProposeError, State, Store};
+use swarm_tests::scenario::{Machine, World};
+use transport::authorize::Caller;
+use types::id::RandomSource;
+use types::logs::{LogOptions, LogSelector};
+use types::network_check::NodeCheck;
+use types::node::{NodeDescription, NodeState, NodeVolume};
+use types::volume_move::{MovePhase, MoveReport, MoveStep};
+use types::{ContainerRequest, Node, NodeId, System, Timestamp, Version};
+
+use crate::random::Random;
+
+/// The only manager.
+pub(super) struct Manager {
+    world: Mutex<World>,
+    store: Store,
+}
+
+impl Manager {
+    /// A swarm with three nodes, which have the label `zone`.
+    pub(super) fn start() -> (Arc<Self>, ControlApi) {
+        let mut world = World::default();
+        world.edit_cluster(|_| {});
+        let mut machine = Machine::default();
+        machine
+            .spec
+            .labels
+            .insert("zone".to_owned(), "a".to_owned());
+        for _ in 0..3 {
+            world.add_node(&machine);
+        }
+        let manager = Arc::new(Self {
+            world: Mutex::new(world),
+            store: Store::new(),
+        });
+        manager.publish();
+        let clock = Arc::clone(&manager);
+        let system = System::new(move || clock.world().now(), Random(0));
+        let api = ControlApi::new(
+            manager.store.clone(),
+            manager.clone(),
+            manager.clone(),
+            manager.clone(),
+        );
+        (manager, api.as_caller(Caller::Local).with_system(system))
+    }
+
+    pub(super) fn world(&self) -> MutexGuard<'_, World> {
+        self.world.lock().expect("a panic ends the sequence")
+    }
+
+    /// Lets the control API see what has happened in the world.
+    pub(super) fn publish(&self) -> Arc<State> {
+        self.store.replace(self.world().state().clone());
+        self.store.state()
+    }
+}
+
+impl RandomSource for Random {
+    fn bytes(&mut self) -> [u8; 16] {
+        [0; 16].map(|_| self.roll(256) as u8)
+    }
+}
+
+#[boxed::future]
+impl Propose for Manager {
+    async fn propose(&self, actions: Vec<Action>) -> Result<Version, ProposeError> {
+        let result = self.world().commit(actions);
+        result?;
+        Ok(self.publish().version())
+    }
+
+    async fn read_barrier(&self) -> Result<(), ProposeError> {
+        Ok(())
+    }
+}
+
+#[boxed::future]
+impl MembershipStatus for Manager {
+    fn self_id(&self) -> NodeId {
+        NodeId::from_number(1)
+    }
+
+    fn leader(&self) -> Option<u64> {
+        Some(1)
+    }
+
+    fn reachable(&self, _: u64) -> bool {
+        true
+    }
+
+    fn managers(&self) -> Vec<RaftMember> {
+        vec![]
+    }
+
+    async fn remove_member(&self, _: u64) -> Result<(), String> {
+        Err("there is no Raft group".to_owned())
+    }
+}
+
+#[boxed::future]
+impl LeaderRequests for Manager {
+    async fn logs(&self, _: LogSelector, _: LogOptions) -> Result<LogStream, Error> {
+        Err(Error::NotReady)
+    }
+
+    async fn check_networks(&self, _: bool) -> Result<Vec<NodeCheck>, Error> {
+        Ok(vec![])
+    }
+
+    async fn permit_container(&self, _: NodeId, _: ContainerRequest) -> Result<String, Error> {
+        Err(Error::NotReady)
+    }
+}
+
+/// Lets the nodes describe their volumes, and take their next step in each move.
+pub(super) fn report_volumes(world: &mut World) {
+    let state = world.state();
+    let ready = state
+        .nodes()
+        .filter(|node| node.status.state == NodeState::Ready);
+    let reports = ready.filter_map(|node| {
+        Some(Action::NodeStatus {
+            node: node.id,
+            status: node.status.clone(),
+            description: Some(changed_description(state, node)?),
+        })
+    });
+    let reports: Vec<Action> = reports.collect();
+    if !reports.is_empty() {
+        world.commit(reports).expect("reports are never refused");
+    }
+}
+
+fn changed_description(state: &State, node: &Node) -> Option<NodeDescription> {
+    let known = node.description.as_ref()?;
+    let mut names: BTreeSet<&String> = known.volumes.iter().map(|volume| &volume.name).collect();
+    let users = state
+        .tasks_on_node(node.id)
+        .filter(|task| task.holds_resources());
+    names.extend(
+        users
+            .flat_map(|task| &task.spec.container.mounts)
+            .map(|mount| &mount.source),
+    );
+    let mut volume_moves = vec![];
+    for moving in state
+        .volume_moves()
+        .iter()
+        .filter(|moving| moving.pending.contains(&node.id))
+    {
+        let step = match moving.phase {
+            MovePhase::Copying => MoveStep::CaughtUp,
+            MovePhase::Stopping => MoveStep::Verified,
+            MovePhase::Switched | MovePhase::Canceled => MoveStep::Finished,
+        };
+        if moving.holder() == node.id {
+            names.extend(&moving.volumes);
+        } else {
+            names.retain(|name| !moving.volumes.contains(*name));
+        }
+        volume_moves.push(MoveReport {
+            id: moving.id,
+            step,
+            ..MoveReport::default()
+        });
+    }
+    if volume_moves == known.volume_moves
+        && known
+            .volumes
+            .iter()
+            .map(|volume| &volume.name)
+            .eq(names.clone())
+    {
+        return None;
+    }
+    let volumes = names.into_iter().map(|name| NodeVolume {
+        name: name.clone(),
+        is_shared: false,
+        imported_at: Timestamp::default(),
+    });
+    Some(NodeDescription {
+        volumes: volumes.collect(),
+        volume_moves,
+        ..known.clone()
+    })
+}

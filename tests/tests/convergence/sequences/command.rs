@@ -1,0 +1,159 @@
+//! The commands of a sequence. Each is valid in any state, or is refused, so any part of a sequence can run.
+
+use types::update::{FailureAction, UpdateOrder};
+
+use crate::random::Random;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Target {
+    Web,
+    Database,
+}
+
+/// The program of a new version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Good,
+    Slow,
+    /// It is good, and its route gets another port.
+    OtherPort,
+    Crashes,
+    CrashesLate,
+    Hangs,
+    NeverListens,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Command {
+    /// Writes the settings of updates and rollbacks into the files, or into the service once it exists.
+    Settings(UpdateOrder, u64, FailureAction),
+    Steps(&'static str),
+    /// Makes the routed service a global one, unless it exists.
+    Global,
+    Update(Target, Kind),
+    /// An update to the version that the service had this many versions ago.
+    UpdateBack(Target, usize),
+    Force(Target),
+    Repeat(Target),
+    Scale(Target, u64),
+    Label,
+    /// Adds or removes the constraint for nodes with the label.
+    Constraint,
+    Autoscale(u64),
+    Rebalance,
+    /// Adds or removes the second route.
+    Route,
+    /// Removes the second route together with a new version.
+    UpdateWithoutRoute(Kind),
+    /// Creates or removes another service with the host of the second route.
+    Rival,
+    RotateSecret,
+    Rollback(Target),
+    /// To the deployment that is this far back.
+    RollbackTo(Target, u64),
+    Promote,
+    PromoteAll,
+    Remove(Target),
+    /// Changes the version in the files, and deploys them.
+    Deploy(Target, Kind),
+    DeployAgain,
+    RenameDatabase,
+    StackRollback,
+    StackPromote,
+    MoveVolume(u128),
+    NodeDown(u128),
+    /// Makes all nodes ready and active.
+    NodesUp,
+    Drain(u128),
+    /// Adds or removes the label of a node.
+    NodeLabel(u128),
+    Reboot(u128),
+    ChangeLeader,
+    /// In milliseconds. Without it, the next command arrives before the leader has seen the last.
+    Wait(u64),
+}
+
+pub(super) fn sequence(random: &mut Random) -> Vec<Command> {
+    let mut commands = vec![settings(random)];
+    commands.extend(random.chance(2).then(|| steps(random)));
+    commands.extend(random.chance(12).then_some(Command::Global));
+    commands.extend([
+        Command::DeployAgain,
+        Command::Wait(random.one([500, 8000, 8000, 8000])),
+    ]);
+    for _ in 0..4 + random.roll(12) {
+        commands.push(next(random));
+        if !random.chance(6) {
+            commands.push(Command::Wait(
+                random.one([0, 300, 1000, 2500, 4000, 8000, 20_000]),
+            ));
+        }
+    }
+    commands
+}
+
+fn settings(random: &mut Random) -> Command {
+    use FailureAction::{Continue, Pause, Rollback};
+    Command::Settings(
+        random.one([UpdateOrder::StopFirst, UpdateOrder::StartFirst]),
+        random.one([1, 1, 1, 2]),
+        random.one([Pause, Pause, Pause, Rollback, Rollback, Rollback, Continue]),
+    )
+}
+
+fn steps(random: &mut Random) -> Command {
+    Command::Steps(random.one(["50%", "0%,100%", "0%,100%", "10%:3s,50%:3s", "100%:6s", ""]))
+}
+
+fn kind(random: &mut Random) -> Kind {
+    use Kind::{Crashes, CrashesLate, Good, Hangs, NeverListens, OtherPort, Slow};
+    random.one([
+        Good,
+        Good,
+        Slow,
+        Slow,
+        OtherPort,
+        Crashes,
+        Crashes,
+        CrashesLate,
+        CrashesLate,
+        Hangs,
+        NeverListens,
+    ])
+}
+
+fn next(random: &mut Random) -> Command {
+    let target = random.one([Target::Web, Target::Web, Target::Web, Target::Database]);
+    let node = random.one([1, 2, 3]);
+    match random.roll(58) {
+        0..=9 => Command::Update(target, kind(random)),
+        10..=14 => Command::Deploy(target, kind(random)),
+        15..=18 => Command::Scale(target, random.one([0, 1, 2, 3, 3, 4, 5])),
+        19..=23 => Command::Rollback(target),
+        24..=27 => Command::Promote,
+        28..=30 => Command::RotateSecret,
+        31..=33 => Command::DeployAgain,
+        34 | 35 => Command::Route,
+        36 | 37 => Command::StackRollback,
+        38 => random.one([Command::Label, Command::Rival, Command::Rebalance]),
+        39 => settings(random),
+        40 => steps(random),
+        41 => Command::UpdateBack(target, random.one([1, 1, 2])),
+        42 => Command::Force(target),
+        43 => Command::Repeat(target),
+        44 => Command::Constraint,
+        45 => Command::Autoscale(random.roll(5)),
+        46 => Command::UpdateWithoutRoute(kind(random)),
+        47 => Command::RollbackTo(target, random.one([1, 2, 3])),
+        48 => random.one([Command::PromoteAll, Command::StackPromote]),
+        49 => random.one([Command::RenameDatabase, Command::Remove(target)]),
+        50 => Command::MoveVolume(node),
+        51 => Command::NodeDown(node),
+        52 => Command::NodesUp,
+        53 => Command::Drain(node),
+        54 => Command::NodeLabel(node),
+        55 => Command::Reboot(node),
+        56 => Command::Rival,
+        _ => Command::ChangeLeader,
+    }
+}

@@ -1,0 +1,452 @@
+//! The rules for a sequence. They only use its commands, what `inspect`, `ps` and `history` show, and the answers that
+//! visitors would get. Versions are the tags of images, and later ones have higher numbers.
+
+mod visitors;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use manager::control_api::ControlApi;
+use store::State;
+use swarm_tests::scenario::{Behavior, World};
+use types::deployment::{DeploymentView, Outcome};
+use types::update::{FailureAction, UpdateState};
+use types::{Service, ServiceId, ServiceSpec, TaskSpec};
+
+use self::visitors::{Visitors, check_stops, check_writers};
+use super::Violation;
+use super::command::{Command, Target};
+
+pub(super) const STACK: &str = "s";
+pub(super) const SECOND_HOST: &str = "admin.example";
+
+#[derive(Default)]
+pub(super) struct Rules {
+    /// The state at the last look.
+    last: State,
+    services: BTreeMap<ServiceId, Seen>,
+    /// The results of replaced deployments of the stack.
+    stack_results: BTreeMap<u64, Outcome>,
+    /// Whether nodes have lost their label, which can fail any task.
+    has_relabeled: bool,
+}
+
+/// The observations of one service.
+#[derive(Default)]
+struct Seen {
+    /// The versions that had all visitors at some time.
+    worked: BTreeSet<u64>,
+    /// The versions that were in a trial.
+    tried: BTreeSet<u64>,
+    /// The slots that have served.
+    served: BTreeSet<visitors::SlotName>,
+    /// The good version that has all visitors, until a rollback.
+    oldest_allowed: u64,
+    /// Whether its present version has arrived with a rollback.
+    has_returned: bool,
+    /// The changes during a deployment that its rollback must keep.
+    is_route_removed: bool,
+    oldest_secret: u64,
+    /// The version of each deployment, and whether it had to run tasks.
+    deployments: BTreeMap<u64, (u64, bool)>,
+    results: BTreeMap<u64, Outcome>,
+}
+
+fn ensure(
+    is_kept: bool,
+    rule: &'static str,
+    problem: impl FnOnce() -> String,
+) -> Result<(), Violation> {
+    is_kept.then_some(()).ok_or_else(|| (rule, problem()))
+}
+
+pub(super) fn target_of(service: &Service) -> Option<Target> {
+    match service.spec.name.as_str() {
+        "s_web" => Some(Target::Web),
+        "s_db" | "s_pg" => Some(Target::Database),
+        _ => None,
+    }
+}
+
+fn version(spec: &TaskSpec) -> u64 {
+    spec.container
+        .image
+        .trim_start_matches("app:")
+        .parse()
+        .unwrap()
+}
+
+fn secret(spec: &TaskSpec) -> u64 {
+    spec.container
+        .secrets
+        .first()
+        .map_or(u64::MAX, |secret| secret.version)
+}
+
+/// Whether its tasks keep running and answer.
+fn is_good(spec: &TaskSpec) -> bool {
+    let faults = ["crash", "fail", "hang", "port@1"];
+    !faults
+        .iter()
+        .any(|fault| spec.container.env[0].contains(fault))
+}
+
+fn has_second_route(spec: &ServiceSpec) -> bool {
+    spec.routes().iter().any(|route| route.host == SECOND_HOST)
+}
+
+fn state_of(service: &Service) -> Option<UpdateState> {
+    service.update_status.as_ref().map(|status| status.state)
+}
+
+/// Whether the status shows the update to another version.
+fn is_deploying(service: &Service) -> bool {
+    let previous = service.previous_spec.as_ref();
+    matches!(
+        state_of(service),
+        Some(UpdateState::Updating | UpdateState::Paused)
+    ) && previous.is_some_and(|previous| version(&previous.task) < version(&service.spec.task))
+}
+
+impl Rules {
+    /// Checks what the leader or the workers have just done.
+    pub(super) fn watch(&mut self, world: &World) -> Result<(), Violation> {
+        let state = world.state();
+        if state.version() == self.last.version() {
+            return Ok(());
+        }
+        check_writers(world)?;
+        for service in state
+            .services()
+            .filter(|service| target_of(service).is_some())
+        {
+            let seen = self.services.entry(service.id).or_default();
+            if let Some(old) = self.last.service(service.id) {
+                check_stops(world, &self.last, service, &seen.served)?;
+                if old.spec.task != service.spec.task {
+                    seen.check_rollback(old, service)?;
+                }
+                seen.check_status(state, old, service, self.has_relabeled)?;
+            }
+            seen.check_kept_changes(service)?;
+            seen.check_visitors(service, &Visitors::of(world, service))?;
+        }
+        self.last = state.clone();
+        Ok(())
+    }
+
+    /// Checks the result of a command, and notes what it permits.
+    pub(super) fn note(
+        &mut self,
+        command: Command,
+        is_accepted: bool,
+        before: &State,
+        world: &World,
+    ) -> Result<(), Violation> {
+        let state = world.state();
+        let is_unchanged = state.services().eq(before.services());
+        ensure(
+            is_accepted || is_unchanged,
+            "a refused command changes nothing",
+            || format!("{command:?}"),
+        )?;
+        self.has_relabeled |= matches!(command, Command::NodeLabel(_));
+        for service in state
+            .services()
+            .filter(|service| target_of(service).is_some())
+        {
+            let seen = self.services.entry(service.id).or_default();
+            if let Some(old) = before
+                .service(service.id)
+                .filter(|old| old.meta.version != service.meta.version)
+            {
+                seen.note(command, old, service)?;
+            }
+            seen.note_deployment(service);
+        }
+        self.last = state.clone();
+        Ok(())
+    }
+
+    pub(super) fn check_histories(
+        &mut self,
+        api: &ControlApi,
+        state: &State,
+    ) -> Result<(), Violation> {
+        for service in state.services() {
+            let Some(seen) = self.services.get_mut(&service.id) else {
+                continue;
+            };
+            let history = api.service_history(&service.spec.name).unwrap();
+            check_results_stay(&history, &mut seen.results)?;
+            for view in history
+                .iter()
+                .filter(|view| view.outcome == Outcome::Succeeded)
+            {
+                let (version, has_tasks) = seen.deployments[&view.number];
+                let is_true = seen.worked.contains(&version) || !has_tasks;
+                ensure(
+                    is_true,
+                    "a deployment only succeeds if its version has served",
+                    || {
+                        format!(
+                            "deployment {} of {}, version {version}",
+                            view.number, service.spec.name
+                        )
+                    },
+                )?;
+            }
+        }
+        let history = api.stack_history(STACK).unwrap_or_default();
+        // A stack without objects begins again.
+        self.stack_results
+            .retain(|number, _| history.last().is_some_and(|last| *number < last.number));
+        check_results_stay(&history, &mut self.stack_results)
+    }
+
+    /// Checks that new secrets have reached all tasks of services that are at rest, and have nothing to wait for.
+    pub(super) fn check_secrets(&self, world: &World) -> Result<(), Violation> {
+        let state = world.state();
+        let runs = |task: &types::Task| {
+            task.status.state == types::TaskState::Running && is_good(&task.spec)
+        };
+        let is_at_rest = state.tasks().all(|task| !task.is_runnable() || runs(task));
+        for task in state
+            .tasks()
+            .filter(|task| is_at_rest && task.is_runnable())
+        {
+            let oldest = self
+                .services
+                .get(&task.service_id)
+                .map_or(0, |seen| seen.oldest_secret);
+            ensure(
+                secret(&task.spec) >= oldest,
+                "a new secret reaches all tasks",
+                || task.name(),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the services run versions from `oldest` on, and that everything says so.
+    pub(super) fn check_end(
+        history: &[DeploymentView],
+        world: &World,
+        oldest: u64,
+    ) -> Result<(), Violation> {
+        const RULE: &str = "a good version can always be deployed";
+        let state = world.state();
+        for service in state.services() {
+            let visitors = Visitors::of(world, service);
+            let is_complete = visitors.sole.is_some_and(|version| version >= oldest)
+                && service.spec.mode.replicas().unwrap_or(3) == visitors.slots.len() as u64;
+            ensure(is_complete && !service.is_changing(), RULE, || {
+                format!(
+                    "{}: {visitors:?} {:?}",
+                    service.spec.name, service.update_status
+                )
+            })?;
+        }
+        let outcome = history.last().unwrap().outcome;
+        ensure(outcome == Outcome::Succeeded, RULE, || {
+            format!("the history says {outcome:?}")
+        })
+    }
+}
+
+fn check_results_stay(
+    history: &[DeploymentView],
+    results: &mut BTreeMap<u64, Outcome>,
+) -> Result<(), Violation> {
+    for view in history.iter().rev().skip(1) {
+        let first = *results.entry(view.number).or_insert(view.outcome);
+        ensure(first == view.outcome, "results stay", || {
+            format!("{view:?} was {first:?}")
+        })?;
+    }
+    Ok(())
+}
+
+impl Seen {
+    fn note(&mut self, command: Command, old: &Service, new: &Service) -> Result<(), Violation> {
+        let has_other_version = version(&old.spec.task) != version(&new.spec.task);
+        match command {
+            // It only restarts with the other service.
+            Command::Rollback(target)
+            | Command::RollbackTo(target, _)
+            | Command::UpdateBack(target, _)
+                if target_of(new) != Some(target) => {}
+            Command::Rollback(_) => self.check_rollback(old, new)?,
+            Command::RollbackTo(..) | Command::StackRollback | Command::UpdateBack(..) => {
+                if matches!(command, Command::StackRollback)
+                    && self.results.get(&1) == Some(&Outcome::Succeeded)
+                {
+                    self.check_rollback(old, new)?;
+                }
+                // These name all of their settings.
+                self.is_route_removed = false;
+                self.oldest_secret = 0;
+                self.oldest_allowed = 0;
+                self.has_returned = true;
+            }
+            Command::Deploy(..) | Command::DeployAgain | Command::RenameDatabase => {
+                self.is_route_removed = false;
+                self.oldest_allowed = self.oldest_allowed.min(version(&new.spec.task));
+                if has_other_version {
+                    self.has_returned = version(&new.spec.task) < version(&old.spec.task);
+                }
+            }
+            Command::Route => {
+                self.is_route_removed = is_deploying(old) && !has_second_route(&new.spec)
+            }
+            Command::RotateSecret
+                if is_deploying(old) && !self.worked.contains(&version(&old.spec.task)) =>
+            {
+                self.oldest_secret = secret(&new.spec.task);
+            }
+            _ => self.has_returned &= !has_other_version,
+        }
+        if old.spec.task != new.spec.task && new.spec.mode.replicas() == Some(0) {
+            // Without tasks, there is no version to keep.
+            self.worked.clear();
+            self.deployments
+                .values_mut()
+                .for_each(|(_, has_tasks)| *has_tasks = false);
+        }
+        Ok(())
+    }
+
+    fn note_deployment(&mut self, service: &Service) {
+        let number = service.present_deployment().number;
+        let version = version(&service.spec.task);
+        let is_unproven = self
+            .deployments
+            .values()
+            .any(|known| *known == (version, false));
+        let entry = self
+            .deployments
+            .entry(number)
+            .or_insert((version, !is_unproven));
+        entry.1 &= service.spec.mode.replicas() != Some(0) && !service.spec.mode.is_global();
+        self.tried.extend(service.open_trial().map(|_| version));
+    }
+
+    fn check_rollback(&mut self, old: &Service, new: &Service) -> Result<(), Violation> {
+        let target = version(&new.spec.task);
+        let has_worked = self.worked.contains(&target);
+        let is_undone = std::mem::replace(&mut self.has_returned, true);
+        let is_unproven = self.deployments.values().any(|it| *it == (target, false));
+        let had_no_replicas = is_unproven && !new.spec.mode.is_global();
+        ensure(
+            has_worked || is_undone || had_no_replicas || self.worked.is_empty(),
+            "a rollback returns to a version that has worked",
+            || {
+                format!(
+                    "from {} to {target}, but {:?} have worked",
+                    version(&old.spec.task),
+                    self.worked
+                )
+            },
+        )?;
+        let needs_trial = !has_worked
+            && !self.worked.is_empty()
+            && self.tried.contains(&target)
+            && target != version(&old.spec.task)
+            && !new.spec.update_steps().is_empty()
+            && [old, new]
+                .iter()
+                .all(|side| side.spec.mode.replicas() != Some(0));
+        ensure(
+            !needs_trial || new.trial.is_some(),
+            "a rejected version never skips its trial",
+            || format!("version {target}"),
+        )?;
+        self.oldest_allowed = 0;
+        Ok(())
+    }
+
+    fn check_kept_changes(&mut self, service: &Service) -> Result<(), Violation> {
+        const RULE: &str = "what was removed or replaced does not return";
+        self.note_deployment(service);
+        ensure(
+            !self.is_route_removed || !has_second_route(&service.spec),
+            RULE,
+            || "the route".to_owned(),
+        )?;
+        ensure(
+            secret(&service.spec.task) >= self.oldest_secret,
+            RULE,
+            || "the secret".to_owned(),
+        )
+    }
+
+    fn check_status(
+        &mut self,
+        state: &State,
+        old: &Service,
+        new: &Service,
+        has_relabeled: bool,
+    ) -> Result<(), Violation> {
+        const RULE: &str = "the status agrees with the tasks";
+        let present = version(&new.spec.task);
+        let tasks = || state.tasks_of_service(new.id);
+        match state_of(new).filter(|state| Some(*state) != state_of(old)) {
+            Some(UpdateState::Completed | UpdateState::RollbackCompleted) => {
+                let mut others =
+                    tasks().filter(|task| task.is_runnable() && version(&task.spec) != present);
+                ensure(others.next().is_none(), RULE, || {
+                    "an update has completed with old tasks".to_owned()
+                })
+            }
+            Some(
+                UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::RollbackStarted,
+            ) => {
+                if self.oldest_allowed == version(&old.spec.task) {
+                    self.oldest_allowed = 0;
+                }
+                ensure(!is_good(&old.spec.task) || has_relabeled, RULE, || {
+                    format!("a good version: {:?}", new.update_status)
+                })
+            }
+            Some(UpdateState::Updating) | None => {
+                let has_passed = new
+                    .trial
+                    .zip(old.trial)
+                    .is_some_and(|(new, old)| new.passed_steps > old.passed_steps);
+                let is_judged = old.spec.update_config.failure_action != FailureAction::Continue
+                    && !Behavior::of(&old.stable_spec().task).hangs;
+                let passes_hang = has_passed && is_judged && Behavior::of(&new.spec.task).hangs;
+                ensure(!passes_hang, RULE, || {
+                    "a version that hangs has passed a step".to_owned()
+                })
+            }
+        }
+    }
+
+    fn check_visitors(&mut self, service: &Service, visitors: &Visitors) -> Result<(), Violation> {
+        ensure(
+            !visitors.has_wrong_port,
+            "a task that does not listen gets no requests",
+            || format!("{visitors:?}"),
+        )?;
+        if visitors.lacks_candidates {
+            self.oldest_allowed = 0;
+        }
+        let oldest = visitors.versions.first().copied().unwrap_or(u64::MAX);
+        ensure(
+            oldest >= self.oldest_allowed,
+            "no visitor returns to an older version without a rollback",
+            || format!("from {} to {oldest}", self.oldest_allowed),
+        )?;
+        self.served.extend(&visitors.slots);
+        if visitors.versions.len() == 1 {
+            self.worked.insert(oldest);
+        }
+        if visitors.sole == Some(version(&service.spec.task))
+            && is_good(&service.spec.task)
+            && visitors.is_settled
+        {
+            self.oldest_allowed = oldest;
+        }
+        Ok(())
+    }
+}

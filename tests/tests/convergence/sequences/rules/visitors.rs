@@ -1,0 +1,172 @@
+//! The answers that visitors get from a service, and the rules for single tasks.
+
+use std::collections::BTreeSet;
+
+use store::State;
+use swarm_tests::scenario::{Behavior, World};
+use types::constraint::all_match;
+use types::node::{Availability, NodeState};
+use types::trial::Side;
+use types::update::{FailureAction, UpdateConfig, UpdateOrder};
+use types::{NodeId, Service, Task, TaskState};
+
+use super::super::Violation;
+use super::{ensure, is_good, version};
+
+pub(super) type SlotName = (u64, Option<NodeId>);
+
+#[derive(Debug, Default)]
+pub(super) struct Visitors {
+    /// The versions of the tasks that accept their requests.
+    pub(super) versions: BTreeSet<u64>,
+    /// The slots of these tasks.
+    pub(super) slots: BTreeSet<SlotName>,
+    /// The version of all tasks that can get requests, now or when they have started.
+    pub(super) sole: Option<u64>,
+    /// Whether all of these run.
+    pub(super) is_settled: bool,
+    /// Whether requests go to a port on which their task does not listen.
+    pub(super) has_wrong_port: bool,
+    /// Whether the stable tasks answer because no candidate can.
+    pub(super) lacks_candidates: bool,
+}
+
+fn slot(task: &Task) -> SlotName {
+    (task.slot, task.node_id.filter(|_| task.slot == 0))
+}
+
+/// Whether the managers let proxies use the task, if its side has a share.
+fn serves(state: &State, task: &Task) -> bool {
+    let node = task.node_id.and_then(|id| state.node(id));
+    task.is_runnable()
+        && task.status.state == TaskState::Running
+        && node.is_some_and(|node| node.status.state != NodeState::Down)
+}
+
+impl Visitors {
+    pub(super) fn of(world: &World, service: &Service) -> Self {
+        let state = world.state();
+        let tasks = || {
+            state
+                .tasks_of_service(service.id)
+                .filter(|task| task.is_runnable())
+        };
+        let has_candidates =
+            tasks().any(|task| service.side(task) == Side::Candidate && serves(state, task));
+        let has_share = |task: &Task| match (service.side(task), service.candidate_share()) {
+            (Side::Withdrawn, _) | (Side::Candidate, Some(0)) => false,
+            (Side::Stable, Some(100)) => !has_candidates,
+            _ => true,
+        };
+        let mut visitors = Self {
+            lacks_candidates: service.candidate_share() == Some(100) && !has_candidates,
+            is_settled: true,
+            ..Self::default()
+        };
+        let mut possible = BTreeSet::new();
+        for task in tasks().filter(|task| has_share(task)) {
+            possible.insert(version(&task.spec));
+            if !serves(state, task) {
+                visitors.is_settled = false;
+                continue;
+            }
+            let own = service.other_routes(task);
+            let routes = service.spec.routes().into_iter();
+            let mut ports = routes.map(|route| {
+                own.iter()
+                    .find(|own| own.host == route.host)
+                    .unwrap_or(&route)
+                    .port
+            });
+            if ports.any(|port| port != Behavior::of(&task.spec).port) {
+                visitors.has_wrong_port = true;
+                continue;
+            }
+            visitors.versions.insert(version(&task.spec));
+            visitors.slots.insert(slot(task));
+        }
+        visitors.sole = possible.first().copied().filter(|_| possible.len() == 1);
+        visitors
+    }
+}
+
+/// The number of slots that these settings may have without a task.
+fn allowed(config: &UpdateConfig) -> usize {
+    match (config.order, config.failure_action) {
+        (UpdateOrder::StartFirst, _) => 0,
+        (UpdateOrder::StopFirst, FailureAction::Continue) => usize::MAX,
+        (UpdateOrder::StopFirst, _) => config.parallelism as usize,
+    }
+}
+
+/// Checks the working tasks that the leader has stopped since `last`. `served` are the slots that have had one.
+pub(super) fn check_stops(
+    world: &World,
+    last: &State,
+    service: &Service,
+    served: &BTreeSet<SlotName>,
+) -> Result<(), Violation> {
+    let state = world.state();
+    let tasks = || state.tasks_of_service(service.id);
+    let is_down = |name: &SlotName| !tasks().any(|task| slot(task) == *name && serves(state, task));
+    let is_asked_for = |task: &Task| {
+        let node = task.node_id.and_then(|id| state.node(id));
+        task.desired_state == TaskState::Remove
+            || service.side(task) == Side::Withdrawn
+            || state
+                .volume_moves()
+                .iter()
+                .any(|moving| moving.evicts(task.id))
+            || node.is_some_and(|node| {
+                node.spec.availability == Availability::Drain
+                    || !all_match(&service.spec.task.placement.constraints, node)
+            })
+    };
+    let stopped = tasks().find(|task| {
+        !task.is_runnable()
+            && last.task(task.id).is_some_and(|old| serves(last, old))
+            && is_good(&task.spec)
+            && !is_asked_for(task)
+            && is_down(&slot(task))
+    });
+    let Some(stopped) = stopped else {
+        return Ok(());
+    };
+    // Slots that are new, or wait for a node, are not the fault of an update.
+    let is_missed = |task: &&std::sync::Arc<Task>| {
+        let has_no_node = task.status.state < TaskState::Assigned && !task.status.err.is_empty();
+        let is_old = tasks()
+            .any(|other| slot(other) == slot(task) && other.desired_state == TaskState::Shutdown);
+        task.is_runnable() && !has_no_node && is_old && service.side(task) == service.side(stopped)
+    };
+    let slots = tasks().filter(is_missed).map(|task| slot(task));
+    let down: BTreeSet<SlotName> = slots
+        .filter(|name| served.contains(name) && is_down(name))
+        .collect();
+    let specs = service.previous_spec.iter().chain([&service.spec]);
+    let configs = specs.flat_map(|spec| [&spec.update_config, &spec.rollback_config]);
+    let limit = configs.map(allowed).max().unwrap_or_default();
+    ensure(
+        down.len() <= limit,
+        "working tasks only stop as the settings allow",
+        || {
+            format!(
+                "{} has stopped, and {} slots are down",
+                stopped.name(),
+                down.len()
+            )
+        },
+    )
+}
+
+pub(super) fn check_writers(world: &World) -> Result<(), Violation> {
+    let writers = world.state().tasks().filter(|task| {
+        !task.spec.container.mounts.is_empty() && world.workers().has_process(task.id)
+    });
+    let names: Vec<String> = writers
+        .map(|task| format!("{} on {:?}", task.name(), task.node_id))
+        .collect();
+    ensure(names.len() <= 1, "a volume has one writer", || {
+        format!("{names:?}")
+    })
+}

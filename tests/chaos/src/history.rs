@@ -37,6 +37,15 @@ pub struct History {
     /// The times and nodes of requests that a [`Role::Candidate`] has answered.
     #[serde(default)]
     pub candidate_answers: Vec<(Time, usize)>,
+    /// The start of each request for a page, and the version that has answered it.
+    #[serde(default)]
+    pub versions: Vec<(Time, usize)>,
+    /// Results of the operator's commands that contradict the manual.
+    #[serde(default)]
+    pub broken_promises: Vec<(Time, String)>,
+    /// The nodes whose daemon was launched again, and the time until it had started.
+    #[serde(default)]
+    pub daemon_starts: Vec<(usize, Span)>,
     /// The audit log of each manager at the end.
     pub audit: BTreeMap<usize, Vec<AuditEntry>>,
     pub end: End,

@@ -21,6 +21,11 @@ pub struct Schedule {
     pub steps: Vec<Step>,
 }
 
+/// The version that the step with this ID deploys. The first version is 1.
+pub fn version_of_step(id: usize) -> usize {
+    id + 2
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// Position in the complete schedule, which `--steps` selects.
@@ -88,6 +93,8 @@ pub enum WorkKind {
     Deploy,
     /// Deploys a version of the web service that exits with 1 before it listens.
     DeployBad,
+    /// Deploys a version of the web service that never listens, and scales the service meanwhile.
+    DeploySilent,
     Rollback,
     /// Scales the web service to between two and four tasks.
     Scale,
@@ -95,6 +102,10 @@ pub enum WorkKind {
     Canary,
     /// Tries a version of the web service at 0 %, and rolls it back.
     Withdraw,
+    /// Tries a version that hangs at 0 %, and sends it requests until it is rolled back.
+    TryHanging,
+    /// Replaces the secret, scales and removes a route during a trial at 0 %, and then rolls it back.
+    ChangeInTrial,
     /// Lets the autoscaler change the replicas of the web service.
     Autoscale,
     /// Moves tasks of the web service until none has a better node.

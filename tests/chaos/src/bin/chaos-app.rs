@@ -43,6 +43,8 @@ fn main() -> io::Result<()> {
         witness.write_all(b"exit\n")?;
         std::process::exit(i32::from(is_bad));
     }
+    // A silent version never listens on its port, and a hanging one never answers.
+    let port = if variable("BAD") == "silent" { 0 } else { PORT };
     if role == "Web" || role == "Worker" {
         std::fs::read("/run/secrets/key")?;
     }
@@ -50,8 +52,11 @@ fn main() -> io::Result<()> {
         std::thread::spawn(poll_database);
     }
     let handler: Handler = if role == "Database" { database } else { web };
-    let listener = TcpListener::bind(("0.0.0.0", PORT))?;
-    std::thread::spawn(move || serve(&listener, handler));
+    let listener = TcpListener::bind(("0.0.0.0", port))?;
+    if variable("BAD") != "hanging" {
+        let listener = listener.try_clone()?;
+        std::thread::spawn(move || serve(&listener, handler));
+    }
 
     signals.forever().next();
     // The test may have closed the connection.

@@ -74,13 +74,18 @@ fn is_stopped_by_fault(history: &History, container: &Container, at: Time, fault
 fn is_stopped_by_work(history: &History, container: &Container, at: Time, work: &Work) -> bool {
     let (role, is_own_node) = (container.role, work.node == Some(container.node));
     let applies = match work.kind {
-        WorkKind::Deploy | WorkKind::DeployBad | WorkKind::Rollback | WorkKind::RotateSecret => {
+        WorkKind::Deploy
+        | WorkKind::DeployBad
+        | WorkKind::DeploySilent
+        | WorkKind::Rollback
+        | WorkKind::RotateSecret => {
             matches!(role, Role::Web | Role::Worker)
         }
+        WorkKind::ChangeInTrial => matches!(role, Role::Web | Role::Worker | Role::Candidate),
         WorkKind::Scale | WorkKind::Canary | WorkKind::Autoscale | WorkKind::Rebalance => {
             role == Role::Web
         }
-        WorkKind::Withdraw => role == Role::Candidate,
+        WorkKind::Withdraw | WorkKind::TryHanging => role == Role::Candidate,
         WorkKind::Drain | WorkKind::Remove => is_own_node && role != Role::Local,
         WorkKind::MoveVolume => role == Role::Database,
         WorkKind::StopLocal => is_own_node && role == Role::Local,

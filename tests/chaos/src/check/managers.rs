@@ -30,6 +30,9 @@ pub(super) fn leader(history: &History) -> Findings {
             obstacles.push(outages::with_reconnection(start));
         }
     }
+    // "A manager that restarts counts for the majority once its daemon has started" (docs/design/raft.md).
+    let starts = history.daemon_starts.iter();
+    failures.extend(starts.map(|(node, span)| (*node, outages::with_reconnection(*span))));
     let edges = failures.iter().map(|(_, span)| *span);
     obstacles.extend(outages::periods(history, edges, |at| {
         let current = failures.iter().filter(|(_, span)| span.contains(at));
@@ -142,6 +145,22 @@ mod tests {
                 lose_leader(history, 10, until);
             });
             assert_eq!(is_accepted, expected, "{nodes} nodes until {until}");
+        }
+    }
+
+    #[test]
+    fn starting_daemon_is_no_part_of_the_quorum() {
+        for (started, expected) in [(31, false), (45, true)] {
+            let is_accepted = accepts(leader, |history| {
+                for node in 0..2 {
+                    fault(history, FaultKind::KillDaemon, node, 10, 30);
+                    history
+                        .daemon_starts
+                        .push((node, Span::new(secs(30), secs(started))));
+                }
+                lose_leader(history, 10, 50);
+            });
+            assert_eq!(is_accepted, expected, "{started}");
         }
     }
 

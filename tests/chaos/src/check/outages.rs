@@ -113,7 +113,12 @@ pub(super) fn reaction_of_all(history: &History, event: Time) -> Time {
 pub(super) fn is_update(kind: WorkKind) -> bool {
     matches!(
         kind,
-        WorkKind::Deploy | WorkKind::DeployBad | WorkKind::Rollback | WorkKind::RotateSecret
+        WorkKind::Deploy
+            | WorkKind::DeployBad
+            | WorkKind::DeploySilent
+            | WorkKind::ChangeInTrial
+            | WorkKind::Rollback
+            | WorkKind::RotateSecret
     )
 }
 

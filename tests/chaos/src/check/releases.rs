@@ -1,7 +1,9 @@
 //! Checks the limits of trials and autoscaling. `stops` and `requests` check that they, and moves, disturb nothing.
 
 use super::Findings;
-use crate::history::History;
+use super::outages;
+use crate::history::{History, Outcome};
+use crate::schedule::WorkKind;
 
 /// No client sees a candidate at 0 %, and the replicas stay within their limits.
 pub(super) fn check(history: &History) -> Findings {
@@ -22,7 +24,34 @@ pub(super) fn check(history: &History) -> Findings {
             format!("the web service had {count} replicas, not 2 to 4"),
         )
     });
-    answers.chain(outside).collect()
+    let broken = history.broken_promises.iter().cloned();
+    answers
+        .chain(outside)
+        .chain(broken)
+        .chain(older_versions(history))
+        .collect()
+}
+
+/// After a deployment, no visitor gets an older version until the next rollback.
+fn older_versions(history: &History) -> Findings {
+    let of_kind = |kind| history.work.iter().filter(move |work| work.kind == kind);
+    let mut findings = Findings::new();
+    for deployed in of_kind(WorkKind::Deploy).filter(|work| work.outcome == Outcome::Done) {
+        let version = crate::schedule::version_of_step(deployed.step);
+        let from = outages::reaction_of_all(history, deployed.span.end);
+        let mut rollbacks = of_kind(WorkKind::Rollback).map(|work| work.span.start);
+        let until = rollbacks
+            .find(|start| *start > deployed.span.start)
+            .unwrap_or(history.finished);
+        let older = history
+            .versions
+            .iter()
+            .filter(|(at, seen)| (from..until).contains(at) && *seen < version);
+        findings.extend(
+            older.map(|(at, seen)| (*at, format!("version {seen} answered after {deployed}"))),
+        );
+    }
+    findings
 }
 
 #[cfg(test)]
@@ -31,7 +60,18 @@ mod tests {
     use crate::check::containers::stops;
     use crate::check::testing::{accepts, secs, start, stop, work};
     use crate::history::Role;
-    use crate::schedule::WorkKind;
+
+    #[test]
+    fn older_version_only_returns_with_a_rollback() {
+        for (rollback_at, expected) in [(30, true), (50, false)] {
+            let is_accepted = accepts(check, |history| {
+                work(history, WorkKind::Deploy, 0, 10, 20);
+                work(history, WorkKind::Rollback, 0, rollback_at, 55);
+                history.versions.push((secs(40), 1));
+            });
+            assert_eq!(is_accepted, expected, "{rollback_at}");
+        }
+    }
 
     #[test]
     fn visible_candidates_and_exceeded_limits_are_rejected() {

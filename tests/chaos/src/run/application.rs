@@ -36,14 +36,15 @@ const DOCKERFILE: &str =
 pub(super) struct Deployment {
     pub(super) version: usize,
     pub(super) replicas: usize,
-    pub(super) is_bad: bool,
+    /// The value of `BAD`: `true` exits at once, and `silent` never listens.
+    pub(super) fault: Option<&'static str>,
 }
 
 impl Deployment {
     pub(super) const FIRST: Self = Self {
         version: 1,
         replicas: 3,
-        is_bad: false,
+        fault: None,
     };
 
     /// Deploys the stack, without waiting for its tasks.
@@ -51,7 +52,8 @@ impl Deployment {
         let file = include_str!("shop.yaml")
             .replace("$VERSION", &self.version.to_string())
             .replace("$REPLICAS", &self.replicas.to_string())
-            .replace("$BAD", &self.is_bad.to_string())
+            .replace("$BAD", self.fault.unwrap_or("false"))
+            .replace("$LISTEN_TIMEOUT", self.fault.map_or("5m", |_| "4s"))
             .replace("$WITNESS", &witness_dir(cluster));
         std::fs::write(cluster.dir.join("shop.yaml"), file)?;
         let deploy = || cluster.ctl(manager, &deploy_command(cluster));
@@ -166,7 +168,7 @@ pub(super) fn web_problem(cluster: &Cluster) -> Result<Option<String>> {
         "the update of the web service has not ended: {status}"
     );
     let variables = items(&web["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]);
-    let is_bad = variables.iter().any(|variable| variable == "BAD=true");
+    let is_bad = !variables.iter().any(|variable| variable == "BAD=false");
     let version = if is_bad { "bad" } else { "good" };
     let has_problem = is_bad || !state.ends_with("completed");
     Ok(

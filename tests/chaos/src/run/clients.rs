@@ -111,7 +111,16 @@ fn use_application(cluster: &Cluster, node: usize, turn: u64) {
             cluster.history().candidate_answers.push((start, node));
             Outcome::Done
         }
-        Ok(_) => Outcome::Done,
+        Ok(response) => {
+            let version = response
+                .strip_prefix("Web ")
+                .and_then(|rest| rest.split(' ').next()?.parse().ok());
+            cluster
+                .history()
+                .versions
+                .extend(version.map(|version| (start, version)));
+            Outcome::Done
+        }
         Err(error) if !matches!(kind, RequestKind::Write(_)) => {
             Outcome::Failed(format!("{error:#}"))
         }

@@ -2,7 +2,9 @@
 //!
 //! The state of a node follows from all faults that are active on it, so any of them can overlap.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -23,6 +25,8 @@ pub(super) struct Injector<'a> {
     cluster: &'a Cluster,
     active: Vec<ActiveFault>,
     daemons: Vec<Daemon>,
+    /// The nodes whose daemon has not started yet, with the time of its launch.
+    starting: BTreeMap<usize, Time>,
 }
 
 #[derive(Clone, Copy)]
@@ -54,6 +58,7 @@ impl<'a> Injector<'a> {
             cluster,
             active: Vec::new(),
             daemons,
+            starting: BTreeMap::new(),
         })
     }
 
@@ -243,6 +248,17 @@ impl<'a> Injector<'a> {
                 // The last daemon may still be stopping. After a power loss, there is none.
                 drop(node.stop_daemon(SIGKILL));
                 self.daemons[index] = Daemon::Running(node.launch_daemon()?);
+                self.starting.entry(index).or_insert(now);
+            }
+            Daemon::Running(_) if self.starting.contains_key(&index) => {
+                if UnixStream::connect(node.socket()).is_ok()
+                    && let Some(launched) = self.starting.remove(&index)
+                {
+                    cluster
+                        .history()
+                        .daemon_starts
+                        .push((index, Span::new(launched, now)));
+                }
             }
             Daemon::Running(_) | Daemon::Stopped(_) => {}
         }

@@ -214,7 +214,12 @@ impl<'a> Operator<'a> {
                 Vec::new()
             }
             // After faults, only the next deployment or rollback may end an update.
-            WorkKind::Canary | WorkKind::Withdraw | WorkKind::Autoscale | WorkKind::Rebalance
+            WorkKind::Canary
+            | WorkKind::Withdraw
+            | WorkKind::TryHanging
+            | WorkKind::ChangeInTrial
+            | WorkKind::Autoscale
+            | WorkKind::Rebalance
                 if application::expect_good_web(cluster).is_err() =>
             {
                 Vec::new()
@@ -233,6 +238,9 @@ fn concerns_a_node(kind: WorkKind) -> bool {
         kind,
         WorkKind::Deploy
             | WorkKind::DeployBad
+            | WorkKind::DeploySilent
+            | WorkKind::TryHanging
+            | WorkKind::ChangeInTrial
             | WorkKind::Rollback
             | WorkKind::Scale
             | WorkKind::Canary

@@ -15,7 +15,9 @@ services:
     volumes: ["$WITNESS:/witness:ro"]
     deploy:
       replicas: $REPLICAS
-      labels: { swarm.route: "shop.example.com,port=8080" }
+      labels:
+        swarm.route: shop.example.com,port=8080
+        swarm.update-listen-timeout: $LISTEN_TIMEOUT
       restart_policy: { delay: 1s }
       update_config: { order: start-first, monitor: 2s, failure_action: rollback }
       rollback_config: { order: start-first, monitor: 2s }

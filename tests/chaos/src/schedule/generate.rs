@@ -29,13 +29,16 @@ const FAULTS: [(&str, FaultKind); 17] = [
 ];
 
 /// Each entry is work, and the work that reverts it when the entry is drawn again.
-const WORK: [&[WorkKind]; 17] = [
+const WORK: [&[WorkKind]; 20] = [
     &[WorkKind::Deploy],
     &[WorkKind::DeployBad],
+    &[WorkKind::DeploySilent],
     &[WorkKind::Rollback],
     &[WorkKind::Scale],
     &[WorkKind::Canary],
     &[WorkKind::Withdraw],
+    &[WorkKind::TryHanging],
+    &[WorkKind::ChangeInTrial],
     &[WorkKind::Autoscale],
     &[WorkKind::Rebalance],
     &[WorkKind::RotateSecret],

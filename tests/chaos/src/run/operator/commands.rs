@@ -19,15 +19,18 @@ impl Operator<'_> {
         let (cluster, manager, node) = (self.cluster, order.manager, order.node);
         self.end_release()?;
         if kind == WorkKind::Deploy {
-            // The number of a step is unique, and the first version is 1.
-            application::build(cluster, node, order.step + 2)?;
-            self.deployment.version = order.step + 2;
+            let version = crate::schedule::version_of_step(order.step);
+            application::build(cluster, node, version)?;
+            self.deployment.version = version;
         }
         self.has_begun = true;
         let name = format!("n{}", node + 1);
         match kind {
             WorkKind::Deploy => self.deployment.deploy(cluster, manager),
-            WorkKind::DeployBad => self.deploy_bad(manager),
+            WorkKind::DeployBad => self.deploy_bad(manager, "true", |_| Ok(())),
+            WorkKind::DeploySilent => self.deploy_bad(manager, "silent", |own| own.scale(order)),
+            WorkKind::TryHanging => self.release(order, Self::try_hanging),
+            WorkKind::ChangeInTrial => self.change_in_trial(order),
             WorkKind::Rollback => self.roll_back(manager),
             WorkKind::Scale => self.scale(order),
             WorkKind::Canary => self.release(order, Self::canary),
@@ -96,14 +99,22 @@ impl Operator<'_> {
         })
     }
 
-    fn deploy_bad(&self, manager: usize) -> Result<()> {
+    /// Deploys a version with this fault, does other work, and waits for the automatic rollback.
+    fn deploy_bad(
+        &mut self,
+        manager: usize,
+        fault: &'static str,
+        meanwhile: impl FnOnce(&mut Self) -> Result<()>,
+    ) -> Result<()> {
         let cluster = self.cluster;
         let bad = Deployment {
-            is_bad: true,
+            fault: Some(fault),
             ..self.deployment
         };
         bad.submit(cluster, manager)?;
-        cluster.retry(WORK_MAX, || application::expect_good_web(cluster))
+        meanwhile(self)?;
+        cluster.retry(WORK_MAX, || application::expect_good_web(cluster))?;
+        self.expect_rejected(manager)
     }
 
     fn roll_back(&self, manager: usize) -> Result<()> {
@@ -121,7 +132,7 @@ impl Operator<'_> {
         }
     }
 
-    fn scale(&mut self, order: Order) -> Result<()> {
+    pub(super) fn scale(&mut self, order: Order) -> Result<()> {
         // One of the two other numbers from 2 to 4.
         let replicas = 2 + (self.deployment.replicas - 1 + order.node % 2) % 3;
         self.deployment.replicas = replicas;

@@ -1,15 +1,23 @@
 //! Trials, autoscaling and rebalancing of the web service.
 
+use std::io::Write as _;
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use super::{Operator, Order};
 use crate::run::application::{self, WAIT, WORK_MAX};
-use crate::run::cluster::items;
+use crate::run::cluster::{items, text};
 
 const STEPS: &str = "swarm.update-steps";
 const AUTOSCALE: &str = "swarm.autoscale";
 const CANDIDATE: &str = "ROLE=Candidate";
+/// A route that only exists for some work.
+const PLAIN_HOST: &str = "plain.example.com";
+/// The time after which a client gives up on a version that hangs.
+const PATIENCE: Duration = Duration::from_millis(500);
 
 impl Operator<'_> {
     /// Does work whose settings must not remain for later work.
@@ -79,6 +87,92 @@ impl Operator<'_> {
             order,
             &format!("update --env-add {CANDIDATE} --update-steps 0%:4s,0%"),
         )
+    }
+
+    /// Only the requests with a header reach the candidate.
+    pub(super) fn try_hanging(&self, order: Order) -> Result<()> {
+        let cluster = self.cluster;
+        let update = format!(
+            "update --env-add {CANDIDATE} --env-add BAD=hanging --update-steps 0% --update-match header:X-Try=1 \
+             --update-max-error-rate 2% --route-add {PLAIN_HOST},port=8080,tls=off"
+        );
+        self.on_web(order, &update)?;
+        let proxy = SocketAddr::new(cluster.addresses[order.manager], 80);
+        let request = format!("GET / HTTP/1.1\r\nHost: {PLAIN_HOST}\r\nX-Try: 1\r\n\r\n");
+        cluster.retry(WORK_MAX, || {
+            let mut clients = vec![];
+            for _ in 0..40 {
+                let mut client = TcpStream::connect_timeout(&proxy, PATIENCE)?;
+                client.write_all(request.as_bytes())?;
+                clients.push(client);
+            }
+            clients[0].set_read_timeout(Some(PATIENCE))?;
+            // It either times out, or the candidate is gone.
+            drop(clients[0].peek(&mut [0]));
+            application::expect_good_web(cluster)
+        })?;
+        self.expect_rejected(order.manager)
+    }
+
+    /// Changes that are no new version must survive the rollback of a trial.
+    pub(super) fn change_in_trial(&mut self, order: Order) -> Result<()> {
+        let cluster = self.cluster;
+        let manager = order.manager;
+        self.has_release = true;
+        self.on_web(
+            order,
+            &format!("update --route-add {PLAIN_HOST},port=8080,tls=off"),
+        )?;
+        self.on_web(
+            order,
+            &format!("update --env-add {CANDIDATE} --update-steps 0%"),
+        )?;
+        self.on_web(order, &format!("update --route-rm {PLAIN_HOST}"))?;
+        application::write_secret(cluster, &format!("trial-{}", cluster.history().work.len()))?;
+        let file = cluster.dir.join("key");
+        self.run_ctl(
+            manager,
+            &format!(
+                "secret update --yes --quiet {WAIT} shop_key {}",
+                file.display()
+            ),
+        )?;
+        self.scale(order)?;
+        let kept = || {
+            let web = cluster.get(cluster.manager()?, "services/shop_web")?;
+            let secret =
+                "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Secrets}} shop_web";
+            let secret = cluster.ctl(cluster.manager()?, secret)?;
+            let routes = text(&web["Spec"]["Labels"]["swarm.route"]);
+            anyhow::Ok(format!("{routes} {} {secret}", web["Spec"]["Mode"]))
+        };
+        let before = kept()?;
+        self.end_release()?;
+        let after = kept()?;
+        self.promise(before == after, || {
+            format!("a rollback has changed {before} to {after}")
+        });
+        cluster.retry(WORK_MAX, || application::expect_good_web(cluster))?;
+        self.expect_rejected(manager)
+    }
+
+    /// Checks the result of the deployment that was just rolled back.
+    pub(super) fn expect_rejected(&self, manager: usize) -> Result<()> {
+        let history = "service history --format {{.Result}} shop_web";
+        let results = self.cluster.ctl(manager, history)?;
+        let is_rejected = results.lines().nth_back(1) != Some("succeeded");
+        self.promise(is_rejected, || {
+            format!("a deployment that was rolled back has succeeded: {results}")
+        });
+        Ok(())
+    }
+
+    /// Records a broken promise, which no fault excuses.
+    fn promise(&self, is_kept: bool, problem: impl FnOnce() -> String) {
+        if !is_kept {
+            let broken = (self.cluster.clock.now(), problem());
+            self.cluster.history().broken_promises.push(broken);
+        }
     }
 
     /// The clients cause far less load than the one target, and more than the other.

@@ -9,7 +9,13 @@ use harness::{Programs, run};
 
 const COMMIT: &str = include_str!("../../released/commit.txt");
 /// Each is the only program of the package with its name.
-const PROGRAMS: [&str; 4] = ["swarmd", "swarmctl", "swarm-shim", "swarm-datapath"];
+const PROGRAMS: [&str; 5] = [
+    "swarmd",
+    "swarmctl",
+    "swarm-shim",
+    "swarm-datapath",
+    "swarm-proxy",
+];
 
 /// Why the release cannot be built here, if so.
 #[must_use]

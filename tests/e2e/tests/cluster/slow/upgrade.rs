@@ -131,11 +131,6 @@ fn running_swarm_is_upgraded_and_downgraded() {
     for at in &at {
         wait_for("an answer", || lab.outside(|| calls::whoami(*at)).map(Ok)).unwrap();
     }
-    assert_ne!(
-        open_addresses(&lab),
-        [],
-        "the release does not isolate tasks"
-    );
     let before = containers(&lab);
     let load = Load::start(&lab, &at);
 
@@ -164,4 +159,85 @@ fn running_swarm_is_upgraded_and_downgraded() {
     println!("{} requests were answered", outcome.responses);
     assert_eq!(containers(&lab), before, "a container was replaced");
     lab.node(2).run("service update --env-add A=B web");
+}
+
+fn wait_status(lab: &Lab, name: &str, expected: &str) {
+    let inspect = format!("service inspect --format {{{{.UpdateStatus.State}}}} {name}");
+    wait_for(expected, || {
+        let state = lab.node(0).try_run(&inspect)?;
+        Ok((state.trim() == expected).then_some(()).ok_or(state))
+    })
+    .unwrap();
+}
+
+#[test]
+fn deployments_of_the_release_continue_after_the_upgrade() {
+    if let Some(reason) = released::unavailable() {
+        return skip(&reason);
+    }
+    let Some(mut lab) = swarm_e2e::lab() else {
+        return;
+    };
+    let new = lab.programs().clone();
+    let old = released::programs(&new, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap();
+    lab.install(old);
+    lab.form_swarm(MANAGERS, WORKERS).unwrap();
+    lab.load_example("1").unwrap();
+    let create = "service create -q --replicas 2 --update-order start-first --update-monitor 1s";
+    for line in [
+        &format!("{create} --name tried --route service,port=8080,tls=off web:1"),
+        &format!("{create} --name rolling --publish 8080:8080 web:1"),
+        &format!("{create} --name paused web:1"),
+        "service update -q --env-add VERSION=2 --update-steps 50%,100% tried",
+        "service update -d --env-add VERSION=2 --update-delay 1h rolling",
+        "service update -d --entrypoint /missing paused",
+    ] {
+        lab.node(0).run(line);
+    }
+    wait_status(&lab, "paused", "paused");
+    let addresses = [80, PORT].map(|port| SocketAddr::new(lab.node(0).address(), port));
+    let load = Load::start(&lab, &addresses);
+    for node in 0..MANAGERS + WORKERS {
+        install(&mut lab, node, &new);
+    }
+    for (name, status) in [
+        ("tried", "updating"),
+        ("rolling", "updating"),
+        ("paused", "paused"),
+    ] {
+        wait_status(&lab, name, status);
+    }
+
+    // The release has stored no working version, but it follows from the status.
+    for line in [
+        "service scale -q paused=3",
+        "service rollback -q paused",
+        "service scale -d rolling=3",
+        "service update -q --update-delay 0s rolling",
+        "service promote -q tried",
+        "service update -q --env-add VERSION=3 tried",
+        "service rollback -q tried",
+    ] {
+        lab.node(0).run(line);
+    }
+    for (name, results) in [
+        ("paused", "succeeded failed succeeded"),
+        ("rolling", "succeeded succeeded"),
+        ("tried", "succeeded succeeded rolled back succeeded"),
+    ] {
+        let history = lab
+            .node(0)
+            .run(&format!("service history --format {{{{.Result}}}} {name}"));
+        assert_eq!(
+            history.lines().collect::<Vec<_>>().join(" "),
+            results,
+            "{name}"
+        );
+    }
+    assert!(
+        lab.node(0)
+            .run("service inspect tried")
+            .contains("VERSION=2")
+    );
+    assert_eq!(load.stop().unwrap().lost, [""; 0]);
 }

@@ -11,7 +11,7 @@ use types::{Service, ServiceSpec, Task, TaskState, Version};
 
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey};
-use crate::slot::{Slot, has_no_node};
+use crate::slot::{Slot, has_ended_badly, has_no_node};
 use crate::supervise::supervise;
 use crate::update::{self, RunningSince};
 
@@ -104,8 +104,15 @@ impl<'v, 's> Views<'v, 's> {
                     && task.status.state < TaskState::Starting
                     && view.is_foreign(task)
             };
-            let mut live = slot.live().peekable();
-            if refreshed.contains(key) || live.peek().is_some() && live.all(is_unwanted) {
+            // Its restart policy does not apply to the version that works.
+            let is_given_up = |task: &Task| {
+                view.working == Working::Spec && has_ended_badly(task) && view.is_foreign(task)
+            };
+            let gives_way = match slot.live().next() {
+                Some(_) => slot.live().all(is_unwanted),
+                None => slot.newest().is_some_and(is_given_up),
+            };
+            if refreshed.contains(key) || gives_way {
                 update::replace(view, *key, slot, plan);
             } else {
                 supervise(view, *key, slot, true, plan);

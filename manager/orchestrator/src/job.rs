@@ -124,7 +124,10 @@ pub fn has_failed(state: &State, service: &Service) -> bool {
 
 fn is_active(state: &State, run: &Run<'_>, now: Timestamp) -> bool {
     let view = ServiceContext::new(state, &run.service, &run.tasks, now);
-    let slots = slot::group(&run.tasks);
+    // The tasks of the run before remain until the orchestrator has seen this one.
+    let mut tasks = run.tasks.clone();
+    tasks.retain(|task| task.job_iteration == run.service.job_iteration());
+    let slots = slot::group(&tasks);
     let is_open = |key| !slots.get(&key).is_some_and(has_settled);
     match run.service.spec.mode {
         ServiceMode::ReplicatedJob {

@@ -96,7 +96,11 @@ impl Planner for Results {
 /// The state of the deployment, and the time at which it may change although no task does.
 fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<Timestamp>) {
     let rollout = service.rollout();
-    let with = |outcome| Rollout { outcome, ..rollout };
+    let with = |outcome| Rollout {
+        outcome,
+        has_taken_over: false,
+        ..rollout
+    };
     if service.job_status.is_some() {
         return (with(outcome_of_job(state, service, now)), None);
     }
@@ -142,6 +146,17 @@ fn judge(state: &State, service: &Service, now: Timestamp) -> (Rollout, Option<T
     match at {
         Some(at) if at <= now => (result, None),
         _ if has_failures && rollout.outcome == Outcome::Unfinished => (with(Outcome::Failed), at),
+        // The tasks already had this version, so no update has noted that it has all visitors.
+        Some(_) if rollout.working == Working::Previous && !has_failures => {
+            let has_taken_over = true;
+            (
+                Rollout {
+                    has_taken_over,
+                    ..rollout
+                },
+                at,
+            )
+        }
         _ => (rollout, at),
     }
 }

@@ -57,7 +57,11 @@ impl Planner for StackReaper {
 
 fn actions(state: &State, stack: &Stack, is_empty: bool) -> Vec<Action> {
     let is_left = |id: &&NetworkId| state.network(**id).is_some();
-    let is_used = |id: &NetworkId| state.check_network_removal(*id).is_err();
+    let is_used = |id: &NetworkId| {
+        let working = state.services().filter_map(|service| service.fallback());
+        let mut networks = working.flat_map(|spec| &spec.task.networks);
+        state.check_network_removal(*id).is_err() || networks.any(|it| it.target.id() == Some(*id))
+    };
     let (leaving, unused): (Vec<NetworkId>, Vec<NetworkId>) = stack
         .leaving
         .iter()

@@ -51,11 +51,17 @@ pub(crate) fn supervise(
         }
         return;
     };
-    let mut actions: Vec<_> = live
-        .iter()
-        .filter(|task| task.id != kept.id && is_superfluous(view, task, kept))
-        .map(|task| desire(task, end_of(view, task, kept)))
-        .collect();
+    let mut actions = vec![];
+    for other in live.iter().filter(|task| task.id != kept.id) {
+        let is_needed = serves_until(view, other, kept);
+        if is_needed && has_ended_on_its_own(other) {
+            actions.extend(replace(view, key, slot, other, may_replace, plan));
+        } else if is_superfluous(view, other, kept) {
+            actions.push(desire(other, end_of(view, other, kept)));
+        } else if is_needed && other.desired_state == TaskState::Ready {
+            actions.extend(release(view, key, slot, other, plan));
+        }
+    }
     // An update does not wait for the old task on an unreachable node.
     let outdated = absent.iter().filter(|task| view.is_dirty(task));
     let outdated = outdated.filter(|task| is_superfluous(view, task, kept));
@@ -80,6 +86,17 @@ fn best<'s>(view: &ServiceContext<'_>, live: &[&'s Task]) -> Option<&'s Task> {
         (!view.is_dirty(task), view.can_continue(task), running)
     });
     best.map(|(_, task)| *task)
+}
+
+/// Whether `old` has the version that works, and must serve the slot because its successor does not run yet.
+fn serves_until(view: &ServiceContext<'_>, old: &Task, successor: &Task) -> bool {
+    let working = view.service.fallback();
+    view.starts_new_first()
+        && view.is_dirty(old)
+        && !view.is_dirty(successor)
+        && view.can_continue(successor)
+        && !view.runs(successor)
+        && working.is_some_and(|spec| old.spec.is_same_work(&spec.task))
 }
 
 /// The desired state of a superfluous task. One that stood in for the kept task is removed, because restarts

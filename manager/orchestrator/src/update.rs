@@ -17,8 +17,8 @@ use types::update::{FailureAction, UpdateState, UpdateStatus};
 use types::{Service, TaskState, Timestamp};
 
 pub(crate) use self::failure::{ERROR_RATE_CAUSE, fail, fail_because, usable_previous};
-use self::progress::UpdateProgress;
 pub(crate) use self::progress::{RunningSince, exceeds_ratio, has_failed, monitored_at};
+use self::progress::{Turn, UpdateProgress};
 use crate::service_context::ServiceContext;
 use crate::service_plan::{ServicePlan, SlotKey, desire};
 use crate::slot::Slot;
@@ -75,7 +75,7 @@ fn next_slots(
         return Some(BTreeSet::new());
     }
     let room = view.parallelism().saturating_sub(progress.busy);
-    if room < progress.stale.len()
+    if (room < progress.stale.len() || progress.is_retrying)
         && let Some(at) = progress.pause_ends
     {
         plan.wake(at);
@@ -86,6 +86,7 @@ fn next_slots(
         return Some(BTreeSet::new());
     }
     let next = progress.stale.iter().take(room);
+    let next = next.filter(|(turn, _)| *turn != Turn::Running || !progress.is_retrying);
     Some(next.map(|(_, key)| *key).collect())
 }
 
@@ -180,18 +181,24 @@ pub(crate) fn open(
 
 /// Stores that the new version has all visitors, so that the next deployment does not return to the one before.
 fn note_takeover(service: &Service, progress: &UpdateProgress<'_>, plan: &mut ServicePlan<'_>) {
-    let rollout = service.rollout();
-    let is_flawless = progress.is_up && progress.failures == 0;
-    if is_flawless && rollout.working == Working::Previous && !rollout.has_taken_over {
+    if let Some(rollout) = taken_over(service, progress) {
         plan.add(vec![Action::Rollout {
             service: service.id,
             version: service.meta.version,
-            rollout: Rollout {
-                has_taken_over: true,
-                ..rollout
-            },
+            rollout,
         }]);
     }
+}
+
+fn taken_over(service: &Service, progress: &UpdateProgress<'_>) -> Option<Rollout> {
+    let rollout = service.rollout();
+    let is_flawless = progress.is_up && progress.failures == 0;
+    (is_flawless && rollout.working == Working::Previous && !rollout.has_taken_over).then_some(
+        Rollout {
+            has_taken_over: true,
+            ..rollout
+        },
+    )
 }
 
 fn complete(
@@ -225,6 +232,8 @@ fn complete(
         && view.service.phase().effect(Event::Success) == Effect::Succeed
     {
         service.rollout = Some(service.rollout().succeeded());
+    } else {
+        service.rollout = taken_over(&service, progress).or(service.rollout);
     }
     plan.service = Some(service);
 }

@@ -15,10 +15,13 @@ impl Service {
     pub fn with_spec(&self, spec: ServiceSpec) -> Self {
         let mut changed = self.scaled_like(spec);
         match self.phase().effect(self.event_of(&changed.spec)) {
-            Effect::TakeOver if !self.is_working_version(&changed.spec) => {
+            Effect::TakeOver if self.hands_over_to(&changed.spec) => {
                 self.taken_over().deployed(changed, Trials::Apply)
             }
-            Effect::Begin | Effect::Replace if self.is_base_of(&changed.spec) => {
+            // A rollback to a version that has worked gives up the one before it.
+            Effect::Begin
+                if self.rollout().has_taken_over && !self.is_working_version(&changed.spec) =>
+            {
                 let mut base = self.clone();
                 base.rollout = Some(Rollout {
                     working: Working::Spec,
@@ -196,6 +199,13 @@ impl Service {
         }
     }
 
+    /// Whether this spec ends a deployment that has all visitors. A restart during the monitoring proves nothing.
+    fn hands_over_to(&self, new: &ServiceSpec) -> bool {
+        let is_restart =
+            self.spec.is_same_release(new) && new.update_steps().is_empty() && self.trial.is_none();
+        !is_restart && !self.is_working_version(new)
+    }
+
     /// The service whose candidates have become its stable tasks.
     fn taken_over(&self) -> Self {
         let trial = self.trial.map(|trial| Trial {
@@ -241,8 +251,6 @@ impl Service {
                 _ if is_tried => Working::Previous,
                 Working::Neither => Working::Neither,
                 _ if !is_new => Working::Spec,
-                // There are no tasks to keep, and none that could end the deployment.
-                Working::Spec if changed.spec.mode.replicas() == Some(0) => Working::Neither,
                 Working::Spec | Working::Previous => Working::Previous,
             },
             previous_number: match self.fallback() {

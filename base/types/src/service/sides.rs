@@ -106,36 +106,23 @@ impl Service {
             .is_some_and(|working| !working.needs_other_tasks(spec))
     }
 
-    /// Whether a rollback of `new` must return to the present spec, although its deployment has not ended. That is
-    /// either a rollback to a version that has worked, or one of new secrets that `new` keeps.
-    pub(super) fn is_base_of(&self, new: &ServiceSpec) -> bool {
-        let Some(working) = self.fallback().filter(|_| !self.is_paused()) else {
-            return false;
-        };
-        let mut with_secrets = working.clone();
-        with_secrets.task = rotated(&working.task, &working.task, &self.spec.task);
-        let is_rotation = with_secrets.task != working.task
-            && !with_secrets.needs_other_tasks(&self.spec)
-            && !self.spec.task.is_only_behind(&new.task);
-        working.needs_other_tasks(new) && (is_rotation || self.rollout().has_taken_over)
-    }
-
     /// The kind of a write of this spec.
     pub(super) fn event_of(&self, new: &ServiceSpec) -> Event {
         let old = &self.spec;
-        let with_shared = |side: &ServiceSpec| {
-            let mut side = side.clone();
-            side.task = rotated(&side.task, &old.task, &new.task);
-            side
-        };
-        // If only that secret is being deployed, the version that works must keep its own.
-        let is_deployed_secret = new.task != old.task
-            && self
-                .fallback()
-                .is_some_and(|working| !with_shared(working).needs_other_tasks(new));
+        let mut with_secrets = old.clone();
+        with_secrets.task = rotated(&old.task, &old.task, &new.task);
+        // The version that works may not be able to use a secret that is being deployed.
+        let is_deployed_secret = self.fallback().is_some_and(|working| {
+            let mut deployed = working.task.later_secrets(&old.task);
+            deployed.any(|(id, _)| {
+                old.task
+                    .later_secrets(&new.task)
+                    .any(|(other, _)| other == id)
+            })
+        });
         if new == old {
             Event::Same
-        } else if is_deployed_secret || with_shared(old).needs_other_tasks(new) {
+        } else if is_deployed_secret || with_secrets.needs_other_tasks(new) {
             Event::Version
         } else if new.update_config != old.update_config
             || !update_labels(new).eq(update_labels(old))

@@ -1,9 +1,12 @@
 //! Updates and rolls back services.
 
+use std::time::Duration;
+
 use store::{Action, Object, State};
+use types::deployment::{Outcome, Rollout, Working};
 use types::feature_level::required_level;
 use types::service::labels::AUTOSCALE;
-use types::{Service, ServiceId, ServiceSpec, Version};
+use types::{Service, ServiceId, ServiceSpec, TaskState, Timestamp, Version};
 
 use super::{ServiceChanged, dependencies, release};
 use crate::{ControlApi, Error, ImageOptions, history, key, validate};
@@ -164,7 +167,8 @@ impl ControlApi {
     ) -> Result<Service, Error> {
         check_change(&stored.spec, &spec)?;
         super::resolve(state, &mut spec)?;
-        let mut changed = stored.with_spec(spec);
+        let mut changed =
+            with_running_version(state, stored, &spec, self.system.now()).with_spec(spec);
         release::check(state, Some(stored), &changed)?;
         state
             .check_route_conflicts(changed.id, &changed.spec)
@@ -173,6 +177,45 @@ impl ControlApi {
         changed.job_status = stored.updated_job(&changed.spec, self.system.now());
         Ok(changed)
     }
+}
+
+/// The service with the spec as the version that works, if its tasks show that before its deployment has a result.
+fn with_running_version(
+    state: &State,
+    stored: &Service,
+    new: &ServiceSpec,
+    now: Timestamp,
+) -> Service {
+    let (rollout, task) = (stored.rollout(), &stored.spec.task);
+    let proof = match stored.fallback() {
+        _ if rollout.outcome != Outcome::Unfinished || stored.job_status.is_some() => None,
+        // Nothing is better than the first version.
+        None if !stored.is_changing() => Some(Duration::ZERO),
+        // A new secret must not be lost to the failure of the version that interrupts its deployment.
+        Some(old)
+            if stored.trial.is_none()
+                && old.task.is_only_behind(task)
+                && old.needs_other_tasks(new) =>
+        {
+            Some(stored.spec.update_config.monitor)
+        }
+        None | Some(_) => None,
+    };
+    let has_run = |time| {
+        state.tasks_of_service(stored.id).any(|it| {
+            it.status.state == TaskState::Running
+                && it.spec == *task
+                && it.status.applied_at.plus(time) <= now
+        })
+    };
+    let mut service = stored.clone();
+    if stored.spec.needs_other_tasks(new) && proof.is_some_and(has_run) {
+        service.rollout = Some(Rollout {
+            working: Working::Spec,
+            ..rollout
+        });
+    }
+    service
 }
 
 /// A history does not show the scale, so its change would surprise.

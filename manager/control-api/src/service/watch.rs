@@ -7,7 +7,9 @@ use std::time::Duration;
 use orchestrator::is_up_to_date;
 use store::{Change, Event, Object, State, Watch};
 use tokio::time::Instant;
-use types::node::Availability;
+use types::constraint::all_match;
+use types::node::{Availability, NodeState};
+use types::service::ServiceMode;
 use types::{NodeId, Service, ServiceId, Task, TaskId, TaskState};
 
 use super::ServiceView;
@@ -173,10 +175,23 @@ fn shown_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
     let live_slots: BTreeSet<_> = live.iter().map(|task| slot(task)).collect();
     live.extend(ended.into_iter().filter_map(|(at, task)| {
         let has_error = !task.status.err.is_empty() && is_up_to_date(state, service, task);
-        (has_error || !live_slots.contains(&at)).then_some(task)
+        (has_error || !live_slots.contains(&at))
+            .then_some(task)
+            .filter(|task| live_slots.contains(&at) || has_slot(state, service, task))
     }));
     live.sort_by_key(|task| (slot(task), task.meta.created_at));
     live
+}
+
+/// False if the task belongs to a global service that no longer runs on its node.
+fn has_slot(state: &State, service: &Service, task: &Task) -> bool {
+    let node = task.node_id.and_then(|id| state.node(id));
+    !matches!(service.spec.mode, ServiceMode::Global {})
+        || node.is_some_and(|node| {
+            node.status.state != NodeState::Down
+                && node.spec.availability != Availability::Drain
+                && all_match(&service.spec.task.placement.constraints, node)
+        })
 }
 
 /// True if updates skip the task: those of global services keep the tasks of paused nodes.

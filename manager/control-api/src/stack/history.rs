@@ -122,7 +122,9 @@ fn present(state: &State, next: &State, name: &str) -> Entry {
         })?;
         Some((entry.outcome, entry.is_rejected))
     });
-    let (outcome, is_rejected) = results.max().unwrap_or((Outcome::Succeeded, false));
+    // The failure of one service says more than the rollback of another.
+    let worst = results.max_by_key(|(outcome, is_rejected)| (*outcome, !is_rejected));
+    let (outcome, is_rejected) = worst.unwrap_or((Outcome::Succeeded, false));
     Entry {
         deployment: recorded.unwrap_or_else(|| Deployment::unrecorded(Timestamp::default())),
         outcome,

@@ -35,6 +35,8 @@ pub(super) struct UpdateProgress<'s> {
     pub(super) busy: usize,
     /// End of the first delay.
     pub(super) pause_ends: Option<Timestamp>,
+    /// True while a slot in which the spec has failed before was not monitored. No others are replaced until then.
+    pub(super) is_retrying: bool,
     /// True if a slot contains both an old and a new task.
     pub(super) overlaps: bool,
     /// True if a new task is not running yet.
@@ -126,6 +128,7 @@ impl<'s> UpdateProgress<'s> {
                 Turn::Running
             };
             self.stale.push((turn, key));
+            self.is_retrying |= new.is_retried && view.working == Working::Previous;
         }
         self.overlaps |= has_old && new.live.is_some();
         self.tried += usize::from(new.is_made || new.failed.is_some());
@@ -152,6 +155,7 @@ impl<'s> UpdateProgress<'s> {
         new: &NewTasks<'s>,
         running_since: &RunningSince,
     ) {
+        let is_retry = new.is_retried && view.working == Working::Previous;
         // Other slots are new, and take nothing from the service while they start.
         let replaces = new.is_retried || slot.tasks.iter().any(|task| view.is_dirty(task));
         if let Some(task) = new
@@ -166,6 +170,7 @@ impl<'s> UpdateProgress<'s> {
             }
             self.busy += usize::from(replaces || new.arrival.is_some());
             self.under_way |= is_awaited;
+            self.is_retrying |= is_retry;
             if is_awaited && !task.status.err.is_empty() {
                 self.waiting.get_or_insert(task);
             }
@@ -179,6 +184,7 @@ impl<'s> UpdateProgress<'s> {
         };
         if let Some(ends) = ends.filter(|ends| *ends > view.now) {
             self.busy += 1;
+            self.is_retrying |= is_retry;
             self.pause_ends = Some(self.pause_ends.map_or(ends, |known| known.min(ends)));
         }
     }

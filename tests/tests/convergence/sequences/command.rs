@@ -82,7 +82,16 @@ pub(super) fn sequence(random: &mut Random) -> Vec<Command> {
         Command::Wait(random.one([500, 8000, 8000, 8000])),
     ]);
     for _ in 0..4 + random.roll(12) {
-        commands.push(next(random));
+        let command = next(random);
+        commands.push(command);
+        // By chance alone, few commands would meet a deployment in progress.
+        if let Command::Update(target, _) | Command::Deploy(target, _) = command
+            && random.chance(2)
+        {
+            commands.push(Command::Wait(random.one([0, 300, 1000, 4000])));
+            commands.push(interruption(random, target));
+            commands.extend(random.chance(4).then_some(Command::Rollback(target)));
+        }
         if !random.chance(6) {
             commands.push(Command::Wait(
                 random.one([0, 300, 1000, 2500, 4000, 8000, 20_000]),
@@ -119,6 +128,18 @@ fn kind(random: &mut Random) -> Kind {
         CrashesLate,
         Hangs,
         NeverListens,
+    ])
+}
+
+/// A command that brings no new version.
+fn interruption(random: &mut Random, target: Target) -> Command {
+    let scale = Command::Scale(target, random.one([1, 2, 4]));
+    random.one([
+        scale,
+        scale,
+        Command::RotateSecret,
+        Command::Route,
+        Command::DeployAgain,
     ])
 }
 

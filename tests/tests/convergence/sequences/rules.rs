@@ -35,6 +35,8 @@ pub(super) struct Rules {
 struct Seen {
     /// The versions that had all visitors at some time.
     worked: BTreeSet<u64>,
+    /// Whether any task served at the last look.
+    is_up: bool,
     /// The versions that were in a trial.
     tried: BTreeSet<u64>,
     /// The slots that have served.
@@ -107,6 +109,12 @@ fn is_deploying(service: &Service) -> bool {
     ) && previous.is_some_and(|previous| version(&previous.task) < version(&service.spec.task))
 }
 
+/// Whether its secret is part of the deployment, and is rolled back with it.
+fn deploys_secret(service: &Service) -> bool {
+    let previous = service.previous_spec.as_ref();
+    previous.is_some_and(|previous| secret(&previous.task) < secret(&service.spec.task))
+}
+
 impl Rules {
     /// Checks what the leader or the workers have just done.
     pub(super) fn watch(&mut self, world: &World) -> Result<(), Violation> {
@@ -122,7 +130,10 @@ impl Rules {
             let seen = self.services.entry(service.id).or_default();
             if let Some(old) = self.last.service(service.id) {
                 check_stops(world, &self.last, service, &seen.served)?;
-                if old.spec.task != service.spec.task {
+                if old.spec != service.spec
+                    && state_of(service) == Some(UpdateState::RollbackStarted)
+                    && old.spec_version != service.spec_version
+                {
                     seen.check_rollback(old, service)?;
                 }
                 seen.check_status(state, old, service, self.has_relabeled)?;
@@ -299,7 +310,9 @@ impl Seen {
                 self.is_route_removed = is_deploying(old) && !has_second_route(&new.spec)
             }
             Command::RotateSecret
-                if is_deploying(old) && !self.worked.contains(&version(&old.spec.task)) =>
+                if is_deploying(old)
+                    && !self.worked.contains(&version(&old.spec.task))
+                    && !deploys_secret(old) =>
             {
                 self.oldest_secret = secret(&new.spec.task);
             }
@@ -336,8 +349,11 @@ impl Seen {
         let is_undone = std::mem::replace(&mut self.has_returned, true);
         let is_unproven = self.deployments.values().any(|it| *it == (target, false));
         let had_no_replicas = is_unproven && !new.spec.mode.is_global();
+        let has_no_choice = self.worked.iter().all(|it| *it == version(&old.spec.task));
+        let has_stopped_early =
+            !self.is_up && !self.results.values().any(|it| *it == Outcome::Succeeded);
         ensure(
-            has_worked || is_undone || had_no_replicas || self.worked.is_empty(),
+            has_worked || is_undone || had_no_replicas || has_no_choice || has_stopped_early,
             "a rollback returns to a version that has worked",
             || {
                 format!(
@@ -438,6 +454,7 @@ impl Seen {
             || format!("from {} to {oldest}", self.oldest_allowed),
         )?;
         self.served.extend(&visitors.slots);
+        self.is_up = !visitors.slots.is_empty();
         if visitors.versions.len() == 1 {
             self.worked.insert(oldest);
         }

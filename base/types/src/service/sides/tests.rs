@@ -145,12 +145,14 @@ fn tasks_keep_the_ports_of_their_routes() {
 }
 
 #[test]
-fn new_version_keeps_the_secret_that_it_interrupts() {
-    let rotating = write(&working(), rotate);
-    let next = write(&rotating, release);
-    assert_eq!(next.fallback(), Some(&rotating.spec));
-    let after_failure = write(&paused(rotate), release);
-    assert_eq!(after_failure.fallback(), Some(&working().spec));
+fn secret_that_arrives_with_a_version_stays_on_its_side() {
+    let deployed = paused(|spec| {
+        release(spec);
+        rotate(spec);
+    });
+    let corrected = write(&deployed, rotate);
+    assert_eq!(corrected.fallback(), Some(&working().spec));
+    assert_eq!(corrected.phase(), Phase::Rolling);
 }
 
 #[test]

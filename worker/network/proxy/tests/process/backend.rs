@@ -67,7 +67,9 @@ impl Tasks {
                 let status = request.uri().query().unwrap_or_default().parse()?;
                 let trailers = [("grpc-status".parse()?, status)].into_iter().collect();
                 let ended = std::future::ready(Some(Ok(trailers)));
-                response.body(full("part").with_trailers(ended).boxed())?
+                // As in gRPC, its length is not announced.
+                let body = full("part").with_trailers(ended).map_frame(|frame| frame);
+                response.body(body.boxed())?
             }
             // The body is shorter than announced.
             "/break" | "/stall" => {

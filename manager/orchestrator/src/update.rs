@@ -181,24 +181,24 @@ pub(crate) fn open(
 
 /// Stores that the new version has all visitors, so that the next deployment does not return to the one before.
 fn note_takeover(service: &Service, progress: &UpdateProgress<'_>, plan: &mut ServicePlan<'_>) {
-    if let Some(rollout) = taken_over(service, progress) {
+    let rollout = service.rollout();
+    if !rollout.has_taken_over && has_taken_over(service, progress) {
         plan.add(vec![Action::Rollout {
             service: service.id,
             version: service.meta.version,
-            rollout,
+            rollout: Rollout {
+                has_taken_over: true,
+                ..rollout
+            },
         }]);
     }
 }
 
-fn taken_over(service: &Service, progress: &UpdateProgress<'_>) -> Option<Rollout> {
+fn has_taken_over(service: &Service, progress: &UpdateProgress<'_>) -> bool {
     let rollout = service.rollout();
-    let is_flawless = progress.is_up && progress.failures == 0;
-    (is_flawless && rollout.working == Working::Previous && !rollout.has_taken_over).then_some(
-        Rollout {
-            has_taken_over: true,
-            ..rollout
-        },
-    )
+    rollout.working == Working::Previous
+        && progress.failures == 0
+        && (progress.is_up || rollout.has_taken_over)
 }
 
 fn complete(
@@ -233,7 +233,11 @@ fn complete(
     {
         service.rollout = Some(service.rollout().succeeded());
     } else {
-        service.rollout = taken_over(&service, progress).or(service.rollout);
+        let has_taken_over = has_taken_over(view.service, progress);
+        service.rollout = Some(Rollout {
+            has_taken_over,
+            ..service.rollout()
+        });
     }
     plan.service = Some(service);
 }

@@ -190,21 +190,22 @@ fn with_running_version(
     let proof = match stored.fallback() {
         _ if rollout.outcome != Outcome::Unfinished || stored.job_status.is_some() => None,
         // Nothing is better than the first version.
-        None if !stored.is_changing() => Some(Duration::ZERO),
+        None => Some(Duration::ZERO),
+        Some(_) if stored.trial.is_some() => None,
+        // It has passed its trial, which another placement must not repeat.
+        Some(_) if !stored.spec.update_steps().is_empty() && stored.spec.is_same_release(new) => {
+            Some(Duration::ZERO)
+        }
         // A new secret must not be lost to the failure of the version that interrupts its deployment.
-        Some(old)
-            if stored.trial.is_none()
-                && old.task.is_only_behind(task)
-                && old.needs_other_tasks(new) =>
-        {
+        Some(old) if old.task.is_only_behind(task) && old.needs_other_tasks(new) => {
             Some(stored.spec.update_config.monitor)
         }
-        None | Some(_) => None,
+        Some(_) => None,
     };
     let has_run = |time| {
         state.tasks_of_service(stored.id).any(|it| {
             it.status.state == TaskState::Running
-                && it.spec == *task
+                && (it.spec == *task || stored.fallback().is_none() && it.spec.is_only_behind(task))
                 && it.status.applied_at.plus(time) <= now
         })
     };

@@ -46,9 +46,10 @@ impl State {
             origin = Some(previous_number).filter(|number| *number > 0);
             service.rolled_back(working.clone(), now)
         } else {
-            // A rollback that was undone says nothing against its version.
+            // A rollback that was undone says nothing against its version. The previous spec can have newer secrets.
             let verdict = history.iter().rfind(|(entry, spec)| {
-                spec.is_same_release(&earlier)
+                (spec.is_same_release(&earlier)
+                    || is_previous && spec.task.is_only_behind(&earlier.task))
                     && (entry.outcome == Outcome::Succeeded || entry.deployment.restores.is_none())
             });
             let is_untried = verdict.is_some_and(|(entry, _)| match entry.outcome {

@@ -15,7 +15,7 @@ impl Service {
     pub fn with_spec(&self, spec: ServiceSpec) -> Self {
         let mut changed = self.scaled_like(spec);
         match self.phase().effect(self.event_of(&changed.spec)) {
-            Effect::TakeOver if self.hands_over_to(&changed.spec) => {
+            Effect::TakeOver if !self.is_working_version(&changed.spec) => {
                 self.taken_over().deployed(changed, Trials::Apply)
             }
             // A rollback to a version that has worked gives up the one before it.
@@ -197,13 +197,6 @@ impl Service {
             }
             None => changed,
         }
-    }
-
-    /// Whether this spec ends a deployment that has all visitors. A restart during the monitoring proves nothing.
-    fn hands_over_to(&self, new: &ServiceSpec) -> bool {
-        let is_restart =
-            self.spec.is_same_release(new) && new.update_steps().is_empty() && self.trial.is_none();
-        !is_restart && !self.is_working_version(new)
     }
 
     /// The service whose candidates have become its stable tasks.

@@ -174,10 +174,13 @@ pub(super) fn fill_disk(cluster: &Cluster, node: usize) -> Result<()> {
 }
 
 pub(super) fn free_disk(cluster: &Cluster, node: usize) -> Result<()> {
-    let path = cluster.lab().node(node).state_dir().join(FILLER);
+    let dir = cluster.lab().node(node).state_dir();
+    let path = dir.join(FILLER);
     // A power loss may have dropped it.
     if path.exists() {
         std::fs::remove_file(path)?;
+        // Otherwise the next power loss brings it back.
+        std::fs::File::open(dir)?.sync_all()?;
     }
     cluster.roles().full_disks.remove(&node);
     Ok(())

@@ -10,6 +10,7 @@ use proto::control::WatchServiceRequest;
 use tokio::time::Instant;
 use types::Service;
 use types::deployment::Outcome;
+use types::update::UpdateState;
 
 use super::image_copies;
 use super::progress::{Convergence, Progress, Slot, SlotState};
@@ -56,6 +57,18 @@ pub(crate) enum Operation {
     JobRun,
     /// No change, but an earlier one may still be in progress.
     Unchanged,
+}
+
+impl Operation {
+    /// If an unchanged spec is still being deployed, its rollback is a failure of this command too.
+    fn for_service(self, service: &Service) -> Self {
+        let is_deploying = service.fallback().is_some()
+            && matches!(service.update_state(), None | Some(UpdateState::Updating));
+        match self {
+            Self::Unchanged if is_deploying => Self::Update,
+            _ => self,
+        }
+    }
 }
 
 impl WaitFlags {
@@ -115,6 +128,7 @@ pub(crate) async fn watch(
     display: &mut impl Display,
 ) -> Result<(), Error> {
     let name = &service.spec.name;
+    let operation = operation.for_service(service);
     let request = WatchServiceRequest {
         key: service.id.to_string(),
     };
